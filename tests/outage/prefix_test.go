@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -300,6 +301,34 @@ func TestWorkerWithoutAReserveLogsThePrefix(t *testing.T) {
 		s.member.Elapse(5 * time.Second)
 		require.Regexp(t, `prefix \W+a/\W+ uses \d+ bytes of its quota of 1048576`, warnings())
 		require.NoError(t, s.root.RemoveQuota(s.ctx, "a/"))
+		s.awaitEmpty(q)
+	})
+}
+
+// A packed job that fails gets a key of its own, so the retries of a full queue can need more than the whole reserve.
+func TestRetriesLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := limitedTeams(t)
+		q := s.queue(s.client("a"), "jobs")
+		s.send(q, 3500, 64, "job")
+		s.fillWithPuts("a")
+		var repaired atomic.Bool
+		s.work(q, func(*job) error {
+			if repaired.Load() {
+				return nil
+			}
+			return queue.Retry(errors.New(strings.Repeat("x", 1000)), 10*time.Second)
+		})
+		s.member.Elapse(5 * time.Second)
+		require.InEpsilon(t, prefixBytes+reserveBytes/4*3, s.used(), 0.05)
+		s.useElection(s.client("a"), s.client("a"))
+		s.useRegistrations(s.client("a"))
+		require.NoError(t, errorOf(lock.New(s.client("a"), "lock").Acquire(s.ctx)))
+
+		repaired.Store(true)
+		s.setQuota("a/", 64<<20)
+		s.member.Elapse(20 * time.Second)
 		s.awaitEmpty(q)
 	})
 }

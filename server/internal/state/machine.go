@@ -191,9 +191,9 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	case *pb.TxnRequest:
 		m.counts.Txns++
 		if c.Unanswered {
-			return nil, m.txnWrites(r, c.PrefixReserve)
+			return nil, m.txnWrites(r, reserveOf(c))
 		}
-		return result(m.txn(r, c.Allowance, c.PrefixReserve))
+		return result(m.txn(r, c.Allowance, reserveOf(c)))
 	case *pb.CompactionRequest:
 		return result(m.compactTo(r.GetRevision()))
 	case *pb.LeaseGrantRequest:

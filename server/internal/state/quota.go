@@ -17,13 +17,7 @@ const (
 const (
 	quotasMax           = 1024
 	quotaPrefixBytesMax = 1024
-	// The reserve above a limit is this part of the limit, but no less than reserveFloorBytes.
-	reserveShare      = 10
-	reserveFloorBytes = 4 << 20
 )
-
-// ReserveBytes returns the size of the reserve above a limit, of the store or of a prefix.
-func ReserveBytes(limit int64) int64 { return max(limit/reserveShare, reserveFloorBytes) }
 
 // Quota limits what the live keys with a prefix may take, counted as in Size.Live.
 type Quota struct {

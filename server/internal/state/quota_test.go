@@ -78,15 +78,25 @@ func TestReserveOfAPrefixIsBounded(t *testing.T) {
 	f := withQuotas(t)
 	f.apply(putSized("a/backlog", 6*mib), setQuota("a/", mib))
 	require.ErrorIs(t, f.errOf(putSized("a/lock", 300)), ErrNoSpace)
-	require.NoError(t, f.errOf(fromReserve(putSized("a/lock", 4*mib))), "the reserve begins at the usage when the limit was set")
-	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 4*mib+1))), ErrNoSpace)
+	require.NoError(t, f.errOf(fromReserve(putSized("a/lock", 3*mib))), "the reserve begins at the usage when the limit was set")
+	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 3*mib+1))), ErrNoSpace)
 
 	f.apply(setQuota("a/", mib))
-	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 4*mib+1))), ErrNoSpace, "the same limit does not renew it")
+	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 3*mib+1))), ErrNoSpace, "the same limit does not renew it")
 
 	f.delete("a/backlog", "a/lock")
-	require.NoError(t, f.errOf(fromReserve(putSized("a/lock", 5*mib))))
-	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 5*mib+1))), ErrNoSpace, "once the backlog is gone, it begins at the limit")
+	require.NoError(t, f.errOf(fromReserve(putSized("a/lock", 4*mib))))
+	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 4*mib+1))), ErrNoSpace, "once the backlog is gone, it begins at the limit")
+
+	f.grant(1)
+	leased := func(size int, others ...*pb.RequestOp) Command {
+		put := opPut("a/leased", strings.Repeat("x", size-len("a/leased")-256))
+		put.GetRequestPut().Lease = 1
+		return fromReserve(Command{Kind: KindTxn, Request: &pb.TxnRequest{Success: append(others, put)}})
+	}
+	require.ErrorIs(t, f.errOf(leased(300, opTxn(&pb.TxnRequest{Success: ops(opPut("a/plain", ""))}))), ErrNoSpace)
+	require.NoError(t, f.errOf(leased(mib)), "the last quarter is for keys with a lease")
+	require.ErrorIs(t, f.errOf(leased(mib+1)), ErrNoSpace)
 
 	f.apply(setQuota("a/", math.MaxInt64))
 	require.NoError(t, f.errOf(fromReserve(putSized("a/lock", 6*mib))))

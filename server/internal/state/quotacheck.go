@@ -31,13 +31,12 @@ func (c *Counts) addRefusal(err error) {
 }
 
 // admits reports whether the usage may change by growth.
-func (q Quota) admits(growth int64, reserve bool) bool {
-	above := q.Used + growth - q.Limit
-	return growth <= 0 || above <= 0 || reserve && above <= q.Excess+ReserveBytes(q.Limit)
+func (q Quota) admits(growth int64, reserve reservePart) bool {
+	return growth <= 0 || q.Used+growth-q.Limit <= reserve.above(q)
 }
 
 // refusing returns the innermost quota of key that does not admit growth, or nil.
-func (t *quotaTable) refusing(key string, growth int64, reserve bool) *Quota {
+func (t *quotaTable) refusing(key string, growth int64, reserve reservePart) *Quota {
 	for i := t.innermost(key); i != noQuota; i = t.parents[i] {
 		if !t.rows[i].admits(growth, reserve) {
 			return &t.rows[i]
@@ -53,18 +52,18 @@ func (m *Machine) QuotaRefusal(c *Command) error {
 	}
 	switch r := c.Request.(type) {
 	case *pb.PutRequest:
-		return m.admitPut(r, c.PrefixReserve)
+		return m.admitPut(r, reserveOf(c))
 	case *pb.TxnRequest:
 		t := txn{read: m.reader(), m: m}
 		if t.plan(r) == nil {
-			return m.admitTxn(r, t.taken, c.PrefixReserve)
+			return m.admitTxn(r, t.taken, reserveOf(c))
 		}
 	}
 	return nil
 }
 
 // admitPut checks a put that is a command of its own. It looks the key up only close to a limit.
-func (m *Machine) admitPut(r *pb.PutRequest, reserve bool) error {
+func (m *Machine) admitPut(r *pb.PutRequest, reserve reservePart) error {
 	key := text(r.GetKey())
 	if m.quotas.refusing(key, costOfPut(r), reserve) == nil {
 		return nil
@@ -89,7 +88,7 @@ func growthOfPut(r *pb.PutRequest, prev *Version) int64 {
 }
 
 // admitTxn checks the branches of a transaction that are taken.
-func (m *Machine) admitTxn(r *pb.TxnRequest, taken []bool, reserve bool) error {
+func (m *Machine) admitTxn(r *pb.TxnRequest, taken []bool, reserve reservePart) error {
 	if len(m.quotas.rows) == 0 || m.quotas.admitsAllPuts(r, taken, reserve) {
 		return nil
 	}
@@ -104,7 +103,7 @@ func (m *Machine) admitTxn(r *pb.TxnRequest, taken []bool, reserve bool) error {
 
 // admitsAllPuts reports whether the quotas of each put have room for it and for all puts before it, as if each created a
 // key. That settles a transaction far from the limits without a look at the keys.
-func (t *quotaTable) admitsAllPuts(r *pb.TxnRequest, taken []bool, reserve bool) bool {
+func (t *quotaTable) admitsAllPuts(r *pb.TxnRequest, taken []bool, reserve reservePart) bool {
 	admitted := true
 	var cost int64
 	onPath(r, taken, func(op *pb.RequestOp) {

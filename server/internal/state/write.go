@@ -26,7 +26,7 @@ func (m *Machine) put(r *pb.PutRequest, c *Command) (proto.Message, error) {
 	if err := m.checkPut(r); err != nil {
 		return nil, err
 	}
-	if err := m.admitPut(r, c.PrefixReserve); err != nil {
+	if err := m.admitPut(r, reserveOf(c)); err != nil {
 		return nil, err
 	}
 	if c.Unanswered {
