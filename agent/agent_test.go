@@ -173,6 +173,17 @@ func TestUncertainWritesHaveTheirOwnType(t *testing.T) {
 	require.Equal(t, errUnavailable, typeOf(client.ErrUncertain))
 }
 
+func TestFullPrefixIsNamed(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		require.NoError(t, c.Client().SetQuota(t.Context(), "q/mail/", 64<<10))
+		s.do(201, "POST enqueue/mail", "")
+		large := strings.Repeat("x", 64<<10)
+		require.Regexp(t, `prefix "q/mail/" uses \d+ .*65536.*raise the quota`, s.refused(errNoSpace, "POST enqueue/mail", large).Detail)
+		s.do(201, "POST enqueue/other", large)
+	})
+}
+
 // interop/agent checks requests and responses against the document.
 func TestDocumentHasEveryRouteAndParameter(t *testing.T) {
 	type parameter struct {

@@ -18,6 +18,6 @@ func Commands(shared *cmdutil.App) []*cobra.Command {
 		newMemberCommand(a), newMoveLeaderCommand(a), newUserCommand(a), newRoleCommand(a),
 		newAuthCommand(a), newAlarmCommand(a), newCompactCommand(a), newDefragCommand(a),
 		newConsoleCommand(a), newDemoCommand(a), newSnapshotCommand(a), newBackupCommand(a),
-		newAgentCommand(a), newDoctorCommand(a), newVersionCommand(a),
+		newAgentCommand(a), newDoctorCommand(a), newVersionCommand(a), newQuotaCommand(a),
 	}
 }

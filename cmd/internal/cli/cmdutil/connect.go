@@ -105,6 +105,8 @@ func (a *App) Explain(err error) error {
 		return fmt.Errorf("%w: if the user is limited to a prefix, pass it as --namespace", err)
 	case errors.As(err, new(*client.QuotaError)):
 		return fmt.Errorf("%w (del, queue purge, topic trim; quota set)", err)
+	case errors.Is(err, client.ErrQuotaNotFound):
+		return fmt.Errorf("%w: latchkey quota list prints the exact prefixes", err)
 	case errors.Is(err, client.ErrNoSpace):
 		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
 	case errors.Is(err, client.ErrNoLeader):

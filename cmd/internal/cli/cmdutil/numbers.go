@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"errors"
 	"math"
+	"math/big"
 	"regexp"
 	"strconv"
 	"strings"
@@ -15,7 +16,17 @@ import (
 var (
 	leadingZeros = regexp.MustCompile(`^([+-]?)0[0_]*(\d[\d_]*)$`)
 	leadingDays  = regexp.MustCompile(`^([+-]?)([\d.]+)d([\d.].*)?$`)
+	sizeAndUnit  = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?([a-z]*)$`)
 )
+
+// sizeUnits has the bytes of each unit, by its name in lower case.
+var sizeUnits = map[string]int64{
+	"": 1, "b": 1,
+	"kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12,
+	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
+}
+
+var errSize = errors.New(`must be a whole number of bytes, or a size like "64MiB", "1.5GiB" or "500MB"`)
 
 var errDuration = errors.New(`must be a duration like "30s", "5m" or "1d"`)
 
@@ -25,6 +36,25 @@ func ParseInt(text string) (int64, error) { return strconv.ParseInt(cleanInteger
 // cleanInteger drops the white space around an integer, and the leading zeros that would make it octal.
 func cleanInteger(text string) string {
 	return leadingZeros.ReplaceAllString(strings.TrimSpace(text), "$1$2")
+}
+
+// ParseSize reads a number of bytes, or a number with a unit, which it rounds down to bytes.
+func ParseSize(text string) (int64, error) {
+	match := sizeAndUnit.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
+	if match == nil {
+		return 0, errSize
+	}
+	number, isNumber := new(big.Rat).SetString(match[1])
+	unit, isUnit := sizeUnits[match[2]]
+	if !isNumber || !isUnit || unit == 1 && !number.IsInt() {
+		return 0, errSize
+	}
+	size := new(big.Int).Mul(number.Num(), big.NewInt(unit))
+	size.Quo(size, number.Denom())
+	if !size.IsInt64() {
+		return 0, errors.New("must be less than 2^63 bytes")
+	}
+	return size.Int64(), nil
 }
 
 // ParseDuration is time.ParseDuration, and also reads days of 24 hours at the start, as in 1d or 1d12h.

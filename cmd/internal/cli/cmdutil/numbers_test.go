@@ -40,3 +40,18 @@ func TestParseTime(t *testing.T) {
 	_, ok := ParseTime("2026-02-30")
 	require.False(t, ok)
 }
+
+func TestParseSize(t *testing.T) {
+	for text, want := range map[string]int64{
+		"0": 0, "010": 10, "7B": 7, "64MiB": 64 << 20, " 64 mib\r\n": 64 << 20, "1.5GiB": 3 << 29, "0.1KiB": 102, "2TiB": 2 << 40,
+		"1kB": 1000, "67.1 MB": 67_100_000, "9223372036854775807": 1<<63 - 1,
+	} {
+		got, err := ParseSize(text)
+		require.NoError(t, err, text)
+		require.Equal(t, want, got, text)
+	}
+	for _, text := range []string{"", "MiB", "-1", "1.5", "64M", "1e3", "1/2KiB", "1,5GiB", "1 2", "9223372036854775808", "8388608TiB"} {
+		_, err := ParseSize(text)
+		require.Error(t, err, text)
+	}
+}
