@@ -43,6 +43,7 @@ func (r *report) addCluster(c clusterPage) {
 		r.add(note, runbook.NotSeen, subject{"Backups and certificates", link("cluster")}, "are not checked on etcd, before Latchkey 0.3.0, or through a gRPC proxy")
 	}
 	r.addStorage(c.Cluster)
+	r.addQuotas(c)
 }
 
 // addCondition has a finding for every member that is not sound, so the overview is healthy only if the verdict is.

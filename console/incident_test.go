@@ -256,6 +256,19 @@ var incidents = []incident{
 		metric:  positive(`latchkey_alarms{alarm="NOSPACE"}`),
 		entry:   runbook.StoreFull,
 	},
+	{
+		name: "a prefix is full",
+		prepare: func(s *site) (cause, cure func()) {
+			require.NoError(s.t, s.program().client.SetQuota(s.t.Context(), "blob/", 1<<20))
+			s.program().work(succeed)
+			s.program().cron()
+			return s.fill, func() { s.deletePrefix("blob/") }
+		},
+		noLog:   "the writer gets the error, and work outside the prefix goes on",
+		finding: `Prefix blob/ uses 94% of its quota`,
+		metric:  positive(`latchkey_prefix_quota_used_bytes{prefix="blob/"}`),
+		entry:   runbook.PrefixFull,
+	},
 }
 
 // defaultIncidents are played in the default run. Each incident takes about half a second of CPU time.

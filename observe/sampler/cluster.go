@@ -29,8 +29,10 @@ type Cluster struct {
 	Usage   client.Usage
 	// UsageHistory is that of Usage.Used. Only [Sampler.Cluster] sets it.
 	UsageHistory History
-	// AlarmsErr and UsageErr say why those are unknown although the cluster has a quorum.
-	AlarmsErr, UsageErr error
+	// Quotas are those that limit the user's writes in the client's namespace, by prefix. etcd has none.
+	Quotas []client.Quota
+	// AlarmsErr, UsageErr and QuotasErr say why those are unknown although the cluster has a quorum.
+	AlarmsErr, UsageErr, QuotasErr error
 	// Endpoints are the client's, in order. They are all that is known while Members is empty.
 	Endpoints []Endpoint
 	At        time.Time // when the reads began
@@ -122,6 +124,7 @@ func askEndpoints(ctx context.Context, c *client.Client) (out Cluster, members [
 	wg.Go(func() { members, err = c.Members(ctx) })
 	wg.Go(func() { out.Alarms, out.AlarmsErr = c.Alarms(ctx) })
 	wg.Go(func() { out.Usage, out.UsageErr = c.Usage(ctx) })
+	wg.Go(func() { out.Quotas, out.QuotasErr = c.QuotasOf(ctx, "") })
 	for i, name := range names {
 		wg.Go(func() {
 			status, err := c.Status(ctx, name)
