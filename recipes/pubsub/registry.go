@@ -33,6 +33,9 @@ func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info,
 		}
 		prefix := store.Registry + literal(pattern)
 		end := prefix + "\xff"
+		if literal(pattern) == pattern { // the user may have permission for this name alone
+			end = prefix + "\x00"
+		}
 		for from := prefix; ; {
 			res, err := c.Get(ctx, from, client.Range(end), client.Limit(listPage))
 			if err != nil {

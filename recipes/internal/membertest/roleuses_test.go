@@ -336,7 +336,7 @@ func useTopic(r *roleRig, a, b *client.Client) {
 	r.ok(errOf(group.Lag(r.ctx)), group.Seek(r.ctx, pubsub.Latest()), errOf(topic.Groups(r.ctx)), errOf(topic.Extent(r.ctx)))
 	r.ok(topic.SetRetention(r.ctx, pubsub.Retention{Messages: 1}), errOf(topic.Trim(r.ctx)))
 	_, _, err := pubsub.Inspect(r.ctx, b, roleName)
-	r.ok(err)
+	r.ok(err, drain(pubsub.List(r.ctx, b, roleName)))
 }
 
 //nolint:staticcheck // request and reply is deprecated, and still has a row
