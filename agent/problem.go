@@ -37,7 +37,7 @@ var (
 	errInternal     = problemType{http.StatusInternalServerError, "internal", "Unexpected error"}
 	errUnavailable  = problemType{http.StatusServiceUnavailable, "unavailable", "Unavailable; nothing was changed"}
 	errUncertain    = problemType{http.StatusGatewayTimeout, "uncertain", "Outcome is uncertain"}
-	errNoSpace      = problemType{http.StatusInsufficientStorage, "store-full", "Store or prefix is full"}
+	errNoSpace      = problemType{http.StatusInsufficientStorage, "store-full", "Store is full"}
 )
 
 var (
