@@ -41,7 +41,6 @@ var answers = []answer{
 	{"etcdserver: mvcc: required revision has been compacted", refused, ErrCompacted},
 	{"etcdserver: mvcc: required revision is a future revision", refused, ErrFutureRevision},
 	{"etcdserver: mvcc: database space exceeded", refused, ErrNoSpace},
-	{"latchkey: prefix has no quota", refused, ErrQuotaNotFound},
 	{"etcdserver: requested lease not found", refused, ErrLeaseNotFound},
 	{"etcdserver: lease already exists", refused, ErrLeaseExists},
 	{"etcdserver: too large lease TTL", refused, ErrLeaseTTLTooLarge},

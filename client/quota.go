@@ -54,7 +54,11 @@ func (c *Client) SetQuota(ctx context.Context, prefix string, limit int64) error
 // what [Client.SetQuota] needs. It is a request.
 func (c *Client) RemoveQuota(ctx context.Context, prefix string) error {
 	req := &latchkeyv1.RemoveQuotaRequest{Prefix: []byte(c.Prefix() + prefix)}
-	return explainNoQuotas(c.core.call(ctx, methodQuotaRemove, req, &latchkeyv1.RemoveQuotaResponse{}))
+	err := c.core.call(ctx, methodQuotaRemove, req, &latchkeyv1.RemoveQuotaResponse{})
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == codes.NotFound {
+		e.Kind = ErrQuotaNotFound
+	}
+	return explainNoQuotas(err)
 }
 
 // Quotas lists all quotas of the cluster, ascending by prefix. It needs what [Client.SetQuota] needs. It is a request.
@@ -66,8 +70,8 @@ func (c *Client) Quotas(ctx context.Context) ([]Quota, error) {
 	return quotasIn(&list), nil
 }
 
-// QuotasOf asks any member for the quotas that limit the user's writes below a prefix, in the client's namespace. Every user
-// may call it. A server that does not support quotas has none. It is a request.
+// QuotasOf asks any member for the quotas that count keys below a prefix, in the client's namespace. Every user may call
+// it, and gets those of keys that it may read or write. A server that does not support quotas has none. It is a request.
 func (c *Client) QuotasOf(ctx context.Context, prefix string) ([]Quota, error) {
 	ctx = conn.Probe(ctx) // recipes ask between the caller's own requests
 	var list latchkeyv1.QuotaList

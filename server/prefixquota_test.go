@@ -176,7 +176,7 @@ func TestPrefixQuotasNeedClusterVersion5(t *testing.T) {
 	})
 }
 
-func TestUserSeesOnlyTheQuotasOfItsOwnWrites(t *testing.T) {
+func TestUserSeesOnlyTheQuotasOfItsOwnKeys(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		c := servertest.One(t, servertest.WithConfig(cheap))
@@ -186,7 +186,7 @@ func TestUserSeesOnlyTheQuotasOfItsOwnWrites(t *testing.T) {
 			_, err := quotas.Set(s.root, &latchkeyv1.SetQuotaRequest{Prefix: []byte(prefix), Limit: 1})
 			require.NoError(t, err)
 		}
-		for below, want := range map[string][]string{"": {"a", "a/x/", "a/y/"}, "a/x/q": {"a", "a/x/"}, "b": nil} {
+		for below, want := range map[string][]string{"": {"a", "a/x/", "a/y/", "c"}, "a/x/q": {"a", "a/x/"}, "b": nil} {
 			list, err := quotas.Usage(s.user, &latchkeyv1.QuotaUsageRequest{Prefix: []byte(below)})
 			require.NoError(t, err)
 			var got []string

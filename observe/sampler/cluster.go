@@ -29,7 +29,7 @@ type Cluster struct {
 	Usage   client.Usage
 	// UsageHistory is that of Usage.Used. Only [Sampler.Cluster] sets it.
 	UsageHistory History
-	// Quotas are those that limit the user's writes in the client's namespace, by prefix. etcd has none.
+	// Quotas are those of the keys that the user may access in the client's namespace, by prefix. etcd has none.
 	Quotas []client.Quota
 	// AlarmsErr, UsageErr and QuotasErr say why those are unknown although the cluster has a quorum.
 	AlarmsErr, UsageErr, QuotasErr error

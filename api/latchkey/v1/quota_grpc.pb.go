@@ -40,7 +40,7 @@ type QuotasClient interface {
 	Remove(ctx context.Context, in *RemoveQuotaRequest, opts ...grpc.CallOption) (*RemoveQuotaResponse, error)
 	// List returns all quotas. It is linearizable.
 	List(ctx context.Context, in *ListQuotasRequest, opts ...grpc.CallOption) (*QuotaList, error)
-	// Usage returns the quotas that count keys which have the prefix and which the caller may write. It is serializable.
+	// Usage returns the quotas that count keys which have the prefix and which the caller may access. It is serializable.
 	Usage(ctx context.Context, in *QuotaUsageRequest, opts ...grpc.CallOption) (*QuotaList, error)
 }
 
@@ -105,7 +105,7 @@ type QuotasServer interface {
 	Remove(context.Context, *RemoveQuotaRequest) (*RemoveQuotaResponse, error)
 	// List returns all quotas. It is linearizable.
 	List(context.Context, *ListQuotasRequest) (*QuotaList, error)
-	// Usage returns the quotas that count keys which have the prefix and which the caller may write. It is serializable.
+	// Usage returns the quotas that count keys which have the prefix and which the caller may access. It is serializable.
 	Usage(context.Context, *QuotaUsageRequest) (*QuotaList, error)
 	mustEmbedUnimplementedQuotasServer()
 }

@@ -62,7 +62,7 @@ func (s *Quotas) List(ctx context.Context, _ *latchkeyv1.ListQuotasRequest) (*la
 	return list, nil
 }
 
-// Usage implements latchkeyv1.QuotasServer. It tells a user no more than the refusal of that user's write would.
+// Usage implements latchkeyv1.QuotasServer.
 func (s *Quotas) Usage(ctx context.Context, r *latchkeyv1.QuotaUsageRequest) (*latchkeyv1.QuotaList, error) {
 	users := s.guard.backend.Auth()
 	var user string
@@ -77,7 +77,7 @@ func (s *Quotas) Usage(ctx context.Context, r *latchkeyv1.QuotaUsageRequest) (*l
 	list := new(latchkeyv1.QuotaList)
 	for _, q := range s.backend.Quotas() {
 		outer, inner := min(prefix, q.Prefix), max(prefix, q.Prefix)
-		if strings.HasPrefix(inner, outer) && users.MayWriteBelow(user, inner) {
+		if strings.HasPrefix(inner, outer) && users.HasAccessBelow(user, inner) {
 			list.Quotas = append(list.Quotas, q.Message())
 		}
 	}

@@ -84,8 +84,8 @@ func (a *Auth) checkRange(c Caller, s span, write bool) error {
 	return nil
 }
 
-// MayWriteBelow reports whether a user may write at least one key that has the prefix.
-func (a *Auth) MayWriteBelow(user, prefix string) bool {
+// HasAccessBelow reports whether a user may read or write at least one key that has the prefix.
+func (a *Auth) HasAccessBelow(user, prefix string) bool {
 	u := a.User(user)
 	if !a.enabled || hasRole(u, rootName) {
 		return true
@@ -93,7 +93,7 @@ func (a *Auth) MayWriteBelow(user, prefix string) bool {
 	keys := prefixSpan(prefix)
 	return slices.ContainsFunc(u.GetRoles(), func(name string) bool {
 		r, ok := a.roles.Get(name)
-		return ok && slices.ContainsFunc(r.write, keys.overlaps)
+		return ok && (slices.ContainsFunc(r.read, keys.overlaps) || slices.ContainsFunc(r.write, keys.overlaps))
 	})
 }
 

@@ -11,7 +11,7 @@ var (
 	ErrMemberExists    = errors.New("member exists")
 	ErrTooManyLearners = errors.New("too many learners")
 	ErrDowngrading     = errors.New("cluster has a downgrade job in progress")
-	ErrQuotaNotFound   = errors.New("prefix has no quota")
+	ErrQuotaNotFound   = errors.New("quota does not exist")
 	ErrQuotaInvalid    = errors.New("invalid quota")
 	ErrMemory          = errors.New("memory corruption: a value does not match its checksum")
 

@@ -82,7 +82,7 @@ func (q Quota) validate() error {
 func (m *Machine) removeQuota(r *latchkeyv1.RemoveQuotaRequest) (*latchkeyv1.RemoveQuotaResponse, error) {
 	i, found := m.quotas.find(string(r.GetPrefix()))
 	if !found {
-		return nil, fmt.Errorf("%w: %q", ErrQuotaNotFound, r.GetPrefix())
+		return nil, fmt.Errorf("prefix %q: %w", r.GetPrefix(), ErrQuotaNotFound)
 	}
 	m.quotas.remove(i)
 	return &latchkeyv1.RemoveQuotaResponse{}, nil
