@@ -330,7 +330,7 @@ func useTopic(r *roleRig, a, b *client.Client) {
 	})
 	group := topic.Group("mail")
 	runFor(r, 5*time.Second, func(ctx context.Context) error {
-		bury := func(context.Context, *pubsub.Msg[string]) error { return pubsub.Dead(errRoleUse) }
+		bury := func(context.Context, *pubsub.Msg[string]) error { return pubsub.Discard(errRoleUse) }
 		return group.Run(ctx, bury, pubsub.From(pubsub.Earliest()))
 	})
 	r.ok(errOf(group.Lag(r.ctx)), group.Seek(r.ctx, pubsub.Latest()), errOf(topic.Groups(r.ctx)), errOf(topic.Extent(r.ctx)))
