@@ -68,8 +68,11 @@ func (l *lateWrites) build(ctx context.Context) error {
 	return nil
 }
 
-// buildAndSend executes the commit, and repeats it while its late writes are what refuses it.
-func (r *txRun) buildAndSend(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
+// send executes the commit, and repeats it while its late writes are what refuses it.
+func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
+	if r.drains {
+		ctx = context.WithValue(ctx, reserveKey{}, halfReserve)
+	}
 	if !r.unsure { // otherwise the same request is sent again
 		if err := r.buildLate(ctx); err != nil {
 			return nil, err

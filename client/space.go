@@ -32,19 +32,32 @@ func (c *Client) Usage(ctx context.Context) (Usage, error) {
 	return Usage{Used: resp.DbSizeInUse, Quota: max(0, resp.DbSizeQuota)}, nil
 }
 
+// reserveKey is the context key of a reserveClaim.
 type reserveKey struct{}
+
+// reserveClaim is the metadata with which a request asks for the reserve, as pairs. It is nil for none.
+type reserveClaim []string
+
+var (
+	wholeReserve = reserveClaim{latchkeyv1.MetadataReserve, "true"}
+	halfReserve  = reserveClaim{latchkeyv1.MetadataReserve, "true", latchkeyv1.MetadataReserve, latchkeyv1.ReserveHalf}
+)
 
 // WithReserve returns a context whose writes and lease grants succeed on a full Latchkey store or prefix, as long as a
 // small reserve above the quota lasts. It is for locks, and for work that frees more space than it takes, such as claiming
 // a job in order to delete it. It costs nothing while the store has room, and has no effect on etcd.
 func WithReserve(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reserveKey{}, true)
+	return context.WithValue(ctx, reserveKey{}, wholeReserve)
 }
 
 // WithoutReserve undoes [WithReserve], for a context that is passed on to code that may add data.
 func WithoutReserve(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reserveKey{}, false)
+	return context.WithValue(ctx, reserveKey{}, reserveClaim(nil))
 }
+
+// Drains is for a recipe that ends a job or a message in a handler's transaction. The commit may then use the reserve (see
+// [WithReserve]), whatever its context. Of a prefix's reserve it gets half, so that handlers leave room for workers and locks.
+func (tx *Tx) Drains() { tx.run.drains = true }
 
 // quotaTransport handles the response "database space exceeded".
 //
@@ -66,10 +79,11 @@ func (t quotaTransport) Unary(ctx context.Context, ep *conn.Endpoint, r conn.Req
 	if !ep.IsLatchkey() && !t.unchanged(ctx, ep, r, before) {
 		return sent, err
 	}
-	if ctx.Value(reserveKey{}) != true {
+	claim, _ := ctx.Value(reserveKey{}).(reserveClaim)
+	if claim == nil {
 		return false, err
 	}
-	sent, err = t.Transport.Unary(metadata.AppendToOutgoingContext(ctx, latchkeyv1.MetadataReserve, "true"), ep, r, resp)
+	sent, err = t.Transport.Unary(metadata.AppendToOutgoingContext(ctx, claim...), ep, r, resp)
 	if isNoSpace(err) && (ep.IsLatchkey() || t.unchanged(ctx, ep, r, before)) {
 		return false, err
 	}

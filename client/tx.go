@@ -41,7 +41,7 @@ type txRun struct {
 	order    []string                  // the keys of written, in the order of their first write
 	staged   []*Staged
 	late     lateWrites
-	drain    *drain // nil without Drains
+	drains   bool
 	ifs      []*pb.Compare
 	guards   []txGuard
 	holds    []*pb.Compare // the conditions of guards that are from AsHold

@@ -87,7 +87,7 @@
 //   - The store is full: trimming continues, and on Latchkey so do consumers. On etcd they wait, and SetRetention trims
 //     but cannot store the new limits.
 //   - The quota of a prefix is 90 % full: publishing gets a [*client.QuotaError]. Trimming and consumers continue at a full
-//     prefix, but a message whose Tx adds keys or bytes there waits for space.
+//     prefix, but a message whose Tx adds keys or bytes there waits for space once half of the reserve is used.
 //   - The topic is deleted: publishers and consumers get [ErrNoTopic]. If it is created again, later calls on the
 //     same [Topic] value use the new one, with its partitions and retention.
 //

@@ -165,7 +165,7 @@ func TestQueueDrainsAtAFullPrefix(t *testing.T) {
 	atFullPrefix(t, func(s *teams, fill func()) {
 		producer := s.client("a")
 		s.queue(producer, "second-stage")
-		for _, value := range []string{"retry", "discard", "pass on", "expand", large} {
+		for _, value := range []string{"retry", "discard", "pass on", "expand", "next step", "record", large} {
 			s.send(s.queue(producer, "first"), each, 1, value, queue.KeepResult(time.Minute))
 			s.send(s.queue(producer, "first"), each, each, value)
 		}
@@ -181,7 +181,9 @@ func TestQueueDrainsAtAFullPrefix(t *testing.T) {
 				return queue.Discard(errors.New("never"))
 			case j.Value == "expand":
 				return errorOf(second.EnqueueTx(j.Tx(), strings.Repeat(large, 16)))
-			case j.Value == large:
+			case j.Value == "next step":
+				return errorOf(first.EnqueueTx(j.Tx(), large))
+			case j.Value == large, j.Value == "record":
 				j.Tx().Put(fmt.Sprint("done/", j.ID), nil)
 				return j.SetResult("done")
 			}
@@ -237,7 +239,7 @@ func TestTopicIsConsumedAndTrimmedAtAFullPrefix(t *testing.T) {
 	})
 }
 
-// Each kind of write alone would take more than the test allows. They all wait, and go on when the quota is raised.
+// The writes would take more than the whole reserve. They wait at its half, and go on when the quota is raised.
 func TestHandlersLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 	const each = 10
 	large := strings.Repeat("x", 100<<10)
@@ -263,6 +265,8 @@ func TestHandlersLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 		handlers[outside] = func(j *job) error { return errorOf(inside.EnqueueTx(j.Tx(), j.Value)) }
 		s.send(outside, each, 1, large)
 		s.publish(topic, each)
+		plain := s.queue(c, "plain")
+		s.send(plain, each, 1, "job")
 		fill()
 
 		before := s.used()
@@ -276,7 +280,9 @@ func TestHandlersLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 			})
 		})
 		s.member.Elapse(2 * time.Second)
-		require.Less(s, s.used()-before, int64(reserveBytes/6))
+		require.Less(s, s.used()-before, int64(reserveBytes*5/8))
+		s.work(plain, func(*job) error { return nil })
+		s.awaitEmpty(plain)
 		s.useMutex(s.client("a"))
 
 		s.setQuota("a/", 64<<20)

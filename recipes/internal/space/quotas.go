@@ -77,20 +77,21 @@ func (m *quotaMeter) release() { <-m.lock }
 
 // admit returns an error that wraps a [*client.QuotaError] if a quota has no room for w, by a new measurement.
 func (m *quotaMeter) admit(ctx context.Context, w *write) error {
-	if w.handedOff || !m.acquire(ctx) {
+	if !m.acquire(ctx) {
 		return nil
 	}
 	defer m.release()
-	if m.outdated(w.size) || m.refusal(w) != nil {
+	refuses := func(q client.Quota) bool { return !m.fits(q, w) }
+	if m.outdated(w.size) || slices.ContainsFunc(m.quotas, refuses) {
 		m.measure(ctx)
 	}
-	if err := m.refusal(w); err != nil {
-		w.handedOff = w.draining && m.handOff(ctx, w.size)
-		if !w.handedOff {
-			return err
+	for _, q := range slices.Backward(m.quotas) { // the innermost first
+		if refuses(q) && !m.holdsAtMost(ctx, smallBacklog(q, w)-w.size) {
+			return fmt.Errorf("no room for %d bytes, as producers stop at %d %% of a quota: %w", w.size, w.percent(), &client.QuotaError{Quota: q})
 		}
 	}
 	m.written += w.size + keyBytes // the size of a message omits its key
+	m.held.written += w.size + keyBytes
 	return nil
 }
 
@@ -98,23 +99,34 @@ func (m *quotaMeter) outdated(n int64) bool {
 	return !time.Now().Before(m.expires) || m.written+n > m.budget
 }
 
-// refusal names the innermost quota in which the last measurement leaves no room for w.
-func (m *quotaMeter) refusal(w *write) error {
-	for _, q := range slices.Backward(m.quotas) {
-		movesWithin := strings.HasPrefix(w.replacedKey, q.Prefix)
-		if !movesWithin && q.Used+m.written+w.size > q.Limit/100*w.percent() {
-			return fmt.Errorf("no room for %d bytes, as producers stop at %d %% of a quota: %w", w.size, w.percent(), &client.QuotaError{Quota: q})
-		}
+// fits reports whether the last measurement of q leaves room for w, whatever the backlog.
+func (m *quotaMeter) fits(q client.Quota, w *write) bool {
+	switch {
+	case w.jobKey != "" && strings.HasPrefix(w.jobKey, m.backlog.name):
+		return true // a job cannot wait for its own queue to drain
+	case w.moves && strings.HasPrefix(w.jobKey, q.Prefix):
+		return true
+	default:
+		return q.Used+m.written+w.size <= q.Limit/100*w.percent()
 	}
-	return nil
 }
 
-// handOff admits n bytes if the backlog stays within handOffBytes. One that cannot be measured counts as large.
-func (m *quotaMeter) handOff(ctx context.Context, n int64) bool {
-	if n > handOffBytes {
+// smallBacklog returns the backlog up to which a write that does not fit is admitted all the same. For producers the rule
+// is that of the store: see holding.go.
+func smallBacklog(q client.Quota, w *write) int64 {
+	if w.draining {
+		return max(handOffBytes, w.size) // an empty queue takes a write of any size
+	}
+	return min(handOffBytes, (q.Limit/100*ceilingPercent-q.Used)/freeDivisor)
+}
+
+// holdsAtMost reports whether the backlog is within n bytes. One that cannot be measured counts as large.
+func (m *quotaMeter) holdsAtMost(ctx context.Context, n int64) bool {
+	if n < 0 {
 		return false
 	}
-	if !m.held.current() {
+	within := func() bool { return m.held.bytes+m.held.written <= n }
+	if !m.held.current() || !within() && m.held.written > m.held.read/rereadDivisor {
 		limited, cancel := context.WithTimeout(ctx, holdingTimeout)
 		defer cancel()
 		held, err := m.backlog.measure(limited, handOffBytes)
@@ -124,11 +136,7 @@ func (m *quotaMeter) handOff(ctx context.Context, n int64) bool {
 		held.expires = time.Now().Add(lag + time.Duration(held.read)*time.Second/readRate)
 		m.held = held
 	}
-	if m.held.bytes+m.held.written+n > handOffBytes {
-		return false
-	}
-	m.held.written += n + keyBytes
-	return true
+	return within()
 }
 
 // measure asks for the quotas. Without a response there are none for maxAge: the write that follows reports the problem.

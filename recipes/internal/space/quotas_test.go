@@ -36,7 +36,7 @@ func TestProducersWithoutAQuotaRarelyAsk(t *testing.T) {
 		}
 		require.Equal(t, 1, quotas.asked)
 		quotas.rows = []client.Quota{{Prefix: "a/", Used: 901, Limit: 1000}}
-		require.ErrorContains(t, h.Admit(t.Context(), 1), `prefix "a/" uses 901 bytes of its quota of 1000`)
+		require.ErrorContains(t, h.Admit(t.Context(), 500), `prefix "a/" uses 901 bytes of its quota of 1000`)
 	})
 }
 
@@ -46,17 +46,20 @@ func TestDrainingAtAFullPrefix(t *testing.T) {
 		ctx, h := t.Context(), quotas.holder().hold(1, handOffBytes)
 		require.NoError(t, h.Admit(Draining(ctx), 40))
 		require.ErrorIs(t, h.Admit(Draining(ctx), 41), client.ErrNoSpace)
-		require.NoError(t, h.Admit(Replacing(ctx, 500, "a/job"), 500))
-		require.ErrorIs(t, h.Admit(Replacing(ctx, 500, "a/job"), 501), client.ErrNoSpace)
-		require.ErrorIs(t, h.Admit(Replacing(ctx, 500, "b/job"), 500), client.ErrNoSpace, "it frees another prefix")
-		require.ErrorIs(t, h.Admit(Replacing(ctx, 500, ""), 500), client.ErrNoSpace, "a packed job frees no key")
+		require.NoError(t, h.Admit(Replacing(ctx, Job{Key: "a/job", Size: 500}), 500))
+		require.ErrorIs(t, h.Admit(Replacing(ctx, Job{Key: "a/job", Size: 500}), 501), client.ErrNoSpace)
+		require.ErrorIs(t, h.Admit(Replacing(ctx, Job{Key: "b/job", Size: 500}), 500), client.ErrNoSpace, "it frees another prefix")
+		require.ErrorIs(t, h.Admit(Replacing(ctx, Job{Key: "a/job", Size: 500, Packed: true}), 500), client.ErrNoSpace, "a packed job frees no key")
+		require.NoError(t, h.Admit(Replacing(ctx, Job{Key: h.contents.name + "job", Packed: true}), 500), "into its own queue")
 
 		h.kvs = nil
 		<-time.After(maxAge)
-		require.ErrorIs(t, h.Admit(ctx, 1), client.ErrNoSpace)
+		require.ErrorIs(t, h.Admit(ctx, 13), client.ErrNoSpace)
+		require.NoError(t, h.Admit(ctx, 12), "a quarter of what is free below 95 %")
 		admission, err := h.AdmitStaged(Draining(ctx), handOffBytes)
 		require.NoError(t, err)
 		require.NoError(t, admission(ctx))
+		h.hold(1, handOffBytes)
 		require.NoError(t, admission(ctx), "a repeated commit keeps its room")
 		require.ErrorIs(t, h.Admit(Draining(ctx), 41), client.ErrNoSpace)
 	})

@@ -49,28 +49,26 @@ type drainingKey struct{}
 
 // Draining returns the context for a transaction that ends a job or a message. What it produces may fill 94 % of the
 // quota: otherwise a backlog at the limit could never move on to the next queue of a pipeline.
-func Draining(ctx context.Context) context.Context { return Replacing(ctx, 0, "") }
+func Draining(ctx context.Context) context.Context { return Replacing(ctx, Job{}) }
 
-// Replacing is [Draining] for a transaction that ends a job of size bytes. As many are admitted however full the store is,
-// and however full a prefix of key is. key is the absolute key that the transaction deletes, or empty if other jobs share it.
-func Replacing(ctx context.Context, size int, key string) context.Context {
-	r := &replaced{key: key}
-	r.credit.Store(int64(size))
+// Job is the job that a transaction ends.
+type Job struct {
+	Key    string // absolute
+	Size   int
+	Packed bool // other jobs share its key, which therefore stays
+}
+
+// Replacing is [Draining] for a transaction that ends a job. As many bytes as that has are admitted however full the store is.
+func Replacing(ctx context.Context, job Job) context.Context {
+	r := &replaced{job: job}
+	r.credit.Store(int64(job.Size))
 	return context.WithValue(ctx, drainingKey{}, r)
 }
 
 // replaced is what a draining transaction ends.
 type replaced struct {
-	key    string
+	job    Job
 	credit atomic.Int64 // its size, less the writes that the transaction has asked to admit
-}
-
-// Unspent returns the size given to [Replacing], less what the transaction produces. It can be negative.
-func Unspent(ctx context.Context) int {
-	if r, ok := ctx.Value(drainingKey{}).(*replaced); ok {
-		return int(r.credit.Load())
-	}
-	return 0
 }
 
 // IsDraining reports whether ctx is that of a transaction that ends a job or a message.
@@ -111,10 +109,10 @@ type clientMeter struct {
 func Of(c *client.Client, prefixes ...string) *Guard {
 	own := client.Local[clientMeter](c)
 	own.once.Do(func() { own.meter = NewGuard(c, c.Logger()).meter })
-	backlog := contents{page: pagesOf(c), prefixes: prefixes[:1]}
+	backlog := contents{name: c.Prefix() + prefixes[0], page: pagesOf(c), prefixes: prefixes[:1]}
 	return &Guard{
 		meter:    own.meter,
-		contents: contents{name: c.Prefix() + prefixes[0], page: pagesOf(c), prefixes: prefixes},
+		contents: contents{name: backlog.name, page: pagesOf(c), prefixes: prefixes},
 		quotas:   newQuotaMeter(backlog, func(ctx context.Context) ([]client.Quota, error) { return quotasOver(ctx, c, prefixes[0]) }),
 	}
 }
@@ -128,18 +126,18 @@ func NewGuard(s Store, log *slog.Logger) *Guard {
 // the queue or topic does not hold little.
 // A refusal always rests on a new measurement; close to the limit, Admit waits until that includes the latest writes.
 // It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
-// The same holds for the quota of a prefix, without the exception for those that hold little.
+// The same holds for the quota of a prefix.
 func (g *Guard) Admit(ctx context.Context, size int) error {
 	return g.admitWrite(ctx, newWrite(ctx, size))
 }
 
-// write is a write that asks for room, once or before each attempt to commit it.
+// write is a write that asks for room.
 type write struct {
-	size        int64
-	draining    bool
-	replacedKey string // absolute; its deletion frees at least size bytes
-	fitsStore   bool   // the store's quota has admitted it
-	handedOff   bool   // it was admitted under handOffBytes
+	size      int64
+	draining  bool
+	jobKey    string // Job.Key of the job that its transaction ends
+	moves     bool   // the end of that job frees at least size bytes
+	fitsStore bool   // the job that ends is at least as large
 }
 
 func newWrite(ctx context.Context, size int) *write {
@@ -149,9 +147,8 @@ func newWrite(ctx context.Context, size int) *write {
 		return w
 	}
 	w.fitsStore = r.credit.Add(-w.size) >= 0
-	if w.fitsStore {
-		w.replacedKey = r.key
-	}
+	w.jobKey = r.job.Key
+	w.moves = w.fitsStore && !r.job.Packed
 	return w
 }
 
@@ -163,15 +160,12 @@ func (w *write) percent() int64 {
 	return limitPercent
 }
 
-// admitWrite asks the store's quota until that has admitted w, and those of prefixes each time: a commit that one of them
-// has refused is repeated with its reserve.
+// admitWrite asks the quotas of the prefixes, and then the store's.
 func (g *Guard) admitWrite(ctx context.Context, w *write) error {
 	if err := g.quotas.admit(ctx, w); err != nil || w.fitsStore {
 		return err
 	}
-	err := g.admit(ctx, w.size, w.percent())
-	w.fitsStore = err == nil
-	return err
+	return g.admit(ctx, w.size, w.percent())
 }
 
 // Admission is called before each commit of a staged write, and returns an error while that has no room.
@@ -184,10 +178,16 @@ func Admitted(context.Context) error { return nil }
 // is left to the commit, which is repeated without the handler.
 func (g *Guard) AdmitStaged(ctx context.Context, size int) (Admission, error) {
 	w := newWrite(ctx, size)
-	if !w.draining {
-		return Admitted, g.admitWrite(ctx, w)
+	refusal := g.admitWrite(ctx, w)
+	if refusal == nil || !w.draining {
+		return Admitted, refusal
 	}
-	return func(ctx context.Context) error { return g.admitWrite(ctx, w) }, nil
+	return func(ctx context.Context) error {
+		if refusal != nil {
+			refusal = g.admitWrite(ctx, w)
+		}
+		return refusal
+	}, nil
 }
 
 // admit admits n bytes if they fit into a share of the quota.

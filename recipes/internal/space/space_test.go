@@ -98,7 +98,7 @@ func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
 
 		store.usage.Used = quota
 		<-time.After(maxAge)
-		replacing := Replacing(t.Context(), 100, "")
+		replacing := Replacing(t.Context(), Job{Size: 100})
 		require.NoError(t, g.Admit(replacing, 100))
 		require.ErrorIs(t, g.Admit(replacing, 1), client.ErrNoSpace)
 	})

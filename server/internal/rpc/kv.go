@@ -172,7 +172,9 @@ var errResponseType = errors.New("rpc: response of an unexpected type")
 // response.
 func propose[R response](ctx context.Context, store Store, c state.Command) (R, error) {
 	var none R
-	c.Reserve = slices.Contains(metadata.ValueFromIncomingContext(ctx, latchkeyv1.MetadataReserve), "true")
+	reserve := metadata.ValueFromIncomingContext(ctx, latchkeyv1.MetadataReserve)
+	c.Reserve = slices.Contains(reserve, "true")
+	c.HalfReserve = slices.Contains(reserve, latchkeyv1.ReserveHalf)
 	msg, err := store.Propose(ctx, c)
 	if err != nil {
 		return none, wireError(err)

@@ -37,6 +37,8 @@ const (
 	kindReserve Kind = 51
 	// kindPrefixReserve is the same for PrefixReserve. It follows kindReserve if both are set.
 	kindPrefixReserve Kind = 52
+	// kindHalfReserve follows kindPrefixReserve if HalfReserve is set too.
+	kindHalfReserve Kind = 53
 )
 
 // Command is one entry of a batch: a request of the kind. Whoever hands it to Machine.Apply gives the request away.
@@ -49,6 +51,8 @@ type Command struct {
 	Reserve bool
 	// PrefixReserve lets the command use the reserves above the quotas of prefixes, which Apply bounds. It needs ClusterVersion5.
 	PrefixReserve bool
+	// HalfReserve limits PrefixReserve to half of each reserve. By itself it means nothing, and is not encoded.
+	HalfReserve bool
 	// Unanswered says that nobody at this member waits for the result, so that a write of keys has no Response.
 	// It is not encoded, and changes nothing about what is written.
 	Unanswered bool
@@ -99,6 +103,9 @@ func (c Command) Encode() ([]byte, error) {
 	}
 	if c.PrefixReserve {
 		out = append(out, byte(kindPrefixReserve))
+		if c.HalfReserve {
+			out = append(out, byte(kindHalfReserve))
+		}
 	}
 	out = c.Caller.appendTo(out) //nolint:staticcheck // the name says what is appended
 	if c.encoded != nil {
@@ -151,6 +158,7 @@ func (c Command) Encode() ([]byte, error) {
 func DecodeCommand(b []byte) (Command, error) {
 	b, reserve := bytes.CutPrefix(b, []byte{byte(kindReserve)})
 	b, prefixReserve := bytes.CutPrefix(b, []byte{byte(kindPrefixReserve)})
+	b, half := bytes.CutPrefix(b, []byte{byte(kindHalfReserve)})
 	caller, b, err := cutCaller(b)
 	if err != nil || len(b) == 0 {
 		return Command{}, fmt.Errorf("decode command of %q: %w", caller.User, cmp.Or(err, ErrCommand))
@@ -187,7 +195,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	if err != nil {
 		return Command{}, fmt.Errorf("decode command of kind %d: %w: %w", kind, ErrCommand, err)
 	}
-	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve, PrefixReserve: prefixReserve}, nil
+	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve, PrefixReserve: prefixReserve, HalfReserve: prefixReserve && half}, nil
 }
 
 // requestTypes makes an empty request for each kind that carries a message of the API; it is nil for the others.

@@ -85,6 +85,16 @@ func TestReserveOfAPrefixIsBounded(t *testing.T) {
 	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 3*mib+1))), ErrNoSpace, "the same limit does not renew it")
 
 	f.delete("a/backlog", "a/lock")
+	fromHalf := func(c Command) Command {
+		c.HalfReserve = true
+		encoded, err := fromReserve(c).Encode()
+		require.NoError(t, err)
+		c, err = DecodeCommand(encoded)
+		require.NoError(t, err)
+		return c
+	}
+	require.NoError(t, f.errOf(fromHalf(putSized("a/lock", 3*mib))))
+	require.ErrorIs(t, f.errOf(fromHalf(putSized("a/lock", 3*mib+1))), ErrNoSpace)
 	require.NoError(t, f.errOf(fromReserve(putSized("a/lock", 4*mib))))
 	require.ErrorIs(t, f.errOf(fromReserve(putSized("a/lock", 4*mib+1))), ErrNoSpace, "once the backlog is gone, it begins at the limit")
 

@@ -16,19 +16,23 @@ const (
 // ReserveBytes returns the size of the reserve above a limit, of the store or of a prefix.
 func ReserveBytes(limit int64) int64 { return max(limit/reserveShare, reserveFloorBytes) }
 
-// reservePart is how many quarters of a prefix's reserve a command may use. The last quarter is for commands that put only
-// keys with a lease. So what workers leave behind, such as retries and dead letters, cannot stop locks and elections.
+// reservePart is how many quarters of a prefix's reserve a command may use. So the data that handlers add cannot stop
+// workers, and what workers leave behind, such as dead letters, cannot stop locks and elections.
 type reservePart int64
 
 const (
 	noReserve     reservePart = 0
+	halfReserve   reservePart = 2 // Command.HalfReserve
 	commonReserve reservePart = 3
-	wholeReserve  reservePart = 4
+	wholeReserve  reservePart = 4 // commands that put only keys with a lease
 )
 
 func reserveOf(c *Command) reservePart {
 	if !c.PrefixReserve {
 		return noReserve
+	}
+	if c.HalfReserve {
+		return halfReserve
 	}
 	put, _ := c.Request.(*pb.PutRequest)
 	txn, _ := c.Request.(*pb.TxnRequest)

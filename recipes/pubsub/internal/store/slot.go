@@ -114,10 +114,8 @@ func (s *Slot) Update(ctx context.Context, value, fence []byte, fn func(tx *clie
 			}
 			in := tx.In(s.topic.Client)
 			in.Require(ErrMoved, s.compares()...)
-			in.StageLate(1, func(context.Context, int) ([]client.Compare, []client.Op, error) {
-				return nil, []client.Op{client.OpPut(s.key, value)}, nil // Drains would count a Put as the handler's
-			})
-			in.Drains(0)
+			in.Put(s.key, value)
+			in.Drains()
 			tx.AfterCommit(func(rev client.Revision) { at = rev })
 			return fn(tx)
 		}, client.TimeoutPerRequest())

@@ -58,19 +58,12 @@ func (a *Attempt) Tx() *client.Tx {
 	case a.worker == nil:
 		a.tx = client.NewMemoryTx()
 	default:
-		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, a.Item.Size(), a.ownKey()))
+		job := space.Job{Key: a.worker.conf.Store.Client.Prefix() + a.Item.Key, Size: a.Item.Size(), Packed: a.packed}
+		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, job))
 		producer.Replace(a.tx, a.worker.conf.Store, a.Item.Job)
 	}
 	a.lent = a.tx.Lend()
 	return a.lent
-}
-
-// ownKey returns the absolute key that the job's end deletes, or "" if other jobs share it.
-func (a *Attempt) ownKey() string {
-	if a.packed {
-		return ""
-	}
-	return a.worker.conf.Store.Client.Prefix() + a.Item.Key
 }
 
 // resultBytes returns the size of the handler's result, if that is kept.

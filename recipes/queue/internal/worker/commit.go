@@ -7,7 +7,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -33,8 +32,7 @@ func (j *job) commit(a *Attempt) (ended bool, err error) {
 	}
 	a.tx.In(m.conf.Store.Client).Require(ErrClaimLost, store.Compares(guard)...)
 	producer.StageEnd(a.tx, m.conf.Store, ops)
-	freed := max(0, space.Unspent(a.tx.Context())-schema.JobOverhead) // a packed job has no overhead to free
-	a.tx.In(m.conf.Store.Client).Drains(freed - a.resultBytes())
+	a.tx.Drains()
 	rev, resent, err := j.sendTx(a.tx)
 	switch {
 	case err == nil:

@@ -226,7 +226,7 @@ func (j *job) callAndCommit(ctx context.Context, a *Attempt) (r attempt.Result, 
 	for conflicts := 0; ; conflicts++ {
 		r = attempt.Result{Err: j.call(ctx, a)}
 		if r.Err == nil && a.resultBytes() > len(j.item.Payload) && j.member.space.HasQuota(ctx, a.resultBytes()) {
-			a.Tx() // the result then waits for room like the handler's other writes, and is not taken from the reserve
+			a.Tx() // the result then gets only the handlers' part of the reserve
 		}
 		switch {
 		case r.Err == nil && a.tx != nil:
