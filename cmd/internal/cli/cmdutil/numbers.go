@@ -46,7 +46,7 @@ func ParseSize(text string) (int64, error) {
 	}
 	number, isNumber := new(big.Rat).SetString(match[1])
 	unit, isUnit := sizeUnits[match[2]]
-	if !isNumber || !isUnit || unit == 1 && !number.IsInt() {
+	if !isNumber || !isUnit || unit == 1 && strings.Contains(match[1], ".") {
 		return 0, errSize
 	}
 	size := new(big.Int).Mul(number.Num(), big.NewInt(unit))
