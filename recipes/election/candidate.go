@@ -64,7 +64,7 @@ func (s succession) protects(from string) bool {
 }
 
 // Keys of an election. Those of its candidates are etcd's; all others stand
-// beside them, as whatever is below "<name>/" counts as a candidate. No read or watch
+// beside them, as whatever is below "<name>/" counts as a candidate. Only all
 // spans two kinds of keys: other names, such as "<name>.queue", sort between them.
 type keys string
 
@@ -81,6 +81,12 @@ func (k keys) next() string { return string(k) + ".next" }
 // requests are those to the leader of one term.
 func (k keys) requests(term fence.Token) string {
 	return string(k) + ".req/" + strconv.FormatUint(uint64(term), 10) + "/"
+}
+
+// all spans everything that says who leads, for one watch. It can have unrelated keys too.
+// ('.' comes right before '/', and that right before '0'.)
+func (k keys) all() (from string, to client.RangeOption) {
+	return k.next(), client.Range(string(k) + "0")
 }
 
 // candidateID returns the last part of a candidate's key; ok is false for any

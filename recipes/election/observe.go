@@ -72,7 +72,12 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 	return func(yield func(Leader[T], error) bool) {
 		o := &observer[T]{election: e, yield: yield}
-		if err := retry.Loop(ctx, nil, func() error { return o.run(ctx) }); err != nil {
+		err := o.run(ctx)
+		if errors.Is(err, client.ErrPermissionDenied) {
+			o.narrow = true
+			err = retry.Loop(ctx, nil, func() error { return o.run(ctx) })
+		}
+		if err != nil {
 			yield(Leader[T]{}, fmt.Errorf("observe election %q: %w", e.name, err))
 		}
 	}
@@ -84,6 +89,9 @@ type observer[T any] struct {
 	yield    func(Leader[T], error) bool
 	roll     *roll // nil before the first read
 	epoch    uint64
+	// narrow says that the user may not watch keys.all. The observer then watches the candidates, and reads the records and
+	// the named successor when it needs them: they change only together with a candidate's key.
+	narrow bool
 
 	// What was reported last.
 	begun   bool
@@ -91,12 +99,13 @@ type observer[T any] struct {
 	changed client.Revision
 }
 
-// run reads the election and follows its candidates. It returns nil when the loop wants no more.
-//
-// The records and the named successor need no watch, because they change only together with a candidate's key.
+// run reads the election and follows it. It returns nil when the loop wants no more.
 func (o *observer[T]) run(ctx context.Context) error {
 	e := o.election
-	conf := follow.Config{Key: e.keys.candidates(), Range: client.Prefix(), Read: e.read}
+	conf := follow.Config{Key: e.keys.candidates(), Range: client.Prefix(), Read: o.read}
+	if !o.narrow {
+		conf.Key, conf.Range = e.keys.all()
+	}
 	for batch, err := range follow.Changes(ctx, e.client, conf) {
 		if err != nil {
 			return err
@@ -113,6 +122,19 @@ func (o *observer[T]) run(ctx context.Context) error {
 	return nil
 }
 
+// read reads the election. A narrow observer continues at its revision while the store has that, so the denied watch makes it
+// miss nothing.
+func (o *observer[T]) read(ctx context.Context) (*client.GetResult, error) {
+	e := o.election
+	if o.narrow && o.roll != nil && e.client.Epoch() == o.epoch {
+		res, err := e.readAt(ctx, o.roll.revision, e.keys.candidates(), e.keys.records())
+		if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, client.ErrFutureRevision) {
+			return res, err
+		}
+	}
+	return e.read(ctx)
+}
+
 // update applies a read, or the events of one revision.
 func (o *observer[T]) update(ctx context.Context, u follow.Update) error {
 	if o.roll == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
@@ -123,7 +145,7 @@ func (o *observer[T]) update(ctx context.Context, u follow.Update) error {
 		return nil
 	}
 	o.roll.apply(u.Revision, u.Events)
-	if o.roll.needsRanking() {
+	if o.narrow && o.roll.needsRanking() {
 		if err := retry.Do(ctx, func() error { return o.readRanking(ctx) }); err != nil {
 			return err
 		}

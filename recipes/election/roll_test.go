@@ -182,4 +182,9 @@ func TestKeys(t *testing.T) {
 		require.Equal(t, wanted, k.concerns(key), key)
 	}
 	require.Equal(t, "svc/leader.req/17/", k.requests(17))
+	from, _ := k.all()
+	for _, key := range []string{k.candidate("1"), k.record("1"), k.next(), k.requests(1)} {
+		require.GreaterOrEqual(t, key, from)
+		require.Less(t, key, "svc/leader0")
+	}
 }

@@ -111,37 +111,3 @@ func TestRecreatedCluster(t *testing.T) {
 		require.ErrorIs(t, <-ended, context.Canceled)
 	})
 }
-
-// An observer that has fallen behind names past leaders by their records, and skips to the present if those are compacted.
-func TestObserverBehind(t *testing.T) {
-	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), servertest.One(t).Client()
-		next, stop := iter.Pull2(election.New[string](c, "job").Observe(ctx))
-		defer stop()
-		sees := func(ids ...string) {
-			t.Helper()
-			for _, id := range ids {
-				leader, err, _ := next()
-				require.NoError(t, err)
-				require.Equal(t, id, leader.ID)
-			}
-		}
-		lead := func(id string) *election.Leadership[string] {
-			l, err := election.New[string](c, "job", election.WithIdentity(id)).Campaign(ctx, id)
-			require.NoError(t, err)
-			return l
-		}
-		sees("")
-		require.NoError(t, lead("a").Resign(ctx))
-		require.NoError(t, lead("b").Resign(ctx))
-		sees("a", "", "b", "")
-
-		require.NoError(t, lead("c").Resign(ctx))
-		last := lead("d")
-		require.NoError(t, c.Compact(ctx, client.Revision(last.Term())))
-		sees("d")
-		require.NoError(t, last.Resign(ctx))
-		sees("")
-	})
-}

@@ -90,6 +90,9 @@ func (c *Claim) delete(clean bool) error {
 		if err != nil && (!retry.Temporary(err) || errors.Is(err, client.ErrNoSpace)) {
 			refusal := err
 			c.refusal.Store(&refusal)
+			if clean && c.spec.OnRelease != nil && errors.Is(err, client.ErrPermissionDenied) {
+				c.spec.Client.Logger().Warn("a release was denied; repeating it without its other writes, such as a hand-over", "key", c.Key(0), "err", err)
+			}
 			clean = false // the cluster may refuse only the operations of OnRelease, as a full store does
 		}
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"iter"
 	"maps"
 	"os"
 	"path/filepath"
@@ -133,8 +134,8 @@ func (r *roleRig) requireNoDenials() {
 	r.member.Elapse(2 * time.Second)
 	log, err := os.ReadFile(r.auditLog)
 	r.ok(err)
-	// The recipes do without these: the check for Kubernetes, and the trimming of other topics.
-	dispensable := []string{"/registry/", "shop/topics/"}
+	// The recipes do without these: the check for Kubernetes, the trimming of other topics, and an observer's single watch.
+	dispensable := []string{"/registry/", "shop/topics/", "shop/" + roleName + ".next"}
 	for line := range strings.Lines(string(log)) {
 		var entry struct{ Keys []struct{ Key string } }
 		r.ok(json.Unmarshal([]byte(line), &entry))
@@ -221,4 +222,54 @@ func TestNarrowingARoleInterruptsNothing(t *testing.T) {
 		observed()
 		r.requireNoDenials()
 	})
+}
+
+// An observer that has fallen behind names past leaders. Under a narrow role it reads their records, so it skips to the
+// present if those are compacted.
+func TestObserverBehind(t *testing.T) {
+	for name, role := range map[string]struct {
+		grants          []grant
+		afterCompaction []string
+	}{
+		"wide": {[]grant{{key: roleName, prefix: true}}, []string{"c", "", "d"}},
+		"narrow": {
+			[]grant{{key: roleName + "/", prefix: true}, {key: roleName + ".prio/", prefix: true}, {key: roleName + ".next"}},
+			[]string{"d"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				r := newRoleRig(t)
+				app := r.addUser("app", client.ReadWrite, []grant{{key: roleName, prefix: true}})
+				viewer := r.addUser("viewer", client.Read, role.grants)
+				next, stop := iter.Pull2(election.New[string](viewer, roleName).Observe(r.ctx))
+				defer stop()
+				sees := func(ids ...string) {
+					t.Helper()
+					for _, id := range ids {
+						leader, err, _ := next()
+						r.ok(err)
+						require.Equal(t, id, leader.ID)
+					}
+				}
+				lead := func(id string) *election.Leadership[string] {
+					l, err := election.New[string](app, roleName, election.WithIdentity(id)).Campaign(r.ctx, id)
+					r.ok(err)
+					return l
+				}
+				sees("")
+				r.ok(lead("a").Resign(r.ctx))
+				r.ok(lead("b").Resign(r.ctx))
+				sees("a", "", "b", "")
+
+				r.ok(lead("c").Resign(r.ctx))
+				last := lead("d")
+				r.member.Elapse(time.Second) // the events arrive
+				r.ok(r.root.Compact(r.ctx, client.Revision(last.Term())))
+				sees(role.afterCompaction...)
+				r.ok(last.Resign(r.ctx))
+				sees("")
+			})
+		})
+	}
 }
