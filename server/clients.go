@@ -85,6 +85,7 @@ func (s *server) serveClientPorts() error {
 	ext := s.cfg.Extensions
 	f.local, f.budget = rpc.NewLocal(), rpc.NewBudget(rpc.BudgetConfig{
 		Bytes: limits.ResponseBytes, MessageBytes: s.cfg.MaxRequestBytes + messageOverhead, Stopped: s.stopped, Logger: s.log,
+		Stopping:    s.stopping,
 		Applied:     func() uint64 { return s.store.Applied() }, // the store exists once calls are served
 		LeaseCounts: func() *state.LeaseCounts { return s.store.LeaseCounts() },
 		Watches:     limits.Watches, Leases: limits.Leases, Connections: s.security.gate.Capacity(),

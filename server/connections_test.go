@@ -180,6 +180,32 @@ func TestLoginAloneChargesItsConnection(t *testing.T) {
 	})
 }
 
+// etcd's client reopens a refused watch stream at once, and logs in each time.
+func TestWatchBeyondTheShareIsRefusedSlowly(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t, cheap, func(c *server.Config) { c.Limits.Connections = 10 })
+		s := secure(t, c)
+		var conn *grpc.ClientConn
+		for range 12 {
+			conn = server.Connect(t, c.Endpoints()[0])
+			_ = emptyTxn(s.user, conn)
+		}
+		untilRefusal := func(meanwhile func()) time.Duration {
+			began := time.Now()
+			watch, err := pb.NewWatchClient(conn).Watch(s.user)
+			require.NoError(t, err)
+			synctest.Wait()
+			meanwhile()
+			_, err = watch.Recv()
+			require.ErrorContains(t, err, "too many connections")
+			return time.Since(began)
+		}
+		require.Equal(t, 3*time.Second, untilRefusal(func() {}))
+		require.Less(t, untilRefusal(func() { c.Stop(0) }), time.Second)
+	})
+}
+
 func TestConnectionWithSeveralUsersIsChargedOnce(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

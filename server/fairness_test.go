@@ -33,10 +33,11 @@ func TestOutdatedPasswordDoesNotBlockItsUser(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, logIn("outdated"), "it is the user's password again")
 
-		for i := 0; i < 1000 && status.Code(err) != codes.ResourceExhausted; i++ {
+		for i := 0; i < 1000 && status.Code(err) != codes.Unavailable; i++ {
 			err = logIn(fmt.Sprint("guess ", i))
 		}
 		require.ErrorContains(t, err, "etcdserver: too many requests: too many wrong passwords from this address")
+		require.Equal(t, codes.Unavailable, status.Code(err), "etcd's client keeps the watch for which it logs in")
 	})
 }
 

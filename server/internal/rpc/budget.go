@@ -109,6 +109,8 @@ type BudgetConfig struct {
 	Applied func() uint64
 	// LeaseCounts returns the leases as of that entry. It must not block.
 	LeaseCounts func() *state.LeaseCounts
+	// Stopping is closed when the member begins to stop.
+	Stopping <-chan struct{}
 	// Stopped ends with the member.
 	Stopped context.Context
 	// Logger may be nil.

@@ -84,6 +84,7 @@ func (b *Budget) serveStream(ss grpc.ServerStream, info *grpc.StreamServerInfo, 
 		s.held = s.account.Load().Hold(s.kind)
 	}
 	if err := s.chargeConnection(s.account.Load(), info.FullMethod); err != nil {
+		s.delayRefusal()
 		return err
 	}
 	if info.IsClientStream {

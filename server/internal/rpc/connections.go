@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
@@ -19,6 +20,10 @@ import (
 
 // namedHolders is how many users the refusal of a connection names.
 const namedHolders = 3
+
+// watchRefusalDelay is how long a watch stream waits for the refusal of its connection. etcd's client reopens the stream
+// within 0.1 s, and logs in each time, which is a write.
+const watchRefusalDelay = 3 * time.Second
 
 // HasUsers reports whether the member serves calls and authentication is enabled.
 func (b *Budget) HasUsers() bool {
@@ -38,6 +43,24 @@ func (c *call) chargeConnection(a *account, method string) error {
 	return a.Refuse(admit.Connections, 1, status.Errorf(listener.RefusalCode(method),
 		"%v, and a user gets four fifths of what the others leave; %s: close unused clients, or raise the limit",
 		limit, c.budget.connectionHolders()))
+}
+
+// delayRefusal holds back the refusal of a watch stream, if its user has the memory for an open stream. Other streams do
+// not wait: a lease must be renewed on another member in time.
+func (s *stream) delayRefusal() {
+	if s.info.FullMethod != pb.Watch_Watch_FullMethodName {
+		return
+	}
+	err := s.admit(false)
+	if err != nil {
+		return
+	}
+	defer s.end()
+	select {
+	case <-time.After(watchRefusalDelay):
+	case <-s.ctx.Done():
+	case <-s.budget.cfg.Stopping:
+	}
 }
 
 // chargeLogin charges a connection to the user who has logged in on it. Without room, the user's next call is refused

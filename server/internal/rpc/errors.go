@@ -73,7 +73,7 @@ var wire = []struct{ from, to error }{
 	{state.ErrAuthOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{errInvalidToken, rpctypes.ErrGRPCInvalidAuthToken},
 	{auth.ErrBusy, overloaded(codes.Unavailable, auth.ErrBusy.Error())}, // etcd's client logs in to resume a watch
-	{auth.ErrThrottled, overloaded(codes.ResourceExhausted, auth.ErrThrottled.Error())},
+	{auth.ErrThrottled, overloaded(codes.Unavailable, auth.ErrThrottled.Error())},
 	{context.Canceled, rpctypes.ErrGRPCCanceled},
 	{context.DeadlineExceeded, rpctypes.ErrGRPCDeadlineExceeded},
 }
