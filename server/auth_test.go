@@ -283,8 +283,7 @@ func TestUsersAndWatches(t *testing.T) {
 		s.revoke(s.root, "c", "d")
 		_, err = s.members[0].Put(s.root, put("c", "secret"))
 		require.NoError(t, err)
-		_, err = w.Recv()
-		requireInterrupted(t, err, rpctypes.ErrPermissionDenied.Error())
+		requireInterrupted(t, endAfterProgress(t, w, 2), rpctypes.ErrPermissionDenied.Error())
 
 		w, err = m.Watch(s.user)
 		require.NoError(t, err)

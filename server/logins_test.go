@@ -27,7 +27,11 @@ func TestIdleStreamTakesAnotherWatch(t *testing.T) {
 			require.Equal(t, refused, response.Canceled, kind)
 
 			r.must(r.root.ChangePassword(r.ctx, "admin", "q"))
-			require.Error(t, receiveAny(s))
+			watchers := 2
+			if refused {
+				watchers = 1
+			}
+			require.Error(t, endAfterProgress(t, s, watchers))
 		})
 	}
 }

@@ -482,6 +482,10 @@ func (r *tokenRig) follow(method string, request proto.Message) func() error {
 		response := new(pb.WatchResponse) // of which another message leaves Canceled unset
 		err := s.RecvMsg(response)
 		assert.False(r, response.Canceled, method)
+		if err == nil && r.event.revokes && method == pb.Watch_Watch_FullMethodName {
+			assert.Empty(r, response.Events, "only the watcher's progress precedes the end")
+			return receiveAny(s)
+		}
 		return err
 	}
 }
@@ -631,4 +635,16 @@ func TestRootSavesASnapshotWithoutAQuorum(t *testing.T) {
 		_, err = snapshot.Recv()
 		require.NoError(t, err)
 	})
+}
+
+// endAfterProgress returns the end of a watch stream, which must follow a progress response for each of its watchers.
+func endAfterProgress(t *testing.T, w grpc.ClientStream, watchers int) error {
+	t.Helper()
+	for range watchers {
+		response := new(pb.WatchResponse)
+		require.NoError(t, w.RecvMsg(response))
+		require.Empty(t, response.Events)
+		require.False(t, response.Created || response.Canceled, "%v", response)
+	}
+	return receiveAny(w)
 }

@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -45,11 +44,13 @@ const (
 //go:linkname neverDone go.etcd.io/etcd/client/v3.valCtxCh
 var neverDone chan struct{}
 
-var clearNeverDone = sync.OnceValue(func() (found bool) {
-	found = neverDone != nil
+// clearNeverDone must run before any test has a client, which would read the variable.
+func clearNeverDone() {
+	if neverDone == nil {
+		panic("clientv3 no longer has valCtxCh")
+	}
 	neverDone = nil
-	return found
-})
+}
 
 // streamRig is a member in a bubble, with the users root and app. The programs of app can be paused.
 type streamRig struct {
@@ -68,7 +69,6 @@ type streamRig struct {
 }
 
 func newStreamRig(t *testing.T, row interruption) *streamRig {
-	require.True(t, clearNeverDone(), "clientv3 no longer has valCtxCh")
 	r := &streamRig{T: t}
 	r.cluster = servertest.One(t, func(c *server.Config) {
 		c.Auth.BcryptCost = 4
@@ -218,10 +218,12 @@ type follower struct {
 	err       error // why it gave up
 }
 
-func (r *streamRig) followEtcd(c *clientv3.Client) *follower {
+func (r *streamRig) followEtcd(c *clientv3.Client) *follower { return r.followEtcdFrom(c, 1) }
+
+func (r *streamRig) followEtcdFrom(c *clientv3.Client, revision int64) *follower {
 	f := new(follower)
 	go func() {
-		for response := range c.Watch(r.Context(), watchedKey, clientv3.WithRev(1)) {
+		for response := range c.Watch(r.Context(), watchedKey, clientv3.WithRev(revision)) {
 			f.err = response.Err()
 			for _, event := range response.Events {
 				f.revisions = append(f.revisions, event.Kv.ModRevision)

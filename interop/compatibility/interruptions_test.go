@@ -201,6 +201,103 @@ func runInterruption(r *streamRig, row interruption) {
 	require.Equal(r, streams, watches["JSON"].requests, "JSON watches")
 }
 
+// A watch resumes where it was interrupted, and not at its creation or its last event.
+func TestIdleWatchesResumeAtTheInterruption(t *testing.T) {
+	for name, happen := range map[string]func(*streamRig){
+		"password set":           (*streamRig).setPassword,
+		"other watch is revoked": func(r *streamRig) { r.must(r.root.RevokeRole(r.Context(), "app", "root")) },
+	} {
+		for _, compact := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, compacted %t", name, compact), func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) { interruptIdleWatches(newStreamRig(t, interruption{}), happen, compact) })
+			})
+		}
+	}
+}
+
+func interruptIdleWatches(r *streamRig, happen func(*streamRig), compact bool) {
+	r.must(r.root.GrantRole(r.Context(), "app", "root"))
+	app := r.etcdClient("app")
+	session, err := concurrency.NewSession(app)
+	r.must(err)
+	defer session.Orphan()
+	r.put("app/mutex/holder", "")
+	locked := make(chan error, 1)
+	go func() { locked <- concurrency.NewMutex(session, "app/mutex").Lock(r.Context()) }()
+	r.elapse(time.Second)
+	r.put(watchedKey, "before")
+	leaders := concurrency.NewElection(session, observedName).Observe(r.Context())
+	<-leaders
+	app.Watch(r.Context(), "other")
+	watches := map[string]*follower{"clientv3": r.followEtcdFrom(app, 0), "Latchkey": r.followOwn()}
+	if compact {
+		for range 3 {
+			r.put("unwatched", "")
+		}
+		_, err = app.Compact(r.Context(), r.written[0]+3)
+		r.must(err)
+	}
+	r.elapse(time.Second)
+
+	happen(r)
+	r.put(watchedKey, "after")
+	r.elapse(5 * time.Second)
+	for name, f := range watches {
+		require.NoError(r, f.err, name)
+		require.Equal(r, r.written[1:], f.revisions, name)
+	}
+	require.Equal(r, "after", string((<-leaders).Kvs[0].Value))
+	require.Empty(r, locked)
+	_, err = r.root.Delete(r.Context(), "app/mutex/holder")
+	r.must(err)
+	r.must(<-locked)
+}
+
+func TestWatchesLeaveARemovedMember(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newStreamRig(t, interruption{withoutAuth: true})
+		root := r.etcdClient("root")
+		removed := r.cluster.Add(false)
+		app := r.etcdClient("app")
+		app.SetEndpoints(r.cluster.Endpoints()[removed])
+		r.elapse(time.Second)
+		f := r.followEtcd(app)
+		r.put(watchedKey, "before")
+		r.elapse(time.Second)
+		app.SetEndpoints(r.cluster.Endpoints()...)
+		r.elapse(5 * time.Second)
+		_, err := root.MemberRemove(t.Context(), r.cluster.Member(removed).ID())
+		r.must(err)
+		r.put(watchedKey, "after")
+		r.elapse(10 * time.Second)
+		r.must(f.err)
+		require.Equal(t, r.written, f.revisions)
+		require.Greater(t, r.watchStreams.Load(), int64(1))
+	})
+}
+
+// A member without a quorum cannot tell whether it has missed the grant of a permission.
+func TestWatchIsNotDeniedWithoutAQuorum(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newStreamRig(t, interruption{withoutAuth: true, configure: func(_ *streamRig, c *server.Config) { c.Auth.TokenTTL = time.Hour }})
+		other := r.cluster.Add(false)
+		r.must(r.root.EnableAuth(t.Context()))
+		token, err := r.logInJSON()
+		r.must(err)
+		app := r.connect(clientv3.Config{Token: token})
+		r.revokeRole()
+		r.cluster.Stop(other)
+		r.elapse(5 * time.Second)
+		f := r.followEtcd(app)
+		require.ErrorContains(t, r.postJSON("/v3/watch", token, watchFrom(1), func(jsonResponse) {}), "stream interrupted")
+		r.elapse(time.Second)
+		r.must(f.err)
+		r.cluster.Restart(other)
+		r.elapse(10 * time.Second)
+		require.ErrorContains(t, f.err, "permission denied")
+	})
+}
+
 // A client that cannot log in again is refused at its next attempt.
 func TestRevokedTokenDoesNotReconnectForever(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	clearNeverDone()
 	testrun.TempInMemory()
 	interoptest.Main(m)
 }

@@ -109,7 +109,12 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 	s.sink.rights = &s.rights
 	s.sink.call = s.call
 	defer s.close()
-	return s.run(ctx, receive(&w.receivers, rpc, 0, func(r *pb.WatchRequest) *pb.WatchRequest { return r }), leaderless)
+	err := s.run(ctx, receive(&w.receivers, rpc, 0, func(r *pb.WatchRequest) *pb.WatchRequest { return r }), leaderless)
+	if s.rights.revoked {
+		// An idle watch would otherwise resume at its last event, which may have been compacted.
+		_ = stream.ReportDelivered(&s.sink) // the stream ends either way
+	}
+	return err
 }
 
 // watchStream is one call of the service; owned by the handler's goroutine.

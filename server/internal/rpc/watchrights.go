@@ -18,6 +18,7 @@ type watchRights struct {
 	stream  *watch.Stream   // whose watchers they are
 	changed <-chan struct{} // closed when users or roles have changed since the rights were looked at
 	id      auth.Identity   // the zero value while it is unknown
+	revoked bool            // judge has interrupted the stream
 }
 
 // creating returns the context in which the stream creates a watcher. A simple token expires only for lack of use, so it
@@ -79,6 +80,7 @@ func (r *watchRights) judge(ctx context.Context) error {
 	}
 	logDenial(ctx, slog.LevelInfo, denial{"interrupted a watch stream: its login or permissions have changed", r.id.User},
 		slog.String("err", err.Error()))
+	r.revoked = true
 	return interrupted(err)
 }
 
