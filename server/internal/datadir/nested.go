@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 )
@@ -19,4 +20,15 @@ func (l layout) nested() (dirs []string) {
 		}
 	}
 	return dirs
+}
+
+// checkFounding refuses to found an empty cluster around another data directory, which may have the data that is meant.
+func (l layout) checkFounding(seed Seed) error {
+	dirs := l.nested()
+	if seed.Joining || len(dirs) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %s has no member but contains the data directory %s, so no empty cluster is founded there; "+
+		"repeat the restore if one was interrupted, set data-dir to the inner directory to use its data, or move that away",
+		ErrForeignDataDir, l.root, dirs[0])
 }

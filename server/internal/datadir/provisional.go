@@ -43,6 +43,9 @@ func (d *Dir) recoverOrSeed(c Config, rec *Recovered) error {
 	if err != nil {
 		return err
 	}
+	if err := l.checkFounding(seed); err != nil {
+		return err
+	}
 	if err := storeSeed(l, seed); err != nil {
 		return err
 	}
