@@ -179,8 +179,8 @@ func TestMemberReplaceResumesAfterTheRemoval(t *testing.T) {
 		sh := &shell{t, c.Endpoints()[0]}
 		c.Stop(2)
 		require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
-		interrupt := func() (learner string) {
-			lines, stop := sh.begin("member", "replace", "m2")
+		interrupt := func(namespace string) (learner string) {
+			lines, stop := sh.begin("member", "replace", "m2", "--namespace", namespace)
 			for learner == "" {
 				require.True(t, lines.Scan())
 				_, learner, _ = strings.Cut(lines.Text(), "waiting for member ")
@@ -188,14 +188,43 @@ func TestMemberReplaceResumesAfterTheRemoval(t *testing.T) {
 			require.NotEqual(t, cmdutil.ExitOK, stop())
 			return strings.Fields(learner)[0]
 		}
-		sh.must("", "member", "remove", interrupt())
+		sh.must("", "member", "remove", interrupt("shop/"))
 		time.Sleep(pollPause) // ids derive from the clock, which stands still in a bubble
-		learner := interrupt()
+		learner := interrupt("mail/")
 		c.Restart(2)
 
 		code, out, errOut := sh.run("", "member", "replace", "m2")
 		require.Equal(t, cmdutil.ExitOK, code, errOut)
 		require.Equal(t, "Member "+learner+" (m2) has joined as a voter\n", out)
 		require.Empty(t, sh.must("", "get", "", "--prefix"))
+	})
+}
+
+// A learner refuses logins, and its peers do not report it in its first second.
+func TestMemberReplacePromotesALearnerThatRefusesTheLogin(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.LooseReconfigCheck = true }))
+		sh := &shell{t, c.Endpoints()[0]}
+		c.Stop(2)
+		require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+		lines, stop := sh.begin("member", "replace", "m2")
+		for !strings.Contains(lines.Text(), "waiting for member") {
+			require.True(t, lines.Scan())
+		}
+		require.NotEqual(t, cmdutil.ExitOK, stop())
+		sh.must("", "user", "add", "root:secret")
+		sh.must("", "user", "grant-role", "root", "root")
+		sh.must("", "auth", "enable")
+		c.Restart(2)
+		for !strings.Contains(sh.must("", "member", "list", "--user=root:secret"), "m2") {
+			time.Sleep(pollPause)
+		}
+
+		lines, stop = sh.begin("member", "replace", "m2", "--user=root:secret")
+		for lines.Scan() {
+			require.NotContains(t, lines.Text(), "removed member")
+		}
+		require.Equal(t, cmdutil.ExitOK, stop())
 	})
 }

@@ -24,7 +24,7 @@ start the member with an empty data directory and its settings unchanged, provid
 another member that runs. One that founded the cluster alone needs that list first, or it may found a second cluster.
 
 Repeating the command resumes it: until it has finished, the key latchkey.replace/NAME holds the peer URLs. A voter that
-runs is left as it is: stop it first to replace it. A learner is promoted, unless it stays down for 20 s. A name that
+runs is left as it is: stop it first to replace it. A learner is promoted if it runs, and replaced if not. A name that
 the cluster does not have needs --peer-urls, and is only added and promoted. A member that never got as far as to have
 a name is replaced by its id.`
 
@@ -52,6 +52,7 @@ func (a *app) memberReplace() *cobra.Command {
 			if i := slices.IndexFunc(urls, isBadPeerURL); i >= 0 {
 				return cmdutil.UsageErrorf("--peer-urls %q is not of the form http://HOST:PORT or https://HOST:PORT", urls[i])
 			}
+			a.IgnoreNamespace() // a later run must find the record
 			return a.WithClient(func(cl *client.Client) error {
 				r := &replacement{
 					cluster: cl, records: clusterRecords{cl}, responding: a.respondingMembers, notef: a.Notef,
@@ -95,32 +96,46 @@ func (a *app) respondingMembers(ctx context.Context, members []client.Member) (i
 		endpoints = append(endpoints, m.ClientURLs...)
 	}
 	var reached []string
-	for _, status := range a.statusesWithLeader(ctx, endpoints) {
+	for _, status := range a.respondingStatuses(ctx, endpoints, members) {
 		reached = append(reached, status.Endpoint)
 	}
 	// They are asked again, because they have had the time of the first round to notice a member that has just hung.
-	for _, status := range a.statusesWithLeader(ctx, reached) {
+	for _, status := range a.respondingStatuses(ctx, reached, members) {
 		ids = append(ids, status.MemberID)
 		ids = append(ids, status.Connected...)
 	}
 	return ids
 }
 
-// statusesWithLeader asks all endpoints at once, and leaves out those that fail or have no leader.
-func (a *app) statusesWithLeader(ctx context.Context, endpoints []string) []client.Status {
+// respondingStatuses asks all endpoints at once, and leaves out those that do not respond.
+func (a *app) respondingStatuses(ctx context.Context, endpoints []string, members []client.Member) []client.Status {
 	statuses := make([]client.Status, len(endpoints))
 	var asking sync.WaitGroup
 	for i, endpoint := range endpoints {
 		asking.Go(func() {
-			_ = a.WithEndpoint(endpoint, func(cl *client.Client) (err error) {
-				statuses[i], err = cl.Status(ctx, endpoint)
-				statuses[i].Endpoint = endpoint
-				return err
-			})
+			statuses[i] = a.respondingStatus(ctx, endpoint, members)
+			statuses[i].Endpoint = endpoint
 		})
 	}
 	asking.Wait()
-	return slices.DeleteFunc(statuses, func(s client.Status) bool { return s.Leader == 0 })
+	return slices.DeleteFunc(statuses, func(s client.Status) bool { return s.MemberID == 0 })
+}
+
+// respondingStatus returns the zero Status if the endpoint fails or has no leader. A learner serves no login, so its
+// refusal counts as the response of the learner that has this client URL.
+func (a *app) respondingStatus(ctx context.Context, endpoint string, members []client.Member) (status client.Status) {
+	err := a.WithEndpoint(endpoint, func(cl *client.Client) (err error) {
+		status, err = cl.Status(ctx, endpoint)
+		return err
+	})
+	if status.Leader != 0 {
+		return status
+	}
+	i := slices.IndexFunc(members, func(m client.Member) bool { return m.Learner && slices.Contains(m.ClientURLs, endpoint) })
+	if i >= 0 && err != nil && strings.Contains(err.Error(), "rpc not supported for learner") {
+		return client.Status{MemberID: members[i].ID}
+	}
+	return client.Status{}
 }
 
 // memberChanger is what a replacement needs of a client.
@@ -178,13 +193,6 @@ func (r *replacement) replace(ctx context.Context) (replaced, error) {
 		return r.promote(ctx, m.ID, members)
 	}
 	responding := r.responding(ctx, members)
-	if m.Learner && m.Name != "" && r.sharesURL(m) && !slices.Contains(responding, m.ID) {
-		done, err := r.promoteSilent(ctx, m.ID)
-		if !errors.Is(err, errStaysSilent) {
-			return done, err
-		}
-		responding = r.responding(ctx, members)
-	}
 	switch {
 	case ctx.Err() != nil:
 		return replaced{}, context.Cause(ctx)
@@ -241,18 +249,6 @@ func (r *replacement) removeRecords(ctx context.Context) {
 			_ = r.records.remove(ctx, name)
 		}
 	}
-}
-
-var errStaysSilent = errors.New("the learner does not respond")
-
-// promoteSilent tries to promote a learner that does not respond, and returns errStaysSilent after changePatience. It may
-// be the new member of an earlier run, which is restarting or which only the leader reaches: a learner serves no login.
-func (r *replacement) promoteSilent(ctx context.Context, id uint64) (replaced, error) {
-	r.notef("member %s (%s) is a learner and does not respond: it is promoted if it returns within %v, and replaced otherwise",
-		cmdutil.HexID(id), r.name, changePatience)
-	ctx, cancel := context.WithTimeoutCause(ctx, changePatience, errStaysSilent)
-	defer cancel()
-	return r.awaitPromotion(ctx, id)
 }
 
 // id returns the member id that was given in place of a name, or 0. Short names such as "a" are hexadecimal too.
@@ -365,10 +361,6 @@ func (r *replacement) tryExchange(ctx context.Context, old client.Member) (uint6
 func (r *replacement) promote(ctx context.Context, id uint64, members []client.Member) (replaced, error) {
 	r.notef("waiting for member %s at %s: start it with an empty data directory, and with an --initial-cluster that lists itself and %s",
 		cmdutil.HexID(id), strings.Join(r.urls, ","), r.others(members))
-	return r.awaitPromotion(ctx, id)
-}
-
-func (r *replacement) awaitPromotion(ctx context.Context, id uint64) (replaced, error) {
 	noted := ""
 	for {
 		members, err := r.tryPromote(ctx, id)

@@ -193,25 +193,18 @@ func TestReplacementByIDResumes(t *testing.T) {
 	})
 }
 
-func TestSilentLearnerIsReplacedOnlyIfItStaysDown(t *testing.T) {
+// etcd accepts the promotion of a learner that caught up before it stopped.
+func TestLearnerIsPromotedOnlyIfItResponds(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		for down, want := range map[time.Duration][]string{
-			0:                  {"promote"},
-			changePatience / 2: {"promote"},
-			changePatience * 2: {"remove", "add", "promote"},
-		} {
+		for responds, want := range map[bool][]string{true: {"promote"}, false: {"remove", "add", "promote"}} {
 			f := newFakeMembers()
 			f.members[2].Learner = true
-			began := time.Now()
-			f.fault = func(change string, _ bool) error {
-				if change == "promote" && time.Since(began) < down {
-					return client.ErrNotSupported
-				}
-				return nil
+			if responds {
+				f.responding = append(f.responding, 3)
 			}
 			require.NoError(t, f.replace(t, "c", nil))
-			require.Equal(t, want, f.changes, down)
+			require.Equal(t, want, f.changes)
 		}
 	})
 }

@@ -83,6 +83,9 @@ func (a *App) defaultEndpoints() []string {
 	return []string{DefaultEndpoint}
 }
 
+// IgnoreNamespace is for a command whose keys belong to the whole cluster.
+func (a *App) IgnoreNamespace() { a.namespace = "" }
+
 // UsePlain connects to endpoints without the namespace and TLS settings that the environment has for another cluster.
 func (a *App) UsePlain(endpoints []string) {
 	a.Endpoints, a.namespace, a.security = endpoints, "", security{insecure: true}
