@@ -14,8 +14,8 @@ groups:
           label_replace(up{job="latchkey"} == 0, "symptom", "no_response", "", "")
           or label_replace(etcd_network_active_peers{job="latchkey"} == 0, "symptom", "peer_away", "", "")
           or label_replace(
-            sum by (job) (up{job="latchkey"} unless on (job, instance) etcd_server_is_learner == 1)
-            <= floor(count by (job) (up{job="latchkey"} unless on (job, instance) etcd_server_is_learner == 1) / 2) + 1
+            sum by (job) (up{job="latchkey"} unless on (job, instance) last_over_time(etcd_server_is_learner[1d]) == 1)
+            <= floor(count by (job) (up{job="latchkey"} unless on (job, instance) last_over_time(etcd_server_is_learner[1d]) == 1) / 2) + 1
             and count by (job) (up{job="latchkey"}) > 1,
             "symptom", "majority_at_risk", "", "")
         for: 1m

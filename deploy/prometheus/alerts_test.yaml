@@ -290,3 +290,18 @@ tests:
               summary: "the prefix shop/ uses 80% of its quota"
               description: "Its queues and topics are refused at 90%, and its puts at 100%. Delete data, add workers, or raise the limit with latchkey quota set."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#prefix-full
+  - name: a stopped learner does not put the majority at risk
+    interval: 1m
+    input_series:
+      - {series: 'up{job="latchkey",instance="a"}', values: 1x20}
+      - {series: 'up{job="latchkey",instance="b"}', values: 1x20}
+      - {series: 'up{job="latchkey",instance="c"}', values: 1x15 0x4}
+      - {series: 'up{job="latchkey",instance="d"}', values: 1 0x19}
+      - {series: 'etcd_server_is_learner{job="latchkey",instance="d"}', values: 1 stale}
+    promql_expr_test:
+      - expr: count(ALERTS{symptom="majority_at_risk"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count(ALERTS{symptom="majority_at_risk"})
+        eval_time: 20m
+        exp_samples: [{labels: "{}", value: 1}]
