@@ -145,7 +145,7 @@ func (sw *sharedWatch) settle(v *view) {
 }
 
 func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
-	return retry.Loop(ctx, nil, func() error {
+	return retry.Loop(ctx, sw.logNoSpace, func() error {
 		for {
 			done, err := sw.tryStep(ctx, v)
 			v = nil
@@ -154,6 +154,13 @@ func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
 			}
 		}
 	})
+}
+
+// logNoSpace warns if a write is repeated because the store or the prefix is full.
+func (sw *sharedWatch) logNoSpace(err error) {
+	if errors.Is(err, client.ErrNoSpace) {
+		reporter.For(sw.client, sw.name).Warn("barrier waits for space", err)
+	}
 }
 
 // settleWithin is settle for a caller with a context. After an error a step may still be due.

@@ -92,7 +92,11 @@ func (j *joiner) run(ctx context.Context) error {
 		defer func() { <-sw.joining }()
 	}
 	var lost error
-	err := retry.Loop(ctx, func(err error) { j.obstacle.Store(&err) }, func() error {
+	trouble := func(err error) {
+		j.obstacle.Store(&err)
+		sw.logNoSpace(err)
+	}
+	err := retry.Loop(ctx, trouble, func() error {
 		err := retry.While(ctx, func(err error) bool { return errors.Is(err, errMoved) }, func() error {
 			err := j.try(ctx, false)
 			for errors.Is(err, errNoSlot) {

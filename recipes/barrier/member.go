@@ -242,7 +242,7 @@ func (m *member) arrive(ctx context.Context, a *pendingArrival) (arrived bool, e
 	ctx, cancel := m.watch.bind(ctx)
 	defer cancel()
 	var lost error
-	err = retry.Loop(ctx, nil, func() (err error) {
+	err = retry.Loop(ctx, m.watch.logNoSpace, func() (err error) {
 		for arrived, err = m.tryArrive(ctx, a); errors.Is(err, errMoved); {
 			arrived, err = m.tryArrive(ctx, a)
 		}

@@ -41,12 +41,12 @@ func (a *App) Warnings() *slog.Logger {
 // Outages is Warnings for a command that reports everything else in its own words.
 func (a *App) Outages() *slog.Logger { return slog.New(outageLog{a.Warnings().Handler()}) }
 
-// outageLog passes on only the client's "cluster lost", "cluster is still lost" and "cluster regained", and the warning
-// about an instance's wildcard address.
+// outageLog passes on only the client's "cluster lost", "cluster is still lost" and "cluster regained", and the warnings
+// about an instance's wildcard address and a barrier's wait for space.
 type outageLog struct{ slog.Handler }
 
 func (h outageLog) Handle(ctx context.Context, r slog.Record) error {
-	if !strings.HasPrefix(r.Message, "cluster ") && !strings.HasPrefix(r.Message, "instance address ") {
+	if !strings.HasPrefix(r.Message, "cluster ") && !strings.HasPrefix(r.Message, "instance address ") && r.Message != "barrier waits for space" {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

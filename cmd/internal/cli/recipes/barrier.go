@@ -188,7 +188,7 @@ func newBarrierEnter(a *app) *cobra.Command {
 // runInside runs a command inside a barrier. It returns an ExitCode for all but success.
 func (a *app) runInside(ctx context.Context, name string, argv []string, o enterOptions) (err error) {
 	stopping := newStopTime(o.ttl, o.grace)
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total()})
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total(), Logger: a.Outages()})
 	if err != nil {
 		return err
 	}
