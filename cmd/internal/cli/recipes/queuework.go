@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/push"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -30,6 +32,9 @@ Each failed attempt gets a line on standard error, and the job keeps the end of 
 command cannot be started at all, no job fails: the worker exits with 127 (not found) or 126 (not executable).
 
 ` + pushLong
+
+// settleTime is how long a worker may take after its drain to store the ends of its jobs.
+const settleTime = 2 * time.Second
 
 // workFlags are the flags of work.
 type workFlags struct {
@@ -82,7 +87,7 @@ func (f workFlags) queueOptions() []queue.Option {
 }
 
 func (f workFlags) runOptions() []queue.RunOption {
-	// runJobs limits the drain itself, because the queue's limit would also count from the end of --max.
+	// runJobs and closeAfterDrain limit the drain, because the queue's limit would also count from the end of --max.
 	opts := []queue.RunOption{queue.WithConcurrency(f.concurrency), queue.WithDrainTimeout(math.MaxInt64)}
 	if f.prefetch > 0 {
 		opts = append(opts, queue.WithPrefetch(f.prefetch))
@@ -109,10 +114,14 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 	if w.endpoint != nil && !w.awaitReachable(ctx) {
 		return nil
 	}
+	var attempts sync.RWMutex // each running attempt has a read lock
+	working, done := context.WithCancel(context.WithoutCancel(ctx))
+	defer done()
+	defer context.AfterFunc(ctx, func() { w.closeAfterDrain(working, flags.drain, &attempts) })()
 	var started atomic.Int64
 	return w.serve(ctx, func(joined membership) error {
 		for { // the job that reached --max may not have been sent, or may have been stopped by an outage
-			err := w.runJobs(joined, q, flags, &started)
+			err := w.runJobs(joined, q, flags, &started, &attempts)
 			switch {
 			case err != nil && !errors.Is(err, context.Canceled):
 				return err
@@ -125,11 +134,24 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 	})
 }
 
+// closeAfterDrain closes the client once the drain and the attempts are over, unless ctx ends first. That ends the
+// queue's own waits, such as for space.
+func (w *worker) closeAfterDrain(ctx context.Context, drain time.Duration, attempts *sync.RWMutex) {
+	if !backoff.Sleep(ctx, drain) {
+		return
+	}
+	attempts.Lock()
+	defer attempts.Unlock()
+	if backoff.Sleep(ctx, settleTime) {
+		_ = w.client.Close() // work closes it too, and reports the error
+	}
+}
+
 // errMaxReached ends a worker that has started --max jobs, even if it would otherwise join again after a pause.
 var errMaxReached = errors.New("--max is reached")
 
 // runJobs works on the queue until the membership ends, or --max jobs have started.
-func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFlags, started *atomic.Int64) error {
+func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFlags, started *atomic.Int64, attempts *sync.RWMutex) error {
 	claiming, stop := context.WithCancel(joined.ctx)
 	defer stop()
 	drained, cut := context.WithCancel(context.Background())
@@ -149,6 +171,8 @@ func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFl
 				return queue.Snooze(0) // left for other workers
 			}
 		}
+		attempts.RLock()
+		defer attempts.RUnlock()
 		ctx, end := context.WithCancelCause(handler)
 		defer end(nil)
 		defer context.AfterFunc(drained, func() { end(errDrained) })()

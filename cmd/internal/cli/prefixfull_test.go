@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+func TestBarrierEnterSaysThatItWaitsForSpace(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "quota", "set", "a/", "1")
+		lines, stop := sh.begin("barrier", "enter", "start", "--count=2", "--namespace=a/", "--wait=10s", "--", "true")
+		defer stop()
+		require.True(t, lines.Scan())
+		require.Contains(t, lines.Text(), "barrier waits for space")
+	})
+}
+
+func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		sh := &shell{t, cluster.Endpoints()[0]}
+		sh.must("", "quota", "set", "a/", "1MiB")
+		sh.must("", "queue", "push", "mail", "job", "--namespace=a/")
+		running, started := context.WithCancel(t.Context())
+		l := memnet.Listen(t)
+		handler := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			started()
+			<-t.Context().Done()
+		})}
+		go func() { _ = handler.Serve(l) }() // it ends with Close
+		defer handler.Close()
+		_, stop := sh.begin("queue", "work", "mail", "--namespace=a/", "--drain=5s", "--url=http://"+l.Addr().String())
+		<-running.Done()
+
+		c := cluster.Client()
+		session, err := c.Session(t.Context())
+		require.NoError(t, err)
+		for i := 0; err == nil && i < 100; i++ {
+			_, err = c.Put(client.WithReserve(t.Context()), fmt.Sprint("a/", i), make([]byte, 256<<10), client.WithLease(session.ID()))
+		}
+		require.ErrorIs(t, err, client.ErrNoSpace)
+
+		defer time.AfterFunc(time.Minute, func() { sh.run("", "quota", "remove", "a/") }).Stop() // ends a worker that still waits
+		began := time.Now()
+		stop()
+		require.InDelta(t, 7, time.Since(began).Seconds(), 2)
+		require.Equal(t, 1, strings.Count(sh.must("", "queue", "list", "mail", "--namespace=a/"), "\n"))
+	})
+}
