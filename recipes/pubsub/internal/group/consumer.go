@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -165,6 +166,12 @@ func (c *consumer) consume() error {
 	if err := slot.Put(c.reading, cursor.Encode()); err != nil {
 		return err
 	}
+	var drainBegan atomic.Pointer[time.Time]
+	slot.OnNoSpace = func() { // space is awaited no longer than the handlers
+		if began := drainBegan.Load(); began != nil && time.Since(*began) >= m.DrainTimeout {
+			c.stopWriting()
+		}
+	}
 	c.mu.Lock()
 	c.slot, c.window = slot, window{found: *found, cursor: cursor, bytesMax: windowsBytes / m.topic.Partitions}
 	c.mu.Unlock()
@@ -176,6 +183,7 @@ func (c *consumer) consume() error {
 	c.serving.Go(c.reportBlocked)
 	err = c.read(found, opened)
 	c.stopReading()
+	drainBegan.Store(new(time.Now()))
 	c.drain()
 	failure := c.failure()
 	// A commit in flight must be resolved before the last one.

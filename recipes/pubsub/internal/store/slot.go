@@ -15,6 +15,9 @@ import (
 // A write that is refused returns [ErrNoTopic] if the incarnation is gone. Otherwise it returns [ErrTaken] if the slot
 // has no guard, [ErrLost] if the guard does not hold, and [ErrMoved] if it does.
 type Slot struct {
+	// OnNoSpace, if set, is called before a write waits for space.
+	OnNoSpace func()
+
 	topic *Topic
 	key   string
 	guard []client.Compare
@@ -59,6 +62,9 @@ func (s *Slot) try(ctx context.Context, also []client.Compare, ops ...client.Op)
 		res, err = s.topic.Client.Txn().InEpoch(s.topic.Epoch).If(s.compares()...).If(also...).
 			Then(ops...).Else(client.OpGet(s.key)).Commit(client.WithReserve(ctx))
 		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
+		if s.OnNoSpace != nil && errors.Is(err, client.ErrNoSpace) {
+			s.OnNoSpace()
+		}
 		return err
 	})
 	return res, uncertain, err
