@@ -29,7 +29,7 @@ type RawJob struct {
 	Group    string
 	Priority int
 	Header   map[string]string
-	// LastError is the error of the last failed run.
+	// LastError is the error of the last failed run. Runs that fail while a prefix quota is 90 % full do not set it.
 	LastError string
 
 	attempt *worker.Attempt // see state

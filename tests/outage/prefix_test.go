@@ -311,7 +311,7 @@ func TestWorkerWithoutAReserveLogsThePrefix(t *testing.T) {
 	})
 }
 
-// A packed job that fails gets a key of its own, so the retries of a full queue can need more than the whole reserve.
+// A packed job that fails gets a key of its own, so the dead letters of a full queue can need more than the whole reserve.
 func TestRetriesLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -324,7 +324,7 @@ func TestRetriesLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 			if repaired.Load() {
 				return nil
 			}
-			return queue.Retry(errors.New(strings.Repeat("x", 1000)), 10*time.Second)
+			return queue.Discard(errors.New(strings.Repeat("x", 1000)))
 		})
 		s.member.Elapse(5 * time.Second)
 		require.InEpsilon(t, prefixBytes+reserveBytes/4*3, s.used(), 0.05)

@@ -20,17 +20,24 @@ const (
 	startsMax = 1024
 )
 
-// record counts an attempt in the tally, and adds it to the job's history if it has failed.
+// record counts an attempt in the tally, and adds it to the job's history if it has failed. At a full prefix a retry
+// stores neither that nor its error: those of a whole backlog would use up the reserve that the queue needs to drain.
 func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, err error) {
 	m := j.member
+	history := j.item.History
 	if err == nil {
 		m.conf.Store.Tally.Succeed(began.Add(took), time.UnixMilli(j.item.Enqueued))
 	} else if outcome := j.outcome(end, err); outcome == hooks.Retry || outcome == hooks.Dead {
 		m.conf.Store.Tally.Fail(began.Add(took), j.item.Job, end.Error)
-		j.item.History = j.item.History.With(schema.Attempt{
+		history = history.With(schema.Attempt{
 			Started: began.UnixMilli(), Took: took.Milliseconds(), Worker: fmt.Sprintf("%s:%d", m.host, os.Getpid()), Error: end.Error,
 		})
 	}
+	if end != nil && end.Kind == scheduler.Retry && m.space.PrefixFull(m.ctx, len(history)+len(end.Error)) {
+		end.Error = ""
+		return
+	}
+	j.item.History = history
 }
 
 // repeat counts and reports a call or commit that is repeated without counting an attempt.
