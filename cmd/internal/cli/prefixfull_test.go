@@ -56,7 +56,7 @@ func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
 		defer time.AfterFunc(time.Minute, func() { sh.run("", "quota", "remove", "a/") }).Stop() // ends a worker that still waits
 		began := time.Now()
 		stop()
-		require.InDelta(t, 7, time.Since(began).Seconds(), 2)
+		require.InDelta(t, 15, time.Since(began).Seconds(), 2, "the drain and one TTL")
 		require.Equal(t, 1, strings.Count(sh.must("", "queue", "list", "mail", "--namespace=a/"), "\n"))
 	})
 }

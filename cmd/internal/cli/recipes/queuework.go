@@ -33,9 +33,6 @@ command cannot be started at all, no job fails: the worker exits with 127 (not f
 
 ` + pushLong
 
-// settleTime is how long a worker may take after its drain to store the ends of its jobs.
-const settleTime = 2 * time.Second
-
 // workFlags are the flags of work.
 type workFlags struct {
 	workerFlags
@@ -117,7 +114,7 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 	var attempts sync.RWMutex // each running attempt has a read lock
 	working, done := context.WithCancel(context.WithoutCancel(ctx))
 	defer done()
-	defer context.AfterFunc(ctx, func() { w.closeAfterDrain(working, flags.drain, &attempts) })()
+	defer context.AfterFunc(ctx, func() { w.closeAfterDrain(working, flags, &attempts) })()
 	var started atomic.Int64
 	return w.serve(ctx, func(joined membership) error {
 		for { // the job that reached --max may not have been sent, or may have been stopped by an outage
@@ -134,15 +131,15 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 	})
 }
 
-// closeAfterDrain closes the client once the drain and the attempts are over, unless ctx ends first. That ends the
-// queue's own waits, such as for space.
-func (w *worker) closeAfterDrain(ctx context.Context, drain time.Duration, attempts *sync.RWMutex) {
-	if !backoff.Sleep(ctx, drain) {
+// closeAfterDrain closes the client one TTL after the drain and the attempts are over, unless ctx ends first. That ends the
+// queue's wait for space. It cuts no wait for the cluster short, since the session survives no longer outage.
+func (w *worker) closeAfterDrain(ctx context.Context, flags workFlags, attempts *sync.RWMutex) {
+	if !backoff.Sleep(ctx, flags.drain) {
 		return
 	}
 	attempts.Lock()
 	defer attempts.Unlock()
-	if backoff.Sleep(ctx, settleTime) {
+	if backoff.Sleep(ctx, flags.ttl) {
 		_ = w.client.Close() // work closes it too, and reports the error
 	}
 }
