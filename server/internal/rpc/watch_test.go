@@ -325,6 +325,24 @@ func TestWatchFragments(t *testing.T) {
 	})
 }
 
+// etcd's client assembles one response at a time.
+func TestFragmentsOfTwoWatchersDoNotInterleave(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := startWatch(t, WatchConfig{RequestBytes: 1})
+		c := m.open()
+		for id := range int64(2) {
+			c.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), WatchId: id + 1, Fragment: true})
+		}
+		large := strings.Repeat("v", 300_000)
+		m.apply(putAll(map[string]string{"a": large, "b": large}, "a", "b"))
+		for range 2 {
+			first := c.recv()
+			require.True(t, first.Fragment)
+			require.Equal(t, first.WatchId, c.recv().WatchId)
+		}
+	})
+}
+
 func fragmentsOf(r *pb.WatchResponse, limit int) (fragments []*pb.WatchResponse) {
 	if proto.Size(r) < limit || len(r.Events) < 2 {
 		return []*pb.WatchResponse{r}

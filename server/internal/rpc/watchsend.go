@@ -93,8 +93,21 @@ func (s *watchSink) Events(b *watch.Batch) error {
 	if !b.Fragment {
 		return s.sendAll(header, ids, b.Events, false)
 	}
-	for events := b.Events; len(events) > 0; {
-		n := s.fragment(len(header)+idBytes(ids), events, len(events) == len(b.Events))
+	if s.shared {
+		return s.sendFragments(header, ids, b.Events)
+	}
+	for one := range slices.Chunk(ids, 1) { // etcd's client assembles one response at a time
+		if err := s.sendFragments(header, one, b.Events); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendFragments sends one response, in fragments if it is large.
+func (s *watchSink) sendFragments(header []byte, ids []int64, all [][]byte) error {
+	for events := all; len(events) > 0; {
+		n := s.fragment(len(header)+idBytes(ids), events, len(events) == len(all))
 		if err := s.sendAll(header, ids, events[:n], n < len(events)); err != nil {
 			return err
 		}

@@ -2,7 +2,8 @@ package watch
 
 // ReportDelivered tells each watcher the revision up to which it has been sent all events, so that its client resumes there.
 // It sends no event, and may follow a Step that the sink has failed. Watchers whose events that Step was about to send are
-// told nothing: they may have got some of them.
+// told nothing: they may have got some of them. No watcher is told the revision of its last event, because etcd's client 3.5.7
+// resumes at a reported revision and would get that event again.
 func (s *Stream) ReportDelivered(sink Sink) error {
 	dispatched := s.hub.dispatched.Load() // first, so that the queue has everything up to it
 	unsent := s.firstUnsent()
@@ -15,7 +16,7 @@ func (s *Stream) ReportDelivered(sink Sink) error {
 			next = min(next, rev)
 		}
 		delivered := max(next, w.from) - 1
-		if len(g.batch) > 0 || delivered < w.floor {
+		if len(g.batch) > 0 || delivered < w.floor || delivered <= w.lastEvent {
 			continue
 		}
 		if err := sink.Progress(id, delivered); err != nil {

@@ -47,3 +47,27 @@ func TestReportDeliveredStopsBeforeUnsentEvents(t *testing.T) {
 	require.NoError(t, s.ReportDelivered(sink))
 	require.Equal(t, withholding{idle: 6, lost: 4}, sink)
 }
+
+// accepting is a withholding that takes events.
+type accepting struct{ withholding }
+
+func (accepting) Events(*Batch) error { return nil }
+
+func TestReportDeliveredOmitsTheRevisionOfTheLastEvent(t *testing.T) {
+	w := newWorld(1<<20, new(defaultLimits()))
+	s := w.hub.NewStream()
+	defer s.Close()
+	_, _, err := s.Create(Request{ID: 1, Range: Range{Start: "a"}})
+	require.NoError(t, err)
+	sink := accepting{withholding{}}
+	reportAfter := func(key string) withholding {
+		w.apply(put(key, ""))
+		w.hub.dispatchAll()
+		_, err := s.Step(sink)
+		require.NoError(t, err)
+		require.NoError(t, s.ReportDelivered(sink))
+		return sink.withholding
+	}
+	require.Empty(t, reportAfter("a"))
+	require.Equal(t, withholding{1: 3}, reportAfter("other"))
+}

@@ -19,11 +19,12 @@ type watcher struct {
 	from int64
 	// floor is the lowest revision that a progress report to this watcher may have: the start that it asked for, and
 	// what it has been told of already, while it was reading ahead of the dispatcher.
-	floor   int64
-	group   *group
-	index   int32 // in group.watchers
-	bytes   int32 // its Request's
-	variant variant
+	floor     int64
+	lastEvent int64 // no event that it was sent has a higher revision
+	group     *group
+	index     int32 // in group.watchers
+	bytes     int32 // its Request's
+	variant   variant
 	// progress asks for periodic reports; sent notes that events went out since the last of them was due.
 	progress, sent bool
 }

@@ -163,6 +163,7 @@ func (s *Stream) send(sink Sink, sc *scratch, watchers []*watcher, events []*pay
 			continue
 		}
 		w.sent = true
+		w.lastEvent = last
 		sc.ids[w.variant] = append(sc.ids[w.variant], w.id)
 	}
 	for v, ids := range sc.ids {
@@ -184,6 +185,7 @@ func (s *Stream) sendTail(sink Sink, sc *scratch, w *watcher, events []*payload,
 		return nil
 	}
 	w.sent = true
+	w.lastEvent = events[len(events)-1].rev()
 	return s.sendTo(sink, sc, []int64{w.id}, w.variant, events, rev)
 }
 
