@@ -344,12 +344,14 @@ func useRequests(r *roleRig, a, b *client.Client) {
 	ctx, stop := context.WithCancel(r.ctx)
 	defer stop()
 	stopped := r.start(func() error {
+		//lint:ignore SA1019 The manual has a role for request and reply.
 		err := pubsub.NewService[int, int](a, roleName).Serve(ctx, func(_ context.Context, n int) (int, error) { return n, nil })
 		if ctx.Err() != nil {
 			return nil
 		}
 		return err
 	})
+	//lint:ignore SA1019 The manual has a role for request and reply.
 	r.ok(errOf(pubsub.Request(r.ctx, pubsub.NewService[int, int](b, roleName), 1)))
 	stop()
 	stopped()
