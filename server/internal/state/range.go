@@ -47,12 +47,42 @@ func (r *reader) rangeKeys(q *pb.RangeRequest, a Allowance) (*pb.RangeResponse, 
 
 // countAt returns the number of keys in the range at revision rev.
 func (r *reader) countAt(b bounds, rev int64) int {
+	live := r.count(b)
 	if rev == r.revision {
-		return r.count(b)
+		return live
+	}
+	if added, ok := r.addedSince(b, rev, live); ok {
+		return live - added
 	}
 	n := 0
 	r.ascendAt(b, rev, func(*Version, int) bool { n++; return true })
 	return n
+}
+
+// addedSince returns the keys that were created in the range after revision rev, less those that were deleted. It
+// returns false if the store's events since then are more than limit, or not all in memory.
+func (r *reader) addedSince(b bounds, rev int64, limit int) (added int, ok bool) {
+	if r.history.First() > rev+1 {
+		return 0, false
+	}
+	for e := range r.history.From(rev + 1) {
+		if limit == 0 {
+			return 0, false
+		}
+		limit--
+		v := e.Version
+		if v.Key < b.from || b.above(v.Key) {
+			continue
+		}
+		i := v.at(v.Mod)
+		if !v.record(i).deleted() {
+			added++
+		}
+		if i > 0 && !v.record(i-1).deleted() {
+			added--
+		}
+	}
+	return added, true
 }
 
 // selectLive offers the live versions of the range to s until it has enough, and returns the number of keys in the range.
@@ -73,8 +103,8 @@ func (r *reader) selectLive(b bounds, s *selection) int {
 	return r.count(b)
 }
 
-// selectAt is selectLive at an older revision. It walks the whole range, since nobody counted the keys of that time, but
-// loads only the versions that s asks for.
+// selectAt is selectLive at an older revision. It loads only the versions that s asks for, but in the reverse order it
+// walks the whole range.
 func (r *reader) selectAt(b bounds, rev int64, s *selection) (count int, err error) {
 	type place struct {
 		newest *Version
@@ -89,14 +119,16 @@ func (r *reader) selectAt(b bounds, rev int64, s *selection) (count int, err err
 	}
 	r.ascendAt(b, rev, func(newest *Version, i int) bool {
 		count++
-		switch {
-		case s.reverse:
+		if s.reverse {
 			places = append(places, place{newest, i})
-		case open:
+		} else {
 			open = offer(newest, i)
 		}
-		return err == nil
+		return open
 	})
+	if !open && err == nil {
+		return r.countAt(b, rev), nil
+	}
 	for k := len(places) - 1; k >= 0 && open; k-- {
 		open = offer(places[k].newest, places[k].i)
 	}
