@@ -13,6 +13,8 @@
 //	go run ./bench -scenario cut -trials 20         # the leader's packets to members are lost
 //	go run ./bench -scenario stress -pairs 1        # a sweep of rates, mass expiry, a follower's return
 //	go run ./bench -scenario h2load,soak -pairs 1   # a client in C; half an hour of load a side
+//	go run ./bench -scenario large -size 400,4096   # an operator's tasks on stores of so many MiB
+//	go run ./bench -scenario large -size 8448 -members 1
 //
 // # Scenarios
 //
@@ -33,6 +35,33 @@
 //
 // A fault is seen by a client that writes 1,000 times a second, watches what it
 // writes, and holds a lock.
+//
+// # Large stores
+//
+// The scenario "large" runs once for each -size and side, one cluster at a time, with
+// default settings but for the quota. It refuses a size that the free memory or disk
+// cannot hold, and stops if memory runs out nevertheless. Its steps are:
+//
+//	fill     64 callers put values of 16 KiB
+//	restart  kill -9 of a follower, until it serves a linearizable read again
+//	backup   a snapshot is read from the leader
+//	hash     all members hash one revision, and must agree
+//	compact  a tenth of the keys is deleted, and compacted physically
+//	refill   that tenth is written again
+//	replace  a follower is killed and removed; an empty learner joins and is promoted
+//
+// During each step and for a second after it, an official client of all voters writes
+// 2 MiB/s and holds a lock. A write that fails is repeated, and its wait includes that.
+// The lock is lost if the store does not confirm it afterwards, or if its lease of 10 s
+// was not renewed for that long. Memory is that of the largest member, sampled ten times
+// a second. -logs keeps the members' logs, and -json has the time of each longest wait.
+//
+// The report says whether these requirements held: no lost lock, no election, no wait
+// over a second, and at most one snapshot in a step; with several sizes, at most twelve
+// times the time and memory for ten times the data. Only a failed step changes the exit code.
+//
+// A single member is not replaced. Its restart is an outage, of which the only
+// requirement is that the store keeps the lock.
 //
 // # Method
 //

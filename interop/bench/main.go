@@ -27,6 +27,7 @@ type options struct {
 	scenarios []scenario
 	scales    []scaleScenario
 	faults    []fault
+	sizes     []int64 // of the scenario large, in bytes; empty if it is not run
 	kinds     []harness.Kind
 	pairs     int
 	trials    int
@@ -40,6 +41,7 @@ type options struct {
 	binaries  map[harness.Kind]string // empty for a build of this checkout
 	jsonPath  string
 	profiles  string
+	logs      string
 	delays    harness.Delays
 }
 
@@ -74,6 +76,9 @@ func run(ctx context.Context, args []string) error {
 		}
 		return err
 	}
+	if err := checkLarge(opts); err != nil {
+		return err
+	}
 	report := &Report{
 		Machine:  describeMachine(opts.delays),
 		Versions: make(map[string]string),
@@ -87,7 +92,7 @@ func run(ctx context.Context, args []string) error {
 		}
 	}
 	err = measureAll(ctx, opts, report)
-	if len(report.Runs)+len(report.Failovers)+len(report.Scales) > 0 {
+	if len(report.Runs)+len(report.Failovers)+len(report.Scales)+len(report.Large) > 0 {
 		err = errors.Join(err, report.write(os.Stdout))
 	}
 	if opts.jsonPath != "" {
@@ -108,7 +113,7 @@ func scenarioNames() []string {
 	for _, f := range faults {
 		names = append(names, f.name)
 	}
-	names = append(names, scaleGroup, stressGroup)
+	names = append(names, scaleGroup, stressGroup, largeName)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}
@@ -116,7 +121,6 @@ func scenarioNames() []string {
 }
 
 func parse(args []string) (*options, error) {
-	names := scenarioNames()
 	o := &options{}
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	list := fs.String("scenario", groups[0].name+","+failoverName, "`list` of scenarios and groups of them, comma separated")
@@ -129,6 +133,8 @@ func parse(args []string) (*options, error) {
 	fs.IntVar(&o.rate, "rate", 0, "start so many calls a second whatever the answers; 0 for each client's next after its last")
 	fs.IntVar(&o.members, "members", 3, "members of each cluster")
 	fs.Float64Var(&o.scale, "scale", 1, "`factor` for the numbers of the scenarios of scale")
+	sizes := fs.String("size", "400", "`list` of sizes for the scenario large, in MiB, comma separated")
+	fs.StringVar(&o.logs, "logs", "", "keep the members' logs of the scenario large in this existing `directory`")
 	fs.StringVar(&o.jsonPath, "json", "", "write everything measured to this `file`")
 	fs.StringVar(&o.profiles, "profile", "", "write profiles of latchkey's members to this `directory`: of the CPU over all scenarios, and of the memory after them")
 	cloud := fs.Bool("cloud", false, "the cloud profile: add 2 ms to each sync, and 1 ms to each round trip between members")
@@ -165,8 +171,14 @@ func parse(args []string) (*options, error) {
 		switch {
 		case fault >= 0:
 			o.faults = append(o.faults, faults[fault])
+		case name == largeName:
+			parsed, err := parseSizes(*sizes)
+			if err != nil {
+				return nil, err
+			}
+			o.sizes = parsed
 		case len(found)+len(scales) == 0:
-			return nil, fmt.Errorf("-scenario: no %q; there are %s", name, strings.Join(names, ", "))
+			return nil, fmt.Errorf("-scenario: no %q; there are %s", name, strings.Join(scenarioNames(), ", "))
 		}
 	}
 	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.rate < 0 || o.scale <= 0 {
@@ -191,7 +203,7 @@ func measureAll(ctx context.Context, o *options, r *Report) error {
 			return err
 		}
 	}
-	return nil
+	return measureLarge(ctx, o, r)
 }
 
 // startAll starts one fresh cluster of each kind.

@@ -33,6 +33,7 @@ type Report struct {
 	Memory    []Memory          `json:"memory"`
 	Failovers []Failover        `json:"failovers"`
 	Scales    []*Scale          `json:"scales"`
+	Large     []*Large          `json:"large"`
 	Pairs     int               `json:"pairs"`
 	Window    time.Duration     `json:"window_ns"`
 }
@@ -93,6 +94,7 @@ func (r *Report) write(w io.Writer) error {
 	if err := errors.Join(r.writeRates(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
 		return err
 	}
+	r.writeLarge(w)
 	r.writeNoise(w)
 	return nil
 }

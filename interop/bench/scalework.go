@@ -42,11 +42,16 @@ var scaleFlags = map[harness.Kind][]string{
 
 // each calls work for 0 to n-1 on the workers, and ends with the first error.
 func (s *scaleRun) each(ctx context.Context, n int, work func(ctx context.Context, worker, i int) error) error {
+	return inParallel(ctx, scaleWorkers, n, work)
+}
+
+// inParallel calls work for 0 to n-1 on so many goroutines, and ends with the first error.
+func inParallel(ctx context.Context, workers, n int, work func(ctx context.Context, worker, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next atomic.Int64
 	var wg sync.WaitGroup
-	for worker := range scaleWorkers {
+	for worker := range workers {
 		wg.Go(func() {
 			for {
 				i := int(next.Add(1)) - 1

@@ -32,6 +32,7 @@ type Config struct {
 	Flags   []string // further flags, the same for every member
 	Env     []string // further environment, "KEY=value"
 	Dir     string   // parent of the data directories; a fresh temporary one when empty
+	LogDir  string   // if set, each founding member's stderr is appended to NAME.log in this directory
 	// Founding are the flags by which the members find each other. When empty,
 	// each is told who they are.
 	Founding []string
@@ -111,6 +112,9 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 		}
 		if cfg.Disks {
 			m.disk = &disk{delay: cfg.Delays.Sync}
+		}
+		if cfg.LogDir != "" {
+			m.logPath = filepath.Join(cfg.LogDir, m.Name+".log")
 		}
 		m.DataDir = filepath.Join(c.dir, m.Name)
 		initial = append(initial, m.Name+"="+m.PeerURL)

@@ -39,6 +39,7 @@ type Member struct {
 	network   *network // nil without one; immutable after Start, like what follows
 	disk      *disk    // nil unless syncs can be delayed
 	env       []string
+	logPath   string // empty if only the last lines of stderr are kept
 
 	mu     sync.Mutex
 	args   []string      // mu protects
@@ -119,6 +120,15 @@ func (m *Member) supervise(p *process, stderr io.Reader, started chan<- error) {
 		serving.Go(func() { m.disk.serve(fd, gone) })
 		defer serving.Wait()
 		defer close(gone)
+	}
+	if m.logPath != "" {
+		log, err := os.OpenFile(m.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+		if err != nil {
+			started <- err
+			return
+		}
+		defer log.Close()
+		stderr = io.TeeReader(stderr, log)
 	}
 	err := p.cmd.Start()
 	started <- err
