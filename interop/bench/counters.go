@@ -99,7 +99,7 @@ func get(ctx context.Context, url string, read func(io.Reader) error) error {
 // writeCosts prints what an operation costs each side.
 func (r *Report) writeCosts(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "\nan operation of\ton\tmembers' CPU us\tclient's\tmembers' allocations\tbytes\toperations a batch\tsyncs a batch\t")
+	fmt.Fprintln(t, "\nan operation of\ton\tmembers' CPU us\tclient's\tcores used by members\tby the client\tmembers' allocations\tbytes\toperations a batch\tsyncs a batch\t")
 	for _, s := range allScenarios() {
 		for _, kind := range []harness.Kind{harness.Etcd, harness.Latchkey} {
 			if run := r.sideOf(s.name, kind)[countedPair]; run != nil && run.Ops > 0 {
@@ -121,6 +121,8 @@ func (r *Run) costs() string {
 	if c.MostSyncs > r.Window.Seconds() { // more than a cluster writes by itself
 		batches = fmt.Sprintf("%.1f\t%.1f", ops/c.MostSyncs, c.Syncs/c.MostSyncs)
 	}
-	return fmt.Sprintf("%s\t%.1f\t%.1f\t%.0f\t%s",
-		strings.Join(members, " + "), r.ClientCPU.Seconds()*1e6/ops, c.Allocations/ops, c.Bytes/ops, batches)
+	return fmt.Sprintf("%s\t%.1f\t%.2f\t%.2f\t%.1f\t%.0f\t%s",
+		strings.Join(members, " + "), r.ClientCPU.Seconds()*1e6/ops,
+		r.ServerCPU.Seconds()/r.Window.Seconds(), r.ClientCPU.Seconds()/r.Window.Seconds(),
+		c.Allocations/ops, c.Bytes/ops, batches)
 }

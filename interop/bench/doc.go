@@ -85,5 +85,9 @@
 //
 // A second table, of the first pair, has the time of each process, and what the
 // members' own metrics say: allocations, and syncs of the log. A batch is one sync
-// of the member that has most.
+// of the member that has most. If the cores that members and client use add up to
+// those of the machine, the client's share limits the rate.
+//
+// A member's peak memory covers all scenarios of a pair. To compare it at the same
+// offered load, run one scenario with -rate.
 package main
