@@ -29,8 +29,10 @@ func (s *Store) Version(rev state.Revision) (*state.Version, error) {
 			if !bytes.HasPrefix(k, appendRevision(nil, rev, false)) {
 				return errEnough
 			}
-			found = &state.Version{}
-			return cmp.Or(damaged(decodeVersion(found, k, row)), errEnough)
+			var v state.Fields
+			err := decodeVersion(&v, k, row)
+			found = state.NewVersion(v)
+			return cmp.Or(damaged(err), errEnough)
 		})
 	})
 	if err != nil {
@@ -51,8 +53,8 @@ func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
 		var batch []*state.Version // at least one version, if there is any
 		next = nil
 		collect := func(k, row []byte) error {
-			v := &state.Version{}
-			switch err := decodeVersion(v, k, row); {
+			var v state.Fields
+			switch err := decodeVersion(&v, k, row); {
 			case err != nil:
 				return damaged(err)
 			case v.Mod > to:
@@ -61,7 +63,7 @@ func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
 				next = new(v.Revision())
 				return errEnough
 			}
-			batch, total = append(batch, v), total+len(row)
+			batch, total = append(batch, state.NewVersion(v)), total+len(row)
 			return nil
 		}
 		err := s.view(func(tx *bolt.Tx) error { return eachVersion(tx, start, collect) })

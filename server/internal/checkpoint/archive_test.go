@@ -23,10 +23,10 @@ func TestArchive(t *testing.T) {
 	var versions []*state.Version
 	for main := int64(2); main < 1000; main++ { // more than a batch of Scan
 		for sub := range main % 3 {
-			versions = append(versions, &state.Version{Key: "k", Value: []byte{byte(main), byte(sub)}, Create: 2, Mod: main, Sub: sub, Count: main, Lease: sub})
+			versions = append(versions, state.NewVersion(state.Fields{Key: "k", Value: []byte{byte(main), byte(sub)}, Create: 2, Mod: main, Sub: sub, Count: main, Lease: sub}))
 		}
 	}
-	versions[5] = &state.Version{Key: "k", Mod: versions[5].Mod, Sub: versions[5].Sub, Deleted: true}
+	versions[5] = state.NewVersion(state.Fields{Key: "k", Mod: versions[5].Mod, Sub: versions[5].Sub(), Deleted: true})
 	versions[6].Value = make([]byte, scanBytesMax) // fills a batch by itself
 	require.NoError(t, s.Save(state.Changes{Index: 1, Term: 1, Revision: 1000, Compact: -1, Versions: versions}, nil))
 
@@ -65,7 +65,7 @@ func TestReadersBesideSave(t *testing.T) {
 	var done atomic.Bool
 	var wg sync.WaitGroup
 	version := func(main, sub int64) *state.Version {
-		return &state.Version{Key: "key", Value: []byte{byte(main), byte(sub), 7}, Create: 2, Mod: main, Sub: sub, Count: main}
+		return state.NewVersion(state.Fields{Key: "key", Value: []byte{byte(main), byte(sub), 7}, Create: 2, Mod: main, Sub: sub, Count: main})
 	}
 	for range 2 {
 		wg.Go(func() {

@@ -14,9 +14,9 @@ func benchVersions(first, n int64) []*state.Version {
 	versions := make([]*state.Version, n)
 	for i := range versions {
 		rev := first + int64(i)
-		versions[i] = &state.Version{
+		versions[i] = state.NewVersion(state.Fields{
 			Key: fmt.Sprintf("bench/%024d", uint64(rev)*0x9e3779b97f4a7c15>>20), Value: make([]byte, 100), Create: rev, Mod: rev, Count: 1,
-		}
+		})
 	}
 	return versions
 }

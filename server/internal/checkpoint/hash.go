@@ -56,7 +56,7 @@ func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (
 
 func hashRows(tx *bolt.Tx, h KVHash, kept Kept) (uint32, error) {
 	sum := crc32.Checksum(keyBucket, castagnoli)
-	var version state.Version
+	var version state.Fields
 	err := eachVersion(tx, state.Revision{}, func(k, row []byte) error {
 		rev, deleted, err := parseRevision(k)
 		if err != nil {

@@ -146,7 +146,7 @@ func (m *importer) version(k, row []byte) error {
 	if isBump(len(k) > revisionBytes, row) {
 		return nil
 	}
-	var v state.Version
+	var v state.Fields
 	if err := decodeVersion(&v, k, row); err != nil {
 		return damaged(err)
 	}
@@ -155,19 +155,19 @@ func (m *importer) version(k, row []byte) error {
 	} else if len(m.dangling) > 0 {
 		delete(m.dangling, v.Key)
 	}
-	return m.writer.keys().insert(appendRevision(nil, v.Revision(), v.Deleted), m.writer.keep(&v))
+	return m.writer.keys().insert(appendRevision(nil, v.Revision(), v.Deleted), m.writer.keep(state.NewVersion(v)))
 }
 
 // detach takes the lease off the keys whose newest version names one that does not exist.
 func (m *importer) detach() error {
 	for _, rev := range m.dangling {
 		k := appendRevision(nil, rev, false)
-		var v state.Version
+		var v state.Fields
 		if err := decodeVersion(&v, k, m.writer.tx.Bucket(keyBucket).Get(k)); err != nil {
 			return damaged(err)
 		}
 		v.Lease = 0
-		m.writer.set(keyBucket, k, m.writer.keep(&v))
+		m.writer.set(keyBucket, k, m.writer.keep(state.NewVersion(v)))
 	}
 	return nil
 }

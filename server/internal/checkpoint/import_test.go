@@ -164,7 +164,7 @@ func TestImportOfEtcd(t *testing.T) {
 	data := asEtcd(t, good, func(tx *bolt.Tx) error {
 		k, _ := tx.Bucket(keyBucket).Cursor().Last()
 		last, _, _ = parseRevision(k)
-		v := state.Version{Key: "stray", Value: []byte("v"), Create: last.Main + 1, Mod: last.Main + 1, Count: 1, Lease: 0x5757}
+		v := state.Fields{Key: "stray", Value: []byte("v"), Create: last.Main + 1, Mod: last.Main + 1, Count: 1, Lease: 0x5757}
 		old := v
 		old.Key = "old"
 		old.Sub = 1
@@ -177,10 +177,10 @@ func TestImportOfEtcd(t *testing.T) {
 		require.NoError(t, tx.Bucket([]byte("members_removed")).Put([]byte("abc"), []byte("removed")))
 		require.NoError(t, tx.Bucket(leaseBucket).Put(leaseKey(77), []byte{0x08, 77, 0x10, 60, 0x18, 13})) // RemainingTTL
 		require.NoError(t, tx.Bucket(leaseBucket).Put(leaseKey(78), []byte{0x08, 78}))                     // TTL 0
-		require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, v.Revision(), false), appendVersion(nil, &v)))
-		require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, old.Revision(), false), appendVersion(nil, &old)))
+		require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, v.Revision(), false), appendVersion(nil, state.NewVersion(v))))
+		require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, old.Revision(), false), appendVersion(nil, state.NewVersion(old))))
 		old.Mod, old.Count, old.Lease = last.Main+2, 2, 0
-		require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, old.Revision(), false), appendVersion(nil, &old)))
+		require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, old.Revision(), false), appendVersion(nil, state.NewVersion(old))))
 		// What etcdutl leaves behind a bumped revision.
 		bump := appendRevision(nil, state.Revision{Main: last.Main + 1000}, false)
 		return tx.Bucket(keyBucket).Put(bump, nil)
@@ -190,9 +190,9 @@ func TestImportOfEtcd(t *testing.T) {
 	require.Equal(t, "3.6.0", about.Version)
 	require.Equal(t, last.Main+1000, m.Revision())
 	require.Equal(t, 1, done.Detached)
-	require.Zero(t, m.View().Get("stray").Lease)
+	require.Zero(t, m.View().Get("stray").Lease())
 	require.Equal(t, "v", string(m.View().Get("stray").Value))
-	require.Equal(t, int64(2), m.View().Get("old").Count)
+	require.Equal(t, int64(2), m.View().Get("old").Count())
 	lease, ok := m.Lease(77)
 	require.True(t, ok)
 	require.Equal(t, int64(60), lease.TTL)
@@ -220,8 +220,8 @@ func TestImportAfterEtcdRanOnOurFile(t *testing.T) {
 	good, _ := sample(t)
 	grown := func(index uint64) []byte {
 		return edited(t, good, options(), func(tx *bolt.Tx) error {
-			v := state.Version{Key: "z", Create: 1 << 20, Mod: 1 << 20, Count: 1}
-			require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, v.Revision(), false), appendVersion(nil, &v)))
+			v := state.Fields{Key: "z", Create: 1 << 20, Mod: 1 << 20, Count: 1}
+			require.NoError(t, tx.Bucket(keyBucket).Put(appendRevision(nil, v.Revision(), false), appendVersion(nil, state.NewVersion(v))))
 			if index > 0 {
 				return tx.Bucket(metaBucket).Put(indexKey, leaseKey(int64(index)))
 			}

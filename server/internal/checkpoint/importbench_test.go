@@ -17,9 +17,9 @@ func BenchmarkImport(b *testing.B) {
 	s := create(b, 1)
 	ch := state.Changes{Index: 2, Term: 1, Revision: 1 + keys, Compact: -1}
 	for i := range int64(keys) {
-		ch.Versions = append(ch.Versions, &state.Version{
+		ch.Versions = append(ch.Versions, state.NewVersion(state.Fields{
 			Key: fmt.Sprintf("key/%09d", i), Value: make([]byte, 100), Create: 2 + i, Mod: 2 + i, Count: 1,
-		})
+		}))
 	}
 	require.NoError(b, s.Save(ch, nil))
 	require.NoError(b, s.Close())

@@ -31,7 +31,7 @@ func isRun(k []byte) bool { return len(k) > revisionBytes && string(k[revisionBy
 func worthRuns(versions []*state.Version) bool {
 	superseding := 0
 	for _, v := range versions {
-		if v.Count != 1 {
+		if v.Count() != 1 {
 			superseding++
 		}
 	}
@@ -95,7 +95,7 @@ func (w *writer) addToRun(keys table, v *state.Version) {
 		r.rows = w.arena.space(runBytes)
 	}
 	r.last = v.Revision()
-	w.key = appendRevision(w.key[:0], r.last, v.Deleted)
+	w.key = appendRevision(w.key[:0], r.last, v.Deleted())
 	r.rows = protowire.AppendBytes(protowire.AppendBytes(r.rows, w.key), r.row)
 }
 

@@ -245,7 +245,7 @@ func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
 			w.addToRun(keys, v)
 		default:
 			w.endRun(keys)
-			w.key = appendRevision(w.key[:0], rev, v.Deleted)
+			w.key = appendRevision(w.key[:0], rev, v.Deleted())
 			w.fail(keys.insert(w.key, w.keep(v)))
 		}
 	}

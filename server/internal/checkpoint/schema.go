@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -85,24 +86,24 @@ func parseRevision(b []byte) (r state.Revision, deleted bool, err error) {
 
 // appendVersion appends v as mvccpb.KeyValue; a tombstone has its key only, as in etcd.
 func appendVersion(b []byte, v *state.Version) []byte {
-	if v.Deleted {
+	if v.Deleted() {
 		v = &state.Version{Key: v.Key}
 	}
 	return v.AppendKeyValue(b)
 }
 
 // decodeVersion reads a row of the key bucket into v, which shares no memory with it.
-func decodeVersion(v *state.Version, k, row []byte) error {
+func decodeVersion(v *state.Fields, k, row []byte) error {
 	rev, deleted, err := parseRevision(k)
 	if err != nil {
 		return err
 	}
-	*v = state.Version{Sub: rev.Sub}
-	if err := v.DecodeKeyValue(row); err != nil || !deleted && v.Mod != rev.Main {
+	*v = state.Fields{Sub: rev.Sub}
+	if err := v.DecodeKeyValue(row); err != nil || !deleted && v.Mod != rev.Main || rev.Sub > math.MaxInt32 {
 		return fmt.Errorf("version at revision %v: %w", rev, errRow)
 	}
 	if deleted { // whatever else is there is not part of a tombstone
-		*v = state.Version{Key: v.Key, Mod: rev.Main, Sub: rev.Sub, Deleted: true}
+		*v = state.Fields{Key: v.Key, Mod: rev.Main, Sub: rev.Sub, Deleted: true}
 	}
 	return nil
 }

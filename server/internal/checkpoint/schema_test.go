@@ -19,10 +19,10 @@ func TestRowsAreEtcds(t *testing.T) {
 	ch := state.Changes{
 		Index: 0x1234, Term: 3, Revision: 9, Compact: 4, SweptTo: 3,
 		Versions: []*state.Version{
-			{Key: "foo", Value: []byte("bar"), Create: 2, Mod: 2, Count: 1},
-			{Key: "foo", Value: long, Create: 2, Mod: 5, Sub: 1, Count: 2, Lease: -7},
-			{Key: "gone", Create: 6, Mod: 6, Count: 1},
-			{Key: "foo", Mod: 9, Sub: 2, Deleted: true},
+			state.NewVersion(state.Fields{Key: "foo", Value: []byte("bar"), Create: 2, Mod: 2, Count: 1}),
+			state.NewVersion(state.Fields{Key: "foo", Value: long, Create: 2, Mod: 5, Sub: 1, Count: 2, Lease: -7}),
+			state.NewVersion(state.Fields{Key: "gone", Create: 6, Mod: 6, Count: 1}),
+			state.NewVersion(state.Fields{Key: "foo", Mod: 9, Sub: 2, Deleted: true}),
 		},
 		Removed: []state.Revision{{Main: 6}},
 		Leases:  []state.LeaseInfo{{ID: 0x77, TTL: 60}, {ID: -7, TTL: 5}},
@@ -82,9 +82,9 @@ func rawRevision(main, sub, mark string) string {
 func keyValue(t *testing.T, v *state.Version) string {
 	t.Helper()
 	kv := &mvccpb.KeyValue{Key: []byte(v.Key)}
-	if !v.Deleted {
+	if !v.Deleted() {
 		kv = &mvccpb.KeyValue{
-			Key: []byte(v.Key), Value: v.Value, CreateRevision: v.Create, ModRevision: v.Mod, Version: v.Count, Lease: v.Lease,
+			Key: []byte(v.Key), Value: v.Value, CreateRevision: v.Create(), ModRevision: v.Mod, Version: v.Count(), Lease: v.Lease(),
 		}
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(kv)
@@ -114,15 +114,15 @@ func rows(t *testing.T, s *Store) map[string]map[string]string {
 
 // Rows are decoded to what was encoded, and anything else gives an error and no panic.
 func FuzzDecodeVersion(f *testing.F) {
-	f.Add([]byte(rawRevision("0000000000000002", "0000000000000000", "")), appendVersion(nil, &state.Version{Key: "a", Create: 2, Mod: 2, Count: 1}))
+	f.Add([]byte(rawRevision("0000000000000002", "0000000000000000", "")), appendVersion(nil, state.NewVersion(state.Fields{Key: "a", Create: 2, Mod: 2, Count: 1})))
 	f.Add([]byte(rawRevision("0000000000000002", "0000000000000000", "t")), []byte{})
 	f.Fuzz(func(t *testing.T, k, row []byte) {
-		var v state.Version
+		var v state.Fields
 		if decodeVersion(&v, k, row) != nil {
 			return
 		}
-		var again state.Version
-		require.NoError(t, decodeVersion(&again, appendRevision(nil, v.Revision(), v.Deleted), appendVersion(nil, &v)))
+		var again state.Fields
+		require.NoError(t, decodeVersion(&again, appendRevision(nil, v.Revision(), v.Deleted), appendVersion(nil, state.NewVersion(v))))
 		if len(v.Value) == 0 {
 			v.Value, again.Value = nil, nil
 		}

@@ -208,7 +208,7 @@ func (v *survey) key(k, row []byte) error {
 	if err != nil {
 		return damaged(err)
 	}
-	var got state.Version
+	var got state.Fields
 	valid := isBump(deleted, row) || decodeVersion(&got, k, row) == nil && got.Key != "" &&
 		(deleted || got.Create >= 1 && got.Create <= got.Mod && got.Count >= 1)
 	if !valid || rev.Main < 1 || rev.Sub > math.MaxInt32 {

@@ -184,7 +184,7 @@ func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
 	l.ClusterVersion(file.identity.format)
 	timeline, err := decodeTimeline(tx.Bucket(ownBucket).Get(timelineKey))
 	l.Timeline(timeline)
-	var v state.Version // the loader copies it
+	var v state.Fields
 	err = errors.Join(err,
 		loadRows(tx, leaseBucket, decodeLease, l.Lease),
 		loadRows(tx, membersBucket, decodeMember, l.Member),
@@ -196,7 +196,7 @@ func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
 			if err := decodeVersion(&v, k, row); err != nil {
 				return err
 			}
-			return l.Version(&v)
+			return l.Version(v)
 		}))
 	if err != nil {
 		return nil, damaged(err)

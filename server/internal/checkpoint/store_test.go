@@ -170,7 +170,7 @@ func TestSaveFails(t *testing.T) {
 	}
 	good := m.TakeChanges()
 	bad := good
-	bad.Versions = append([]*state.Version{{Key: "late", Create: 3, Mod: 3, Count: 1}}, good.Versions...)
+	bad.Versions = append([]*state.Version{state.NewVersion(state.Fields{Key: "late", Create: 3, Mod: 3, Count: 1})}, good.Versions...)
 	err := s.Save(bad, nil)
 	require.ErrorIs(t, err, errOrder)
 	require.Equal(t, err, s.Save(good, nil))

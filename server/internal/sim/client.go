@@ -220,13 +220,14 @@ func (c *kvClient) localRead(op *operation, finish func(func())) {
 		}
 		var got *state.Version
 		if kvs := resp.GetKvs(); len(kvs) > 0 {
-			got = &state.Version{
+			fields := state.Fields{
 				Key: string(kvs[0].GetKey()), Value: kvs[0].GetValue(), Create: kvs[0].GetCreateRevision(),
 				Mod: kvs[0].GetModRevision(), Count: kvs[0].GetVersion(), Lease: kvs[0].GetLease(),
 			}
 			if want := s.oracle.at(op.key, revision); want != nil {
-				got.Sub = want.Sub // not in the response
+				fields.Sub = want.Sub() // not in the response
 			}
+			got = state.NewVersion(fields)
 		}
 		s.oracle.answered(n, op.key, revision, got)
 	})

@@ -190,7 +190,7 @@ func (m Mutant) save(n *member, ch *state.Changes) {
 	case ForgetTombstone:
 		var kept []*state.Version
 		for _, v := range ch.Versions {
-			if !v.Deleted {
+			if !v.Deleted() {
 				kept = append(kept, v)
 			}
 		}

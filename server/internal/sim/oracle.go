@@ -150,7 +150,7 @@ func (t *oracle) learn(n *member) {
 		v := e.Version
 		t.events = append(t.events, e)
 		t.keys[v.Key] = append(t.keys[v.Key], v)
-		if !v.Deleted {
+		if !v.Deleted() {
 			t.written(v)
 		}
 	}
@@ -214,7 +214,7 @@ func (t *oracle) difference(n *member) string {
 func (t *oracle) at(key string, revision int64) *state.Version {
 	versions := t.keys[key]
 	i := sort.Search(len(versions), func(i int) bool { return versions[i].Mod > revision })
-	if i == 0 || versions[i-1].Deleted {
+	if i == 0 || versions[i-1].Deleted() {
 		return nil
 	}
 	return versions[i-1]
@@ -315,12 +315,12 @@ func (t *oracle) renewed(id int64, sent time.Duration) {
 func (t *oracle) locked(client int, key string, token, revision int64) {
 	t.s.counts.Locks++
 	mine := t.at(key, revision)
-	if mine == nil || mine.Create != token {
+	if mine == nil || mine.Create() != token {
 		t.s.violate("lock", "client %d holds %q with token %d at revision %d, where it is %s",
 			client, key, token, revision, show(mine))
 	}
 	for _, other := range slices.Sorted(maps.Keys(t.keys)) {
-		if v := t.at(other, revision); v != nil && other != key && isLock(other) && v.Create < token {
+		if v := t.at(other, revision); v != nil && other != key && isLock(other) && v.Create() < token {
 			t.s.violate("lock", "client %d holds %q with token %d at revision %d, where %q is older",
 				client, key, token, revision, other)
 		}
@@ -332,15 +332,15 @@ func sameVersion(a, b *state.Version) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.Key == b.Key && bytes.Equal(a.Value, b.Value) && a.Create == b.Create && a.Mod == b.Mod && a.Sub == b.Sub &&
-		a.Count == b.Count && a.Lease == b.Lease && a.Deleted == b.Deleted
+	return a.Key == b.Key && bytes.Equal(a.Value, b.Value) && a.Create() == b.Create() && a.Mod == b.Mod && a.Sub() == b.Sub() &&
+		a.Count() == b.Count() && a.Lease() == b.Lease() && a.Deleted() == b.Deleted()
 }
 
 func show(v *state.Version) string {
 	if v == nil {
 		return "absent"
 	}
-	if v.Deleted {
+	if v.Deleted() {
 		return fmt.Sprintf("deleted at %d", v.Mod)
 	}
 	return fmt.Sprintf("%q of revision %d", v.Value, v.Mod)

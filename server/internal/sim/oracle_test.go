@@ -34,9 +34,9 @@ func bench(t *testing.T) (*sim, *member) {
 	s.boot()
 	t.Cleanup(s.close)
 	for _, v := range []*state.Version{
-		{Key: "k", Value: []byte("a"), Create: 2, Mod: 2, Count: 1},
-		{Key: "k", Value: []byte("b"), Create: 2, Mod: 3, Count: 2},
-		{Key: "k", Mod: 4, Deleted: true},
+		state.NewVersion(state.Fields{Key: "k", Value: []byte("a"), Create: 2, Mod: 2, Count: 1}),
+		state.NewVersion(state.Fields{Key: "k", Value: []byte("b"), Create: 2, Mod: 3, Count: 2}),
+		state.NewVersion(state.Fields{Key: "k", Mod: 4, Deleted: true}),
 	} {
 		s.oracle.events = append(s.oracle.events, state.Event{Version: v})
 		s.oracle.keys["k"] = append(s.oracle.keys["k"], v)
@@ -147,7 +147,7 @@ func TestOracles(t *testing.T) {
 }
 
 func value(key, v string) *state.Version {
-	return &state.Version{Key: key, Value: []byte(v), Create: 9, Mod: 9, Count: 1}
+	return state.NewVersion(state.Fields{Key: key, Value: []byte(v), Create: 9, Mod: 9, Count: 1})
 }
 
 func watchAll(s *sim, n *member, events ...int) {
@@ -173,7 +173,7 @@ func expireAfter(s *sim, n *member, d time.Duration, term uint64) {
 
 func lockKeys(s *sim) {
 	for key, create := range map[string]int64{"lock/1": 2, "lock/2": 5} {
-		s.oracle.keys[key] = []*state.Version{{Key: key, Create: create, Mod: create, Count: 1}}
+		s.oracle.keys[key] = []*state.Version{state.NewVersion(state.Fields{Key: key, Create: create, Mod: create, Count: 1})}
 	}
 }
 

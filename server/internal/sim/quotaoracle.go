@@ -85,7 +85,7 @@ func (q *quotaOracle) apply(m *state.Machine, e *replica.Entry, commands []state
 
 func (q *quotaOracle) learn(h state.History) {
 	for e := range h.From(q.revision + 1) {
-		if v := e.Version; v.Deleted {
+		if v := e.Version; v.Deleted() {
 			delete(q.keys, v.Key)
 		} else {
 			q.keys.put(v.Key, v.Value)

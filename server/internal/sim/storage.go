@@ -127,7 +127,7 @@ func (c *checkpoint) load(cfg state.Config) (*state.Machine, error) {
 		}
 	}
 	for _, v := range c.rows {
-		if err := l.Version(v); err != nil {
+		if err := l.Version(v.Fields()); err != nil {
 			return nil, fmt.Errorf("version: %w", err)
 		}
 	}

@@ -141,7 +141,7 @@ func reload(t *testing.T, m *Machine) *Machine {
 		l.Notices(*changes.Notices)
 	}
 	for _, v := range changes.Versions {
-		require.NoError(t, l.Version(v))
+		require.NoError(t, l.Version(v.Fields()))
 	}
 	for _, info := range changes.Leases {
 		require.NoError(t, l.Lease(info))

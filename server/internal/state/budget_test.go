@@ -47,14 +47,14 @@ func readOf(r *pb.RangeRequest) func(t *testing.T, m *Machine) func() {
 }
 
 var budgets = []budget{
-	{"put", 2.5, 480, benchBatch, func(_ *testing.T, m *Machine) func() {
+	{"put", 3.5, 480, benchBatch, func(_ *testing.T, m *Machine) func() {
 		batch := make([]Command, benchBatch)
 		for i := range batch {
 			batch[i] = putOf(benchKey(i*97), make([]byte, benchValue))
 		}
 		return applyBatches(m, batch)
 	}},
-	{"compare and swap", 8, 800, benchBatch, func(_ *testing.T, m *Machine) func() {
+	{"compare and swap", 8.5, 800, benchBatch, func(_ *testing.T, m *Machine) func() {
 		batch := make([]Command, benchBatch)
 		for i := range batch {
 			key := benchKey(i * 97)

@@ -27,10 +27,10 @@ func (m *Machine) Digest() [32]byte {
 			continue
 		}
 		d.text(v.Key)
-		d.numbers(v.Create, v.Mod, v.Sub, v.Count, v.Lease, int64(len(v.older)-n), int64(len(v.Value)))
-		d.flag(v.Deleted)
+		d.numbers(v.Create(), v.Mod, v.Sub(), v.Count(), v.Lease(), int64(len(v.older())-n), int64(len(v.Value)))
+		d.flag(v.Deleted())
 		d.b = append(d.b, v.Value...)
-		for _, p := range v.older[n:] {
+		for _, p := range v.older()[n:] {
 			d.numbers(p.main(), int64(p.sub), int64(p.sum))
 		}
 		d.flush()

@@ -63,15 +63,15 @@ func (m *Machine) Dump() Changes {
 	r := m.reader()
 	merge(m.live, m.dead, "", func(v *Version) bool {
 		n, all := v.discarded(m.compact)
-		for i := n; i < len(v.older); i++ {
+		for i := n; i < len(v.older()); i++ {
 			old, err := r.load(v, i)
 			if err != nil {
 				panic(fmt.Sprintf("state: dump: %v", err))
 			}
-			c.Versions = append(c.Versions, old.trimmed(len(old.older)))
+			c.Versions = append(c.Versions, old.trimmed(len(old.older())))
 		}
 		if !all {
-			c.Versions = append(c.Versions, v.trimmed(len(v.older)))
+			c.Versions = append(c.Versions, v.trimmed(len(v.older())))
 		}
 		return true
 	})

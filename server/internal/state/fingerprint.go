@@ -37,7 +37,7 @@ type prints struct {
 // row is the part of the sum that is a version's. What stands in it but the checksum, which covers the whole version, is
 // there to tell apart versions of equal checksums.
 func (v *Version) row() uint64 {
-	return mix(mix(uint64(v.Mod)<<20^uint64(v.Sub)) ^ uint64(v.sum))
+	return mix(mix(uint64(v.Mod)<<20^uint64(v.Sub())) ^ uint64(v.sum))
 }
 
 func (g grant) row(id int64) uint64 {
@@ -50,10 +50,10 @@ func (g grant) row(id int64) uint64 {
 
 // replace follows a write: v takes the place of prev, which may be nil.
 func (p *prints) replace(v, prev *Version) {
-	if prev != nil && !prev.Deleted {
+	if prev != nil && !prev.Deleted() {
 		p.live -= prev.row()
 	}
-	if !v.Deleted {
+	if !v.Deleted() {
 		p.live += v.row()
 	}
 }

@@ -115,10 +115,10 @@ func (f *fixture) events(from int64) string {
 	for e := range f.m.History().From(from) {
 		v := e.Version
 		s := fmt.Sprintf("%s=%s", v.Key, v.Value)
-		if v.Deleted {
+		if v.Deleted() {
 			s = "-" + v.Key
 		}
-		s += fmt.Sprintf("@%d.%d", v.Mod, v.Sub)
+		s += fmt.Sprintf("@%d.%d", v.Mod, v.Sub())
 		if e.Prev != nil {
 			s += "/" + string(e.Prev.Value)
 		}

@@ -52,10 +52,10 @@ func (m *Machine) checkKeys() error {
 		if err := cmp.Or(m.checkVersion(v), m.checkOlder(v)); err != nil {
 			return err
 		}
-		for _, p := range v.older {
+		for _, p := range v.older() {
 			size.History += historyBytes(len(v.Key), int(p.size))
 		}
-		if v.Deleted {
+		if v.Deleted() {
 			size.History += historyBytes(len(v.Key), 0)
 		} else {
 			size.Live += liveBytes(v)
@@ -76,13 +76,13 @@ func (m *Machine) checkVersion(v *Version) error {
 	switch {
 	case inLive && live != v || inDead && dead != v || inLive == inDead:
 		return broken("a version stands under its own key, in one tree", "%q", v.Key)
-	case inDead != v.Deleted:
+	case inDead != v.Deleted():
 		return broken("the live tree holds no tombstone, the dead tree nothing else", "%q", v.Key)
-	case v.Deleted && (v.Create != 0 || v.Count != 0 || v.Lease != 0 || len(v.Value) != 0):
-		return broken("a tombstone has only a key and a revision", "%q: %+v", v.Key, v)
-	case !v.Deleted && (v.Create < 1 || v.Create > v.Mod || v.Count < 1):
-		return broken("a key was created before it was modified", "%q: %+v", v.Key, v)
-	case v.Mod > m.revision || v.Sub < 0:
+	case v.Deleted() && (v.Create() != 0 || v.Count() != 0 || v.Lease() != 0 || len(v.Value) != 0):
+		return broken("a tombstone has only a key and a revision", "%q: %+v", v.Key, v.Fields())
+	case !v.Deleted() && (v.Create() < 1 || v.Create() > v.Mod || v.Count() < 1):
+		return broken("a key was created before it was modified", "%q: %+v", v.Key, v.Fields())
+	case v.Mod > m.revision:
 		return broken("no version is of the future", "%q: %v", v.Key, v.Revision())
 	case sum != v.sum:
 		return broken("a version is never written to", "%q at %v", v.Key, v.Revision())
@@ -93,8 +93,8 @@ func (m *Machine) checkVersion(v *Version) error {
 // checkOlder checks the superseded versions of a key.
 func (m *Machine) checkOlder(v *Version) error {
 	above := v.Revision()
-	for i := len(v.older) - 1; i >= 0; i-- {
-		p := v.older[i]
+	for i := len(v.older()) - 1; i >= 0; i-- {
+		p := v.older()[i]
 		if p.revision().Compare(above) >= 0 {
 			return broken("the versions of a key ascend", "%q: %v before %v", v.Key, p.revision(), above)
 		}
@@ -123,12 +123,12 @@ func (m *Machine) checkOlder(v *Version) error {
 func (m *Machine) checkLeases() error {
 	attached := 0
 	for key, v := range m.live.Scan {
-		if v.Lease == 0 {
+		if v.Lease() == 0 {
 			continue
 		}
 		attached++
-		if _, ok := m.leases.keys.tree.Get(leasedKey{v.Lease, key}); !ok || !m.leases.has(v.Lease) {
-			return broken("a key with a lease is attached to it", "%q, lease %x", key, v.Lease)
+		if _, ok := m.leases.keys.tree.Get(leasedKey{v.Lease(), key}); !ok || !m.leases.has(v.Lease()) {
+			return broken("a key with a lease is attached to it", "%q, lease %x", key, v.Lease())
 		}
 	}
 	for _, l := range m.Leases() {
@@ -162,7 +162,7 @@ func (m *Machine) checkWindow() error {
 			if rev.Compare(last) <= 0 || !dense || rev.Main > m.revision {
 				return broken("events ascend without gaps", "%v after %v", rev, last)
 			}
-			if p := e.Prev; p != nil && (p.Key != e.Version.Key || p.Deleted || p.Mod >= rev.Main) {
+			if p := e.Prev; p != nil && (p.Key != e.Version.Key || p.Deleted() || p.Mod >= rev.Main) {
 				return broken("an event's Prev is a version of its key of an earlier revision", "%v: %v", rev, p.Revision())
 			}
 			last = rev

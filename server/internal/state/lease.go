@@ -241,14 +241,14 @@ func (m *Machine) endLease(id int64) {
 func (m *Machine) moveLease(v, prev *Version) {
 	var old int64
 	if prev != nil {
-		old = prev.Lease
+		old = prev.Lease()
 	}
-	if old == v.Lease {
+	if old == v.Lease() {
 		return
 	}
 	m.leases.detach(old, v.Key)
-	m.leases.attach(v.Lease, v.Key)
-	m.growth.attached(v.Lease)
+	m.leases.attach(v.Lease(), v.Key)
+	m.growth.attached(v.Lease())
 }
 
 func (m *Machine) noteLease(e LeaseEvent) {

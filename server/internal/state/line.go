@@ -33,7 +33,7 @@ func JoinsLine(r *pb.TxnRequest) *pb.RangeRequest {
 func (m *Machine) InLine(line *pb.RangeRequest) int {
 	r, places, seen := reader{live: m.live}, 0, 0
 	r.ascend(boundsOf(line.GetKey(), line.GetRangeEnd()), func(v *Version) bool {
-		if isPlace(v.Key, text(line.GetKey()), v.Lease) {
+		if isPlace(v.Key, text(line.GetKey()), v.Lease()) {
 			places++
 		}
 		seen++
@@ -51,18 +51,18 @@ func (m *Machine) FirstInLine(prefix string) int64 {
 		switch {
 		case !strings.HasPrefix(key, prefix):
 			return false
-		case first == nil || v.Create < first.Create:
+		case first == nil || v.Create() < first.Create():
 			first, alone = v, true
-		case v.Create == first.Create:
+		case v.Create() == first.Create():
 			alone = false
 		}
 		seen++
 		return seen <= firstInLineKeys
 	})
-	if !alone || seen > firstInLineKeys || !isPlace(first.Key, prefix, first.Lease) {
+	if !alone || seen > firstInLineKeys || !isPlace(first.Key, prefix, first.Lease()) {
 		return 0
 	}
-	return first.Create
+	return first.Create()
 }
 
 func isPlace(key, prefix string, lease int64) bool {

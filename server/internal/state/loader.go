@@ -27,7 +27,7 @@ func NewLoader(c Config) *Loader {
 }
 
 // Version adds a version; its revision is above all those before. The loader keeps the key and the value.
-func (l *Loader) Version(v *Version) error {
+func (l *Loader) Version(v Fields) error {
 	if v.Revision().Compare(l.last) <= 0 || v.Sub < 0 || v.Sub > math.MaxInt32 {
 		return fmt.Errorf("load %q: revision %v after %v: %w", v.Key, v.Revision(), l.last, errLoad)
 	}
@@ -38,20 +38,19 @@ func (l *Loader) Version(v *Version) error {
 			v.Key, v.Revision(), v.Create, v.Count, v.Deleted, errLoad)
 	}
 	l.last = v.Revision()
-	c := new(*v)
-	c.older = nil // v may be another machine's
+	c := new(Version)
 	m := l.m
 	var prev *Version
-	if c.Deleted {
-		prev, _ = m.live.Delete(c.Key)
+	if v.Deleted {
+		prev, _ = m.live.Delete(v.Key)
 		// Two tombstones in a row are left when a sweep was cut short between the versions of a key.
-		if last, again := m.dead.Set(c.Key, c); again {
+		if last, again := m.dead.Set(v.Key, c); again {
 			prev = last
 		}
-	} else if prev, _ = m.live.Set(c.Key, c); prev == nil {
-		prev = m.buried(c.Key)
+	} else if prev, _ = m.live.Set(v.Key, c); prev == nil {
+		prev = m.buried(v.Key)
 	}
-	m.write(c, prev)
+	m.write(c, &v, prev)
 	m.pending.versions = m.pending.versions[:0]
 	return nil
 }
@@ -91,8 +90,8 @@ func (l *Loader) Finish(index, term uint64, revision, compact int64) (*Machine, 
 		return nil, fmt.Errorf("load revision %d, compacted %d, newest version %v: %w", revision, compact, l.last, errLoad)
 	}
 	for key, v := range m.live.Scan {
-		if v.Lease != 0 && !m.leases.attach(v.Lease, key) {
-			return nil, fmt.Errorf("load %q: attached to unknown lease %x: %w", key, v.Lease, errLoad)
+		if v.Lease() != 0 && !m.leases.attach(v.Lease(), key) {
+			return nil, fmt.Errorf("load %q: attached to unknown lease %x: %w", key, v.Lease(), errLoad)
 		}
 	}
 	if a := m.auth.state; a.enabled && !hasRole(a.User(rootName), rootName) {

@@ -12,7 +12,7 @@ func load(t *testing.T, c Config, d Changes) *Machine {
 	t.Helper()
 	l := NewLoader(c)
 	for _, v := range d.Versions {
-		require.NoError(t, l.Version(v))
+		require.NoError(t, l.Version(v.Fields()))
 	}
 	for _, info := range d.Leases {
 		require.NoError(t, l.Lease(info))
@@ -78,15 +78,15 @@ func TestLoadWithArchive(t *testing.T) {
 }
 
 func TestLoadRefuses(t *testing.T) {
-	good := Version{Key: "a", Create: 2, Mod: 2, Count: 1}
-	version := func(change func(v *Version)) func(l *Loader) error {
+	good := Fields{Key: "a", Create: 2, Mod: 2, Count: 1}
+	version := func(change func(v *Fields)) func(l *Loader) error {
 		v := good
 		change(&v)
-		return func(l *Loader) error { return l.Version(&v) }
+		return func(l *Loader) error { return l.Version(v) }
 	}
 	finish := func(revision, compact int64) func(l *Loader) error {
 		return func(l *Loader) error {
-			if err := l.Version(&Version{Key: "z", Create: 5, Mod: 5, Count: 1}); err != nil {
+			if err := l.Version(Fields{Key: "z", Create: 5, Mod: 5, Count: 1}); err != nil {
 				return err
 			}
 			_, err := l.Finish(9, 9, revision, compact)
@@ -97,28 +97,28 @@ func TestLoadRefuses(t *testing.T) {
 		load func(l *Loader) error
 		ok   bool
 	}{
-		"a version":                     {version(func(v *Version) {}), true},
-		"a tombstone":                   {version(func(v *Version) { *v = Version{Key: "b", Mod: 2, Deleted: true} }), true},
-		"revision zero":                 {version(func(v *Version) { v.Mod = 0 }), false},
-		"created after it was modified": {version(func(v *Version) { v.Create = 3 }), false},
-		"never created":                 {version(func(v *Version) { v.Create = 0 }), false},
-		"version zero":                  {version(func(v *Version) { v.Count = 0 }), false},
-		"a negative sub":                {version(func(v *Version) { v.Sub = -1 }), false},
-		"a sub out of bounds":           {version(func(v *Version) { v.Sub = 1 << 31 }), false},
-		"a tombstone with a value":      {version(func(v *Version) { *v = Version{Key: "b", Mod: 2, Deleted: true, Value: []byte("v")} }), false},
-		"a tombstone with a lease":      {version(func(v *Version) { *v = Version{Key: "b", Mod: 2, Deleted: true, Lease: 1} }), false},
-		"a tombstone that was created":  {version(func(v *Version) { v.Deleted = true }), false},
+		"a version":                     {version(func(v *Fields) {}), true},
+		"a tombstone":                   {version(func(v *Fields) { *v = Fields{Key: "b", Mod: 2, Deleted: true} }), true},
+		"revision zero":                 {version(func(v *Fields) { v.Mod = 0 }), false},
+		"created after it was modified": {version(func(v *Fields) { v.Create = 3 }), false},
+		"never created":                 {version(func(v *Fields) { v.Create = 0 }), false},
+		"version zero":                  {version(func(v *Fields) { v.Count = 0 }), false},
+		"a negative sub":                {version(func(v *Fields) { v.Sub = -1 }), false},
+		"a sub out of bounds":           {version(func(v *Fields) { v.Sub = 1 << 31 }), false},
+		"a tombstone with a value":      {version(func(v *Fields) { *v = Fields{Key: "b", Mod: 2, Deleted: true, Value: []byte("v")} }), false},
+		"a tombstone with a lease":      {version(func(v *Fields) { *v = Fields{Key: "b", Mod: 2, Deleted: true, Lease: 1} }), false},
+		"a tombstone that was created":  {version(func(v *Fields) { v.Deleted = true }), false},
 		"out of order": {func(l *Loader) error {
-			if err := l.Version(&Version{Key: "b", Create: 3, Mod: 3, Count: 1}); err != nil {
+			if err := l.Version(Fields{Key: "b", Create: 3, Mod: 3, Count: 1}); err != nil {
 				return err
 			}
-			return l.Version(&good)
+			return l.Version(good)
 		}, false},
 		"the same revision twice": {func(l *Loader) error {
-			if err := l.Version(&good); err != nil {
+			if err := l.Version(good); err != nil {
 				return err
 			}
-			return l.Version(&good)
+			return l.Version(good)
 		}, false},
 		"a lease":                       {func(l *Loader) error { return l.Lease(LeaseInfo{ID: 1, TTL: 1}) }, true},
 		"a lease without id":            {func(l *Loader) error { return l.Lease(LeaseInfo{TTL: 1}) }, false},
@@ -132,7 +132,7 @@ func TestLoadRefuses(t *testing.T) {
 		"compacted above the revision":  {finish(5, 6), false},
 		"compacted below what there is": {finish(5, -2), false},
 		"attached to a lease not granted": {func(l *Loader) error {
-			if err := l.Version(&Version{Key: "a", Create: 2, Mod: 2, Count: 1, Lease: 7}); err != nil {
+			if err := l.Version(Fields{Key: "a", Create: 2, Mod: 2, Count: 1, Lease: 7}); err != nil {
 				return err
 			}
 			_, err := l.Finish(1, 1, 2, -1)
@@ -152,7 +152,7 @@ func TestLoadRefuses(t *testing.T) {
 // they are of: two tombstones of a key can then follow each other, and a write its predecessor's predecessor.
 func TestLoadHalfCompacted(t *testing.T) {
 	l := NewLoader(Config{})
-	for _, v := range []Version{
+	for _, v := range []Fields{
 		{Key: "a", Mod: 3, Deleted: true},
 		{Key: "a", Mod: 5, Deleted: true},
 		{Key: "b", Create: 2, Mod: 6, Count: 3, Value: []byte("3")},
@@ -160,7 +160,7 @@ func TestLoadHalfCompacted(t *testing.T) {
 		{Key: "b", Create: 2, Mod: 9, Count: 5, Sub: 1, Value: []byte("5")},
 		{Key: "a", Create: 9, Mod: 10, Count: 2},
 	} {
-		require.NoError(t, l.Version(&v))
+		require.NoError(t, l.Version(v))
 	}
 	m, err := l.Finish(20, 3, 12, 9)
 	require.NoError(t, err)

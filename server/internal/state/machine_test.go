@@ -92,14 +92,15 @@ func TestDeterminism(t *testing.T) {
 
 // The sizes that the accounts are kept in are those of the structures.
 func TestStructureSizes(t *testing.T) {
-	require.EqualValues(t, versionBytes, unsafe.Sizeof(Version{}))
+	require.EqualValues(t, 64, unsafe.Sizeof(Version{}))
+	require.EqualValues(t, versionBytes, unsafe.Sizeof(Version{})+unsafe.Sizeof(details{}))
 	require.EqualValues(t, eventSlotBytes, unsafe.Sizeof(Event{}))
 	require.EqualValues(t, pastBytes-4, unsafe.Sizeof(past{}), "all members must count alike, so the constant stays")
 }
 
 func TestPastKeepsLargeRevisions(t *testing.T) {
 	for _, main := range []int64{1, 1<<31 + 1, 1<<32 + 1, 1<<63 - 1} {
-		v := Version{Mod: main, Sub: 7}
+		v := NewVersion(Fields{Mod: main, Sub: 7})
 		require.Equal(t, v.Revision(), v.past().revision())
 	}
 }
@@ -152,13 +153,13 @@ func TestDigestCovers(t *testing.T) {
 		"member":   func(m *Machine) { m.members[0].ClientURLs = []string{""} },
 		"learner":  func(m *Machine) { m.members[0].Learner = true },
 		"value":    func(m *Machine) { newest(m, "a").Value = []byte("3") },
-		"version":  func(m *Machine) { newest(m, "a").Count++ },
-		"create":   func(m *Machine) { newest(m, "a").Create++ },
+		"version":  func(m *Machine) { newest(m, "a").details.count++ },
+		"create":   func(m *Machine) { newest(m, "a").details.create++ },
 		"mod":      func(m *Machine) { newest(m, "a").Mod++ },
-		"sub":      func(m *Machine) { newest(m, "a").Sub++ },
-		"attached": func(m *Machine) { newest(m, "a").Lease = 1 },
-		"history":  func(m *Machine) { newest(m, "a").older[0].sum++ },
-		"older":    func(m *Machine) { newest(m, "a").older = nil },
+		"sub":      func(m *Machine) { newest(m, "a").sub += 2 },
+		"attached": func(m *Machine) { newest(m, "a").details.lease = 1 },
+		"history":  func(m *Machine) { newest(m, "a").details.older[0].sum++ },
+		"older":    func(m *Machine) { newest(m, "a").details.older = nil },
 	} {
 		f := base()
 		change(f.m)

@@ -18,7 +18,7 @@ import (
 
 // memory is an archive fed from Changes, as the checkpoint is.
 type memory struct {
-	versions map[Revision]Version
+	versions map[Revision]Fields
 	leases   map[int64]int64
 	quotas   []Quota
 	fail     error
@@ -26,7 +26,7 @@ type memory struct {
 }
 
 func newMemory() *memory {
-	return &memory{versions: map[Revision]Version{}, leases: map[int64]int64{}, met: tally{}}
+	return &memory{versions: map[Revision]Fields{}, leases: map[int64]int64{}, met: tally{}}
 }
 
 func (a *memory) save(c Changes) {
@@ -49,9 +49,10 @@ func (a *memory) save(c Changes) {
 }
 
 // plain is what is left of a version after it was written and read.
-func plain(v *Version) Version {
-	return Version{Key: v.Key, Value: slices.Clone(v.Value), Create: v.Create, Mod: v.Mod, Sub: v.Sub, Count: v.Count,
-		Lease: v.Lease, Deleted: v.Deleted}
+func plain(v *Version) Fields {
+	f := v.Fields()
+	f.Value = slices.Clone(f.Value)
+	return f
 }
 
 func (a *memory) Version(rev Revision) (*Version, error) {
@@ -60,13 +61,13 @@ func (a *memory) Version(rev Revision) (*Version, error) {
 		return nil, a.fail
 	}
 	a.met["archive read"]++
-	return &v, nil
+	return NewVersion(v), nil
 }
 
 func (a *memory) Scan(from, to int64, fn func(*Version) bool) error {
 	for _, rev := range a.sorted() {
 		v := a.versions[rev]
-		if rev.Main >= from && rev.Main <= to && !fn(&v) {
+		if rev.Main >= from && rev.Main <= to && !fn(NewVersion(v)) {
 			break
 		}
 	}
@@ -296,8 +297,8 @@ func (w *world) compareHistory(h History, m *model, loaded int64) {
 }
 
 func unplain(v *Version) written {
-	return written{key: v.Key, value: v.Value, create: v.Create, mod: v.Mod, sub: v.Sub, version: v.Count, lease: v.Lease,
-		deleted: v.Deleted}
+	return written{key: v.Key, value: v.Value, create: v.Create(), mod: v.Mod, sub: v.Sub(), version: v.Count(), lease: v.Lease(),
+		deleted: v.Deleted()}
 }
 
 // read asks the present view and the kept ones.
@@ -394,7 +395,7 @@ func (w *world) settle() {
 	for rev, k := range kept {
 		v, ok := w.archive.versions[rev]
 		require.True(w, ok, "%v was removed", k)
-		require.Equal(w, k, unplain(&v))
+		require.Equal(w, k, unplain(NewVersion(v)))
 		if live := w.model.find([]byte(k.key)); live == nil || live.mod != k.mod || live.sub != k.sub {
 			history += historyBytes(len(k.key), len(k.value))
 		}
@@ -415,7 +416,7 @@ func (w *world) restart() {
 	}
 	for _, rev := range w.archive.sorted() {
 		v := w.archive.versions[rev]
-		require.NoError(w, l.Version(&v))
+		require.NoError(w, l.Version(v))
 	}
 	require.NoError(w, l.Quotas(w.archive.quotas))
 	w.m = w.finish(l)
@@ -436,7 +437,7 @@ func (w *world) transfer() {
 	dump = w.m.Dump()
 	l := NewLoader(Config{ClusterID: 7})
 	for _, v := range dump.Versions {
-		require.NoError(w, l.Version(v))
+		require.NoError(w, l.Version(v.Fields()))
 	}
 	for _, info := range dump.Leases {
 		require.NoError(w, l.Lease(info))

@@ -181,8 +181,8 @@ func hasFilters(q *pb.RangeRequest) bool {
 func matches(q *pb.RangeRequest, v *Version) bool {
 	return (q.GetMinModRevision() == 0 || v.Mod >= q.GetMinModRevision()) &&
 		(q.GetMaxModRevision() == 0 || v.Mod <= q.GetMaxModRevision()) &&
-		(q.GetMinCreateRevision() == 0 || v.Create >= q.GetMinCreateRevision()) &&
-		(q.GetMaxCreateRevision() == 0 || v.Create <= q.GetMaxCreateRevision())
+		(q.GetMinCreateRevision() == 0 || v.Create() >= q.GetMinCreateRevision()) &&
+		(q.GetMaxCreateRevision() == 0 || v.Create() <= q.GetMaxCreateRevision())
 }
 
 // add offers the next version of the walk and reports whether more are wanted.
@@ -210,9 +210,9 @@ func (s *selection) compare(a, b *Version) int {
 	c := 0
 	switch s.q.GetSortTarget() {
 	case pb.RangeRequest_VERSION:
-		c = cmp.Compare(a.Count, b.Count)
+		c = cmp.Compare(a.Count(), b.Count())
 	case pb.RangeRequest_CREATE:
-		c = cmp.Compare(a.Create, b.Create)
+		c = cmp.Compare(a.Create(), b.Create())
 	case pb.RangeRequest_MOD:
 		c = cmp.Compare(a.Mod, b.Mod)
 	case pb.RangeRequest_VALUE:

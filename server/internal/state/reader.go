@@ -126,10 +126,10 @@ func (r *reader) ascendAt(b bounds, rev int64, fn func(newest *Version, i int) b
 
 // load returns the version that ascendAt named, from memory or from the archive.
 func (r *reader) load(newest *Version, i int) (*Version, error) {
-	if i == len(newest.older) {
+	if i == len(newest.older()) {
 		return newest, nil
 	}
-	p := newest.older[i]
+	p := newest.older()[i]
 	if v := r.history.find(p.revision()); v != nil {
 		return v, nil
 	}

@@ -58,7 +58,7 @@ func (m *Machine) Sweep(limit int) (more bool) {
 // discard removes what a compaction at rev discards of the key whose newest version is v.
 func (m *Machine) discard(v *Version, rev int64) {
 	n, all := v.discarded(rev)
-	for _, p := range v.older[:n] {
+	for _, p := range v.older()[:n] {
 		m.pending.removed = append(m.pending.removed, p.revision())
 		m.size.History -= historyBytes(len(v.Key), int(p.size))
 	}
@@ -68,7 +68,7 @@ func (m *Machine) discard(v *Version, rev int64) {
 		m.dead.Delete(v.Key)
 		m.pending.removed = append(m.pending.removed, v.Revision())
 		m.size.History -= historyBytes(len(v.Key), 0)
-	case v.Deleted:
+	case v.Deleted():
 		m.dead.Set(v.Key, v.trimmed(n))
 	default:
 		m.live.Set(v.Key, v.trimmed(n))

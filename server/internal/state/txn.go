@@ -243,13 +243,13 @@ func satisfies(c *pb.Compare, v *Version) bool {
 	case pb.Compare_VALUE:
 		d = bytes.Compare(v.Value, c.GetValue())
 	case pb.Compare_CREATE:
-		d = cmp.Compare(v.Create, c.GetCreateRevision())
+		d = cmp.Compare(v.Create(), c.GetCreateRevision())
 	case pb.Compare_MOD:
 		d = cmp.Compare(v.Mod, c.GetModRevision())
 	case pb.Compare_VERSION:
-		d = cmp.Compare(v.Count, c.GetVersion())
+		d = cmp.Compare(v.Count(), c.GetVersion())
 	case pb.Compare_LEASE:
-		d = cmp.Compare(v.Lease, c.GetLease())
+		d = cmp.Compare(v.Lease(), c.GetLease())
 	}
 	switch c.GetResult() {
 	case pb.Compare_EQUAL:

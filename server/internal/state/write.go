@@ -65,23 +65,26 @@ func (m *Machine) putChecked(r *pb.PutRequest) *pb.PutResponse {
 // both finds that and puts the new one in its place, so the new one is completed when it is in the tree already. Its key
 // is the request's memory, as its value is: they were given to the machine.
 func (m *Machine) store(r *pb.PutRequest) (prev *Version) {
-	v := &Version{Key: text(r.GetKey()), Value: r.GetValue(), Lease: r.GetLease(), Count: 1}
-	m.stamp(v)
+	f := Fields{Key: text(r.GetKey()), Value: r.GetValue(), Lease: r.GetLease(), Count: 1}
+	m.stamp(&f)
 	m.counts.Puts++
-	m.counts.PutBytes += int64(len(v.Key) + len(v.Value))
-	if prev, _ = m.live.Set(v.Key, v); prev == nil {
-		v.Create = v.Mod
-		m.write(v, m.buried(v.Key))
+	m.counts.PutBytes += int64(len(f.Key) + len(f.Value))
+	v := new(Version)
+	prev, _ = m.live.Set(f.Key, v)
+	if prev == nil {
+		f.Create = f.Mod
+		m.write(v, &f, m.buried(f.Key))
 		return nil
 	}
-	v.Create, v.Count = prev.Create, prev.Count+1
+	f.Create = prev.Create()
+	f.Count = prev.Count() + 1
 	if r.GetIgnoreValue() {
-		v.Value = prev.Value
+		f.Value = prev.Value
 	}
 	if r.GetIgnoreLease() {
-		v.Lease = prev.Lease
+		f.Lease = prev.Lease()
 	}
-	m.write(v, prev)
+	m.write(v, &f, prev)
 	return prev
 }
 
@@ -141,41 +144,44 @@ func (m *Machine) deleteKeys(r *pb.DeleteRangeRequest, found func([]*Version)) {
 // delete writes a tombstone over a live version.
 func (m *Machine) delete(prev *Version) {
 	m.counts.Deletes++
-	t := &Version{Key: prev.Key, Deleted: true}
+	f := Fields{Key: prev.Key, Deleted: true}
 	if len(prev.Value) >= pinnedBytes {
-		t.Key = strings.Clone(prev.Key)
+		f.Key = strings.Clone(prev.Key)
 	}
-	m.stamp(t)
-	m.live.Delete(t.Key)
-	m.dead.Set(t.Key, t)
-	m.write(t, prev)
+	m.stamp(&f)
+	t := new(Version)
+	m.live.Delete(f.Key)
+	m.dead.Set(f.Key, t)
+	m.write(t, &f, prev)
 }
 
-// stamp gives v the next revision of the command being applied.
-func (m *Machine) stamp(v *Version) {
-	v.Mod, v.Sub = m.revision+1, m.subs
+// stamp gives f the next revision of the command being applied.
+func (m *Machine) stamp(f *Fields) {
+	f.Mod, f.Sub = m.revision+1, m.subs
 	m.subs++
 }
 
-// write completes and records v, which is the newest version of its key and stands in its tree already; its revision is
+// write sets v to f and records it. v is the newest version of its key and stands in its tree already; its revision is
 // the highest of all. prev is the version that it supersedes, live or tombstone, nil for none. All writes and the
 // loading of a checkpoint come through here.
-func (m *Machine) write(v, prev *Version) {
+func (m *Machine) write(v *Version, f *Fields, prev *Version) {
+	var older []past
+	if prev != nil {
+		// Only the newest version is appended to, so the space behind older is nobody else's.
+		older = append(prev.older(), prev.past())
+	}
+	v.set(f, older)
 	v.sum, m.checksum = v.checksum(m.checksum)
 	m.prints.replace(v, prev)
 	event := Event{Version: v}
 	liveBefore := m.size.Live
-	if prev != nil {
-		// Only the newest version is appended to, so the space behind older is nobody else's.
-		v.older = append(prev.older, prev.past())
-		if !prev.Deleted {
-			event.Prev = prev
-			m.size.Keys--
-			m.size.Live -= liveBytes(prev)
-			m.size.History += historyBytes(len(prev.Key), len(prev.Value))
-		}
+	if prev != nil && !prev.Deleted() {
+		event.Prev = prev
+		m.size.Keys--
+		m.size.Live -= liveBytes(prev)
+		m.size.History += historyBytes(len(prev.Key), len(prev.Value))
 	}
-	if v.Deleted {
+	if v.Deleted() {
 		m.size.History += historyBytes(len(v.Key), 0)
 	} else {
 		m.size.Keys++
@@ -193,14 +199,14 @@ func (m *Machine) write(v, prev *Version) {
 // before returns what the key of v had before the revision of v, in which v is not its first write. A write that creates
 // the key has nothing before it, even if the same revision deleted the key.
 func (m *Machine) before(v *Version) *Version {
-	if !v.Deleted && v.Create == v.Mod {
+	if !v.Deleted() && v.Create() == v.Mod {
 		return nil
 	}
-	first := len(v.older) - 1
-	for first > 0 && v.older[first-1].main() == v.Mod {
+	first := len(v.older()) - 1
+	for first > 0 && v.older()[first-1].main() == v.Mod {
 		first--
 	}
-	return m.window.snapshot(v.Mod).event(v.older[first].revision()).Prev
+	return m.window.snapshot(v.Mod).event(v.older()[first].revision()).Prev
 }
 
 // liveBytes is what a live version counts for in Size.Live.

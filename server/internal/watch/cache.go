@@ -90,7 +90,7 @@ func (c *cache) intern(e state.Event) *payload {
 		return p
 	}
 	p := &payload{version: e.Version, prev: e.Prev}
-	if p.prev != nil && p.prev.Deleted {
+	if p.prev != nil && p.prev.Deleted() {
 		p.prev = nil
 	}
 	c.mu.Lock()

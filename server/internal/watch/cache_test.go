@@ -36,9 +36,9 @@ func TestEncodeEvent(t *testing.T) {
 		}
 		want, err := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.WatchResponse{Events: []*mvccpb.Event{event}})
 		require.NoError(t, err)
-		v := versionOf(event.Kv)
-		v.Deleted = deleted
-		got := encodeEvent(v, versionOf(event.PrevKv))
+		fields := versionOf(event.Kv).Fields()
+		fields.Deleted = deleted
+		got := encodeEvent(state.NewVersion(fields), versionOf(event.PrevKv))
 		require.Equal(t, want, got)
 		require.Equal(t, len(got), cap(got), "encoded in one allocation")
 	})
@@ -48,8 +48,8 @@ func TestEncodeEvent(t *testing.T) {
 func TestPayloadIsEncodedOnce(t *testing.T) {
 	c := newCache(defaultLimits())
 	e := state.Event{
-		Version: &state.Version{Key: "k", Value: []byte("new"), Create: 2, Mod: 5, Count: 2},
-		Prev:    &state.Version{Key: "k", Value: []byte("old"), Create: 2, Mod: 2, Count: 1},
+		Version: state.NewVersion(state.Fields{Key: "k", Value: []byte("new"), Create: 2, Mod: 5, Count: 2}),
+		Prev:    state.NewVersion(state.Fields{Key: "k", Value: []byte("old"), Create: 2, Mod: 2, Count: 1}),
 	}
 	p := c.intern(e)
 	again := c.intern(e)
@@ -61,7 +61,7 @@ func TestPayloadIsEncodedOnce(t *testing.T) {
 	require.Contains(t, string(full), "old")
 
 	// Without a previous version there is only one form.
-	p = c.intern(state.Event{Version: &state.Version{Key: "k", Mod: 6, Deleted: true}, Prev: &state.Version{Deleted: true}})
+	p = c.intern(state.Event{Version: state.NewVersion(state.Fields{Key: "k", Mod: 6, Deleted: true}), Prev: state.NewVersion(state.Fields{Deleted: true})})
 	require.Same(t, &p.encoded(false)[0], &p.encoded(true)[0])
 }
 
@@ -73,7 +73,7 @@ func TestCacheBounds(t *testing.T) {
 	var revisions []state.Revision
 	add := func(value string) {
 		rev := state.Revision{Main: int64(len(revisions) + 1)}
-		require.NotNil(t, c.intern(state.Event{Version: &state.Version{Key: "k", Value: []byte(value), Mod: rev.Main}}))
+		require.NotNil(t, c.intern(state.Event{Version: state.NewVersion(state.Fields{Key: "k", Value: []byte(value), Mod: rev.Main})}))
 		revisions = append(revisions, rev)
 	}
 	kept := func() (n int) {
@@ -104,7 +104,7 @@ func TestCacheBounds(t *testing.T) {
 	require.Equal(t, 4, kept())
 
 	// Who reads the past has the event, but does not displace what is newer.
-	old := c.intern(state.Event{Version: &state.Version{Key: "k", Mod: 1}})
+	old := c.intern(state.Event{Version: state.NewVersion(state.Fields{Key: "k", Mod: 1})})
 	require.Equal(t, int64(1), old.rev())
 	require.Nil(t, c.find(state.Revision{Main: 1}))
 	require.Equal(t, 4, kept())
@@ -143,7 +143,7 @@ func TestPreviousVersionFromTheArchive(t *testing.T) {
 func TestCacheKeepsAnEventForOneWholeAge(t *testing.T) {
 	c := newCache(defaultLimits())
 	for rev := int64(1); rev <= 3; rev++ {
-		p := c.intern(state.Event{Version: &state.Version{Key: "k", Mod: rev}})
+		p := c.intern(state.Event{Version: state.NewVersion(state.Fields{Key: "k", Mod: rev})})
 		c.age(rev)
 		require.Same(t, p, c.find(state.Revision{Main: rev}))
 		require.Nil(t, c.find(state.Revision{Main: rev - 1}))

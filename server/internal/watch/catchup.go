@@ -74,7 +74,7 @@ func (s *Stream) read(t *turn, now *snapshot, sc *scratch) (complete bool, err e
 			return false
 		}
 		if s.matchLagging(t, v, sc) {
-			s.gather(t, &payload{version: v, missing: v.Deleted || v.Create != v.Mod}, sc)
+			s.gather(t, &payload{version: v, missing: v.Deleted() || v.Create() != v.Mod}, sc)
 		}
 		return true
 	})

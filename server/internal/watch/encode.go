@@ -22,7 +22,7 @@ const (
 func encodeEvent(v, prev *state.Version) []byte {
 	kvBytes, prevBytes := v.KeyValueSize(), 0
 	size := 1 + protowire.SizeBytes(kvBytes)
-	if v.Deleted {
+	if v.Deleted() {
 		size += 2
 	}
 	if prev != nil {
@@ -31,7 +31,7 @@ func encodeEvent(v, prev *state.Version) []byte {
 	}
 
 	b := pbwire.Length(make([]byte, 0, 1+protowire.SizeBytes(size)), fieldEvents, size)
-	if v.Deleted {
+	if v.Deleted() {
 		b = pbwire.Varint(b, fieldEventType, uint64(mvccpb.Event_DELETE))
 	}
 	b = v.AppendKeyValue(pbwire.Length(b, fieldEventKV, kvBytes))
@@ -45,5 +45,5 @@ func versionOf(kv *mvccpb.KeyValue) *state.Version {
 	if kv == nil {
 		return nil
 	}
-	return &state.Version{Key: string(kv.Key), Value: kv.Value, Create: kv.CreateRevision, Mod: kv.ModRevision, Count: kv.Version, Lease: kv.Lease}
+	return state.NewVersion(state.Fields{Key: string(kv.Key), Value: kv.Value, Create: kv.CreateRevision, Mod: kv.ModRevision, Count: kv.Version, Lease: kv.Lease})
 }

@@ -192,8 +192,8 @@ func (s *Stream) sendTail(sink Sink, sc *scratch, w *watcher, events []*payload,
 // kinds tells what there is among the events.
 func kinds(events []*payload) (puts, deletes bool) {
 	for _, p := range events {
-		puts = puts || !p.version.Deleted
-		deletes = deletes || p.version.Deleted
+		puts = puts || !p.version.Deleted()
+		deletes = deletes || p.version.Deleted()
 	}
 	return puts, deletes
 }
@@ -208,7 +208,7 @@ func (s *Stream) sendTo(sink Sink, sc *scratch, ids []int64, v variant, events [
 	sc.parts = sc.parts[:0]
 	compact := s.hub.latest.Load().compact
 	for _, p := range events {
-		if deleted := p.version.Deleted; (deleted && v&noDelete != 0) || (!deleted && v&noPut != 0) {
+		if deleted := p.version.Deleted(); (deleted && v&noDelete != 0) || (!deleted && v&noPut != 0) {
 			continue
 		}
 		// As in etcd, the previous version is a read at the revision before the event, so it is

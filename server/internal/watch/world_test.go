@@ -161,8 +161,7 @@ func (w *world) install(commands ...state.Command) {
 	w.archive.save(w.machine.TakeChanges())
 	loader := state.NewLoader(state.Config{HistoryBytes: w.historyBytes, Archive: w.archive})
 	err := w.archive.Scan(0, w.machine.Revision(), func(v *state.Version) bool {
-		copied := *v
-		if err := loader.Version(&copied); err != nil {
+		if err := loader.Version(v.Fields()); err != nil {
 			panic(err)
 		}
 		return true
