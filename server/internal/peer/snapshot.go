@@ -31,8 +31,8 @@ var (
 	errSnapshotDigest = errors.New("snapshot's size or SHA-256 differs from what was sent")
 )
 
-// startSnapshot sends the checkpoint of a MsgSnap on a goroutine of its own. One a member: raft asks for a second one
-// only after it was told that the first failed, or as a new leader.
+// startSnapshot sends the checkpoint of a MsgSnap on a goroutine of its own. One a member: the replica asks for a second one
+// only after it was told that the first has ended, or as a new leader.
 func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 	if !t.enter() {
 		return
@@ -63,10 +63,9 @@ func (r *remote) sendSnapshot(m *raftpb.Message) (size int64, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("open snapshot: %w", err)
 	}
-	defer func() { err = errors.Join(err, snapshot.Close()) }()
 	c, err := r.open(r.ctx, kindSnapshot)
 	if err != nil {
-		return 0, err
+		return 0, errors.Join(err, snapshot.Close())
 	}
 	defer c.Close()
 	defer context.AfterFunc(r.ctx, func() { _ = c.Close() })()
@@ -79,19 +78,38 @@ func (r *remote) sendSnapshot(m *raftpb.Message) (size int64, err error) {
 		result <- err
 	})
 	w := &snapshotWriter{conn: c, stall: r.t.timing.stall, hash: sha256.New()}
-	if err = w.copy(m, snapshot); err == nil {
-		err = c.SetReadDeadline(time.Now().Add(w.stall))
-	}
+	err = w.copy(m, snapshot)
+	err = errors.Join(err, snapshot.Close()) // now: an open one keeps the checkpoint from reusing pages
 	if err != nil {
 		_ = c.Close()
 	}
-	if reason := <-result; err == nil || !errors.Is(reason, net.ErrClosed) { // the other side may have said why it failed
+	reason := r.awaitResult(result)
+	if err == nil || !errors.Is(reason, net.ErrClosed) { // the other side may have said why it failed
 		err = errors.Join(err, reason)
 	}
 	if err != nil {
 		err = errors.Join(context.Cause(r.ctx), err)
 	}
 	return w.size, err
+}
+
+// awaitResult waits while the member verifies a snapshot. That takes time in proportion to the size, and the protocol reports
+// no progress of it, so the wait lasts as long as the member has a session. To give up earlier would gain nothing: the member
+// refuses another snapshot meanwhile. If only the snapshot's connection is lost, TCP's keepalive ends it.
+func (r *remote) awaitResult(result <-chan error) error {
+	ticker := time.NewTicker(r.t.timing.pulse)
+	defer ticker.Stop()
+	for seen := time.Now(); time.Since(seen) < r.t.timing.stall; {
+		select {
+		case err := <-result:
+			return err
+		case <-ticker.C:
+		}
+		if r.since.Load() != nil {
+			seen = time.Now()
+		}
+	}
+	return errSilent
 }
 
 // snapshotWriter cuts a checkpoint into frames.

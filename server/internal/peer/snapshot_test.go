@@ -9,10 +9,15 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 // blob is a Snapshot of bytes.
@@ -286,6 +291,40 @@ func TestSnapshotOneAtATimeAndClose(t *testing.T) {
 				require.False(t, wait(t, sender.sent))
 				require.Error(t, wait(t, ended))
 				require.True(t, b.closed.Load())
+			})
+		})
+	}
+}
+
+// After the last byte the sender closes its checkpoint, and waits for as long as the receiver is connected.
+func TestSnapshotIsVerifiedSlowly(t *testing.T) {
+	for name, connected := range map[string]bool{"connected": true, "silent": false} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				b := newBlob(1000)
+				sender, receiver, _ := snapshotPair(t, b)
+				sender.cfg.Network.Dial = memnet.DialContext
+				receiver.onSnapshot = func(_ uint64, _ *raftpb.Message, r io.Reader) error {
+					_, err := io.ReadAll(r)
+					backoff.Sleep(t.Context(), 10*time.Minute)
+					return err
+				}
+				var silent atomic.Bool
+				p := startProxy(t, receiver.addr, nil, func(int64, []byte) bool { return !silent.Load() })
+				receiver.SetPeers(map[uint64][]string{1: nil})
+				sender.SetPeers(map[uint64][]string{2: p.url()})
+				wait(t, sender.connected)
+				sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
+
+				backoff.Sleep(t.Context(), 5*time.Minute+time.Second)
+				require.Empty(t, sender.sent)
+				require.True(t, b.closed.Load())
+				silent.Store(!connected)
+				if connected {
+					backoff.Sleep(t.Context(), 5*time.Minute)
+				}
+				backoff.Sleep(t.Context(), time.Second)
+				require.Equal(t, connected, wait(t, sender.sent))
 			})
 		})
 	}
