@@ -1,7 +1,6 @@
 package checkpoint
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -12,15 +11,15 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
-// Install puts another member's checkpoint, received whole into the file temp, in the place of this one. It refuses a
-// file that is damaged, of another cluster, or not ahead of what is saved here (R37), and then nothing has changed but
+// Install puts another member's checkpoint, received whole into the file temp, in the place of this one. temp must have
+// passed CheckReceived. Install refuses a file that is not ahead of what is saved here (R37), and then nothing has changed but
 // temp. The caller sees to it that nothing above the checkpoint's index was applied or is still to be saved. When
 // Install returns nil the caller loads the machine again, and only then resets the log to Meta.
 //
 // The steps, and what is found on restart after a crash behind each:
 //
-//  1. temp is verified. Old file, old log: as if nothing had arrived. The caller removes temp.
-//  2. This member's identity is written into temp, and temp is synced. As after 1.
+//  1. temp is synced. Old file, old log: as if nothing had arrived. The caller removes temp.
+//  2. This member's identity is written into temp, durably. As after 1.
 //  3. temp is renamed over the file. Either name may be found, until step 4, and both files are whole: temp was synced
 //     before. With the old one, as after 1. With the new one the log is as in 4.
 //  4. The directory is synced. The new file is found, the log is still the old one and does not reach the new file's
@@ -34,20 +33,16 @@ func (s *Store) Install(temp string) error {
 		return s.failed
 	}
 	doing := func(err error) error { return fmt.Errorf("install checkpoint %s as %s: %w", temp, s.path, err) }
-	v, err := s.verifyReceived(temp)
-	if err != nil {
+	if err := syncFile(temp); err != nil {
 		return doing(err)
 	}
-	old := s.Meta()
-	if v.meta.Index <= old.Index {
-		return doing(fmt.Errorf("its index %d is not above this member's %d: %w", v.meta.Index, old.Index, ErrForeign))
-	}
-	s.at("verified")
-	v.meta.MemberID = old.MemberID
+	s.at("received")
+	var v verified
 	db, err := openDB(temp, options(), func(db *bolt.DB) error { // it stays open through the rename
-		id := identity{v.identity.format, old.ClusterID, old.MemberID}
-		err := db.Update(func(tx *bolt.Tx) error { return tx.Bucket(ownBucket).Put(identityKey, id.encode()) })
-		return cmp.Or(err, syncFile(temp)) // what the receiver wrote; bbolt has synced its own pages only
+		return db.Update(func(tx *bolt.Tx) (err error) {
+			v, err = adoptReceived(tx, s.Meta())
+			return err
+		})
 	})
 	if err != nil {
 		return doing(err)
@@ -71,21 +66,33 @@ func (s *Store) Install(temp string) error {
 	return nil
 }
 
-// CheckReceived returns an error unless temp is an intact checkpoint of this cluster at index. It changes nothing.
-func (s *Store) CheckReceived(temp string, index uint64) error {
-	v, err := s.verifyReceived(temp)
-	if err == nil && v.meta.Index != index {
-		return fmt.Errorf("its index is %d, not the announced %d: %w", v.meta.Index, index, ErrForeign)
+// adoptReceived gives a received file the identity of the checkpoint that it replaces.
+func adoptReceived(tx *bolt.Tx, old Meta) (verified, error) {
+	v, err := readRows(tx)
+	if err != nil {
+		return v, err
 	}
-	return err
+	if v.meta.Index <= old.Index {
+		return v, fmt.Errorf("its index %d is not above this member's %d: %w", v.meta.Index, old.Index, ErrForeign)
+	}
+	v.meta.MemberID = old.MemberID
+	v.identity.member = old.MemberID
+	return v, tx.Bucket(ownBucket).Put(identityKey, v.identity.encode())
 }
 
-func (s *Store) verifyReceived(temp string) (verified, error) {
+// CheckReceived returns an error unless temp is an intact checkpoint of this cluster at index. It changes nothing.
+func (s *Store) CheckReceived(temp string, index uint64) error {
 	v, err := verify(temp)
-	if own := s.Meta().ClusterID; err == nil && v.meta.ClusterID != own {
-		return v, fmt.Errorf("it belongs to cluster %x, this member to %x: %w", v.meta.ClusterID, own, ErrForeign)
+	own := s.Meta().ClusterID
+	switch {
+	case err != nil:
+		return err
+	case v.meta.ClusterID != own:
+		return fmt.Errorf("it belongs to cluster %x, this member to %x: %w", v.meta.ClusterID, own, ErrForeign)
+	case v.meta.Index != index:
+		return fmt.Errorf("its index is %d, not the announced %d: %w", v.meta.Index, index, ErrForeign)
 	}
-	return v, err
+	return nil
 }
 
 func (s *Store) at(step string) {

@@ -111,7 +111,7 @@ func TestInstallCrashPoints(t *testing.T) {
 	ahead := reload(t, leader, 0)
 	next := advance(t, h, leader, ahead, 80)
 	temp := receive(t, leader, follower)
-	want := map[string][32]byte{"verified": old, "adopted": old, "renamed": next, "synced": next}
+	want := map[string][32]byte{"received": old, "adopted": old, "renamed": next, "synced": next}
 	seen := 0
 	follower.step = func(step string) {
 		seen++
@@ -133,6 +133,7 @@ func TestInstallRefuses(t *testing.T) {
 	want := advance(t, newHistory(16), follower, reload(t, follower, 0), 5)
 	advance(t, h, leader, reload(t, leader, 0), 50)
 
+	check := func(temp string) error { return follower.CheckReceived(temp, leader.Meta().Index) }
 	spoil := func(fn func(b []byte) []byte) string {
 		temp := receive(t, leader, follower)
 		b, err := os.ReadFile(temp)
@@ -141,9 +142,9 @@ func TestInstallRefuses(t *testing.T) {
 		return temp
 	}
 	require.ErrorIs(t, follower.Install(filepath.Join(t.TempDir(), "none")), os.ErrNotExist)
-	require.ErrorIs(t, follower.Install(spoil(func(b []byte) []byte { return b[:len(b)-1] })), ErrDamaged)
-	require.ErrorIs(t, follower.Install(spoil(func(b []byte) []byte { return nil })), ErrForeign)
-	require.ErrorIs(t, follower.Install(spoil(func(b []byte) []byte {
+	require.ErrorIs(t, check(spoil(func(b []byte) []byte { return b[:len(b)-1] })), ErrDamaged)
+	require.ErrorIs(t, check(spoil(func(b []byte) []byte { return nil })), ErrForeign)
+	require.ErrorIs(t, check(spoil(func(b []byte) []byte {
 		at := bytes.LastIndex(b, []byte("key/"))
 		require.Positive(t, at)
 		b[at+4]++
@@ -152,7 +153,7 @@ func TestInstallRefuses(t *testing.T) {
 
 	path := filepath.Join(t.TempDir(), "db")
 	require.NoError(t, Create(path, Meta{Index: 1 << 40, Term: 1, ClusterID: testCluster + 1, MemberID: 1}, nil))
-	require.ErrorIs(t, follower.Install(path), ErrForeign)
+	require.ErrorIs(t, follower.CheckReceived(path, 1<<40), ErrForeign)
 
 	require.NoError(t, follower.Close())
 	require.ErrorIs(t, follower.Install(receive(t, leader, leader)), ErrClosed)

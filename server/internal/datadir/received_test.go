@@ -29,3 +29,26 @@ func TestCheckpointComesAgainWhileItIsInstalled(t *testing.T) {
 	_, err = s.Claim(8)
 	require.NoError(t, err)
 }
+
+// syncRecorder records how many bytes each sync has to write.
+type syncRecorder struct {
+	unsynced int
+	syncs    []int
+}
+
+func (r *syncRecorder) Write(p []byte) (int, error) {
+	r.unsynced += len(p)
+	return len(p), nil
+}
+
+func (r *syncRecorder) Sync() error {
+	r.syncs = append(r.syncs, r.unsynced)
+	r.unsynced = 0
+	return nil
+}
+
+func TestSnapshotIsSyncedInParts(t *testing.T) {
+	var f syncRecorder
+	require.NoError(t, copySynced(&f, strings.NewReader(strings.Repeat("x", 2*syncBytes+1))))
+	require.Equal(t, []int{syncBytes, syncBytes, 1}, f.syncs)
+}
