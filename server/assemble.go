@@ -107,7 +107,8 @@ func (s *server) assembleMaintenance() error {
 	s.checkpointer = maintenance.NewCheckpointer(maintenance.CheckpointerConfig{
 		File: s.dir.Checkpoint, Store: s.store, Machine: datadir.StateConfig(), Compactor: compactor, Quota: s.quota,
 		Checkpointed: func(at replica.Snapshot) {
-			s.node.Checkpointed(at)
+			fileBytes, _ := s.dir.Checkpoint.Size()
+			s.node.Checkpointed(at, fileBytes)
 			s.api.budget.Checkpointed(at.Index)
 		},
 		OnInterval: func() { s.hub.Age() },

@@ -34,7 +34,7 @@ func (h peerHandler) Unreachable(id uint64) { h.s.node.ReportUnreachable(id) }
 
 func (h peerHandler) Connected(uint64) { h.s.cluster.Connected() }
 
-func (h peerHandler) SnapshotSent(id uint64, ok bool) { h.s.node.ReportSnapshot(id, ok) }
+func (h peerHandler) SnapshotSent(id uint64, _ bool) { h.s.node.ReportSnapshot(id) }
 
 func (h peerHandler) Call(ctx context.Context, from uint64, method byte, body []byte) ([]byte, error) {
 	switch method {

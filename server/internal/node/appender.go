@@ -25,12 +25,9 @@ type appender struct {
 	spare  []*replica.Append // protected by busy
 	failed bool              // protected by busy: the member ends, and nothing more is written
 
-	// release is the index up to which the log may be cut, set by Checkpointed.
-	release  atomic.Uint64
-	released uint64 // protected by busy
-	// retain is how many bytes of the WAL stay for followers although they may be cut.
-	retain atomic.Int64
-	times  writeTimes
+	// release is set by Checkpointed, and carried out after the next write.
+	release atomic.Pointer[walRelease]
+	times   writeTimes
 	// later is a hard state that is to be written with the next batch.
 	later atomic.Pointer[raftpb.HardState]
 }
@@ -92,12 +89,11 @@ func (a *appender) iterate() {
 
 // cut releases segments that a durable checkpoint covers.
 func (a *appender) cut() error {
-	index := a.release.Load()
-	if index == a.released {
+	release := a.release.Swap(nil)
+	if release == nil {
 		return nil
 	}
-	a.released = index
-	return a.cfg.WAL.ReleaseBeyond(index, a.retain.Load())
+	return release.apply(a.cfg.WAL)
 }
 
 // append makes work durable, in order, and reports it. A snapshot divides the

@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -13,6 +14,9 @@ const (
 	retainBytesMax = 256 << 20
 )
 
+// catchUpTimeout is how long a leader keeps its WAL for a follower that has fallen silent while it catches up.
+const catchUpTimeout = time.Minute
+
 // walRetention is how many bytes of WAL a member keeps for followers. Beyond twice the
 // live data a snapshot is the cheaper way to catch up. Every member keeps them, since
 // any may lead when the follower returns.
@@ -21,6 +25,37 @@ func walRetention(liveBytes int64, members int) int64 {
 		return 0
 	}
 	return min(max(2*liveBytes, retainBytesMin), retainBytesMax)
+}
+
+// walRelease says how far the WAL may be cut after a checkpoint.
+type walRelease struct {
+	checkpoint uint64 // the entries after it stay
+	needed     uint64 // the entries after it stay for followers that catch up, within maxBytes
+
+	minBytes, maxBytes int64
+}
+
+// apply releases the segments that do not stay.
+func (r *walRelease) apply(w WAL) error {
+	if err := w.ReleaseBeyond(min(r.checkpoint, r.needed), r.minBytes); err != nil {
+		return err
+	}
+	return w.ReleaseBeyond(r.checkpoint, r.maxBytes)
+}
+
+// Checkpointed says that a durable checkpoint of fileBytes covers the log up to at, so that memory and WAL may be released.
+//
+// Followers that catch up may make the WAL grow by the size of the checkpoint. One that falls further behind during a
+// snapshot takes data in more slowly than the cluster writes it, and would only fill the leader's disk.
+func (n *Node) Checkpointed(at replica.Snapshot, fileBytes int64) {
+	members := len(at.ConfState.GetVoters()) + len(at.ConfState.GetLearners())
+	n.Do(func(r *replica.Replica) {
+		r.Checkpointed(at)
+		n.appender.release.Store(&walRelease{
+			checkpoint: at.Index, needed: r.Needed(),
+			minBytes: walRetention(n.store.LiveBytes(), members), maxBytes: retainBytesMax + fileBytes,
+		})
+	})
 }
 
 // readWAL is the WAL reader's step. It reads entries for followers that catch up, so that the loop does not wait for

@@ -154,7 +154,7 @@ func newReplica(c Config) (*replica.Replica, error) {
 		ElectionTicks:        int(c.ElectionTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
 		HeartbeatTicks:       ticksPerHeartbeat,
 		ElectionBackoff:      int(electionBackoffMax / c.ElectionTimeout),
-		CatchUpFromWAL:       true,
+		CatchUpTimeoutTicks:  int(catchUpTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
 		Log:                  c.Log,
 		MaxLogBytes:          catchUpBytes,
 		ProposalTimeoutTicks: int(c.RequestTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
@@ -212,21 +212,14 @@ func (n *Node) ReportUnreachable(id uint64) {
 	})
 }
 
-// ReportSnapshot says whether a snapshot has reached a peer.
-func (n *Node) ReportSnapshot(id uint64, ok bool) {
-	n.Do(func(r *replica.Replica) { r.ReportSnapshot(id, ok) })
+// ReportSnapshot says that the transfer of a snapshot to a peer has ended, successfully or not.
+func (n *Node) ReportSnapshot(id uint64) {
+	n.Do(func(r *replica.Replica) { r.ReportSnapshot(id) })
 }
 
 func (c *Config) connected(id uint64) bool {
 	_, ok := c.Transport.Active(id)
 	return ok
-}
-
-// Checkpointed says that a durable checkpoint covers the log up to at, so that memory and WAL may be released.
-func (n *Node) Checkpointed(at replica.Snapshot) {
-	n.Do(func(r *replica.Replica) { r.Checkpointed(at) })
-	n.appender.retain.Store(walRetention(n.store.LiveBytes(), len(at.ConfState.GetVoters())+len(at.ConfState.GetLearners())))
-	n.appender.release.Store(at.Index)
 }
 
 // BetweenBatches runs f on the applier while no entry is being applied.

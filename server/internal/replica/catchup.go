@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"math"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -25,15 +26,27 @@ type Load struct {
 // Raft wants to send it a snapshot, and sends it nothing else until that is reported. The replica keeps the snapshot back
 // and sends ordinary appends of committed entries from the WAL instead, one Load at a time. Raft counts the
 // acknowledgements as usual and resumes replication once the follower has reached the entries in memory. If the WAL does
-// not reach back far enough, the snapshot goes out after all.
+// not reach back far enough, a snapshot goes out after all, in place of one Load: it is acknowledged like an append, and the
+// entries that follow it come from the WAL, which the owner keeps as [Replica.Needed] says.
 type catchUp struct {
-	snapshot *raftpb.Message // what raft wanted to send
-	match    uint64          // the follower's log equals ours up to here; 0: unknown
-	loading  bool
+	follower, leaderTerm uint64
+
+	match    uint64 // the follower's log equals ours up to here; 0: unknown
+	snapshot uint64 // the index of the last snapshot that was sent; the transport may have taken a newer one
+	stage    catchUpStage
 
 	// The last entry that was sent, and the tick at which it was sent or asked about.
 	index, term, sent uint64
 }
+
+// catchUpStage is what a catchUp waits for.
+type catchUpStage uint8
+
+const (
+	awaitingResponse catchUpStage = iota // of the follower
+	awaitingLoad                         // Replica.Loaded
+	awaitingTransfer                     // Replica.ReportSnapshot
+)
 
 // catchUps are the followers that catch up from the WAL. They are few, and a slice keeps their order deterministic.
 type catchUps struct {
@@ -41,18 +54,30 @@ type catchUps struct {
 	loads  []*Load // for the next Work
 }
 
-func (c *catchUp) follower() uint64 { return c.snapshot.GetTo() }
+// Needed returns the index after which followers that catch up need the WAL, or math.MaxUint64 if none does. A follower that
+// has been silent for Config.CatchUpTimeoutTicks does not count.
+func (r *Replica) Needed() uint64 {
+	r.endCatchUps()
+	needed := uint64(math.MaxUint64)
+	for _, c := range r.catchUps.active {
+		if r.ticks-r.heard[c.follower] <= uint64(r.cfg.CatchUpTimeoutTicks) {
+			needed = min(needed, max(c.match, c.snapshot))
+		}
+	}
+	return needed
+}
 
 // beginCatchUp takes the place of a snapshot.
 func (r *Replica) beginCatchUp(snapshot *raftpb.Message) {
-	c := &catchUp{snapshot: snapshot}
-	r.catchUps.active = slices.DeleteFunc(r.catchUps.active, func(old *catchUp) bool { return old.follower() == c.follower() })
+	c := &catchUp{follower: snapshot.GetTo(), leaderTerm: snapshot.GetTerm()}
+	r.catchUps.active = slices.DeleteFunc(r.catchUps.active, func(old *catchUp) bool { return old.follower == c.follower })
 	pr, paused := r.pausedForSnapshot(c)
 	if !paused {
 		return
 	}
 	r.catchUps.active = append(r.catchUps.active, c)
-	if c.match = pr.Match; c.match > 0 {
+	c.match = pr.Match
+	if c.match > 0 {
 		r.load(c)
 		return
 	}
@@ -61,11 +86,11 @@ func (r *Replica) beginCatchUp(snapshot *raftpb.Message) {
 
 // pausedForSnapshot reports whether raft still waits for the snapshot that c stands in for.
 func (r *Replica) pausedForSnapshot(c *catchUp) (pr tracker.Progress, paused bool) {
-	if now := r.look(); now.role != Leader || now.term != c.snapshot.GetTerm() {
+	if now := r.look(); now.role != Leader || now.term != c.leaderTerm {
 		return pr, false
 	}
 	r.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		if id == c.follower() {
+		if id == c.follower {
 			pr, paused = p, p.State == tracker.StateSnapshot
 		}
 	})
@@ -81,7 +106,7 @@ func (r *Replica) endCatchUps() {
 }
 
 func (r *Replica) load(c *catchUp) {
-	c.loading = true
+	c.stage = awaitingLoad
 	r.catchUps.loads = append(r.catchUps.loads, &Load{After: c.match, Last: r.applied, MaxBytes: maxLoadBytes, catchUp: c})
 }
 
@@ -94,10 +119,11 @@ func (r *Replica) Loaded(l *Load, term uint64, entries []*raftpb.Entry) {
 		return
 	}
 	if len(entries) == 0 {
-		r.abandonCatchUp(c)
+		r.sendSnapshot(c)
 		return
 	}
-	c.loading, c.index, c.term = false, l.After, term
+	c.stage = awaitingResponse
+	c.index, c.term = l.After, term
 	for len(entries) > 0 {
 		n, bytes := 1, entrySize(entries[0])
 		for ; n < len(entries) && bytes+entrySize(entries[n]) <= maxAppendBytes; n++ {
@@ -111,7 +137,7 @@ func (r *Replica) Loaded(l *Load, term uint64, entries []*raftpb.Entry) {
 // sendCatchUp sends the entries that follow those sent before. Without entries it asks whether those have arrived.
 func (r *Replica) sendCatchUp(c *catchUp, entries []*raftpb.Entry) {
 	r.outbox = append(r.outbox, &raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), From: new(r.cfg.ID), To: new(c.follower()), Term: new(c.snapshot.GetTerm()),
+		Type: raftpb.MsgApp.Enum(), From: new(r.cfg.ID), To: new(c.follower), Term: new(c.leaderTerm),
 		Index: new(c.index), LogTerm: new(c.term), Entries: entries, Commit: new(r.view.commit),
 	})
 	if n := len(entries); n > 0 {
@@ -120,34 +146,45 @@ func (r *Replica) sendCatchUp(c *catchUp, entries []*raftpb.Entry) {
 	c.sent = r.ticks
 }
 
-// abandonCatchUp sends the snapshot.
-func (r *Replica) abandonCatchUp(c *catchUp) {
-	r.catchUps.active = slices.DeleteFunc(r.catchUps.active, func(other *catchUp) bool { return other == c })
-	r.outbox = append(r.outbox, r.sendingSnapshot(c.snapshot))
+// sendSnapshot sends the newest checkpoint, whose following entries the WAL is sure to have.
+func (r *Replica) sendSnapshot(c *catchUp) {
+	s := r.log.snapshot
+	r.outbox = append(r.outbox, &raftpb.Message{
+		Type: raftpb.MsgSnap.Enum(), From: new(r.cfg.ID), To: new(c.follower), Term: new(c.leaderTerm), Snapshot: s.proto(),
+	})
+	c.stage = awaitingTransfer
+	c.snapshot = s.Index
+	c.index, c.term = s.Index, s.Term
+	c.sent = r.ticks
 }
 
-// sendingSnapshot keeps the entries that follow the snapshot in memory; see trim.
-func (r *Replica) sendingSnapshot(m *raftpb.Message) *raftpb.Message {
-	r.log.behind[m.GetTo()] = m.GetSnapshot().GetMetadata().GetIndex()
-	return m
+// ReportSnapshot says that the transfer of a MsgSnap has ended. It must be called for each, or the member may get nothing
+// more. A later tick asks the member whether it has the snapshot: it may although the transfer has failed, and may have lost
+// it in a restart although the transfer has succeeded. While it installs the snapshot, its response waits.
+func (r *Replica) ReportSnapshot(id uint64) {
+	for _, c := range r.catchUps.active {
+		if c.follower == id && c.stage == awaitingTransfer {
+			c.stage = awaitingResponse
+		}
+	}
 }
 
 // continueCatchUp looks at a follower's response to an append, after raft has.
 func (r *Replica) continueCatchUp(m *raftpb.Message) {
 	r.endCatchUps()
 	for _, c := range r.catchUps.active {
-		if c.follower() != m.GetFrom() || c.snapshot.GetTerm() != m.GetTerm() {
+		if c.follower != m.GetFrom() || c.leaderTerm != m.GetTerm() {
 			continue
 		}
 		if !m.GetReject() {
 			c.match = max(c.match, m.GetIndex())
 		}
-		lost := m.GetReject() && m.GetIndex() == c.index && c.index > 0
+		lost := c.stage == awaitingResponse && m.GetReject() && m.GetIndex() == c.index && c.index > 0
 		arrived := !m.GetReject() && c.match >= c.index
 		switch {
-		case c.loading || !lost && !arrived:
+		case c.stage == awaitingLoad || !lost && !arrived:
 		case c.match == 0 || lost && m.GetRejectHint() < c.match: // an empty log, or one that has shrunk
-			r.abandonCatchUp(c)
+			r.sendSnapshot(c)
 		default:
 			r.load(c)
 		}
@@ -155,11 +192,11 @@ func (r *Replica) continueCatchUp(m *raftpb.Message) {
 	}
 }
 
-// tickCatchUps asks again where an append or its acknowledgement may have been lost.
+// tickCatchUps asks again where an append, a snapshot or its acknowledgement may have been lost.
 func (r *Replica) tickCatchUps() {
 	r.endCatchUps()
 	for _, c := range r.catchUps.active {
-		if !c.loading && r.ticks-c.sent >= uint64(r.cfg.ElectionTicks)/2 {
+		if c.stage == awaitingResponse && r.ticks-c.sent >= uint64(r.cfg.ElectionTicks)/2 {
 			r.sendCatchUp(c, nil)
 		}
 	}

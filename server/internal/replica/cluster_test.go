@@ -21,6 +21,8 @@ type cluster struct {
 	// lose decides about each message when it is delivered. Nil: all arrive.
 	lose func(m *raftpb.Message) bool
 	cfg  Config // limits for members started from now on
+	// transfer, if set, takes each snapshot off the wire. The test steps and reports it.
+	transfer func(m *raftpb.Message)
 	// refuse is what the state machine says about changes of members. Nil: it takes all.
 	refuse func(e Entry) bool
 
@@ -246,17 +248,21 @@ func (c *cluster) deliver() (some bool) {
 }
 
 func (c *cluster) deliverOne(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgSnap && c.transfer != nil {
+		c.transfer(m)
+		return
+	}
 	to := c.at(m.GetTo())
 	if lost := to.Replica == nil || c.lose != nil && c.lose(m); lost {
 		if m.GetType() == raftpb.MsgSnap && c.at(m.GetFrom()).Replica != nil {
-			c.at(m.GetFrom()).ReportSnapshot(m.GetTo(), false)
+			c.at(m.GetFrom()).ReportSnapshot(m.GetTo())
 		}
 		return
 	}
 	// The wire copies, as a real one does.
 	_ = to.Step(proto.Clone(m).(*raftpb.Message))
 	if m.GetType() == raftpb.MsgSnap && c.at(m.GetFrom()).Replica != nil {
-		c.at(m.GetFrom()).ReportSnapshot(m.GetTo(), true)
+		c.at(m.GetFrom()).ReportSnapshot(m.GetTo())
 	}
 }
 

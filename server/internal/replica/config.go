@@ -11,13 +11,12 @@ import (
 
 // Bounds that are not configurable. All sizes in bytes.
 const (
-	maxAppendBytes      = 1 << 20   // entries in one message to a follower, if more than one
-	maxInflightBytes    = 32 << 20  // appends to one follower that it has not acknowledged
-	maxInflightAppends  = 512       // the same, in messages
-	maxUncommittedBytes = 64 << 20  // proposals in a leader's log that are not committed
-	maxApplyingBytes    = 16 << 20  // entries handed out in Apply and not acknowledged
-	maxCatchUpBytes     = 256 << 20 // entries kept for members that get a checkpoint
-	maxOrigins          = 4096      // origins whose sequence a leader remembers; more means as many restarts in one term
+	maxAppendBytes      = 1 << 20  // entries in one message to a follower, if more than one
+	maxInflightBytes    = 32 << 20 // appends to one follower that it has not acknowledged
+	maxInflightAppends  = 512      // the same, in messages
+	maxUncommittedBytes = 64 << 20 // proposals in a leader's log that are not committed
+	maxApplyingBytes    = 16 << 20 // entries handed out in Apply and not acknowledged
+	maxOrigins          = 4096     // origins whose sequence a leader remembers; more means as many restarts in one term
 )
 
 // Defaults of [Config].
@@ -38,9 +37,8 @@ type Config struct {
 	HeartbeatTicks int // a leader sends heartbeats this often
 	// ElectionBackoff limits the factor by which failed elections stretch the election timeout. Below 2 they do not.
 	ElectionBackoff int
-	// CatchUpFromWAL says that the owner serves [Work.Loads]. Otherwise a follower that needs entries which have left memory
-	// gets a snapshot.
-	CatchUpFromWAL bool
+	// CatchUpTimeoutTicks is how long a follower that catches up may be silent before [Replica.Needed] leaves it out.
+	CatchUpTimeoutTicks int
 
 	Log     Recovered
 	Applied uint64      // what the state machine has applied; equals Log.Snapshot.Index

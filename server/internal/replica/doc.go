@@ -50,4 +50,5 @@
 // reads entries back only from this package's memory, which keeps what is not in a durable checkpoint yet and, beyond
 // that, up to Config.MaxLogBytes for followers that are behind. A follower that is further behind is served from the
 // WAL through [Work.Loads] (see catchUp), and gets a checkpoint only if that does not reach back far enough.
+// [Replica.Needed] tells the owner how much of the WAL such followers still need.
 package replica

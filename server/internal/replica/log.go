@@ -36,7 +36,6 @@ type memLog struct {
 	head                int
 	bytes               int // of entries[head:]
 	maxBytes            int
-	behind              map[uint64]uint64 // members that get a checkpoint, or catch up after it: its index; see Replica.trim
 
 	snapshot Snapshot
 	initial  *raftpb.HardState
@@ -47,7 +46,7 @@ var _ raft.Storage = (*memLog)(nil)
 func newMemLog(rec Recovered, hs *raftpb.HardState, maxBytes int) *memLog {
 	l := &memLog{
 		baseIndex: rec.BaseIndex, baseTerm: rec.BaseTerm,
-		maxBytes: maxBytes, behind: make(map[uint64]uint64), snapshot: rec.Snapshot, initial: hs,
+		maxBytes: maxBytes, snapshot: rec.Snapshot, initial: hs,
 	}
 	l.append(rec.Entries)
 	return l

@@ -6,7 +6,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
 )
 
 // Errors of [Replica]'s methods.
@@ -215,20 +214,7 @@ func (r *Replica) ForgetLeader() { _ = r.node.ForgetLeader() }
 func (r *Replica) TransferLeader(to uint64) { r.node.TransferLeader(to) }
 
 // ReportUnreachable tells that messages to a member were lost.
-func (r *Replica) ReportUnreachable(id uint64) {
-	delete(r.log.behind, id)
-	r.node.ReportUnreachable(id)
-}
-
-// ReportSnapshot tells how a MsgSnap to a member ended. It must be called for each, or the member gets nothing more.
-func (r *Replica) ReportSnapshot(id uint64, ok bool) {
-	status := raft.SnapshotFinish
-	if !ok {
-		status = raft.SnapshotFailure
-		delete(r.log.behind, id)
-	}
-	r.node.ReportSnapshot(id, status)
-}
+func (r *Replica) ReportUnreachable(id uint64) { r.node.ReportUnreachable(id) }
 
 // Work returns what is to be done now, or false if nothing is. The owner calls it until then, after every input.
 func (r *Replica) Work() (Work, bool) {
@@ -279,13 +265,10 @@ func (r *Replica) take(rd raft.Ready, now view, w *Work) {
 		case raft.LocalApplyThread:
 			w.Apply = r.newApply(m, w)
 		default:
-			switch {
-			case m.GetType() != raftpb.MsgSnap:
-				w.Send = append(w.Send, m)
-			case r.cfg.CatchUpFromWAL:
+			if m.GetType() == raftpb.MsgSnap {
 				r.beginCatchUp(m)
-			default:
-				w.Send = append(w.Send, r.sendingSnapshot(m))
+			} else {
+				w.Send = append(w.Send, m)
 			}
 		}
 	}
@@ -453,22 +436,5 @@ func (r *Replica) Checkpointed(s Snapshot) {
 	r.trim()
 }
 
-// trim lets go of entries that a checkpoint holds. What follows a checkpoint that a member gets stays until it has caught
-// up: while much is written it would need one checkpoint after the other.
-func (r *Replica) trim() {
-	held := min(r.applied, r.log.snapshot.Index)
-	if r.view.role != Leader || r.log.bytes > maxCatchUpBytes {
-		clear(r.log.behind)
-	}
-	to := held
-	if len(r.log.behind) > 0 {
-		r.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-			if from, ok := r.log.behind[id]; ok && p.Match < held {
-				to = min(to, max(from, p.Match))
-			} else {
-				delete(r.log.behind, id)
-			}
-		})
-	}
-	r.log.trim(to)
-}
+// trim drops entries that a checkpoint holds from memory.
+func (r *Replica) trim() { r.log.trim(min(r.applied, r.log.snapshot.Index)) }

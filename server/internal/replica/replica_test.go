@@ -224,41 +224,6 @@ func TestSnapshotToFollowerBehindTheLog(t *testing.T) {
 	require.Equal(t, m.Status().Commit, f.Status().Applied)
 }
 
-// While a member gets a checkpoint and installs it, others are made and the log goes on. It needs one checkpoint, and then
-// entries, however long that takes.
-func TestLogIsKeptBehindACheckpointOnItsWay(t *testing.T) {
-	c := newCluster(t, 3, Config{MaxLogBytes: 1})
-	m, f := c.elect(1), c.at(3)
-	write := func() {
-		for range 20 {
-			c.propose(m, 100)
-			c.settle()
-		}
-		m.checkpoint()
-	}
-	c.lose = isolate(3)
-	write()
-	sent := 0
-	c.lose = func(m *raftpb.Message) bool {
-		if m.GetType() == raftpb.MsgSnap {
-			sent++
-			f.holdLog = true // the installation takes long
-		}
-		return false
-	}
-	for range 3 {
-		c.tick(5)
-		write()
-	}
-	f.holdLog = false
-	c.persist(f, len(f.appends))
-	c.tick(5)
-	c.checkLogs()
-	require.Equal(t, 1, sent)
-	write()
-	require.Empty(t, m.Replica.log.live(), "nobody needs it any more")
-}
-
 func TestLogIsKeptForFollowersWithinItsBudget(t *testing.T) {
 	const budget = 10_000
 	c := newCluster(t, 3, Config{MaxLogBytes: budget})

@@ -52,7 +52,7 @@ type Peer struct {
 	Match        uint64 // its log is known to equal ours up to here
 	Learner      bool
 	RecentActive bool // heard from within the last election timeout
-	Snapshotting bool // gets a checkpoint, and no entries until that is reported
+	Snapshotting bool // catches up from a checkpoint or the WAL
 }
 
 // Status returns the member's situation. It costs a few small allocations, and on a leader one for Peers.

@@ -181,15 +181,14 @@ func (w *network) sendSnapshot(from *member, m *raftpb.Message) {
 		s.afterOn(from, 0, from.save)
 	}
 	s.arriveAt(to, s.now+takes, func() {
-		ok := to.up && !cut && w.open(from.id, to.id) && known && to.accepts(from, toEpoch, m)
-		if ok {
+		if to.up && !cut && w.open(from.id, to.id) && known && to.accepts(from, toEpoch, m) {
 			s.note("snapshot", from.id, to.id, ck.index, ck.term)
 			to.received[ck.index] = ck // durable, but not installed
 			to.step(m)
 		}
 		s.arriveAt(from, s.now+w.delay(), func() {
 			if from.up && from.epoch == epoch {
-				from.driver.ReportSnapshot(to.id, ok)
+				from.driver.ReportSnapshot(to.id)
 			}
 		})
 	})

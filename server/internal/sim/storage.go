@@ -252,8 +252,14 @@ func (w memberWAL) Append(b wal.Batch, sync bool) error {
 	return n.wal.Append(b, sync)
 }
 
-// ReleaseBeyond implements node.WAL. It retains nothing for followers, so that they need checkpoints too.
-func (w memberWAL) ReleaseBeyond(index uint64, _ int64) error { return w.n.wal.ReleaseBeyond(index, 0) }
+// retainedPerSegment is how many bytes that a node retains stand for one simulated segment. A small store thus retains
+// nothing for absent followers, so that they need checkpoints too, and a few segments for those that catch up.
+const retainedPerSegment = 32 << 20
+
+// ReleaseBeyond implements node.WAL.
+func (w memberWAL) ReleaseBeyond(index uint64, retain int64) error {
+	return w.n.wal.ReleaseBeyond(index, retain/retainedPerSegment*w.n.s.SegmentBytes)
+}
 
 // Read implements node.WAL, in pieces small enough that a follower needs several.
 func (w memberWAL) Read(after, last uint64, maxBytes int) (uint64, []*raftpb.Entry, error) {
@@ -300,7 +306,7 @@ func (n *member) save() {
 		n.s.counts.Checkpoints++
 		n.s.note("checkpoint", n.id, ch.Index, uint64(len(n.store.rows)))
 		n.mach.Archived(ch.Revision)
-		n.driver.Checkpointed(replica.Snapshot{Index: ch.Index, Term: ch.Term, ConfState: n.store.conf})
+		n.driver.Checkpointed(replica.Snapshot{Index: ch.Index, Term: ch.Term, ConfState: n.store.conf}, 0)
 		n.reconfigured = true
 	})
 }
