@@ -140,6 +140,7 @@ func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 	s.dir, rec, err = datadir.Open(datadir.Config{
 		Path: s.cfg.DataDir, FS: s.cfg.files, ListsPeers: s.cfg.listsPeers(), Force: s.forceCheck(ctx), Logger: s.log,
 		Bootstrap: func(known []state.Member) (datadir.Seed, error) { return s.bootstrap(ctx, known) }, Founders: cluster.Founders,
+		QuotaBytes: s.cfg.QuotaBytes,
 	})
 	if err != nil {
 		return nil, err

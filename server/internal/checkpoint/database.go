@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"errors"
 	"os"
+	"syscall"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -13,11 +14,12 @@ import (
 type database struct {
 	*bolt.DB
 	locked *os.File // owned by bbolt
+	mapped int64    // the least size of the mapping
 }
 
 // openDB opens a database and calls prepare, under guard. After an error the database is closed.
 func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (*database, error) {
-	db := &database{}
+	db := &database{mapped: int64(o.InitialMmapSize)}
 	withFile := *o
 	withFile.OpenFile = db.openFile
 	err := guard(func() (err error) {
@@ -26,6 +28,10 @@ func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (*databa
 		}
 		return prepare(db.DB)
 	})
+	if errors.Is(err, syscall.ENOMEM) && db.DB == nil && o.InitialMmapSize > mapBytesMin { // the address space is limited
+		withFile.InitialMmapSize = mapBytesMin
+		return openDB(path, &withFile, prepare)
+	}
 	if err != nil && db.DB != nil {
 		err = errors.Join(err, db.Close())
 	}
@@ -49,3 +55,6 @@ func (db *database) Close() error {
 	}
 	return errors.Join(err, db.DB.Close())
 }
+
+// written returns the bytes of all pages that were written since the database was opened.
+func (db *database) written() int64 { return db.Stats().TxStats.PageAlloc }

@@ -38,7 +38,7 @@ func (s *Store) Install(temp string) error {
 	}
 	s.at("received")
 	var v verified
-	db, err := openDB(temp, options(), func(db *bolt.DB) error { // it stays open through the rename
+	db, err := openDB(temp, s.options, func(db *bolt.DB) error { // it stays open through the rename
 		return db.Update(func(tx *bolt.Tx) (err error) {
 			v, err = adoptReceived(tx, s.Meta())
 			return err

@@ -6,25 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
 	bolt "go.etcd.io/bbolt"
-
-	"github.com/latchkey-go/latchkey/server/internal/disk"
-)
-
-const (
-	// Open snapshots may keep pinnedBytesMin, or one part in pinnedShare of a larger file, from being reused. Beyond
-	// that they are spilled, and a Save waits for the spill only if they keep twice that part.
-	pinnedBytesMin = 4 << 20
-	pinnedShare    = 8
-
-	// spillPattern names the temporary file of a snapshot, in the checkpoint's directory.
-	spillPattern = "spill-*.tmp"
 )
 
 // errSnapshotClosed is what a read returns after Close.
@@ -41,6 +27,8 @@ type Snapshot struct {
 	meta  Meta
 	size  int64
 	head  []byte // the two meta pages of the transaction; later ones overwrite those in the file
+
+	writtenBefore int64 // what the database had written when the snapshot began
 
 	spillStarted bool           // protected by Store.mu
 	spilling     sync.WaitGroup // added to with Store.mu held, while the snapshot has its transaction
@@ -85,7 +73,7 @@ func (s *Store) beginSnapshot() (*Snapshot, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.release(f))
 	}
-	snapshot := &Snapshot{store: s, file: f, tx: tx, size: tx.Size(), meta: s.meta}
+	snapshot := &Snapshot{store: s, file: f, tx: tx, size: tx.Size(), meta: s.meta, writtenBefore: f.db.written()}
 	head := headWriter(make([]byte, 0, 2*f.db.Info().PageSize))
 	if _, err := tx.WriteTo(&head); len(head) < cap(head) {
 		return nil, errors.Join(err, snapshot.Close())
@@ -178,70 +166,4 @@ func (s *Snapshot) release() (err error) {
 	}
 	s.tx, s.pages, s.temp = nil, nil, ""
 	return err
-}
-
-// spillSnapshots ends the transactions of the open snapshots if they keep too many pages from being reused, or if the
-// next write may have to enlarge the mapping, for which bbolt waits until no transaction is left. writing is held.
-func (s *Store) spillSnapshots() {
-	s.mu.Lock()
-	snapshots := slices.Clone(s.file.snapshots)
-	s.mu.Unlock()
-	if len(snapshots) == 0 {
-		return
-	}
-	size, _ := s.Size()
-	pinned := int64(s.file.db.Stats().PendingPageN) * int64(s.file.db.Info().PageSize)
-	switch {
-	case pinned > max(pinnedBytesMin, 2*size/pinnedShare) || size > s.mapped/2:
-		for _, snapshot := range snapshots {
-			snapshot.spill()
-		}
-	case pinned > max(pinnedBytesMin, size/pinnedShare):
-		s.startSpills()
-	}
-}
-
-// startSpills spills the open snapshots in the background, since copying a large file takes seconds.
-func (s *Store) startSpills() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, snapshot := range s.file.snapshots {
-		if !snapshot.spillStarted {
-			snapshot.spillStarted = true
-			snapshot.spilling.Go(snapshot.spill)
-		}
-	}
-}
-
-// spill moves the snapshot to a temporary file. If that fails, the snapshot fails and the store is unharmed.
-func (s *Snapshot) spill() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.tx == nil {
-		return
-	}
-	dir := filepath.Dir(s.store.path)
-	var temp *os.File
-	err := disk.CheckRoom(dir, s.size, dir)
-	if err == nil {
-		temp, err = os.CreateTemp(dir, spillPattern)
-	}
-	if err == nil {
-		_, err = s.tx.WriteTo(temp)
-	}
-	err = errors.Join(err, s.release())
-	if s.pages = temp; temp != nil && os.Remove(temp.Name()) != nil { // Windows does not remove an open file
-		s.temp = temp.Name()
-	}
-	if err != nil {
-		s.err = fmt.Errorf("the reader is slow, and the snapshot cannot be moved to a temporary file: %w", errors.Join(err, s.release()))
-	}
-}
-
-// removeSpills removes the temporary files that a crash has left in dir.
-func removeSpills(dir string) {
-	names, _ := fs.Glob(os.DirFS(dir), spillPattern) // the pattern is valid
-	for _, name := range names {
-		_ = os.Remove(filepath.Join(dir, name)) // the next start tries again
-	}
 }

@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -139,4 +140,65 @@ func TestSnapshotFindsCorruption(t *testing.T) {
 			require.NoError(t, s.Damage())
 		})
 	}
+}
+
+// fill saves n keys below a prefix, each with a value of the given size.
+func fill(t *testing.T, s *Store, m *state.Machine, prefix string, n, valueBytes int) {
+	t.Helper()
+	for i := range n {
+		applyNext(m, state.Command{Kind: state.KindPut, Request: &pb.PutRequest{Key: fmt.Append(nil, prefix, i), Value: make([]byte, valueBytes)}})
+	}
+	require.NoError(t, s.Save(m.TakeChanges(), nil))
+}
+
+// drop deletes the keys below a prefix, and compacts and sweeps all history.
+func drop(m *state.Machine, prefix string) {
+	applyNext(m, state.Command{Kind: state.KindDeleteRange, Request: &pb.DeleteRangeRequest{Key: []byte(prefix), RangeEnd: []byte(prefix + "\xff")}})
+	applyNext(m, state.Command{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("stays")}})
+	applyNext(m, state.Command{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: m.Revision()}})
+	for m.Sweep(1000) {
+	}
+}
+
+func TestCompactionDoesNotSpillASnapshot(t *testing.T) {
+	s := create(t, 1)
+	m := reload(t, s, 0)
+	fill(t, s, m, "a", 128, pinnedBytesMin/64)
+	snapshot, err := s.Snapshot()
+	require.NoError(t, err)
+	defer snapshot.Close()
+	drop(m, "a")
+	rewrite(t, s, m, 3)
+	require.False(t, snapshot.spillStarted)
+	require.Equal(t, 1, s.file.db.Stats().OpenTxN)
+}
+
+func TestSnapshotIsReadWhileItIsSpilled(t *testing.T) {
+	s := create(t, 1)
+	m := reload(t, s, 0)
+	rewrite(t, s, m, 1)
+	snapshot, err := s.Snapshot()
+	require.NoError(t, err)
+	defer snapshot.Close()
+	var copied bytes.Buffer
+	s.step = func(string) {
+		require.True(t, snapshot.mu.TryLock(), "the reader would wait")
+		snapshot.mu.Unlock()
+		_, err := snapshot.WriteTo(&copied)
+		require.NoError(t, err)
+	}
+	snapshot.spill()
+	require.Equal(t, m.Digest(), digestOf(t, image(t, copied.Bytes())))
+}
+
+func TestCloseEndsASpill(t *testing.T) {
+	s := create(t, 1)
+	snapshot, err := s.Snapshot()
+	require.NoError(t, err)
+	s.step = func(string) { require.NoError(t, snapshot.Close()) }
+	snapshot.spill()
+	require.Nil(t, snapshot.pages)
+	left, err := os.ReadDir(filepath.Dir(s.path))
+	require.NoError(t, err)
+	require.Len(t, left, 1)
 }

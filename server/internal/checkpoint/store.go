@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"time"
 
@@ -36,16 +35,6 @@ const (
 	lockTimeout = time.Second
 )
 
-// mapBytes returns the size of the first mapping. A write transaction that outgrows the mapping waits until no read
-// transaction is left, and keeps new ones from starting, so it is larger than the file usually becomes. That costs address
-// space only, except on Windows: there bbolt extends the file to the size of the mapping, so that has to grow with the data.
-func mapBytes() int {
-	if runtime.GOOS == "windows" {
-		return 0
-	}
-	return 16 << 30
-}
-
 // Meta says whose state a checkpoint holds and at which point of the log.
 type Meta struct {
 	Index, Term         uint64 // of the last entry applied
@@ -58,13 +47,13 @@ type Meta struct {
 type Store struct {
 	// Immutable.
 	path    string
-	mapped  int64         // the least size of the mapping
+	options *bolt.Options // also of an installed file
 	damaged chan struct{} // capacity 1: a read has found corruption
 
 	writing sync.Mutex   // held by Save, Install and Close
 	failed  error        // of the Save that failed, or ErrClosed; protected by writing
 	arena   arena        // of the Save under way, protected by writing
-	step    func(string) // tests look at the directory between the steps of an Install, Save or Unpack; nil otherwise
+	step    func(string) // tests look at the directory between the steps of an Install, Unpack or spill; nil otherwise
 
 	unpacking int // calls that need a file without runs, so that Save makes none; protected by writing
 
@@ -80,7 +69,7 @@ type file struct {
 
 	// Protected by Store.mu.
 	refs      int         // the store's own is one
-	snapshots []*Snapshot // those that have a transaction
+	snapshots []*Snapshot // those that have a transaction, oldest first
 	damage    error       // the first corruption that a read has found
 }
 
@@ -120,10 +109,15 @@ func build(path string, fill func(*bolt.DB) error) error {
 	return err
 }
 
-// Open opens the checkpoint at path for the life of a member. It reads the whole file and refuses one that is damaged,
-// foreign or in use, with an error that wraps fs.ErrNotExist when there is none.
-func Open(path string) (*Store, error) {
-	s, err := openWith(path, options())
+// Open opens the checkpoint at path. It reads the whole file and refuses one that is damaged, foreign or in use, with
+// an error that wraps fs.ErrNotExist when there is none.
+func Open(path string) (*Store, error) { return OpenForQuota(path, 0) }
+
+// OpenForQuota is Open for the life of a member, whose data may grow to quotaBytes, or without limit if that is negative.
+func OpenForQuota(path string, quotaBytes int64) (*Store, error) {
+	o := options()
+	o.InitialMmapSize = mapBytes(quotaBytes)
+	s, err := openWith(path, o)
 	if err == nil {
 		removeSpills(filepath.Dir(path))
 	}
@@ -149,7 +143,7 @@ func openWith(path string, o *bolt.Options) (*Store, error) {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
 	return &Store{
-		path: path, mapped: int64(o.InitialMmapSize), damaged: make(chan struct{}, 1),
+		path: path, options: o, damaged: make(chan struct{}, 1),
 		meta: v.meta, pos: v.position, file: &file{db: db, refs: 1},
 	}, nil
 }
@@ -315,7 +309,7 @@ func (s *Store) Damaged() <-chan struct{} { return s.damaged }
 // 500,000 rows showed a difference to a stored list.
 func options() *bolt.Options {
 	return &bolt.Options{
-		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, PageSize: pageBytes, InitialMmapSize: mapBytes(),
+		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, PageSize: pageBytes, InitialMmapSize: mapBytes(0),
 	}
 }
 

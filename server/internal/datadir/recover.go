@@ -22,6 +22,8 @@ type Config struct {
 	Path string
 	// FS holds the WAL.
 	FS disk.FS
+	// QuotaBytes is how large the data may grow; negative: without limit.
+	QuotaBytes int64
 	// Bootstrap is called, with the directory locked, if it is Empty. known are the other members of the cluster
 	// that a discarded seed was to join.
 	Bootstrap func(known []state.Member) (Seed, error)
@@ -126,7 +128,7 @@ func (d *Dir) closeFiles() (err error) {
 
 // recover loads the checkpoint and opens the WAL.
 func (d *Dir) recover(c Config, rec *Recovered) (err error) {
-	if d.Checkpoint, err = checkpoint.Open(d.layout.db()); err != nil {
+	if d.Checkpoint, err = checkpoint.OpenForQuota(d.layout.db(), c.QuotaBytes); err != nil {
 		return err
 	}
 	meta := d.Checkpoint.Meta()
