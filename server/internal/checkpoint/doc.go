@@ -52,7 +52,7 @@
 // bbolt writes the new pages, syncs, writes one of two meta pages, and syncs again. A crash at any point leaves the
 // file at one transaction or the next. As data, applied index, term, ConfState and revision are one transaction, what
 // is loaded is always the state at exactly the index that it says (R27), and replaying the log from there is right.
-// What a compaction has made unreadable may be removed in later transactions, which changes no state.
+// What a compaction has made unreadable may be removed by later Saves, which changes no state (remove.go).
 // See [Create] for a new file, and [Store.Install] for the arrival of another member's checkpoint.
 //
 // # Import

@@ -58,6 +58,8 @@ func (s *Store) Install(temp string) error {
 		return s.failed
 	}
 	s.at("synced")
+	clear(s.runs) // a snapshot has none
+	s.removals = nil
 	s.mu.Lock()
 	replaced := s.file
 	s.file, s.meta, s.pos = &file{db: db, refs: 1}, v.meta, v.position

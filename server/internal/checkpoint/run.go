@@ -24,6 +24,12 @@ const (
 	runLeast = 256
 )
 
+// runKey is the key of a run.
+type runKey [revisionBytes + len(runMark)]byte
+
+// runSet holds the keys of all runs in a file, so that Unpack need not search for them.
+type runSet map[runKey]struct{}
+
 func isRun(k []byte) bool { return len(k) > revisionBytes && string(k[revisionBytes:]) == runMark }
 
 // worthRuns reports whether versions are many and short-lived, as far as one can tell: a third supersede others. What
@@ -104,16 +110,17 @@ func (w *writer) endRun(keys table) {
 	if r := &w.run; len(r.rows) > 0 {
 		w.key = append(appendRevision(w.key[:0], r.last, false), runMark...)
 		w.fail(keys.insert(w.key, r.rows))
+		w.runs[runKey(w.key)] = struct{}{}
 		r.rows = r.rows[len(r.rows):]
 	}
 }
 
-// dissolve replaces a row of the key bucket by those that it stands for, without the removed ones, which are in order. It
+// dissolve replaces the run at the cursor by the rows that it stands for, without the removed ones, which are in order. It
 // returns those of removed that come after it. The bytes of a row stay as they are until the commit, as bbolt writes to
 // other pages.
-func (w *writer) dissolve(keys table, k, row []byte, removed []state.Revision) []state.Revision {
-	keys.content.remove(keyBucket, k, row)
-	w.fail(keys.bucket.Delete(k))
+func (w *writer) dissolve(keys table, cursor *bolt.Cursor, k, row []byte, removed []state.Revision) []state.Revision {
+	delete(w.runs, runKey(k))
+	w.deleteRow(cursor, k, row)
 	w.fail(expand(k, row, func(k, row []byte) error {
 		rev, _, err := parseRevision(k)
 		gone := false

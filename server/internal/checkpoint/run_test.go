@@ -2,7 +2,6 @@ package checkpoint
 
 import (
 	"bytes"
-	"fmt"
 	"math"
 	"os"
 	"path/filepath"
@@ -130,33 +129,4 @@ func TestRunThatIsCutShortIsDamage(t *testing.T) {
 	for n := 1; n < len(row); n++ {
 		require.ErrorIs(t, expand(k, row[:n], nil), ErrDamaged)
 	}
-}
-
-// Every key is written and deleted, the last ones within the Save that removes them all. No crash brings one back.
-func TestCrashBetweenTheRemovalsOfASave(t *testing.T) {
-	s := create(t, 1)
-	m := reload(t, s, 0)
-	apply := func(c state.Command) {
-		index, _ := m.Applied()
-		m.Apply(index+1, 1, []state.Command{c})
-	}
-	for i := range removalsMax + 100 {
-		apply(state.Command{Kind: state.KindPut, Request: &pb.PutRequest{Key: fmt.Append(nil, "k", i)}})
-	}
-	require.NoError(t, s.Save(m.TakeChanges(), nil))
-	apply(state.Command{Kind: state.KindDeleteRange, Request: &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}})
-	apply(state.Command{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("stays")}})
-	apply(state.Command{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: m.Revision()}})
-	require.False(t, m.Sweep(4*removalsMax))
-	crashes := 0
-	s.step = func(string) {
-		crashes++
-		content, err := os.ReadFile(s.path)
-		require.NoError(t, err)
-		require.Equal(t, m.Digest(), digestOf(t, image(t, content)))
-	}
-	require.NoError(t, s.Save(m.TakeChanges(), nil))
-	require.Equal(t, 3, crashes)
-	require.Len(t, rows(t, s)["key"], 1)
-	require.Equal(t, rows(t, s)["meta"][string(scheduledKey)], rows(t, s)["meta"][string(finishedKey)])
 }

@@ -1,7 +1,6 @@
 package checkpoint
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -21,40 +20,31 @@ const keyFill = 0.9
 // errOrder: changes do not follow what the file holds. Only a mistake of the caller can be the reason.
 var errOrder = errors.New("out of order")
 
-// removalsMax is how many versions one transaction removes. Until its commit, every page that it has touched counts as
-// the member's memory.
-const removalsMax = 8192
-
 // Save makes changes durable in one transaction: rows, applied index, term, revision, and the ConfState unless nil. Only
-// the removals of a large compaction follow in transactions of their own. The changes must follow those of the last
-// Save or Load; Save sorts ch.Removed in place. Any error is final: all later calls return it, and the process has to
-// end, since what the file shows may not be what the disk holds.
+// the removals of a large compaction may be left to later calls, which need have no changes: see [Store.Removing].
+// The changes must follow those of the last Save or Load; Save sorts ch.Removed in place and keeps it. Any error is final:
+// all later calls return it, and the process has to end, since what the file shows may not be what the disk holds.
 func (s *Store) Save(ch state.Changes, conf *raftpb.ConfState) error {
-	if ch.Empty() && conf == nil {
-		return nil
-	}
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	slices.SortFunc(ch.Removed, state.Revision.Compare)
-	var later []state.Revision
-	sweptTo := ch.SweptTo
-	if len(ch.Removed) > removalsMax {
-		later, ch.Removed, ch.SweptTo = ch.Removed, nil, 0
+	if ch.Empty() && conf == nil && len(s.removals) == 0 {
+		return nil
 	}
+	s.removals.add(ch)
+	var removed amount
 	err := s.update(conf, func(w *writer) {
+		unwritten := w.removeQueued(&s.removals)
+		removed = w.removed
 		if !ch.Empty() {
-			w.changes(ch)
+			w.changes(ch, unwritten)
 		}
 	})
-	// Oldest first, so that a crash leaves no version without the tombstone that hides it. The next sweep removes the rest.
-	for len(later) > 0 && err == nil {
-		s.at("removing")
-		some := later[:min(len(later), removalsMax)]
-		later = later[len(some):]
+	// Removals keep pace with writes: otherwise the queue and the file could grow without limit.
+	for err == nil && len(s.removals) > 0 && removed.lessThan(ch.Versions) {
 		err = s.update(nil, func(w *writer) {
-			if w.remove(some); len(later) == 0 {
-				w.swept(sweptTo)
-			}
+			w.removeQueued(&s.removals)
+			removed.versions += w.removed.versions
+			removed.bytes += w.removed.bytes
 		})
 	}
 	return err
@@ -71,7 +61,7 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	err := guard(func() error {
 		defer s.arena.reset()
 		return db.Update(func(tx *bolt.Tx) error {
-			w := writer{tx: tx, pos: &p, arena: &s.arena, noRuns: s.unpacking > 0}
+			w := writer{tx: tx, pos: &p, arena: &s.arena, runs: s.runs, noRuns: s.unpacking > 0}
 			write(&w)
 			if conf != nil {
 				w.conf(conf)
@@ -105,7 +95,11 @@ type writer struct {
 	run   run
 	err   error
 
-	noRuns bool // the file is being unpacked
+	runs   runSet // of the file
+	noRuns bool   // the file is being unpacked
+
+	removed amount // from the key bucket
+	touched int    // estimated bytes of the pages from which rows were deleted
 }
 
 func (w *writer) table(name []byte) table {
@@ -184,15 +178,14 @@ func (w *writer) members(members []state.Member) {
 	}
 }
 
-// changes writes all that changed; ch.Removed is sorted. What was written and removed since the last time is not written at all.
-func (w *writer) changes(ch state.Changes) {
+// changes writes all that changed but the removals. It leaves out the versions of unwritten, which is sorted.
+func (w *writer) changes(ch state.Changes, unwritten []state.Revision) {
 	if ch.Index < w.pos.index || ch.Revision < w.pos.revision || ch.Compact < w.pos.compact {
 		w.fail(fmt.Errorf("index %d, revision %d, compact revision %d after %d, %d, %d: %w",
 			ch.Index, ch.Revision, ch.Compact, w.pos.index, w.pos.revision, w.pos.compact, errOrder))
 		return
 	}
-	w.remove(ch.Removed)
-	w.versions(ch.Versions, ch.Removed)
+	w.versions(ch.Versions, unwritten)
 	for _, l := range ch.Leases {
 		w.set(leaseBucket, leaseKey(l.ID), encodeLease(l))
 	}
@@ -216,15 +209,7 @@ func (w *writer) changes(ch state.Changes) {
 	if ch.Compact != w.pos.compact {
 		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: ch.Compact}, false))
 	}
-	w.swept(ch.SweptTo)
 	w.pos.index, w.pos.term, w.pos.revision, w.pos.compact = ch.Index, ch.Term, ch.Revision, ch.Compact
-}
-
-// swept records that nothing is left of the compaction at rev, unless that is 0.
-func (w *writer) swept(rev int64) {
-	if rev > 0 {
-		w.set(metaBucket, finishedKey, appendRevision(nil, state.Revision{Main: rev}, false))
-	}
 }
 
 // versions inserts versions, in revision order and all above what the file holds, except the removed ones.
@@ -255,25 +240,6 @@ func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
 // keep encodes v in the arena.
 func (w *writer) keep(v *state.Version) []byte {
 	return appendVersion(w.arena.space(v.KeyValueSize()), v)
-}
-
-// remove deletes versions, in revision order. Whether one is a tombstone is in its key, which is looked for. What is left
-// of a run has outlived a compaction, and gets rows of its own.
-func (w *writer) remove(removed []state.Revision) {
-	keys := w.keys()
-	cursor := keys.bucket.Cursor()
-	for len(removed) > 0 && removed[0].Main <= w.pos.revision && w.err == nil { // later ones were never written
-		w.key = appendRevision(w.key[:0], removed[0], false)
-		switch k, row := cursor.Seek(w.key); {
-		case isRun(k):
-			removed = w.dissolve(keys, k, row, removed)
-			continue
-		case bytes.HasPrefix(k, w.key):
-			keys.content.remove(keyBucket, k, row)
-			w.err = cursor.Delete()
-		}
-		removed = removed[1:]
-	}
 }
 
 // finish writes the rows about the file as a whole. etcd never stores an index or term of zero.

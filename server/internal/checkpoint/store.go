@@ -55,7 +55,10 @@ type Store struct {
 	arena   arena        // of the Save under way, protected by writing
 	step    func(string) // tests look at the directory between the steps of an Install, Unpack or spill; nil otherwise
 
-	unpacking int // calls that need a file without runs, so that Save makes none; protected by writing
+	// Protected by writing.
+	unpacking int // calls that need a file without runs, so that Save makes none
+	runs      runSet
+	removals  removalQueue
 
 	mu   sync.Mutex // protects what follows, and is never held over I/O; a change needs writing too, so either allows a read
 	file *file      // nil when closed
@@ -144,7 +147,7 @@ func openWith(path string, o *bolt.Options) (*Store, error) {
 	}
 	return &Store{
 		path: path, options: o, damaged: make(chan struct{}, 1),
-		meta: v.meta, pos: v.position, file: &file{db: db, refs: 1},
+		meta: v.meta, pos: v.position, runs: v.runs, file: &file{db: db, refs: 1},
 	}, nil
 }
 

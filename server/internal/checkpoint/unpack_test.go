@@ -84,3 +84,19 @@ func TestSavesGoOnWhileASnapshotIsSpilled(t *testing.T) {
 	require.NoError(t, snapshot.Close())
 	require.Equal(t, want, digestOf(t, image(t, file.Bytes())))
 }
+
+func TestUnpackKnowsTheRuns(t *testing.T) {
+	s, _ := twins(t, 3, func(packed, _ *Store) {
+		_, runs := keyRows(t, packed)
+		require.Len(t, packed.runs, runs)
+	})
+	require.NoError(t, s.Close())
+	s = open(t, s.path)
+	require.NoError(t, s.Unpack())
+	_, runs := keyRows(t, s)
+	require.Zero(t, runs)
+
+	reads := s.file.db.Stats().TxN
+	require.NoError(t, s.Unpack())
+	require.Equal(t, reads, s.file.db.Stats().TxN, "a file without runs is not searched")
+}

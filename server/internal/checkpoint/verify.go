@@ -17,6 +17,7 @@ type verified struct {
 	identity identity
 	position position
 	meta     Meta
+	runs     runSet // set by verifyRows only
 }
 
 // verify reads every row of the file without writing to it. What it accepts is safe to open for writing.
@@ -98,7 +99,11 @@ func verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
 		return v, err
 	}
 	c := newCensus()
+	runs := make(runSet)
 	buckets, err := walk(f, l, nil, func(bucket, k, v []byte) error {
+		if isRun(k) && bytes.Equal(bucket, keyBucket) {
+			runs[runKey(k)] = struct{}{}
+		}
 		c.add(bucket, k, v)
 		return nil
 	})
@@ -120,6 +125,7 @@ func verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
 		return v, fmt.Errorf("content differs from its checksum (%d rows of %d): changed by another program, or %w",
 			c.content.rows, v.position.content.rows, ErrDamaged)
 	}
+	v.runs = runs
 	return v, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -46,9 +47,15 @@ type Checkpointer struct {
 	request chan chan error
 	unsaved atomic.Int64  // approximate bytes of the commands applied since the last checkpoint
 	jitter  atomic.Int64  // bytes, so that the members of a quorum do not all write at the same entry
-	full    chan struct{} // capacity 1: unsaved has reached its limit
+	full    chan struct{} // capacity 1: unsaved has reached its limit, or the file has versions left to remove
 
 	mu sync.Mutex // held while the checkpoint file is written or replaced
+}
+
+// saveRequest is a call of Save.
+type saveRequest struct {
+	answer  chan error // capacity 1
+	compact int64      // the compact revision after the first checkpoint since the call
 }
 
 // NewCheckpointer returns a Checkpointer that does not run yet.
@@ -56,7 +63,8 @@ func NewCheckpointer(c CheckpointerConfig) *Checkpointer {
 	return &Checkpointer{cfg: c, request: make(chan chan error), full: make(chan struct{}, 1)}
 }
 
-// SaveLast writes the last checkpoint, after Run has returned, and leaves a file that etcd's tools read.
+// SaveLast writes the last checkpoint, after Run has returned, and leaves a file that etcd's tools read. What a large
+// compaction has left to remove is swept again after the next start.
 func (k *Checkpointer) SaveLast() error { return cmp.Or(k.save(), k.cfg.File.Unpack()) }
 
 // checkpointInterval is the time between two checkpoints. A checkpoint is not what
@@ -70,9 +78,13 @@ const checkpointBytes = 1 << 20
 
 // NoteApplied counts the bytes of an applied batch toward an early checkpoint.
 func (k *Checkpointer) NoteApplied(bytes int64) {
-	if k.unsaved.Add(bytes) < checkpointBytes+k.jitter.Load() {
-		return
+	if k.unsaved.Add(bytes) >= checkpointBytes+k.jitter.Load() {
+		k.saveEarly()
 	}
+}
+
+// saveEarly makes Run write the next checkpoint without waiting for the timer.
+func (k *Checkpointer) saveEarly() {
 	select {
 	case k.full <- struct{}{}:
 	default:
@@ -83,6 +95,7 @@ func (k *Checkpointer) NoteApplied(bytes int64) {
 func (k *Checkpointer) Run() {
 	ticker := time.NewTicker(checkpointInterval)
 	defer ticker.Stop()
+	var waiting []saveRequest
 	for {
 		var asked chan error
 		select {
@@ -95,11 +108,20 @@ func (k *Checkpointer) Run() {
 		}
 		err := k.save()
 		if asked != nil {
-			asked <- err
+			request := saveRequest{answer: asked}
+			k.cfg.Store.With(func(m *state.Machine) { request.compact = m.CompactRevision() })
+			waiting = append(waiting, request)
+		}
+		for len(waiting) > 0 && (err != nil || !k.cfg.File.Removing(waiting[0].compact)) {
+			waiting[0].answer <- err
+			waiting = waiting[1:]
 		}
 		if err != nil {
 			k.cfg.Fail(fmt.Errorf("checkpoint: %w", err))
 			return
+		}
+		if k.cfg.File.Removing(math.MaxInt64) {
+			k.saveEarly()
 		}
 		k.cfg.Compactor.propose(time.Now())
 		k.cfg.Quota.logRefusals(time.Now())
@@ -107,7 +129,7 @@ func (k *Checkpointer) Run() {
 	}
 }
 
-// Save returns once everything applied before the call is in the checkpoint.
+// Save returns once everything applied before the call is in the checkpoint, and everything swept before it is not.
 func (k *Checkpointer) Save(ctx context.Context) error {
 	answer := make(chan error, 1)
 	select {
@@ -120,6 +142,8 @@ func (k *Checkpointer) Save(ctx context.Context) error {
 	select {
 	case err := <-answer:
 		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	case <-k.cfg.Stopped:
 		return api.ErrStopped
 	}
@@ -139,7 +163,7 @@ func (k *Checkpointer) save() error {
 	// Below the checkpoint's index they are of a machine that a received one replaces;
 	// at that index they are what was swept since.
 	if changes.Empty() || changes.Index < k.cfg.File.Meta().Index {
-		return nil
+		return k.cfg.File.Save(state.Changes{}, nil) // continues the removals, if any
 	}
 	began := time.Now()
 	if err := k.cfg.File.Save(changes, conf); err != nil {

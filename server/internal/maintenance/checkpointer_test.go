@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -51,6 +52,41 @@ func TestSweptAfterTheCheckpoint(t *testing.T) {
 	version, err = file.Version(state.Revision{Main: old})
 	require.NoError(t, err)
 	require.Nil(t, version)
+}
+
+// A compaction that takes several transactions is continued at once, although nothing is applied. Save waits for its end.
+func TestSaveWaitsForALargeCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "db")
+		require.NoError(t, checkpoint.Create(path, checkpoint.Meta{ClusterID: 1, MemberID: 1}, nil))
+		file, err := checkpoint.Open(path)
+		require.NoError(t, err)
+		defer file.Close()
+		m, err := file.Load(state.Config{})
+		require.NoError(t, err)
+		const writes = 50_000
+		for i := range uint64(writes) {
+			m.Apply(i+1, 1, []state.Command{{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("a")}}})
+		}
+		require.NoError(t, file.Save(m.TakeChanges(), nil))
+		m.Apply(writes+1, 1, []state.Command{{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: m.Revision()}}})
+		require.False(t, m.Sweep(500))
+
+		store := node.NewStore(m)
+		quota := NewQuota(QuotaConfig{Store: store, Alarms: new(Alarms), Node: new(idleLeader)})
+		k := NewCheckpointer(CheckpointerConfig{
+			File: file, Store: store, SaveTook: func(float64) {}, Checkpointed: func(replica.Snapshot) {},
+			OnInterval: func() { t.Error("the removals waited for the timer") },
+			Fail:       func(err error) { t.Error(err, checkpoint.PanicStack(err)) },
+			Compactor:  NewCompactor(CompactorConfig{Store: store, Quota: quota}), Quota: quota, Stopped: t.Context().Done(),
+		})
+		go k.Run()
+		require.NoError(t, k.Save(t.Context()))
+		last, err := file.Version(state.Revision{Main: writes})
+		require.NoError(t, err)
+		require.Nil(t, last)
+		synctest.Wait()
+	})
 }
 
 // idleLeader takes proposals and does nothing with them.
