@@ -47,7 +47,8 @@ func (r *Received) Receive(index uint64, content io.Reader, check func(path stri
 		return "", err
 	}
 	defer func() { _ = os.Remove(f.Name()) }() // after the rename there is nothing of that name
-	err = errors.Join(copySynced(f, content), f.Close())
+	_, err = io.Copy(&syncingWriter{file: f}, content)
+	err = errors.Join(err, f.Sync(), f.Close())
 	if err != nil {
 		return "", err
 	}
@@ -74,28 +75,6 @@ func (r *Received) Receive(index uint64, content io.Reader, check func(path stri
 		slices.Sort(r.kept)
 	}
 	return r.path(index), nil
-}
-
-// syncBytes is how much of a snapshot is written between two syncs. A sync of the WAL may have to wait for one of them.
-const syncBytes = 4 << 20
-
-// syncWriter is a file that is written in order.
-type syncWriter interface {
-	io.Writer
-	Sync() error
-}
-
-// copySynced writes content to f durably.
-func copySynced(f syncWriter, content io.Reader) error {
-	for {
-		n, err := io.Copy(f, io.LimitReader(content, syncBytes))
-		if err != nil {
-			return err
-		}
-		if err := f.Sync(); err != nil || n < syncBytes {
-			return err
-		}
-	}
 }
 
 // Claim returns the path of the snapshot at index, for installing it, and removes the older ones.

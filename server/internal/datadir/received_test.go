@@ -49,6 +49,10 @@ func (r *syncRecorder) Sync() error {
 
 func TestSnapshotIsSyncedInParts(t *testing.T) {
 	var f syncRecorder
-	require.NoError(t, copySynced(&f, strings.NewReader(strings.Repeat("x", 2*syncBytes+1))))
-	require.Equal(t, []int{syncBytes, syncBytes, 1}, f.syncs)
+	w := syncingWriter{file: &f}
+	for range 5 {
+		_, err := w.Write(make([]byte, syncBytes/2))
+		require.NoError(t, err)
+	}
+	require.Equal(t, []int{syncBytes, syncBytes}, f.syncs)
 }
