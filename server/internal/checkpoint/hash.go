@@ -27,8 +27,8 @@ type Kept func(key string, at state.Revision) bool
 //
 // It reads all rows in one transaction, within which open and kept are called: they must not wait.
 func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (h KVHash, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
-		v, err := readRows(tx)
+	err = s.viewAll(func(tx pass) error {
+		v, err := readRows(tx.Tx)
 		if err != nil {
 			return err
 		}
@@ -54,10 +54,9 @@ func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (
 	return h, nil
 }
 
-func hashRows(tx *bolt.Tx, h KVHash, kept Kept) (uint32, error) {
+func hashRows(tx pass, h KVHash, kept Kept) (uint32, error) {
 	sum := crc32.Checksum(keyBucket, castagnoli)
-	var version state.Fields
-	err := eachVersion(tx, state.Revision{}, func(k, row []byte) error {
+	err := tx.allVersions(func(k, row []byte) error {
 		rev, deleted, err := parseRevision(k)
 		if err != nil {
 			return damaged(err)
@@ -69,10 +68,11 @@ func hashRows(tx *bolt.Tx, h KVHash, kept Kept) (uint32, error) {
 			if deleted {
 				return nil // gone, or skipped by etcd where it is not
 			}
-			if err := decodeVersion(&version, k, row); err != nil {
+			key, err := decodeKey(rev, row)
+			if err != nil {
 				return damaged(err)
 			}
-			if !kept(version.Key, rev) {
+			if !kept(key, rev) {
 				return nil
 			}
 		}
@@ -85,7 +85,7 @@ func hashRows(tx *bolt.Tx, h KVHash, kept Kept) (uint32, error) {
 // Hash hashes all that the last Save holds and that members have in common, as etcd does for tests: the buckets in
 // order, each with its name and its rows, without the rows that say how far this member is. It reads all of the file.
 func (s *Store) Hash() (sum uint32, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.viewAll(func(tx pass) error {
 		return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
 			if bytes.Equal(name, ownBucket) {
 				return nil
@@ -98,7 +98,7 @@ func (s *Store) Hash() (sum uint32, err error) {
 				return nil
 			}
 			if bytes.Equal(name, keyBucket) {
-				return eachVersion(tx, state.Revision{}, add)
+				return tx.allVersions(add)
 			}
 			return b.ForEach(add)
 		})

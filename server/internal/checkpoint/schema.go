@@ -108,6 +108,29 @@ func decodeVersion(v *state.Fields, k, row []byte) error {
 	return nil
 }
 
+// The fields of mvccpb.KeyValue that decodeKey reads.
+const (
+	fieldKey protowire.Number = 1
+	fieldMod protowire.Number = 3
+)
+
+// decodeKey is decodeVersion for the key alone, of a version that is no tombstone. It does not copy the value.
+func decodeKey(rev state.Revision, row []byte) (key string, err error) {
+	var mod int64
+	err = pbwire.Fields(row, func(field protowire.Number, n uint64, b []byte) {
+		switch field {
+		case fieldKey:
+			key = string(b)
+		case fieldMod:
+			mod = int64(n)
+		}
+	})
+	if err != nil || mod != rev.Main {
+		return "", fmt.Errorf("version at revision %v: %w", rev, errRow)
+	}
+	return key, nil
+}
+
 // The fields of leasepb.Lease. RemainingTTL, field 3, is not written: every lease gets its full TTL after a restart.
 const (
 	fieldID  protowire.Number = 1

@@ -98,8 +98,10 @@ func (s *Source) read() error {
 		// The other one may be of an older transaction. A member has its log to tell, a copy has not.
 		return fmt.Errorf("one of its two meta pages is not valid: %w", ErrDamaged)
 	}
-	if err := readAhead(s.file, s.layout.size()); err != nil {
-		return err
+	if !s.about.Hashed {
+		if err := readAhead(s.file, s.layout.size()); err != nil {
+			return err
+		}
 	}
 	return s.survey()
 }

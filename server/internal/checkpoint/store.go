@@ -161,8 +161,9 @@ func (s *Store) Meta() Meta {
 // Load rebuilds the machine. HistoryBytes of c is used; its Archive becomes s, and the rest comes from the checkpoint.
 func (s *Store) Load(c state.Config) (*state.Machine, error) {
 	var m *state.Machine
-	err := s.view(func(tx *bolt.Tx) error {
-		v, err := readRows(tx)
+	err := s.viewAll(func(tx pass) error {
+		unmap(tx.DB(), tx.Size()) // bbolt has visited every page to find the free ones
+		v, err := readRows(tx.Tx)
 		if err != nil {
 			return err
 		}
@@ -176,7 +177,8 @@ func (s *Store) Load(c state.Config) (*state.Machine, error) {
 	return m, nil
 }
 
-func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
+func load(all pass, c state.Config, file verified) (*state.Machine, error) {
+	tx := all.Tx
 	l, p := state.NewLoader(c), file.position
 	l.ClusterVersion(file.identity.format)
 	timeline, err := decodeTimeline(tx.Bucket(ownBucket).Get(timelineKey))
@@ -189,7 +191,7 @@ func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
 		loadAuth(tx, l),
 		loadNotices(tx, l),
 		loadQuotas(tx, l),
-		eachVersion(tx, state.Revision{}, func(k, row []byte) error {
+		all.allVersions(func(k, row []byte) error {
 			if err := decodeVersion(&v, k, row); err != nil {
 				return err
 			}
@@ -269,11 +271,19 @@ func (s *Store) release(f *file) error {
 // view runs fn in a read transaction, under guard. A Save may have to wait for the transaction, and all other readers
 // for that Save, so fn must not wait for a lock or for the network.
 func (s *Store) view(fn func(tx *bolt.Tx) error) error {
+	return s.viewAll(func(p pass) error { return fn(p.Tx) })
+}
+
+// viewAll is view for a function that visits all versions.
+func (s *Store) viewAll(fn func(pass) error) error {
 	f, err := s.acquire()
 	if err != nil {
 		return err
 	}
-	return errors.Join(s.noteDamage(f, guard(func() error { return f.db.View(fn) })), s.release(f))
+	err = guard(func() error {
+		return f.db.View(func(tx *bolt.Tx) error { return fn(pass{Tx: tx, file: f.db.locked}) })
+	})
+	return errors.Join(s.noteDamage(f, err), s.release(f))
 }
 
 // noteDamage records err if it says that f is corrupt, and returns it.

@@ -27,13 +27,17 @@ func verify(path string) (verified, error) {
 		return verified{}, err
 	}
 	defer f.Close()
-	if _, err := inspect(f); err != nil {
+	l, err := inspect(f)
+	if err != nil {
 		return verified{}, err
 	}
 	// bbolt's lock, shared, without having bbolt look at any page but the meta pages.
 	lock, err := openDB(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout}, func(*bolt.DB) error { return nil })
 	if err != nil {
 		return verified{}, err
+	}
+	if err := readAhead(f, l.size()); err != nil {
+		return verified{}, errors.Join(err, lock.Close())
 	}
 	v, err := verifyFile(f)
 	return v, errors.Join(err, lock.Close())
@@ -95,9 +99,6 @@ func VerifySnapshot(path string) error {
 
 // verifyRows walks the tree that l describes, and compares its rows with their checksum.
 func verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
-	if err := readAhead(f, l.size()); err != nil {
-		return v, err
-	}
 	c := newCensus()
 	runs := make(runSet)
 	buckets, err := walk(f, l, nil, func(bucket, k, v []byte) error {
@@ -152,11 +153,19 @@ func (c *census) describe() (verified, error) {
 	return describe(c.own[string(identityKey)], c.own[string(stateKey)], c.meta[string(confStateKey)])
 }
 
+// readAheadBytes is the size of one read of readAhead.
+const readAheadBytes = 256 << 10
+
 // readAhead reads the file once in order, into the page cache: the walk over its pages, and after it bbolt, which maps
-// the file for random access, would wait for a cold disk page by page.
+// the file for random access, would wait for a cold disk page by page. checkHash has the same effect.
 func readAhead(f io.ReaderAt, size int64) error {
-	_, err := io.Copy(io.Discard, io.NewSectionReader(f, 0, size))
-	return err
+	buf := make([]byte, min(size, readAheadBytes))
+	for offset := int64(0); offset < size; offset += readAheadBytes {
+		if _, err := f.ReadAt(buf, offset); err != nil && err != io.EOF {
+			return err
+		}
+	}
+	return nil
 }
 
 // readRows reads what the file says about itself, by way of bbolt.
