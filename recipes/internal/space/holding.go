@@ -19,9 +19,11 @@ const (
 
 	// keyBytes is what Latchkey's quota charges for a key, beyond its name and value.
 	keyBytes = 256
-	// pageKeysMax limits one request of a measurement, and holdingTimeout all of them.
+	// pageKeysMax and holdingTimeout limit one page of a measurement.
 	pageKeysMax    = 4096
 	holdingTimeout = 5 * time.Second
+	// resumeAge is for how long after its last page an unfinished measurement is continued.
+	resumeAge = time.Minute
 	// readRate limits the bytes a second that a refused producer reads: a measurement that read more is used for longer.
 	readRate = 1 << 20
 	// rereadDivisor: a holding is measured early once the client has added this share of what the last measurement read.
@@ -51,7 +53,14 @@ type holding struct {
 	read    int64 // bytes that the measurement has transferred
 	written int64 // bytes admitted since then
 	expires time.Time
+
+	left  []string      // prefixes that were not read to their end; none when the measurement has ended
+	from  string        // the next key below the first of them
+	pager *paging.Pager // of that prefix; nil before its first page
 }
+
+// unfinished reports whether h, which may be nil, has pages left to read.
+func (h *holding) unfinished() bool { return h != nil && len(h.left) > 0 }
 
 // current reports whether h, which may be nil, can still be used.
 func (h *holding) current() bool { return h != nil && time.Now().Before(h.expires) }
@@ -62,65 +71,93 @@ func (m *meter) allowance(unseen int64) int64 {
 }
 
 // reviseHolding measures the guard's queue or topic, if n bytes do not fit and a new measurement could change that.
-// One that cannot be measured counts as large.
-func (g *Guard) reviseHolding(ctx context.Context, n, percent int64) {
+// One that cannot be measured counts as large. It takes one step, and reports whether another is needed.
+func (g *Guard) reviseHolding(ctx context.Context, n, percent int64) (again bool) {
 	if g.contents.page == nil || g.fits(n, 0, percent) || n > g.allowance(0) {
-		return
+		return false
 	}
-	if last := g.holdings[g.contents.name]; last.current() && last.written <= last.read/rereadDivisor {
-		return
+	h := g.holdings[g.contents.name]
+	switch {
+	case h.current() && h.unfinished():
+	case h.current() && h.written <= h.read/rereadDivisor:
+		return false
+	default:
+		h = &holding{left: g.contents.prefixes}
 	}
-	limited, cancel := context.WithTimeout(ctx, holdingTimeout)
-	defer cancel()
-	h, err := g.contents.measure(limited, g.usage.Quota/100*(ceilingPercent-limitPercent)/freeDivisor+n)
-	if ctx.Err() != nil {
-		return // the caller gave up, which says nothing about the next one
+	err := g.contents.step(ctx, h, g.usage.Quota/100*(ceilingPercent-limitPercent)/freeDivisor+n)
+	if err != nil && ctx.Err() != nil {
+		return false // the caller gave up, which says nothing about the next one
 	}
 	if err != nil {
 		h.bytes = g.usage.Quota
+		h.left = nil
 	}
-	h.expires = time.Now().Add(maxAge + time.Duration(h.read/readRate)*time.Second)
+	age := maxAge + time.Duration(h.read/readRate)*time.Second
+	if h.unfinished() {
+		age = resumeAge
+	}
+	h.expires = time.Now().Add(age)
 	maps.DeleteFunc(g.holdings, func(_ string, old *holding) bool { return !old.current() })
-	g.holdings[g.contents.name] = &h
+	g.holdings[g.contents.name] = h
+	return h.unfinished()
 }
 
 // measure adds up the keys, and stops once they are known to take more than limit.
-func (c contents) measure(ctx context.Context, limit int64) (h holding, _ error) {
-	for _, prefix := range c.prefixes {
-		if err := c.add(ctx, &h, prefix, limit); err != nil || h.bytes > limit {
-			return h, err
-		}
+func (c contents) measure(ctx context.Context, limit int64) (h holding, err error) {
+	h.left = c.prefixes
+	for h.unfinished() && err == nil {
+		err = c.step(ctx, &h, limit)
 	}
-	return h, nil
+	return h, err
 }
 
-// add adds the keys below a prefix to h. A long backlog shows in the count of the first page, without being read.
-func (c contents) add(ctx context.Context, h *holding, prefix string, limit int64) error {
-	end := []byte(prefix)
-	end[len(end)-1]++ // prefixes end in a separator
-	pager := paging.New(pageKeysMax)
-	for from := prefix; ; {
-		var unread int64
-		kvs, err := pager.Read(ctx, func(keys int) ([]client.KV, error) {
-			page, err := c.page(ctx, from, string(end), keys)
-			if err != nil {
-				return nil, err
-			}
-			unread = page.Count - int64(len(page.KVs))
-			return page.KVs, nil
-		})
-		if err != nil {
+// step continues a measurement by at most one page of each prefix. A long backlog shows in the count of the first page,
+// without being read.
+func (c contents) step(ctx context.Context, h *holding, limit int64) error {
+	for h.unfinished() {
+		unread, err := c.addPage(ctx, h)
+		switch {
+		case err != nil:
 			return err
-		}
-		for _, kv := range kvs {
-			size := int64(len(kv.Key) + len(kv.Value))
-			h.read += size
-			h.bytes += size + keyBytes
-		}
-		if unread == 0 || h.bytes+unread*keyBytes > limit {
+		case h.bytes+unread*keyBytes > limit:
 			h.bytes += unread * keyBytes
+			h.left = nil
+		case unread > 0:
 			return nil
+		default:
+			h.left = h.left[1:]
+			h.pager = nil
 		}
-		from = kvs[len(kvs)-1].Key + "\x00"
 	}
+	return nil
+}
+
+// addPage adds the next page to h, and returns how many keys of its prefix follow.
+func (c contents) addPage(ctx context.Context, h *holding) (unread int64, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, holdingTimeout)
+	defer cancel()
+	if h.pager == nil {
+		h.pager = paging.New(pageKeysMax)
+		h.from = h.left[0]
+	}
+	end := []byte(h.left[0])
+	end[len(end)-1]++ // prefixes end in a separator
+	kvs, err := h.pager.Read(ctx, func(keys int) ([]client.KV, error) {
+		page, err := c.page(ctx, h.from, string(end), keys)
+		if err != nil {
+			return nil, err
+		}
+		unread = page.Count - int64(len(page.KVs))
+		return page.KVs, nil
+	})
+	if err != nil || len(kvs) == 0 {
+		return 0, err
+	}
+	for _, kv := range kvs {
+		size := int64(len(kv.Key) + len(kv.Value))
+		h.read += size
+		h.bytes += size + keyBytes
+	}
+	h.from = kvs[len(kvs)-1].Key + "\x00"
+	return unread, nil
 }

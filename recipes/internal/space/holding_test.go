@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
@@ -136,5 +137,55 @@ func TestHolderThatWasEmptiedTakesWorkAgain(t *testing.T) {
 		h.kvs = nil
 		<-time.After(maxAge)
 		require.NoError(t, h.Admit(t.Context(), 1))
+	})
+}
+
+// slowHolder returns a holder within its allowance, in a store beyond the common limit. Its measurement has six pages.
+func slowHolder(perPage time.Duration) *fakeHolder {
+	h := newHolder(new(fakeStore)).hold(2000, 10)
+	h.store.usage = client.Usage{Used: quota * 90 / 100, Quota: quota}
+	h.contents.page = func(ctx context.Context, from, end string, keys int) (*client.GetResult, error) {
+		if !backoff.Sleep(ctx, perPage) {
+			return nil, ctx.Err()
+		}
+		return h.page(ctx, from, end, keys)
+	}
+	return h
+}
+
+func TestDeadlineOfAMeasurementIsForEachPage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		require.NoError(t, slowHolder(holdingTimeout/2).Admit(t.Context(), 1))
+		require.ErrorIs(t, slowHolder(holdingTimeout*2).Admit(t.Context(), 1), client.ErrNoSpace)
+	})
+}
+
+func TestNextCallContinuesAMeasurement(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := slowHolder(400 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+		defer cancel()
+		_ = h.Admit(ctx, 1)
+		require.NoError(t, h.Admit(t.Context(), 1))
+		require.Equal(t, 6, h.requests)
+	})
+}
+
+func TestMeasurementDoesNotBlockOtherHolders(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const perPage = 500 * time.Millisecond
+		slow := slowHolder(perPage)
+		other := newHolder(slow.store)
+		other.meter = slow.meter
+		other.contents.name = "other"
+		done := make(chan error, 1)
+		go func() { done <- slow.Admit(t.Context(), 1) }()
+		<-time.After(perPage / 2)
+		began := time.Now()
+		err := other.Admit(t.Context(), 1)
+		took := time.Since(began)
+		require.NoError(t, <-done)
+		require.NoError(t, err)
+		require.Less(t, took, 3*perPage)
 	})
 }

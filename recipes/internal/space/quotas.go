@@ -127,9 +127,7 @@ func (m *quotaMeter) holdsAtMost(ctx context.Context, n int64) bool {
 	}
 	within := func() bool { return m.held.bytes+m.held.written <= n }
 	if !m.held.current() || !within() && m.held.written > m.held.read/rereadDivisor {
-		limited, cancel := context.WithTimeout(ctx, holdingTimeout)
-		defer cancel()
-		held, err := m.backlog.measure(limited, handOffBytes)
+		held, err := m.backlog.measure(ctx, handOffBytes)
 		if err != nil {
 			held.bytes = handOffBytes
 		}

@@ -86,7 +86,7 @@ type meter struct {
 	store Store
 	log   *slog.Logger
 
-	lock    chan struct{} // capacity 1; protects the fields below and is held during a measurement
+	lock    chan struct{} // capacity 1; protects the fields below and is held while they are read from the store
 	usage   client.Usage  // the last measurement
 	written int64         // bytes admitted since then
 	expires time.Time
@@ -190,8 +190,21 @@ func (g *Guard) AdmitStaged(ctx context.Context, size int) (Admission, error) {
 	}, nil
 }
 
-// admit admits n bytes if they fit into a share of the quota.
+// errMeasuring means that the measurement of a holding needs another step.
+var errMeasuring = errors.New("measurement is unfinished")
+
+// admit admits n bytes if they fit into a share of the quota. It releases the lock between the steps of a measurement,
+// so that a large queue or topic does not block the client's others.
 func (g *Guard) admit(ctx context.Context, n, percent int64) error {
+	for {
+		if err := g.tryAdmit(ctx, n, percent); !errors.Is(err, errMeasuring) {
+			return err
+		}
+	}
+}
+
+// tryAdmit decides under the lock, or returns errMeasuring.
+func (g *Guard) tryAdmit(ctx context.Context, n, percent int64) error {
 	select {
 	case g.lock <- struct{}{}:
 	case <-ctx.Done():
@@ -201,11 +214,14 @@ func (g *Guard) admit(ctx context.Context, n, percent int64) error {
 	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n, 0, percent)) {
 		g.measure(ctx)
 	}
-	g.reviseHolding(ctx, n, percent)
+	again := g.reviseHolding(ctx, n, percent)
 	if unseen := g.unseen(); g.fits(n, 0, percent) && !g.fits(n, unseen, percent) && backoff.Sleep(ctx, lag) {
 		g.recent = [2]int64{}
 		g.measure(ctx)
-		g.reviseHolding(ctx, n, percent)
+		again = g.reviseHolding(ctx, n, percent)
+	}
+	if again {
+		return errMeasuring
 	}
 	if !g.fits(n, 0, percent) {
 		return fmt.Errorf("%w: %d of %d bytes are in use, and producers stop at %d %% of the quota unless their queue or topic holds less than %d bytes",
@@ -236,7 +252,7 @@ func (g *Guard) fits(n, unseen, percent int64) bool {
 		return true
 	}
 	h := g.holdings[g.contents.name]
-	return h.current() && h.bytes+h.written+n <= g.allowance(unseen)
+	return h.current() && !h.unfinished() && h.bytes+h.written+n <= g.allowance(unseen)
 }
 
 func (g *Guard) measure(ctx context.Context) {
