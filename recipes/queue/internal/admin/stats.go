@@ -330,7 +330,7 @@ func (c *census) countReady(ctx context.Context, r store.Range, head *client.Get
 		for _, kv := range head.KVs {
 			jobs += schema.JobsIn(kv.Key)
 		}
-	case c.Config.Packed:
+	case c.Config.Packed && !schema.IsDue(head.KVs[0].Key): // delayed jobs are not packed
 		return c.reader.CountJobs(ctx, r)
 	default:
 		jobs = int(head.Count)

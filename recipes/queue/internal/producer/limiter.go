@@ -112,7 +112,7 @@ func (l *limiter) take(ctx context.Context, s *store.Store, n int, tx *staged) (
 	defer func() { <-l.counting }()
 	for l.room < n || time.Since(l.counted) >= countAge || !l.queue.Covers(s.Last()) {
 		own, others := l.reservations(tx)
-		stored, rev, err := l.count(ctx, s)
+		stored, rev, err := l.count(ctx, s, l.limit-own-others-n)
 		if err != nil {
 			return 0, err
 		}
@@ -172,17 +172,22 @@ func (l *limiter) reservations(tx *staged) (own, others int) {
 	return own, others
 }
 
-// count returns the jobs in the queue, or at least its limit, and a revision from before the count.
-func (l *limiter) count(ctx context.Context, s *store.Store) (int, client.Revision, error) {
+// count returns the jobs in the queue, and a revision from before the count. Where the number of keys decides, it lists
+// none and returns a bound: a lower one that reaches the limit, or an upper one that is at most allowed.
+func (l *limiter) count(ctx context.Context, s *store.Store, allowed int) (int, client.Revision, error) {
 	items, first := store.Below(schema.ItemPrefix), s.Snapshot()
 	n, err := first.Count(ctx, items)
 	if err != nil || n == 0 || n >= l.limit {
 		return n, first.Revision, err
 	}
 	q, err := s.Ensure(ctx)
-	if err == nil && q.Packed {
-		n, err = s.Latest().CountJobs(ctx, items)
+	if err != nil || !q.Packed {
+		return n, first.Revision, err
 	}
+	if n <= allowed/PackMax {
+		return n * PackMax, first.Revision, nil
+	}
+	n, err = s.Latest().CountJobs(ctx, items)
 	return n, first.Revision, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/paging"
@@ -116,12 +117,36 @@ func (r *Reader) Count(ctx context.Context, keys Range) (int, error) {
 }
 
 // CountJobs counts the jobs of a range of items that may be chunks. A chunk counts in full until its last job has ended.
-func (r *Reader) CountJobs(ctx context.Context, keys Range) (jobs int, err error) {
-	for kv, err := range r.Keys(ctx, keys) {
+// An item with a due time is one job, so when a page ends among those, the rest of its shard is counted and not listed.
+func (r *Reader) CountJobs(ctx context.Context, keys Range) (jobs int, _ error) {
+	for limit := int64(keysPageSize); keys.From < keys.End; {
+		page, err := r.read(ctx, keys, client.Limit(limit), client.KeysOnly())
 		if err != nil {
 			return 0, err
 		}
-		jobs += schema.JobsIn(kv.Key)
+		for _, kv := range page.KVs {
+			jobs += schema.JobsIn(kv.Key)
+		}
+		if !page.More {
+			break
+		}
+		last := page.KVs[len(page.KVs)-1].Key
+		keys.From = last + "\x00"
+		limit = keysPageSize
+		due := schema.DueOf(schema.ShardOf(last))
+		if !strings.HasPrefix(last, due) {
+			continue
+		}
+		rest := Range{From: keys.From, End: min(keys.End, schema.PrefixEnd(due))}
+		n, err := r.Count(ctx, rest)
+		if err != nil {
+			return 0, err
+		}
+		jobs += n
+		keys.From = rest.End
+		if n >= keysPageSize { // the request that was saved pays for a short first page of the next shard
+			limit = PageSize
+		}
 	}
 	return jobs, nil
 }
