@@ -65,7 +65,7 @@ func newQueueCreateCommand(a *app) *cobra.Command {
 				opts = append(opts, queue.WithPriorities(priorities))
 			}
 			return a.openQueue(c.Context(), args[0], opts, func(q *queue.Queue[[]byte]) error {
-				st, err := q.Stats(c.Context())
+				st, _, err := q.EstimateCounts(c.Context())
 				if err != nil {
 					return err
 				}
@@ -149,11 +149,15 @@ func (a *app) changeDead(ctx context.Context, q *queue.Queue[[]byte], args []str
 // jobsLeft is a status for ShowProgress.
 func jobsLeft(q *queue.Queue[[]byte]) func(context.Context) string {
 	return func(ctx context.Context) string {
-		st, err := q.Stats(ctx)
+		st, estimated, err := q.EstimateCounts(ctx)
 		if err != nil {
 			return "working"
 		}
-		return fmt.Sprintf("%d jobs waiting, %d dead", st.Ready+st.Delayed, st.Dead)
+		status := fmt.Sprintf("%d jobs waiting, %d dead", st.Ready+st.Delayed, st.Dead)
+		if estimated {
+			return "about " + status
+		}
+		return status
 	}
 }
 
