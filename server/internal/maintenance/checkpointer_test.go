@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -56,7 +57,7 @@ func TestSweptAfterTheCheckpoint(t *testing.T) {
 
 // A compaction that takes several transactions is continued at once, although nothing is applied. Save waits for its end.
 func TestSaveWaitsForALargeCompaction(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "db")
 		require.NoError(t, checkpoint.Create(path, checkpoint.Meta{ClusterID: 1, MemberID: 1}, nil))
 		file, err := checkpoint.Open(path)
