@@ -206,7 +206,9 @@ func (s *server) join() {
 		switch {
 		case err == nil:
 			if err := s.checker.CheckInitially(s.stopped); err != nil {
-				s.fail(err)
+				if s.stopped.Err() == nil {
+					s.fail(err)
+				}
 				return
 			}
 			s.cluster.RaiseVersion()

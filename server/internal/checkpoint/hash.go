@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"hash/crc32"
 
@@ -26,7 +27,7 @@ type Kept func(key string, at state.Revision) bool
 // ErrFutureRevision when rev is not within what the last Save holds.
 //
 // It reads all rows in one transaction, within which open and kept are called: they must not wait.
-func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (h KVHash, err error) {
+func (s *Store) HashKV(ctx context.Context, rev int64, open func(compact, rev int64) (Kept, error)) (h KVHash, err error) {
 	err = s.viewAll(func(tx pass) error {
 		v, err := readRows(tx.Tx)
 		if err != nil {
@@ -45,7 +46,7 @@ func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (
 		if err != nil {
 			return err
 		}
-		h.Hash, err = hashRows(tx, h, kept)
+		h.Hash, err = hashRows(ctx, tx, h, kept)
 		return err
 	})
 	if err != nil {
@@ -54,9 +55,12 @@ func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (
 	return h, nil
 }
 
-func hashRows(tx pass, h KVHash, kept Kept) (uint32, error) {
+func hashRows(ctx context.Context, tx pass, h KVHash, kept Kept) (uint32, error) {
 	sum := crc32.Checksum(keyBucket, castagnoli)
 	err := tx.allVersions(func(k, row []byte) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		rev, deleted, err := parseRevision(k)
 		if err != nil {
 			return damaged(err)
@@ -84,7 +88,7 @@ func hashRows(tx pass, h KVHash, kept Kept) (uint32, error) {
 
 // Hash hashes all that the last Save holds and that members have in common, as etcd does for tests: the buckets in
 // order, each with its name and its rows, without the rows that say how far this member is. It reads all of the file.
-func (s *Store) Hash() (sum uint32, err error) {
+func (s *Store) Hash(ctx context.Context) (sum uint32, err error) {
 	err = s.viewAll(func(tx pass) error {
 		return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
 			if bytes.Equal(name, ownBucket) {
@@ -92,6 +96,9 @@ func (s *Store) Hash() (sum uint32, err error) {
 			}
 			sum = crc32.Update(sum, castagnoli, name)
 			add := func(k, v []byte) error {
+				if ctx.Err() != nil {
+					return context.Cause(ctx)
+				}
 				if !isProgress(name, k) {
 					sum = crc32.Update(crc32.Update(sum, castagnoli, k), castagnoli, v)
 				}

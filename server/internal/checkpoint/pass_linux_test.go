@@ -30,7 +30,7 @@ func TestPassesDoNotKeepTheFileResident(t *testing.T) {
 	s = open(t, s.path)
 	reload(t, s, 0)
 	require.Less(t, residentBytes(t, s), size/2)
-	_, err := s.Hash()
+	_, err := s.Hash(t.Context())
 	require.NoError(t, err)
 	require.Less(t, residentBytes(t, s), size/2)
 }

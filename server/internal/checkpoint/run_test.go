@@ -67,8 +67,8 @@ func shown(t *testing.T, s *Store) (all []any) {
 		require.NoError(t, err)
 		all = append(all, v)
 	}
-	note(s.Hash())
-	note(s.HashKV(0, func(int64, int64) (Kept, error) { return func(string, state.Revision) bool { return true }, nil }))
+	note(s.Hash(t.Context()))
+	note(s.HashKV(t.Context(), 0, func(int64, int64) (Kept, error) { return func(string, state.Revision) bool { return true }, nil }))
 	m := reload(t, s, 1)
 	note(m.Digest(), m.Check())
 	for rev := range m.Revision() + 2 {

@@ -3,12 +3,9 @@ package maintenance
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,21 +14,15 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-const (
-	// initialCheckWait limits how long a starting member waits for the hashes of the others.
-	initialCheckWait  = 5 * time.Second
-	initialCheckRetry = 50 * time.Millisecond
-	// scrubCost is how much is compared with its checksums at one time: one for
-	// each value, and one more for each KiB.
-	scrubCost = 20_000
-)
+// scrubCost is how much is compared with its checksums at one time: one for
+// each value, and one more for each KiB.
+const scrubCost = 20_000
 
 // ErrDiverged means that the member's data differs from the majority's.
 var ErrDiverged = errors.New("this member's data differs from the other members': " +
@@ -89,9 +80,12 @@ func (c *Checker) Dismiss(reports uint64) { c.dismissed.Store(reports) }
 
 // Run scrubs this member's values and, while it leads, compares the members, until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
-	states, hashes := time.Tick(c.cfg.Interval), time.Tick(c.cfg.HashInterval) // nil for 0
-	last := uint64(0)                                                          // index of the last comparison's entry
-	scrubbed := ""                                                             // key up to which values were compared with their checksums
+	var hashing sync.WaitGroup
+	defer hashing.Wait()
+	hashing.Go(func() { c.compareHashesPeriodically(ctx) }) // one comparison can take minutes
+	states := time.Tick(c.cfg.Interval)                     // nil for 0
+	last := uint64(0)                                       // index of the last comparison's entry
+	scrubbed := ""                                          // key up to which values were compared with their checksums
 	for {
 		select {
 		case <-ctx.Done():
@@ -101,10 +95,6 @@ func (c *Checker) Run(ctx context.Context) {
 			c.cfg.Alarms.clear(c.cfg.Node, c.orphaned)
 			if c.comparing() && c.cfg.Store.Applied() != last {
 				last = c.compareStates(ctx, last)
-			}
-		case <-hashes:
-			if c.comparing() {
-				c.CompareHashes(ctx)
 			}
 		}
 	}
@@ -156,41 +146,12 @@ func (c *Checker) compareStates(ctx context.Context, before uint64) uint64 {
 	}
 	index := uint64(r.HashRevision)
 	mine := c.fingerprint(index)
-	votes := c.poll(ctx, others, peer.CallFingerprint, index)
+	votes := c.pollFingerprints(ctx, others, index)
 	votes[c.cfg.MemberID] = mine
 	c.raiseOrClear(votes, len(others)+1, func(member uint64, majority string) state.Command {
 		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member, Index: index, Sum: []byte(majority)}}
 	})
 	return index
-}
-
-// CompareHashes compares what the members' checkpoints hold, up to the leader's
-// revision, as etcd's corrupt-check-time does.
-func (c *Checker) CompareHashes(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
-	defer cancel()
-	others := c.others()
-	votes, _, err := c.pollHashes(ctx, others)
-	if err != nil {
-		c.cfg.Logger.Warn("cannot compare hashes", "err", err)
-		return
-	}
-	c.raiseOrClear(votes, len(others)+1, func(member uint64, _ string) state.Command {
-		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member}}
-	})
-}
-
-// pollHashes returns the hashes of this member and of the others at this member's revision. Those of another range of
-// revisions, after a compaction in between, are left out.
-func (c *Checker) pollHashes(ctx context.Context, others []uint64) (votes map[uint64]string, revision int64, _ error) {
-	h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
-	if err != nil {
-		return nil, 0, err
-	}
-	votes = c.poll(ctx, others, peer.CallHashKV, uint64(h.Revision))
-	maps.DeleteFunc(votes, func(_ uint64, vote string) bool { return !strings.HasPrefix(vote, string(encodeCompact(h))) })
-	votes[c.cfg.MemberID] = string(encodeHash(h))
-	return votes, h.Revision, nil
 }
 
 // raiseOrClear raises the CORRUPT alarm for each member that differs from the majority, and clears the alarms once all
@@ -247,14 +208,14 @@ func (c *Checker) others() (ids []uint64) {
 	return ids
 }
 
-// poll calls the members and returns the responses that are not empty.
-func (c *Checker) poll(ctx context.Context, members []uint64, method byte, argument uint64) map[uint64]string {
+// pollFingerprints returns the fingerprints that the members have for an index.
+func (c *Checker) pollFingerprints(ctx context.Context, members []uint64, index uint64) map[uint64]string {
 	var mu sync.Mutex // protects votes
 	votes := make(map[uint64]string)
 	var wg sync.WaitGroup
 	for _, id := range members {
 		wg.Go(func() {
-			answer, err := c.cfg.Call(ctx, id, method, protowire.AppendVarint(nil, argument))
+			answer, err := c.cfg.Call(ctx, id, peer.CallFingerprint, protowire.AppendVarint(nil, index))
 			if err != nil || len(answer) == 0 {
 				c.cfg.Logger.Debug("a member did not answer a comparison", "member", hex(id), "err", err)
 				return
@@ -346,36 +307,15 @@ func (c *Checker) CheckInitially(ctx context.Context) error {
 	reports := c.cfg.Alarms.reports.Load()
 	suspect := c.Alarmed() && !c.repaired()
 	if suspect || c.cfg.Initial {
+		c.cfg.Logger.Info("comparing hashes with the other members before serving clients")
 		agreed, err := c.agrees(ctx)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		if err != nil || suspect && !agreed {
 			return errors.Join(ErrDiverged, err)
 		}
 	}
 	c.dismissed.Store(min(reports, c.cfg.Alarms.reports.Load())) // fewer if a checkpoint came meanwhile
 	return nil
-}
-
-// agrees reports whether a majority has this member's hash, and returns an error if any member differs. It waits for
-// the others only briefly, because they may all be starting.
-func (c *Checker) agrees(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, initialCheckWait)
-	defer cancel()
-	others := c.others()
-	for {
-		votes, revision, err := c.pollHashes(ctx, others)
-		if err != nil {
-			return false, nil // the member stops, or its checkpoint fails: others report that
-		}
-		for member, vote := range votes {
-			if vote != votes[c.cfg.MemberID] {
-				return false, fmt.Errorf("its hash at revision %d differs from that of member %s", revision, hex(member))
-			}
-		}
-		if len(votes) == len(others)+1 {
-			return true, nil
-		}
-		if !backoff.Sleep(ctx, initialCheckRetry) {
-			return len(votes) > (len(others)+1)/2, nil
-		}
-	}
 }

@@ -25,7 +25,7 @@ func (k *Checkpointer) hashKV(ctx context.Context, rev int64) (checkpoint.KVHash
 		if err := k.Save(ctx); err != nil {
 			return checkpoint.KVHash{}, err
 		}
-		h, err := k.cfg.File.HashKV(rev, keptIn(k.cfg.Store.View()))
+		h, err := k.cfg.File.HashKV(ctx, rev, keptIn(k.cfg.Store.View()))
 		if !errors.Is(err, errHashMoved) {
 			return h, err
 		}
@@ -102,7 +102,7 @@ func (k *Checkpointer) Hash(ctx context.Context) (sum uint32, rev int64, err err
 		return 0, 0, err
 	}
 	rev = k.cfg.Store.Revision()
-	sum, err = k.cfg.File.Hash()
+	sum, err = k.cfg.File.Hash(ctx)
 	return sum, rev, err
 }
 

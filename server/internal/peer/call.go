@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 )
 
 const (
-	maxCallBytes       = 1 << 20 // a question or an answer of Call
-	callsMax           = 1024    // under way to one member, and served for one; further ones wait, or are refused
-	defaultCallTimeout = 5 * time.Second
+	maxCallBytes = 1 << 20 // a question or an answer of Call
+	callsMax     = 1024    // under way to one member, and served for one; further ones wait, or are refused
 )
 
 // What an answer says first.

@@ -6,9 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 )
 
 // Calls beyond the bound wait for their turn; all are answered, each with its own answer, and heartbeats pass meanwhile.
@@ -119,5 +123,20 @@ func TestCallWhenSessionBreaks(t *testing.T) {
 		a.SetPeers(map[uint64][]string{1: a.url})
 		require.ErrorIs(t, wait(t, failed), errBroken)
 		wait(t, gone)
+	})
+}
+
+// The hash of a large store takes minutes.
+func TestCallWaitsForASlowAnswer(t *testing.T) {
+	delay := integration.Sample(time.Minute, time.Millisecond) // over TCP, time is real
+	onNetwork(t, func(t *testing.T) {
+		a, _ := pair(t, withHandler(func(r *recorder) {
+			r.onCall = func(ctx context.Context, _ uint64, _ byte, _ []byte) ([]byte, error) {
+				backoff.Sleep(ctx, delay)
+				return nil, nil
+			}
+		}))
+		_, err := a.Call(t.Context(), 2, CallHashKV, nil)
+		require.NoError(t, err)
 	})
 }

@@ -244,7 +244,7 @@ func (t *Transport) Send(msgs []*raftpb.Message) {
 }
 
 // Call asks member id and waits for its answer. It fails at once with ErrUnknownPeer, ErrNotConnected or ErrClosed; after
-// any other error the question may or may not have been handled. Without a deadline in ctx it takes at most 5 s.
+// any other error the question may or may not have been handled. It waits until ctx or the session ends.
 func (t *Transport) Call(ctx context.Context, id uint64, method byte, body []byte) ([]byte, error) {
 	r := (*t.peers.Load())[id]
 	if r == nil {
@@ -254,11 +254,6 @@ func (t *Transport) Call(ctx context.Context, id uint64, method byte, body []byt
 		return nil, ErrClosed
 	}
 	defer t.wg.Done()
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, defaultCallTimeout)
-		defer cancel()
-	}
 	answer, err := r.call(ctx, method, body)
 	if err != nil {
 		return nil, fmt.Errorf("call to member %x: %w", id, err)
