@@ -31,13 +31,22 @@ func (co *core) bounded(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithTimeout(ctx, co.cfg.RequestTimeout)
 }
 
+// attemptContext returns the context of one attempt of a call that ctx bounds. The default of RequestTimeout limits how
+// long a long request looks for a member, but not that member's work: health checks end the attempt if the member hangs.
+func (co *core) attemptContext(ctx context.Context, m method) context.Context {
+	if m.longCaller == nil || co.timeoutSet {
+		return ctx
+	}
+	return m.longCaller
+}
+
 // call executes one request on any endpoint and fills in resp. A request that certainly was not executed, or that
 // changes nothing, is tried on other endpoints until ctx is done. The error, if any, is an *Error.
 func (co *core) call(ctx context.Context, m method, req, resp proto.Message) error {
 	if co.ctx.Err() != nil {
 		return &Error{Op: m.name, Kind: ErrClosed}
 	}
-	r := conn.Request{Method: m.full, Body: req, Leader: !m.local, Write: m.write, Once: !m.read, Epoch: m.epoch}
+	r := conn.Request{Method: m.full, Body: req, Leader: !m.local, Write: m.write, Once: !m.read, Long: m.longCaller != nil, Epoch: m.epoch}
 	ep := co.pool.Ready(m.write)
 	if _, ok := ctx.Deadline(); ok || ep == nil {
 		ctx, cancel := co.bounded(ctx)
@@ -80,12 +89,13 @@ func (co *core) callUntil(ctx context.Context, m method, r conn.Request, resp pr
 		if err != nil {
 			return unavailable(m, err, last)
 		}
-		sent, err := co.attempt(ctx, ep, r, resp)
+		attemptCtx := co.attemptContext(ctx, m)
+		sent, err := co.attempt(attemptCtx, ep, r, resp)
 		if err == nil {
 			return nil
 		}
 		previous := last
-		last = co.failed(ctx, m, r, ep, sent, err)
+		last = co.failed(attemptCtx, m, r, ep, sent, err)
 		if !last.again {
 			if previous != nil && last.Code == codes.DeadlineExceeded && !strings.Contains(last.Error(), previous.Message) {
 				last.join(errors.New(previous.Message)) // the time was spent on that

@@ -58,7 +58,8 @@ type Config struct {
 	TLS *tls.Config
 	// DialTimeout limits one connection attempt to one endpoint, including handshakes. Default 2 s.
 	DialTimeout time.Duration
-	// RequestTimeout limits a call whose context has no deadline. Default 5 s.
+	// RequestTimeout limits a call whose context has no deadline. By default that limit is 5 s, and long requests
+	// have none: see "Requests and waits" in the package documentation.
 	RequestTimeout time.Duration
 	// SessionTTL is the default TTL of the client's sessions. It is rounded up to whole seconds, and the server may
 	// raise it. Default 10 s.
@@ -139,6 +140,8 @@ type core struct {
 	markers   markers
 	locals    sync.Map // see Local
 
+	timeoutSet bool // Config.RequestTimeout is the caller's, not the default
+
 	ctx    context.Context // done, with ErrClosed, when the client is closed; parent of the background work only
 	cancel context.CancelCauseFunc
 
@@ -165,11 +168,12 @@ func New(cfg Config) (*Client, error) {
 }
 
 func newCore(cfg Config, now func() renew.Instant) (*core, error) {
+	timeoutSet := cfg.RequestTimeout != 0
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	co := &core{cfg: cfg, now: now, closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
+	co := &core{cfg: cfg, timeoutSet: timeoutSet, now: now, closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
 	co.log = co.logLimits().Limit(cfg.Logger)
 	co.detached = loglimit.Detach(cfg.Logger, co.start)
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())

@@ -64,6 +64,10 @@
 // error and its cause, and after a request's deadline also [ErrUnavailable]. [IsTransient] reports whether starting over
 // can succeed. The reads of a [Tx] belong to its Update, or are requests with the context of Begin.
 //
+// [Client.HashKV], [Client.Defragment] and [Client.Compact] with [Physical] are long requests: their time grows with the
+// store. Unless the context has a deadline or Config.RequestTimeout is set, they last as long as the member works on them
+// and responds to health checks.
+//
 // # Sessions and trust
 //
 // A [Session] is a lease that the client renews. It tells the program whether the keys attached to the lease certainly

@@ -146,6 +146,9 @@ func (c *Client) Compact(ctx context.Context, rev Revision, opts ...CompactOptio
 	}
 	var resp pb.CompactionResponse
 	m := methodCompact
+	if req.Physical {
+		m = m.long(ctx)
+	}
 	m.epoch = new(c.Epoch()) // a retry must not discard the history of another cluster
 	return c.core.callRepeatable(ctx, m, req, &resp, ErrCompacted)
 }

@@ -74,18 +74,19 @@ func (c *Client) Disarm(ctx context.Context, a Alarm) error {
 
 // Defragment asks the member at endpoint (see [Client.Status]) to defragment its database file. A Latchkey member keeps
 // serving, and responds once its checkpoint holds everything it has applied. An etcd member serves no requests until it
-// has finished. It is a request.
+// has finished. It is a request, and a long one: see Config.RequestTimeout.
 func (c *Client) Defragment(ctx context.Context, endpoint string) error {
 	var resp pb.DefragmentResponse
-	_, err := c.core.ask(ctx, endpoint, methodDefragment, &pb.DefragmentRequest{}, &resp)
+	_, err := c.core.ask(ctx, endpoint, methodDefragment.long(ctx), &pb.DefragmentRequest{}, &resp)
 	return err
 }
 
 // HashKV returns the hash of all key versions up to rev on the member at endpoint (see [Client.Status]). Zero means the
-// current revision. Errors include [ErrCompacted] and [ErrFutureRevision]. It is a request.
+// current revision. Errors include [ErrCompacted] and [ErrFutureRevision]. It is a request, and a long one: see
+// Config.RequestTimeout.
 func (c *Client) HashKV(ctx context.Context, endpoint string, rev Revision) (KVHash, error) {
 	var resp pb.HashKVResponse
-	name, err := c.core.ask(ctx, endpoint, methodHashKV, &pb.HashKVRequest{Revision: int64(rev)}, &resp)
+	name, err := c.core.ask(ctx, endpoint, methodHashKV.long(ctx), &pb.HashKVRequest{Revision: int64(rev)}, &resp)
 	if err != nil {
 		return KVHash{}, err
 	}
@@ -121,7 +122,8 @@ func (co *core) named(endpoint string, m method) (*conn.Endpoint, error) {
 func (co *core) askAt(ctx context.Context, ep *conn.Endpoint, m method, req, resp proto.Message) error {
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
-	r := conn.Request{Method: m.full, Body: req, Once: !m.read, AnyCluster: true, Header: m.header}
+	ctx = co.attemptContext(ctx, m)
+	r := conn.Request{Method: m.full, Body: req, Once: !m.read, Long: m.longCaller != nil, AnyCluster: true, Header: m.header}
 	if _, err := co.attempt(ctx, ep, r, resp); err != nil {
 		e := judge(m, ep.Name(), true, err)
 		if ctx.Err() != nil {
@@ -161,7 +163,7 @@ func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	case errors.Is(err, errSnapshotDamaged):
 		return n, &Error{Op: methodSnapshot.name, Endpoint: ep.Name(), Message: errSnapshotDamaged.Error()}
 	}
-	e := judge(methodSnapshot, ep.Name(), true, err)
+	e := judge(methodSnapshot, ep.Name(), true, ep.ExplainHang(err))
 	if ctx.Err() != nil {
 		e.endedBy(ctx)
 	}
@@ -201,6 +203,7 @@ func (co *core) receiveSnapshot(ctx context.Context, ep *conn.Endpoint, w io.Wri
 		if err != nil {
 			return n, err
 		}
+		ep.Heard()
 		sum.Write(held) // a hash never fails
 		held = resp.Blob
 		k, err := w.Write(held)

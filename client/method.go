@@ -25,10 +25,18 @@ type method struct {
 	local bool
 	// write means that the leader puts the request into the log.
 	write bool
+	// longCaller, if set, is the caller's context of a request whose work grows with the store. See core.attemptContext.
+	longCaller context.Context
 	// epoch, if set, is the only one in which the request may be sent: it was built from what was read then.
 	epoch *uint64
 	// header, if set, receives the header metadata of a response to core.ask.
 	header *metadata.MD
+}
+
+// long returns m as a long request of the caller with ctx.
+func (m method) long(ctx context.Context) method {
+	m.longCaller = ctx
+	return m
 }
 
 // The RPCs of the client.

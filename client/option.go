@@ -219,7 +219,8 @@ type compactOption func(*pb.CompactionRequest)
 
 func (o compactOption) applyCompact(r *pb.CompactionRequest) { o(r) }
 
-// Physical waits until the member handling the call has removed the compacted history from its disk.
+// Physical waits until the member handling the call has removed the compacted history from its disk. It makes
+// Compact a long request: see Config.RequestTimeout.
 func Physical() CompactOption {
 	return compactOption(func(r *pb.CompactionRequest) { r.Physical = true })
 }

@@ -54,7 +54,7 @@ type Endpoint struct {
 	retired   atomic.Bool                  // removed from the pool, and about to be closed
 	requests  atomic.Int64                 // in flight
 	streams   atomic.Int64                 // open
-	protected atomic.Int64                 // streams for whose sake a failed check leaves the connection open
+	protected atomic.Int64                 // calls for whose sake a failed check leaves the connection open
 	ledInTerm atomic.Uint64                // the term in which its member led, until it reports a newer one; or 0
 	heardAt   atomic.Int64                 // nanoseconds after created
 	failure   atomic.Pointer[string]       // why there is no connection; nil if there is one

@@ -22,6 +22,19 @@ const (
 	probeTimeout   = time.Second
 )
 
+// textHung is the failure of an endpoint whose connection was closed after a failed health check.
+const textHung = "the member is not responding"
+
+// ExplainHang replaces gRPC's error for a closed connection if the client has closed it because the member hangs.
+func (ep *Endpoint) ExplainHang(err error) error {
+	code := status.Code(err)
+	closed := code == codes.Canceled || code == codes.Unavailable
+	if why := ep.failure.Load(); closed && why != nil && *why == textHung {
+		return status.Error(codes.Unavailable, textHung)
+	}
+	return err
+}
+
 // supervise keeps one endpoint connected and detects a hung member. It runs until ctx is done.
 func (p *Pool) supervise(ctx context.Context, ep *Endpoint) {
 	log := p.cfg.Logger.With("endpoint", ep.name)
@@ -52,8 +65,7 @@ func (p *Pool) supervise(ctx context.Context, ep *Endpoint) {
 		cancel()
 		if !changed && state == connectivity.Ready && ep.hangs(ctx) {
 			log.Warn("endpoint is not responding; closing its connection")
-			why := "the member is not responding"
-			ep.failure.Store(&why)
+			ep.failure.Store(new(textHung))
 			p.Leave(ep)
 			ep.reset()
 		}

@@ -41,6 +41,9 @@ type Request struct {
 	Write  bool // the leader appends it to the log
 	// Once says that the request changes something, so that one attempt must be at most one delivery.
 	Once bool
+	// Long says that the member may work on the request for minutes, and serve no other meanwhile. Only a failed health
+	// check then closes its connection.
+	Long bool
 	// AnyCluster sends the request without verifying the endpoint. It is for questions about that very member.
 	AnyCluster bool
 	// Limit bounds the attempt; 0 leaves that to the context. It is cheaper than a context with a deadline.
@@ -59,7 +62,13 @@ type Request struct {
 func (p *Pool) Unary(ctx context.Context, ep *Endpoint, r Request, resp proto.Message) (bool, error) {
 	ep.requests.Add(1)
 	defer ep.requests.Add(-1)
+	if r.Long {
+		defer ep.Protect()()
+	}
 	sent, err := p.send(ctx, ep, r, resp)
+	if r.Long {
+		err = ep.ExplainHang(err)
+	}
 	if err != nil {
 		return sent, err
 	}
