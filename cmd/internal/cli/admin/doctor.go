@@ -34,7 +34,9 @@ holds something else, 14 it is damaged, 1 it could not be read.`,
   latchkey doctor /var/lib/latchkey --output=json`,
 		Args: cmdutil.Exactly("DATA-DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
+			stop := a.ShowStep(c.Context(), "examining")
 			x, err := cmdutil.Await(c.Context(), func() (server.Examination, error) { return server.Examine(args[0]), nil })
+			stop()
 			if err != nil {
 				return err
 			}

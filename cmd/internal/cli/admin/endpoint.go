@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -52,15 +53,24 @@ is the same have the same hash at the same revision. Latchkey and etcd do not.`,
 	return a.AddGlobals(c)
 }
 
+// hashKV asks all endpoints at once, because hashes with a compaction between them cannot be compared.
 func (a *app) hashKV(ctx context.Context, cl *client.Client, revision int64) error {
+	results := make([]client.KVHash, len(a.Endpoints))
+	errs := make([]error, len(a.Endpoints))
+	stop := a.ShowStep(ctx, "hashing")
+	var asking sync.WaitGroup
+	for i, endpoint := range a.Endpoints {
+		asking.Go(func() { results[i], errs[i] = cl.HashKV(ctx, endpoint, client.Revision(revision)) })
+	}
+	asking.Wait()
+	stop()
 	var hashes []client.KVHash
-	for _, endpoint := range a.Endpoints {
-		hash, err := cl.HashKV(ctx, endpoint, client.Revision(revision))
-		if err != nil {
-			a.NoteEndpoint(endpoint, err)
+	for i, endpoint := range a.Endpoints {
+		if errs[i] != nil {
+			a.NoteEndpoint(endpoint, errs[i])
 			continue
 		}
-		hashes = append(hashes, hash)
+		hashes = append(hashes, results[i])
 	}
 	if len(hashes) > 0 {
 		if err := a.Print(hashAnswer(hashes)); err != nil {

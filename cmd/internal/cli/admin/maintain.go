@@ -92,7 +92,10 @@ func newCompactCommand(a *app) *cobra.Command {
 				options = append(options, client.Physical())
 			}
 			return a.WithClient(func(cl *client.Client) error {
-				if err := cl.Compact(c.Context(), client.Revision(revision), options...); err != nil {
+				stop := a.ShowStep(c.Context(), "compacting")
+				err := cl.Compact(c.Context(), client.Revision(revision), options...)
+				stop()
+				if err != nil {
 					return err
 				}
 				return a.Print(cmdutil.Answer{
@@ -113,7 +116,7 @@ func newDefragCommand(a *app) *cobra.Command {
 		Short: "shrink etcd's data file; Latchkey does not need this",
 		Long: `Defragment each endpoint in turn. A Latchkey member writes a checkpoint and keeps serving: it reuses free space anyway,
 and its file never shrinks. An etcd member returns free space to the file system, and serves no client until it is done.`,
-		Example: "  latchkey defrag\n  latchkey defrag --cluster --timeout=2m",
+		Example: "  latchkey defrag\n  latchkey defrag --cluster",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if all {
@@ -130,13 +133,16 @@ and its file never shrinks. An etcd member returns free space to the file system
 
 func (a *app) defrag(ctx context.Context, cl *client.Client) error {
 	failed := 0
-	for _, endpoint := range a.Endpoints {
-		if err := cl.Defragment(ctx, endpoint); err != nil {
+	for i, endpoint := range a.Endpoints {
+		stop := a.ShowStep(ctx, fmt.Sprintf("defragmenting member %d of %d", i+1, len(a.Endpoints)))
+		err := cl.Defragment(ctx, endpoint)
+		stop()
+		if err != nil {
 			a.NoteEndpoint(endpoint, err)
 			failed++
 			continue
 		}
-		err := a.Print(cmdutil.Answer{
+		err = a.Print(cmdutil.Answer{
 			Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, "Finished defragmenting member[%s]\n", endpoint) },
 			JSON:   map[string]string{"endpoint": endpoint},
 		})

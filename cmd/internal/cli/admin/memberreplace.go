@@ -54,11 +54,19 @@ func (a *app) memberReplace() *cobra.Command {
 			}
 			a.IgnoreNamespace() // a later run must find the record
 			return a.WithClient(func(cl *client.Client) error {
+				const step = "replacing the member"
+				stop := a.ShowStep(c.Context(), step)
+				notef := func(format string, args ...any) { // on a line of its own
+					stop()
+					a.Notef(format, args...)
+					stop = a.ShowStep(c.Context(), step)
+				}
 				r := &replacement{
-					cluster: cl, records: clusterRecords{cl}, responding: a.respondingMembers, notef: a.Notef,
+					cluster: cl, records: clusterRecords{cl}, responding: a.respondingMembers, notef: notef,
 					name: args[0], urls: urls,
 				}
 				done, err := r.run(c.Context())
+				stop()
 				if err != nil {
 					if c.Context().Err() != nil {
 						a.Notef("the replacement is not finished: run the same command again")

@@ -36,8 +36,7 @@ func snapshotFile(c *cobra.Command, args []string) error {
 	return cmdutil.Exactly("FILE")(c, args)
 }
 
-// snapshotSilence is how long a member may send nothing of a snapshot, if
-// --timeout is not longer.
+// snapshotSilence is how long a member may pause within a snapshot, if --timeout is not longer.
 const snapshotSilence = 30 * time.Second
 
 func newSnapshotSaveCommand(a *app) *cobra.Command {
@@ -73,13 +72,19 @@ func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) 
 	if err != nil {
 		return err
 	}
-	receive := func(w io.Writer) error { return a.receiveSnapshot(ctx, cl, status.Size, w) }
+	progress := &saveProgress{size: status.Size}
+	receive := func(w io.Writer) error {
+		defer progress.complete.Store(true)
+		return a.receiveSnapshot(ctx, cl, io.MultiWriter(w, progress))
+	}
+	stop := a.ShowProgress(ctx, progress.status)
 	var info server.SnapshotInfo
 	if file == cmdutil.StdinArg {
 		_, err = cmdutil.Await(ctx, func() (struct{}, error) { return struct{}{}, receive(a.Out) }) // a pipe can block
 	} else {
 		info, err = server.WriteSnapshot(file, receive)
 	}
+	stop()
 	if err != nil {
 		return err
 	}
@@ -92,22 +97,42 @@ func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) 
 	return a.Print(savedAnswer(file, info))
 }
 
-// receiveSnapshot copies a snapshot of about size bytes to w, and shows its progress.
-func (a *app) receiveSnapshot(ctx context.Context, cl *client.Client, size int64, w io.Writer) error {
+// saveProgress counts the bytes of a snapshot.
+type saveProgress struct {
+	size     int64 // expected
+	received atomic.Int64
+	complete atomic.Bool
+}
+
+func (p *saveProgress) Write(b []byte) (int, error) {
+	p.received.Add(int64(len(b)))
+	return len(b), nil
+}
+
+func (p *saveProgress) status(context.Context) string {
+	received := p.received.Load()
+	switch {
+	case p.complete.Load():
+		return "verifying " + cmdutil.BytesOf(received)
+	case received == 0:
+		return "waiting for the member to prepare the snapshot"
+	}
+	return fmt.Sprintf("saving: %s of %s", cmdutil.BytesOf(received), cmdutil.BytesOf(max(p.size, received)))
+}
+
+// receiveSnapshot copies a snapshot to w.
+func (a *app) receiveSnapshot(ctx context.Context, cl *client.Client, w io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silence := max(a.Timeout, snapshotSilence)
 	silent := time.AfterFunc(silence, func() { cancel(errSilent) })
 	defer silent.Stop()
-	var received atomic.Int64
-	stop := a.ShowProgress(ctx, func(context.Context) string {
-		return fmt.Sprintf("saving: %s of %s", cmdutil.BytesOf(received.Load()), cmdutil.BytesOf(max(size, received.Load())))
-	})
-	defer stop()
+	if !a.TimeoutSet {
+		silent.Stop() // the member reads all of its file before it sends the first byte
+	}
 	_, err := cl.Snapshot(ctx, writerFunc(func(b []byte) (int, error) {
 		silent.Stop() // a slow reader of the output is not the member's silence
 		defer silent.Reset(silence)
-		received.Add(int64(len(b)))
 		return w.Write(b)
 	}))
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
@@ -129,6 +154,7 @@ storage version, as etcdutl does. A damaged one is an error. A database file wit
 		Example: `  latchkey snapshot status backup.db --output=table`,
 		Args:    snapshotFile,
 		RunE: func(c *cobra.Command, args []string) error {
+			stop := a.ShowStep(c.Context(), "verifying")
 			info, err := cmdutil.Await(c.Context(), func() (server.SnapshotInfo, error) {
 				info, err := server.ReadSnapshot(args[0], true)
 				if errors.Is(err, server.ErrSnapshotUnhashed) {
@@ -136,6 +162,7 @@ storage version, as etcdutl does. A damaged one is an error. A database file wit
 				}
 				return info, err
 			})
+			stop()
 			if err != nil {
 				return err
 			}

@@ -35,6 +35,9 @@ type App struct {
 	Timeout   time.Duration
 	security  security
 	Login     Login
+
+	// TimeoutSet says that Timeout is the user's. Only then does it limit work that grows with the store.
+	TimeoutSet bool
 }
 
 // The defaults of --endpoints and --timeout.
@@ -52,7 +55,7 @@ func (a *App) AddGlobals(c *cobra.Command) *cobra.Command {
 	ListVar(f, &a.Endpoints, "endpoints", a.defaultEndpoints(), "members, HOST:PORT,... (or LATCHKEY_ENDPOINTS, ETCDCTL_ENDPOINTS)")
 	f.StringVar(&a.namespace, "namespace", CleanValue(a.Getenv("LATCHKEY_NAMESPACE")), "put this `PREFIX` before every key and name (or LATCHKEY_NAMESPACE)")
 	a.AddOutput(c)
-	f.DurationVar(&a.Timeout, "timeout", defaultTimeout, "how long to wait for a response; 0 is the default (or --command-timeout)")
+	f.DurationVar(&a.Timeout, "timeout", 0, "how long to wait for a response (or --command-timeout) (default 5s; none for work on the whole store)")
 	for _, name := range []string{"dial-timeout", "keepalive-time", "keepalive-timeout"} {
 		f.Duration(name, 0, "etcdctl's flag, without effect")
 		f.Lookup(name).Hidden = true
@@ -123,6 +126,7 @@ func (a *App) CheckGlobals() error {
 	default:
 		return UsageErrorf("--output %q: choose simple, table or json", a.Output)
 	}
+	a.TimeoutSet = a.Timeout != 0
 	a.Timeout = cmp.Or(a.Timeout, defaultTimeout) // as for the client
 	return nil
 }

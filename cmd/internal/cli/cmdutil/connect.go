@@ -20,7 +20,11 @@ func (a *App) ConnectAs(conf client.Config) (*client.Client, error) {
 	if conf.TLS, err = a.security.config(a.Endpoints); err != nil {
 		return nil, err
 	}
-	conf.Endpoints, conf.Namespace, conf.RequestTimeout = a.Endpoints, a.namespace, a.Timeout
+	conf.Endpoints = a.Endpoints
+	conf.Namespace = a.namespace
+	if a.TimeoutSet {
+		conf.RequestTimeout = a.Timeout
+	}
 	conf.Username, conf.Password = a.Login.User, a.Login.Password
 	if a.Dial != nil {
 		conf.Dialer = a.Dial

@@ -49,6 +49,11 @@ func (a *App) ShowProgress(ctx context.Context, status func(context.Context) str
 	return drawProgress(ctx, a.ErrOut, status)
 }
 
+// ShowStep is ShowProgress for work of which only the name is known.
+func (a *App) ShowStep(ctx context.Context, step string) (stop func()) {
+	return a.ShowProgress(ctx, func(context.Context) string { return step })
+}
+
 func drawProgress(ctx context.Context, w io.Writer, status func(context.Context) string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	begin, done := time.Now(), make(chan struct{})
@@ -81,6 +86,9 @@ func WrittenBelow(verb, dir string) func(context.Context) string {
 			}
 			return nil
 		})
+		if size == 0 {
+			return verb + ": reading"
+		}
 		return fmt.Sprintf("%s: %s written", verb, BytesOf(size))
 	}
 }
