@@ -17,6 +17,7 @@ EXPOSE 2379 2380
 USER 65532:65532
 # There is no shell and no curl. LATCHKEY_ENDPOINTS tells it where to ask, if not on 127.0.0.1:2379.
 # With TLS it needs LATCHKEY_CACERT.
-HEALTHCHECK --interval=5s --timeout=4s --start-period=10s --retries=3 CMD ["/latchkey", "health", "--timeout=3s"]
+# A member with a large store loads it for minutes. The first check that passes ends the start period.
+HEALTHCHECK --interval=5s --timeout=4s --start-period=10m --retries=3 CMD ["/latchkey", "health", "--timeout=3s"]
 ENTRYPOINT ["/latchkey"]
 CMD ["server"]

@@ -24,7 +24,7 @@ x-member: &member
     interval: 2s
     timeout: 4s
     retries: 3
-    start_period: 10s
+    start_period: 10m # for loading a large store; the first check that passes ends it
 
 x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380

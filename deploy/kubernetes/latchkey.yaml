@@ -102,7 +102,7 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          # A member that waits for the others is alive, and not ready.
+          # A member that loads its data or waits for the others is alive, and not ready.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 2
