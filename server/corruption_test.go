@@ -30,11 +30,11 @@ func plant(m *server) {
 		index, term := machine.Applied()
 		clone := state.NewLoader(state.Config{})
 		for e := range machine.History().From(0) {
-			wrong := *e.Version
+			wrong := e.Version.Fields()
 			if wrong.Key == "rotten" {
 				wrong.Value = []byte("what nobody wrote")
 			}
-			must(clone.Version(&wrong))
+			must(clone.Version(wrong))
 		}
 		for _, member := range machine.Members() {
 			must(clone.Member(member))
