@@ -54,7 +54,7 @@ var budgets = []budget{
 		}
 		return applyBatches(m, batch)
 	}},
-	{"compare and swap", 8.5, 800, benchBatch, func(_ *testing.T, m *Machine) func() {
+	{"compare and swap", 7.5, 800, benchBatch, func(_ *testing.T, m *Machine) func() {
 		batch := make([]Command, benchBatch)
 		for i := range batch {
 			key := benchKey(i * 97)
@@ -100,6 +100,27 @@ func TestBudgets(t *testing.T) {
 			require.LessOrEqual(t, bytes, b.bytes)
 		})
 	}
+}
+
+// TestHeapOfKey bounds what a key that was written once holds besides its name and value. Ascending keys leave the
+// tree's nodes emptiest.
+func TestHeapOfKey(t *testing.T) {
+	const keys, keyBytes = 5 * benchKeys, 48
+	before := liveHeap()
+	m := filled(t, keys)
+	m.window = window{}
+	each := (liveHeap()-before)/keys - keyBytes - benchValue
+	runtime.KeepAlive(m)
+	t.Logf("%d bytes", each)
+	require.LessOrEqual(t, each, int64(120))
+}
+
+// liveHeap returns the bytes of the reachable objects.
+func liveHeap() int64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
 }
 
 // filled returns a machine with keys 0..n-1.

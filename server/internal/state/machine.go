@@ -19,12 +19,12 @@ const (
 	neverCompacted = -1
 
 	// treeDegree sets the size of the trees' nodes (2*degree-1 items). The first write to a node after a View copies
-	// it, so nodes must not be large; look-ups want them not small.
-	treeDegree = 32
+	// it, so nodes must not be large; look-ups want them not small. 41 items of 24 bytes just fit an allocation of 1 KiB.
+	treeDegree = 21
 
 	// What things cost in memory besides keys and values: the Version, its slot in the event window, and the record
 	// that stays of it once it is superseded. liveKeyBytes is the nominal cost that the quota charges for a live key.
-	versionBytes   = 112
+	versionBytes   = 112 // with its details
 	eventSlotBytes = 16
 	pastBytes      = 24 // 4 more than it takes: earlier releases count this much
 	liveKeyBytes   = 256
@@ -116,6 +116,7 @@ type Machine struct {
 	// Working space that is reused.
 	checksum []byte
 	victims  []*Version // of range deletes
+	taken    [8]bool    // of transactions
 }
 
 // New returns an empty store.

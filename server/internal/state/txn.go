@@ -51,13 +51,13 @@ type txn struct {
 // txn carries out a transaction. When the archive fails or a refuses, the writes are made all the same, since the other
 // members make them; only the answer is missing.
 func (m *Machine) txn(r *pb.TxnRequest, a Allowance, reserve reservePart) (*pb.TxnResponse, error) {
-	t := txn{read: m.reader(), m: m, allowance: a, reserve: reserve}
+	t := txn{read: m.reader(), m: m, taken: m.taken[:0], allowance: a, reserve: reserve}
 	return t.run(r)
 }
 
 // txnWrites is txn without an answer, and so without the reads: they may visit many keys, or the archive.
 func (m *Machine) txnWrites(r *pb.TxnRequest, reserve reservePart) error {
-	t := txn{read: m.reader(), m: m, reserve: reserve}
+	t := txn{read: m.reader(), m: m, taken: m.taken[:0], reserve: reserve}
 	if err := t.prepare(r); err != nil {
 		return err
 	}

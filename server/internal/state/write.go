@@ -1,8 +1,6 @@
 package state
 
 import (
-	"strings"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
@@ -10,10 +8,6 @@ import (
 
 // victimsKept bounds the working space that a range delete leaves for the next one, in keys.
 const victimsKept = 4096
-
-// pinnedBytes is how large a value is whose key a tombstone takes a copy of. The key and the value are the memory of one
-// request, which would stay whole until a compaction.
-const pinnedBytes = 64
 
 // putResponse is a response and its header in one allocation.
 type putResponse struct {
@@ -97,9 +91,17 @@ func (m *Machine) buried(key string) *Version {
 	return t
 }
 
+// deleteResponse is a response and its header in one allocation.
+type deleteResponse struct {
+	response pb.DeleteRangeResponse
+	header   pb.ResponseHeader
+}
+
 // deleteRange is deleteKeys with a response. The previous versions are charged before they are copied.
 func (m *Machine) deleteRange(r *pb.DeleteRangeRequest, a Allowance) (*pb.DeleteRangeResponse, error) {
-	response, previous := new(pb.DeleteRangeResponse), meter{allowance: a}
+	d := new(deleteResponse)
+	response := &d.response
+	previous := meter{allowance: a}
 	var err error
 	m.deleteKeys(r, func(victims []*Version) {
 		if response.Deleted = int64(len(victims)); !r.GetPrevKv() || len(victims) == 0 {
@@ -116,7 +118,8 @@ func (m *Machine) deleteRange(r *pb.DeleteRangeRequest, a Allowance) (*pb.Delete
 			response.PrevKvs[i] = v.KeyValue()
 		}
 	})
-	response.Header = m.header()
+	d.header.Revision = m.now()
+	response.Header = &d.header
 	return response, err
 }
 
@@ -145,9 +148,6 @@ func (m *Machine) deleteKeys(r *pb.DeleteRangeRequest, found func([]*Version)) {
 func (m *Machine) delete(prev *Version) {
 	m.counts.Deletes++
 	f := Fields{Key: prev.Key, Deleted: true}
-	if len(prev.Value) >= pinnedBytes {
-		f.Key = strings.Clone(prev.Key)
-	}
 	m.stamp(&f)
 	t := new(Version)
 	m.live.Delete(f.Key)

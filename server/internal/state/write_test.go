@@ -1,9 +1,9 @@
 package state
 
 import (
-	"strings"
+	"runtime"
 	"testing"
-	"unsafe"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -139,24 +139,28 @@ func TestDeleteRange(t *testing.T) {
 	}
 }
 
-// The deletes of one range share its revision and are numbered in the order of the keys; without prev_kv none come back.
-// What a deleted key held is not kept until the next compaction: key and value are the memory of one request.
+// What a deleted key held is not kept until the next compaction. A tombstone shares the key of the request, so a decoded
+// key must not be in one allocation with its value.
 func TestTombstoneHoldsNoValue(t *testing.T) {
-	f := newFixture(t)
-	body := []byte("key" + strings.Repeat("v", pinnedBytes))
-	require.NoError(t, f.try(KindPut, &pb.PutRequest{Key: body[:3:3], Value: body[3:]}).Err)
-	live, _ := f.m.live.Get("key")
-	require.Same(t, &body[0], unsafe.StringData(live.Key))
-	f.delete("key")
-	dead, _ := f.m.dead.Get("key")
-	require.Equal(t, "key", dead.Key)
-	require.NotSame(t, &body[0], unsafe.StringData(dead.Key))
-	f.m.dead.Scan(func(key string, _ *Version) bool {
-		require.NotSame(t, &body[0], unsafe.StringData(key))
-		return true
-	})
+	encoded, err := putOf([]byte("key"), make([]byte, benchValue)).Encode()
+	require.NoError(t, err)
+	for name, decode := range map[string]func() (Command, error){
+		"from the log":  func() (Command, error) { return DecodeCommand(encoded) },
+		"from a client": func() (Command, error) { return NewCommand(KindPut, new(pb.PutRequest), encoded[1:]) },
+	} {
+		put, err := decode()
+		require.NoError(t, err)
+		value := weak.Make(&put.Request.(*pb.PutRequest).Value[0])
+		m := New(Config{})
+		m.Apply(1, 1, []Command{put, {Kind: KindDeleteRange, Request: &pb.DeleteRangeRequest{Key: []byte("key")}}})
+		tombstone := newest(m, "key")
+		runtime.GC()
+		require.Nil(t, value.Value(), name)
+		require.True(t, tombstone.Deleted())
+	}
 }
 
+// The deletes of one range share its revision and are numbered in the order of the keys; without prev_kv none come back.
 func TestDeleteRangeEvents(t *testing.T) {
 	f := newFixture(t)
 	f.put("b=1", "a=2")
