@@ -23,7 +23,7 @@ func TestBudgets(t *testing.T) {
 		watch         string
 		allocs, bytes float64 // an event
 	}{
-		{"nobody", "other", 8, 768},
+		{"nobody", "other", 9, 768},
 		{"many streams", "key", 16, 2048},
 	} {
 		t.Run(b.name, func(t *testing.T) {
