@@ -42,7 +42,7 @@
 // default settings but for the quota. It refuses a size that the free memory or disk
 // cannot hold, and stops if memory runs out nevertheless. Its steps are:
 //
-//	fill     64 callers put values of 16 KiB
+//	fill     64 callers put values of 16,000 bytes
 //	restart  kill -9 of a follower, until it serves a linearizable read again
 //	backup   a snapshot is read from the leader
 //	hash     all members hash one revision, and must agree

@@ -75,7 +75,7 @@ func TestWritesKeepTheirRate(t *testing.T) {
 		stop := startWrites(t.Context(), func(ctx context.Context, _ string) error { return wait(ctx, 300*time.Millisecond) })
 		time.Sleep(5*time.Second - time.Millisecond)
 		seen := stop()
-		require.Equal(t, 10*mib, seen.Count*largeValueBytes)
+		require.InEpsilon(t, 10*mib, seen.Count*largeValueBytes, 0.01)
 		require.Equal(t, 300*time.Millisecond, seen.LongestWait)
 		require.Zero(t, seen.Failed)
 	})

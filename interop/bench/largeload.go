@@ -15,7 +15,7 @@ import (
 const (
 	largeWriteRate = 2 * mib // bytes a second
 	// largeWriters overwrite one key each, once a second.
-	largeWriters = largeWriteRate / largeValueBytes
+	largeWriters = (largeWriteRate + largeValueBytes - 1) / largeValueBytes
 	retryPeriod  = 100 * time.Millisecond
 	lockTTL      = witnessTTL * time.Second
 	renewPeriod  = time.Second

@@ -121,8 +121,8 @@ func verdict(violations []string) string {
 func (r *Report) writeLarge(w io.Writer) {
 	previous := make(map[harness.Kind]*Large)
 	for _, l := range r.Large {
-		fmt.Fprintf(w, "\n%s in values of %d KiB, beside %d MiB/s of writes and a lock with a lease of %v\n%s\n",
-			l.title(), largeValueBytes>>10, largeWriteRate/mib, lockTTL, stepHeader())
+		fmt.Fprintf(w, "\n%s in values of %d bytes, beside %d MiB/s of writes and a lock with a lease of %v\n%s\n",
+			l.title(), largeValueBytes, largeWriteRate/mib, lockTTL, stepHeader())
 		for _, s := range l.Steps {
 			fmt.Fprintln(w, s.row())
 		}

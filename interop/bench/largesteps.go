@@ -15,7 +15,9 @@ import (
 )
 
 const (
-	largeValueBytes = 16 << 10
+	// largeValueBytes leaves room for the key within 16 KiB, so that heap and file are about as large as -size says.
+	// With a full 16 KiB, rounding adds an eighth to Latchkey's heap and half to its file.
+	largeValueBytes = 16_000
 	largePrefix     = "bench/large/"
 	// largeFillers put one value at a time. Transactions would inflate etcd's memory, since it keeps a fixed number of
 	// log entries.
