@@ -7,8 +7,11 @@ package watch
 import (
 	"fmt"
 	"runtime"
+	"strings"
+	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -71,6 +74,46 @@ func TestBudgets(t *testing.T) {
 			require.LessOrEqual(t, bytes, b.bytes)
 		})
 	}
+}
+
+// An event is encoded once, whether streams send it at the same time, later beside other events, or from the history.
+func TestEventIsEncodedOnceForAllStreams(t *testing.T) {
+	const events, valueBytes = 6, 512 << 10
+	w := newWorld(64<<20, new(defaultLimits()))
+	open := func(start int64) *Stream {
+		s := w.hub.NewStream()
+		t.Cleanup(s.Close)
+		for _, rng := range []Range{{Start: "a"}, {Start: "a"}, {Start: "a", End: "b"}} {
+			_, _, err := s.Create(Request{Range: rng, Start: start})
+			require.NoError(t, err)
+		}
+		return s
+	}
+	var allocated uint64
+	deliver := func(streams ...*Stream) {
+		var before, after runtime.MemStats
+		var steps sync.WaitGroup
+		runtime.ReadMemStats(&before)
+		for _, s := range streams {
+			steps.Go(func() {
+				var sink count
+				assert.NoError(t, settle(s, &sink))
+				assert.Positive(t, sink.responses)
+			})
+		}
+		steps.Wait()
+		runtime.ReadMemStats(&after)
+		allocated += after.TotalAlloc - before.TotalAlloc
+	}
+	prompt := []*Stream{open(0), open(0), open(0), open(0)}
+	slow := open(0)
+	for range events {
+		w.apply(put("a", strings.Repeat("v", valueBytes)))
+		w.hub.dispatchAll()
+		deliver(prompt...)
+	}
+	deliver(slow, open(2), open(3))
+	require.EqualValues(t, events, allocated/valueBytes, "encodings")
 }
 
 // perRun returns the allocations and bytes of a call of op.

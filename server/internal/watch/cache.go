@@ -19,24 +19,25 @@ type payload struct {
 	// payload belongs to one stream.
 	missing bool
 
-	plain, full atomic.Pointer[[]byte]
+	plain, full encoding
+}
+
+// encoding is one form of an event, made by the first stream that sends it.
+type encoding struct {
+	once  sync.Once
+	bytes []byte
 }
 
 func (p *payload) rev() int64 { return p.version.Mod }
 
 // encoded returns the event as bytes of a response, with the previous version if there is one and prev asks for it.
-// Two goroutines that ask at the same time may both do the work, and get the same bytes.
 func (p *payload) encoded(prev bool) []byte {
 	cached, before := &p.plain, (*state.Version)(nil)
 	if prev && p.prev != nil {
 		cached, before = &p.full, p.prev
 	}
-	if b := cached.Load(); b != nil {
-		return *b
-	}
-	b := encodeEvent(p.version, before)
-	cached.CompareAndSwap(nil, &b)
-	return *cached.Load()
+	cached.once.Do(func() { cached.bytes = encodeEvent(p.version, before) })
+	return cached.bytes
 }
 
 // bytes is the size of the event without its previous version, near enough for batching.

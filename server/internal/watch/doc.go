@@ -38,6 +38,7 @@
 // [Hub.Publish] stores a pointer and wakes the dispatcher; it never takes a lock. Matching an event costs a hash
 // look-up for exact keys, and a walk down an interval tree for prefixes and other ranges. An
 // event is encoded once for all the watchers of all the streams, and once more if some want the previous version.
+// A stream that is further behind than the cache reaches, or reads the archive, encodes for its own watchers.
 //
 // # Failure handling
 //
