@@ -28,12 +28,14 @@ func (s unreadStream) SendMsg(m any) error    { s.sent(m); return nil }
 
 func TestEventsForManyWatchersAreCountedWithFewReceipts(t *testing.T) {
 	const eventBytes = 300
-	for _, watchers := range []int{1, 5, 50, 1000} {
+	for _, watchers := range []int{1, 5, 20, 50, 1000} {
 		b := NewBudget(BudgetConfig{Bytes: DefaultResponseBytes})
 		var receipts []*receipt
-		var queued, untracked int64
+		queued := int64(eventBytes) // the messages share the event
+		var untracked int64
 		unread := unreadStream{sent: func(m any) {
-			queued, untracked = queued+eventBytes, untracked+eventBytes
+			queued += queuedMessageBytes
+			untracked += eventBytes
 			if out, ok := m.(*outgoing); ok {
 				receipts, untracked = append(receipts, out.receipt), 0
 			}

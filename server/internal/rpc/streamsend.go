@@ -70,7 +70,7 @@ func (s *stream) payEvents(private int64, shared [][]byte) error {
 		return nil
 	}
 	cost := private + s.account.Load().events.missing(shared)
-	if cost <= shortMessageBytes {
+	if cost < smallBytes {
 		return nil
 	}
 	return s.pay(cost)

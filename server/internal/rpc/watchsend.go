@@ -20,7 +20,7 @@ import (
 const (
 	// watchResponseOverhead is what a response may have beyond the limit on requests before it is fragmented.
 	watchResponseOverhead = 512 << 10
-	// copyBytesMax is the size up to which bytes are copied rather than referred to: a reference costs a buffer of
+	// copyBytesMax is the size up to which adjacent events are copied into one buffer: a reference costs a buffer of
 	// its own in every response, which is worth it for larger ones only.
 	copyBytesMax = 1 << 10
 	// idsBytesHint is room for a response's id, and the tags around the others.
@@ -177,8 +177,8 @@ func sharesEvents(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == "true"
 }
 
-// sendAll sends a response with the events to each of the watchers, or one to all of them. Only the bytes with the
-// watcher's id are made for each; what is large is shared, and what is small is copied.
+// sendAll sends a response with the events to each of the watchers, or one to all of them. Only the header and the
+// watcher's id are made for each; all responses refer to the same bytes for the events.
 func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragment bool) error {
 	n := len(ids)
 	if s.shared {
@@ -187,21 +187,13 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 	if n == 0 {
 		return nil
 	}
-	copied, large := measureEvents(events)
-	var small []byte // the only event, which each message gets a copy of
-	if len(events) == 1 && len(large) == 0 {
-		small = events[0]
-		copied = 0
-	}
-	ownBytes := n * (len(header) + len(small) + idsBytesHint)
-	s.err = s.call.payEvents(int64(copied+ownBytes+n*queuedMessageBytes), large)
+	small, large := measureEvents(events)
+	ownBytes := n * (len(header) + idsBytesHint)
+	s.err = s.call.payEvents(int64(small+ownBytes+n*queuedMessageBytes), large)
 	if s.err != nil {
 		return s.err
 	}
-	var body mem.BufferSlice
-	if small == nil {
-		body = joinEvents(events)
-	}
+	body := joinEvents(events)
 	// gRPC keeps each message until it is written, so nothing is reused; all of them share three allocations.
 	messages, buffers := make([]watchMessage, n), make(mem.BufferSlice, 0, n*(1+len(body)))
 	own := make([]byte, 0, ownBytes)
@@ -214,32 +206,32 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 		if s.shared && len(ids) > 1 {
 			own = latchkeyv1.AppendOtherWatches(own, ids[1:])
 		}
-		own = append(own, small...)
 		m.own = own[start:]
-		m.memory = messageParts{private: int64(len(m.own) + copied), shared: large, followed: i < n-1}
-		copied = 0 // the others refer to the same copy
+		m.memory = messageParts{private: int64(len(m.own) + small), shared: large, followed: i < n-1}
+		small = 0 // the others refer to the same bytes
 		buffers = append(append(buffers, &m.own), body...)
 		m.buffers = slices.Clip(buffers[len(buffers)-1-len(body):])
-		if s.err = s.rpc.SendMsg(m); s.err != nil {
+		s.err = s.rpc.SendMsg(m)
+		if s.err != nil {
 			return s.err
 		}
 	}
 	return nil
 }
 
-// measureEvents returns the size of the events that are copied, and those that are referred to.
-func measureEvents(events [][]byte) (copied int, large [][]byte) {
+// measureEvents returns the size of the small events, which each stream is charged for, and the large events.
+func measureEvents(events [][]byte) (small int, large [][]byte) {
 	for _, e := range events {
 		if len(e) > copyBytesMax {
 			large = append(large, e)
 		} else {
-			copied += len(e)
+			small += len(e)
 		}
 	}
-	return copied, large
+	return small, large
 }
 
-// joinEvents returns the events as few buffers: runs of small ones are copied together, large ones are referred to.
+// joinEvents returns the events as few buffers: adjacent small ones are copied together, all others are referred to.
 func joinEvents(events [][]byte) mem.BufferSlice {
 	var body mem.BufferSlice
 	for i := 0; i < len(events); {
@@ -248,7 +240,7 @@ func joinEvents(events [][]byte) mem.BufferSlice {
 			bytes += len(events[run])
 			run++
 		}
-		if run == i {
+		if run-i < 2 {
 			body = append(body, mem.SliceBuffer(events[i]))
 			i++
 			continue
