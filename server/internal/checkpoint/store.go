@@ -158,7 +158,7 @@ func (s *Store) Meta() Meta {
 	return s.meta
 }
 
-// Load rebuilds the machine. HistoryBytes of c is used; its Archive becomes s, and the rest comes from the checkpoint.
+// Load rebuilds the machine. HistoryBytes and Replaces of c are used; its Archive becomes s, and the rest comes from the checkpoint.
 func (s *Store) Load(c state.Config) (*state.Machine, error) {
 	var m *state.Machine
 	err := s.viewAll(func(tx pass) error {

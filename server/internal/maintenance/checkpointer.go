@@ -186,7 +186,9 @@ func (k *Checkpointer) Install(path string, at *raftpb.SnapshotMetadata) (*state
 	if got := k.cfg.File.Meta().Index; got != at.GetIndex() {
 		return nil, fmt.Errorf("received checkpoint is of index %d, not %d", got, at.GetIndex())
 	}
-	return k.cfg.File.Load(k.cfg.Machine)
+	machine := k.cfg.Machine
+	machine.Replaces = k.cfg.Store.View()
+	return k.cfg.File.Load(machine)
 }
 
 // SnapshotFor opens the newest checkpoint for a follower that fell behind. A

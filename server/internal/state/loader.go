@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -13,8 +14,9 @@ var errLoad = errors.New("not a valid state")
 // between them, and then Finish. What is superseded and compacted but not yet swept may be there or not. After an error
 // the loader is of no more use.
 type Loader struct {
-	m    *Machine
-	last Revision
+	m        *Machine
+	last     Revision
+	replaces *View
 }
 
 // NewLoader returns a loader of an empty store. With an Archive in c, all versions loaded are taken to be in it.
@@ -23,7 +25,7 @@ func NewLoader(c Config) *Loader {
 	if m.archive != nil {
 		m.window.archived = math.MaxInt64
 	}
-	return &Loader{m: m}
+	return &Loader{m: m, replaces: c.Replaces}
 }
 
 // Version adds a version; its revision is above all those before. The loader keeps the key and the value.
@@ -38,6 +40,11 @@ func (l *Loader) Version(v Fields) error {
 			v.Key, v.Revision(), v.Create, v.Count, v.Deleted, errLoad)
 	}
 	l.last = v.Revision()
+	if l.replaces != nil {
+		if old := l.replaces.Get(v.Key); old != nil && bytes.Equal(old.Value, v.Value) {
+			v.Value = old.Value
+		}
+	}
 	c := new(Version)
 	m := l.m
 	var prev *Version

@@ -174,3 +174,20 @@ func TestLoadHalfCompacted(t *testing.T) {
 	f.put("c=1")
 	require.Equal(t, "a=(9.10.2) b=5(2.9.5) c=1(13.13.1)", f.all(0))
 }
+
+func TestLoaderSharesValuesWithTheStateThatItReplaces(t *testing.T) {
+	viewOf := func(c Config, values ...string) *View {
+		l := NewLoader(c)
+		for i, value := range values {
+			require.NoError(t, l.Version(Fields{Key: "abc"[i : i+1], Value: []byte(value), Create: 2, Mod: 2, Sub: int64(i), Count: 1}))
+		}
+		m, err := l.Finish(1, 1, 2, neverCompacted)
+		require.NoError(t, err)
+		return m.View()
+	}
+	old := viewOf(Config{}, "same", "corrupt")
+	loaded := viewOf(Config{Replaces: old}, "same", "correct", "new")
+	require.Same(t, &old.Get("a").Value[0], &loaded.Get("a").Value[0])
+	require.Equal(t, "correct", string(loaded.Get("b").Value))
+	require.Equal(t, "new", string(loaded.Get("c").Value))
+}

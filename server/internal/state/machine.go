@@ -49,6 +49,9 @@ type Config struct {
 	Archive   Archive
 	ClusterID uint64
 	Members   []Member
+	// Replaces is the state that stays in use while a Loader builds this one, or nil. Equal values are shared with it, so that
+	// they are not in memory twice.
+	Replaces *View
 }
 
 // Result is the outcome of one command. Response is etcd's response to the request, with Revision as the only field of
