@@ -52,7 +52,7 @@
 //
 // During each step and for a second after it, an official client of all voters writes
 // 2 MiB/s and holds a lock. A write that fails is repeated, and its wait includes that.
-// The lock is lost if the store does not confirm it afterwards, or if its lease of 10 s
+// The lock is lost if the store no longer has it afterwards, or if its lease of 10 s
 // was not renewed for that long. Memory is that of the largest member, sampled ten times
 // a second. -logs keeps the members' logs, and -json has the time of each longest wait.
 //

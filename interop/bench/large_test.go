@@ -98,16 +98,17 @@ func TestCompareHashes(t *testing.T) {
 }
 
 func TestStepViolations(t *testing.T) {
-	s := Step{Name: "s", Writes: Writes{LongestWait: time.Second}, Lock: Lock{Owned: true}, Snapshots: 1}
+	s := Step{Name: "s", Writes: Writes{LongestWait: time.Second}, Snapshots: 1}
 	require.Empty(t, s.violations())
+	require.NotContains(t, s.row(), "kept", "the lock was not checked")
 
 	s.Writes.LongestWait = time.Minute
-	s.Lock = Lock{Owned: true, RenewalGap: time.Minute, Elections: 1}
+	s.Lock = Lock{RenewalGap: time.Minute, Elections: 1}
 	require.Equal(t, []string{"s lost the lock", "s had an election", "s made a write wait 60000ms"}, s.violations())
 	s.Outage = true
 	require.Empty(t, s.violations())
 
-	s.Lock = Lock{Elections: 2}
+	s.Lock = Lock{Gone: true, Elections: 2}
 	s.Snapshots = 2
 	s.Error = "broken"
 	require.Equal(t, []string{"s failed", "s lost the lock", "s had an election", "s needed 2 snapshots"}, s.violations())
@@ -117,7 +118,7 @@ func TestLargeReportJudgesGrowthAndMissingSteps(t *testing.T) {
 	run := func(size, cost int64) *Large {
 		l := &Large{Kind: harness.Latchkey, Members: 3, Size: size}
 		for _, s := range largeSteps(l.Members) {
-			l.Steps = append(l.Steps, Step{Name: s.name, Took: time.Duration(cost) * time.Second, Peak: Peak{Resident: cost}, Lock: Lock{Owned: true}})
+			l.Steps = append(l.Steps, Step{Name: s.name, Took: time.Duration(cost) * time.Second, Peak: Peak{Resident: cost}})
 		}
 		return l
 	}

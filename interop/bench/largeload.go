@@ -100,7 +100,8 @@ func timeWrite(ctx context.Context, put putFunc, key string) Writes {
 
 // Lock is what the holder of the lock saw during a step.
 type Lock struct {
-	Owned      bool          `json:"owned"`          // the store confirmed that after the step
+	Checked    bool          `json:"checked"`        // the store answered after the step; otherwise the step has failed
+	Gone       bool          `json:"gone"`           // according to that answer
 	RenewalGap time.Duration `json:"renewal_gap_ns"` // longest time without a renewal
 	Elections  int           `json:"elections"`      // raft terms that began while it was held
 }
@@ -153,7 +154,8 @@ func (l *heldLock) release(ctx context.Context) (Lock, error) {
 		if err != nil {
 			return err
 		}
-		seen.Owned = owned.Succeeded
+		seen.Checked = true
+		seen.Gone = !owned.Succeeded
 		seen.Elections = int(owned.Header.RaftTerm - l.term)
 		return nil
 	})

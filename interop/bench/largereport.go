@@ -52,7 +52,7 @@ func (l *Large) title() string {
 
 // lockLost also counts a lock that its holder had to give up for lack of renewals, unless no member was running.
 func (s Step) lockLost() bool {
-	return !s.Lock.Owned || !s.Outage && s.Lock.RenewalGap >= lockTTL
+	return s.Lock.Gone || !s.Outage && s.Lock.RenewalGap >= lockTTL
 }
 
 // stepFormat has fixed widths, because rows are printed one at a time.
@@ -65,8 +65,11 @@ func stepHeader() string {
 
 func (s Step) row() string {
 	lock := "kept"
-	if s.lockLost() {
+	switch {
+	case s.lockLost():
 		lock = "LOST"
+	case !s.Lock.Checked:
+		lock = "?"
 	}
 	row := fmt.Sprintf(stepFormat, s.Name, fmt.Sprintf("%.2f", s.Took.Seconds()), fmt.Sprintf("%.1f", s.ServerCPU.Seconds()),
 		s.Writes.Count, durationText(s.Writes.LongestWait), s.Writes.Failed, s.Lock.Elections, lock,
