@@ -26,6 +26,7 @@ func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (*databa
 		if db.DB, err = bolt.Open(path, fileMode, &withFile); err != nil {
 			return openError(err)
 		}
+		allowReadAhead(db.DB, db.mapped)
 		return prepare(db.DB)
 	})
 	if errors.Is(err, syscall.ENOMEM) && db.DB == nil && o.InitialMmapSize > mapBytesMin { // the address space is limited

@@ -9,7 +9,7 @@ import (
 )
 
 // pass is a read transaction that visits all versions. It reads them from the file and not through bbolt's mapping, where
-// every page would stay resident, and where the kernel does not read ahead: an uncached file takes a fault for each 4 KiB.
+// every page would stay resident.
 type pass struct {
 	*bolt.Tx
 	file io.ReaderAt

@@ -9,15 +9,22 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// residentBytes returns how much of the store's mapping counts as the process's memory.
-func residentBytes(t *testing.T, s *Store) int {
+// mappingField returns one line of what the kernel says about the store's mapping.
+func mappingField(t *testing.T, s *Store, label string) string {
 	t.Helper()
 	maps, err := os.ReadFile("/proc/self/smaps")
 	require.NoError(t, err)
 	_, mapping, _ := strings.Cut(string(maps), fmt.Sprintf("\n%x-", s.file.db.Info().Data))
-	_, rss, _ := strings.Cut(mapping, "Rss:")
+	_, rest, _ := strings.Cut(mapping, label)
+	value, _, _ := strings.Cut(rest, "\n")
+	return value
+}
+
+// residentBytes returns how much of the store's mapping counts as the process's memory.
+func residentBytes(t *testing.T, s *Store) int {
+	t.Helper()
 	var kib int
-	_, err = fmt.Sscan(rss, &kib)
+	_, err := fmt.Sscan(mappingField(t, s, "Rss:"), &kib)
 	require.NoError(t, err)
 	return kib << 10
 }
@@ -33,4 +40,11 @@ func TestPassesDoNotKeepTheFileResident(t *testing.T) {
 	_, err := s.Hash(t.Context())
 	require.NoError(t, err)
 	require.Less(t, residentBytes(t, s), size/2)
+}
+
+func TestMappingHasReadAhead(t *testing.T) {
+	const randomReads = "rr"
+	flags := strings.Fields(mappingField(t, create(t, 1), "VmFlags:"))
+	require.NotEmpty(t, flags)
+	require.NotContains(t, flags, randomReads)
 }

@@ -5,3 +5,5 @@ package checkpoint
 import bolt "go.etcd.io/bbolt"
 
 func unmap(*bolt.DB, int64) {}
+
+func allowReadAhead(*bolt.DB, int64) {}

@@ -14,3 +14,10 @@ import (
 func unmap(db *bolt.DB, size int64) {
 	_, _, _ = unix.Syscall(unix.SYS_MADVISE, db.Info().Data, uintptr(size), unix.MADV_DONTNEED)
 }
+
+// allowReadAhead withdraws bbolt's advice that the first size bytes of the mapping are read at random. With it, an
+// uncached file takes a disk read for each 4 KiB, although a page has 16 KiB or more and compactions and watchers read
+// in order. Should the kernel refuse, reads are only slower.
+func allowReadAhead(db *bolt.DB, size int64) {
+	_, _, _ = unix.Syscall(unix.SYS_MADVISE, db.Info().Data, uintptr(size), unix.MADV_NORMAL)
+}
