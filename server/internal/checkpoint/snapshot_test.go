@@ -143,7 +143,7 @@ func TestInstallRefuses(t *testing.T) {
 	}
 	require.ErrorIs(t, follower.Install(filepath.Join(t.TempDir(), "none")), os.ErrNotExist)
 	require.ErrorIs(t, check(spoil(func(b []byte) []byte { return b[:len(b)-1] })), ErrDamaged)
-	require.ErrorIs(t, check(spoil(func(b []byte) []byte { return nil })), ErrForeign)
+	require.ErrorIs(t, check(spoil(func([]byte) []byte { return nil })), ErrForeign)
 	require.ErrorIs(t, check(spoil(func(b []byte) []byte {
 		at := bytes.LastIndex(b, []byte("key/"))
 		require.Positive(t, at)

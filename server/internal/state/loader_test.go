@@ -97,7 +97,7 @@ func TestLoadRefuses(t *testing.T) {
 		load func(l *Loader) error
 		ok   bool
 	}{
-		"a version":                     {version(func(v *Fields) {}), true},
+		"a version":                     {version(func(*Fields) {}), true},
 		"a tombstone":                   {version(func(v *Fields) { *v = Fields{Key: "b", Mod: 2, Deleted: true} }), true},
 		"revision zero":                 {version(func(v *Fields) { v.Mod = 0 }), false},
 		"created after it was modified": {version(func(v *Fields) { v.Create = 3 }), false},
