@@ -75,9 +75,9 @@ const ticksMax = 2
 // replication). It is busy when it appends at least twice in that time, on average.
 const flushDelay = 10 * time.Millisecond
 
-// groupCommitDelay is the longest that a busy leader delays an append so that clients that were just answered can join the
-// batch. The delay ends as soon as they have.
-const groupCommitDelay = 3 * time.Millisecond
+// groupCommitDelay is how long a busy leader delays an append so that clients that were just answered can join the batch
+// (group-commit delay).
+const groupCommitDelay = time.Millisecond
 
 // timer runs a function in the loop. The loop's owner protects it.
 type timer struct {

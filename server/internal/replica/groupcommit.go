@@ -1,8 +1,10 @@
 package replica
 
 const (
-	// groupMin is from how many commands the delay applies. Fewer are no load worth a delay.
+	// The delay applies between these numbers of commands. Fewer are no load worth a delay, and with more a commit's own
+	// cost is small beside that of its commands.
 	groupMin = 16
+	groupMax = 256
 	// groupBackoffMax is for how many commits the delay is off after it has repeatedly expired.
 	groupBackoffMax = 256
 )
@@ -20,7 +22,7 @@ type groupCommit struct {
 // committed notes a commit of so many commands, while others wait.
 func (g *groupCommit) committed(commands, waiting int) {
 	g.expected, g.skip = 0, max(0, g.skip-1)
-	if all := commands + waiting; g.skip == 0 && all >= groupMin {
+	if all := commands + waiting; g.skip == 0 && groupMin <= all && all <= groupMax {
 		g.expected = all - all/8 // not the stragglers
 	}
 }

@@ -31,24 +31,12 @@ func TestBusyLeaderExpectsCallersBack(t *testing.T) {
 	require.Equal(t, 1, c.burst(leader, 0))
 }
 
-func TestFollowersProposalsJoinTheGroup(t *testing.T) {
-	c, leader := busyCluster(t, 3)
-	follower := c.at(3)
-	require.Equal(t, 512, c.burst(follower, 512))
-	leader.syncs = 0
-	require.Zero(t, c.burst(leader, 256))
-	require.Equal(t, 512, c.burst(follower, 256))
-	require.Equal(t, 1, leader.syncs)
-
-	require.Zero(t, c.burst(follower, 1))
-	leader.EndCommitDelay()
-	require.Equal(t, 1, c.burst(follower, 0))
-}
-
 func TestNoGroupCommitDelay(t *testing.T) {
 	for name, before := range map[string]func(c *cluster){
-		"few":               func(c *cluster) { c.burst(c.at(1), groupMin-1) },
-		"with little to do": func(c *cluster) { c.tick(4); c.burst(c.at(1), 64) },
+		"few":                     func(c *cluster) { c.burst(c.at(1), groupMin-1) },
+		"very many":               func(c *cluster) { c.burst(c.at(1), groupMax+1) },
+		"with little to do":       func(c *cluster) { c.tick(4); c.burst(c.at(1), 64) },
+		"beside followers' calls": func(c *cluster) { c.commit(c.at(3), 1); c.burst(c.at(1), 64) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, leader := busyCluster(t, 3)

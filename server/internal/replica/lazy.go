@@ -40,6 +40,7 @@ type follower struct {
 	id, match uint64
 	told      uint64          // the commit index that it was sent last
 	eager     int             // for so many ticks it gets everything at once
+	writing   int             // for so many ticks it counts as one whose clients write
 	proposed  bool            // since the last append
 	awaits    uint64          // the last index of the append that has its newest proposal
 	deferred  *raftpb.Message // nil when nothing waits
@@ -79,7 +80,7 @@ func (r *Replica) tickLazyReplication() {
 	})
 	p.followers = slices.DeleteFunc(before, func(f *follower) bool { return !slices.Contains(keepUp, f.id) })
 	for _, f := range p.followers {
-		f.eager = max(0, f.eager-1)
+		f.eager, f.writing = max(0, f.eager-1), max(0, f.writing-1)
 	}
 	for _, id := range keepUp {
 		if p.rank(id) < 0 { // its first tick shows how quick it is, and whether its clients wait
@@ -89,6 +90,11 @@ func (r *Replica) tickLazyReplication() {
 }
 
 func (p *lazyReplication) busy() bool { return len(p.followers) > 0 }
+
+// anyEager reports whether clients have waited at some follower lately.
+func (p *lazyReplication) anyEager() bool {
+	return slices.ContainsFunc(p.followers, func(f *follower) bool { return f.eager > 0 || f.writing > 0 })
+}
 
 func (p *lazyReplication) rank(id uint64) int {
 	return slices.IndexFunc(p.followers, func(f *follower) bool { return f.id == id })
@@ -129,7 +135,7 @@ func (p *lazyReplication) heard(m *raftpb.Message, ticks int) {
 	f := p.followers[i]
 	switch m.GetType() {
 	case raftpb.MsgProp:
-		f.proposed = true
+		f.proposed, f.writing = true, ticks
 	case raftpb.MsgReadIndex:
 		f.eager = ticks
 	case raftpb.MsgAppResp:

@@ -225,7 +225,7 @@ func (r *Replica) Work() (Work, bool) {
 		r.blocked = false
 	}
 	r.view = now
-	if n := r.flight.committed(now.commit); n > 0 {
+	if n := r.flight.committed(now.commit); n > 0 && !r.lazy.anyEager() {
 		r.group.committed(n, r.waiting())
 	}
 	w.Retry = append(r.queue.expire(now.term, r.oldest()), r.changes.expire(now.term, r.oldest())...)
