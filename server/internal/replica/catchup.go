@@ -9,9 +9,6 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// maxLoadBytes is how much a follower that catches up from the WAL gets before it must acknowledge.
-const maxLoadBytes = 4 << 20
-
 // Load asks the owner to read entries from its WAL for a follower: those after After, up to Last, and about MaxBytes of
 // them. All are committed and durable here. The owner answers each Load with [Replica.Loaded], in any order.
 type Load struct {
@@ -105,9 +102,10 @@ func (r *Replica) endCatchUps() {
 	})
 }
 
+// load asks for as much as raft would have in flight, so that a distant follower is not slower here than in replication.
 func (r *Replica) load(c *catchUp) {
 	c.stage = awaitingLoad
-	r.catchUps.loads = append(r.catchUps.loads, &Load{After: c.match, Last: r.applied, MaxBytes: maxLoadBytes, catchUp: c})
+	r.catchUps.loads = append(r.catchUps.loads, &Load{After: c.match, Last: r.applied, MaxBytes: maxInflightBytes, catchUp: c})
 }
 
 // Loaded answers a Load with the term of the entry at After and the entries that follow it. Without entries, because the

@@ -130,6 +130,14 @@ func TestOneSnapshotIsEnough(t *testing.T) {
 	s.requireCaughtUp(1)
 }
 
+// With less in each round trip, a distant follower falls behind writes that replication would keep up with.
+func TestCatchUpHasTheWindowOfReplication(t *testing.T) {
+	s := newSlowSnapshot(t)
+	s.deliverLast()
+	s.requireCaughtUp(1)
+	require.Equal(t, maxInflightBytes, s.leader.lastLoad.MaxBytes)
+}
+
 func TestSilentFollowerDoesNotHoldTheWAL(t *testing.T) {
 	s := newSlowSnapshot(t)
 	s.deliverLast()

@@ -44,7 +44,8 @@ type member struct {
 	applied  []Entry // everything since the base, in order
 	confs    *raftpb.ConfState
 	reads    []Reads // confirmed, in order
-	holdLog  bool    // appends wait in appends
+	lastLoad *Load
+	holdLog  bool // appends wait in appends
 	appends  []*Append
 	holdMach bool // applies wait in applies
 	applies  []*Apply
@@ -158,6 +159,7 @@ func (c *cluster) work() (some bool) {
 
 // load answers from what is on the member's disk, three entries at a time.
 func (m *member) load(l *Load) {
+	m.lastLoad = l
 	if l.After < m.base.Index {
 		m.Loaded(l, 0, nil)
 		return
