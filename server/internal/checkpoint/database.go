@@ -3,7 +3,6 @@ package checkpoint
 import (
 	"errors"
 	"os"
-	"syscall"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -29,10 +28,6 @@ func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (*databa
 		allowReadAhead(db.DB, db.mapped)
 		return prepare(db.DB)
 	})
-	if errors.Is(err, syscall.ENOMEM) && db.DB == nil && o.InitialMmapSize > mapBytesMin { // the address space is limited
-		withFile.InitialMmapSize = mapBytesMin
-		return openDB(path, &withFile, prepare)
-	}
 	if err != nil && db.DB != nil {
 		err = errors.Join(err, db.Close())
 	}

@@ -18,6 +18,8 @@ func mapBytes(quotaBytes int64) int {
 	switch {
 	case runtime.GOOS == "windows":
 		return 0
+	case addressSpaceLimited(): // the heap and the second file of an Install need room too
+		return mapBytesMin
 	case quotaBytes < 0 || quotaBytes > mapBytesMax/mapPerQuota:
 		return mapBytesMax
 	default:

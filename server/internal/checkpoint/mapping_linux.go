@@ -21,3 +21,10 @@ func unmap(db *bolt.DB, size int64) {
 func allowReadAhead(db *bolt.DB, size int64) {
 	_, _, _ = unix.Syscall(unix.SYS_MADVISE, db.Info().Data, uintptr(size), unix.MADV_NORMAL)
 }
+
+// addressSpaceLimited reports whether the process has a limit like that of ulimit -v.
+func addressSpaceLimited() bool {
+	var limit unix.Rlimit
+	err := unix.Getrlimit(unix.RLIMIT_AS, &limit)
+	return err == nil && limit.Cur != unix.RLIM_INFINITY
+}

@@ -7,3 +7,5 @@ import bolt "go.etcd.io/bbolt"
 func unmap(*bolt.DB, int64) {}
 
 func allowReadAhead(*bolt.DB, int64) {}
+
+func addressSpaceLimited() bool { return false }

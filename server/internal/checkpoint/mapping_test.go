@@ -10,6 +10,9 @@ import (
 )
 
 func TestMappingFollowsTheQuota(t *testing.T) {
+	if addressSpaceLimited() {
+		t.Skip("the address space is limited")
+	}
 	leader := create(t, 1)
 	rewrite(t, leader, reload(t, leader, 0), 1)
 	for quota, want := range map[int64]int64{1 << 20: mapBytesMin, 8 << 30: 64 << 30, math.MaxInt64: mapBytesMax, -1: mapBytesMax} {
@@ -22,16 +25,4 @@ func TestMappingFollowsTheQuota(t *testing.T) {
 		require.Equal(t, want, s.file.db.mapped)
 		require.NoError(t, s.Close())
 	}
-}
-
-func TestMappingThatDoesNotFitIsReduced(t *testing.T) {
-	first := create(t, 1)
-	require.NoError(t, first.Close())
-	o := options()
-	o.InitialMmapSize = 1<<48 - 1<<30
-	s, err := openWith(first.path, o)
-	require.NoError(t, err)
-	defer s.Close()
-	require.EqualValues(t, mapBytesMin, s.file.db.mapped)
-	rewrite(t, s, reload(t, s, 0), 1)
 }

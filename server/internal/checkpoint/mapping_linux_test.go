@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 )
 
 // mappingField returns one line of what the kernel says about the store's mapping.
@@ -47,4 +48,12 @@ func TestMappingHasReadAhead(t *testing.T) {
 	flags := strings.Fields(mappingField(t, create(t, 1), "VmFlags:"))
 	require.NotEmpty(t, flags)
 	require.NotContains(t, flags, randomReads)
+}
+
+func TestLimitedAddressSpaceGetsTheLeastMapping(t *testing.T) {
+	var before unix.Rlimit
+	require.NoError(t, unix.Getrlimit(unix.RLIMIT_AS, &before))
+	require.NoError(t, unix.Setrlimit(unix.RLIMIT_AS, &unix.Rlimit{Cur: min(before.Cur, 1<<60), Max: before.Max}))
+	defer func() { require.NoError(t, unix.Setrlimit(unix.RLIMIT_AS, &before)) }()
+	require.Equal(t, mapBytesMin, mapBytes(8<<30))
 }
