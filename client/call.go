@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
@@ -33,8 +34,19 @@ func (co *core) bounded(ctx context.Context) (context.Context, context.CancelFun
 
 // attemptContext returns the context of one attempt of a call that ctx bounds. The default of RequestTimeout limits how
 // long a long request looks for a member, but not that member's work: health checks end the attempt if the member hangs.
-func (co *core) attemptContext(ctx context.Context, m method) context.Context {
+//
+// The member must first respond to a short request within ctx, which includes the login. Health checks do not show that
+// it serves requests: a proxy responds to them itself.
+func (co *core) attemptContext(ctx context.Context, ep *conn.Endpoint, m method) context.Context {
 	if m.longCaller == nil || co.timeoutSet {
+		return ctx
+	}
+	if _, limited := m.longCaller.Deadline(); limited {
+		return ctx
+	}
+	short := conn.Request{Method: methodStatus.full, Body: &pb.StatusRequest{}, AnyCluster: true}
+	_, err := co.attempt(ctx, ep, short, &pb.StatusResponse{})
+	if err != nil && status.Code(err) != codes.PermissionDenied {
 		return ctx
 	}
 	return m.longCaller
@@ -89,7 +101,7 @@ func (co *core) callUntil(ctx context.Context, m method, r conn.Request, resp pr
 		if err != nil {
 			return unavailable(m, err, last)
 		}
-		attemptCtx := co.attemptContext(ctx, m)
+		attemptCtx := co.attemptContext(ctx, ep, m)
 		sent, err := co.attempt(attemptCtx, ep, r, resp)
 		if err == nil {
 			return nil

@@ -122,7 +122,7 @@ func (co *core) named(endpoint string, m method) (*conn.Endpoint, error) {
 func (co *core) askAt(ctx context.Context, ep *conn.Endpoint, m method, req, resp proto.Message) error {
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
-	ctx = co.attemptContext(ctx, m)
+	ctx = co.attemptContext(ctx, ep, m)
 	r := conn.Request{Method: m.full, Body: req, Once: !m.read, Long: m.longCaller != nil, AnyCluster: true, Header: m.header}
 	if _, err := co.attempt(ctx, ep, r, resp); err != nil {
 		e := judge(m, ep.Name(), true, err)

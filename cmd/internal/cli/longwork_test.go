@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -139,9 +140,33 @@ func TestSnapshotThatArrivesNeedsNoHealthCheck(t *testing.T) {
 func TestDefragOfAMemberThatServesNothingMeanwhile(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {
-		sh := &shell{t, servertest.One(t, slowCalls("Defragment", "MemberList", "Status", "Txn")).Endpoints()[0]}
+		var busy atomic.Bool
+		likeEtcd := beforeCalls(func(ctx context.Context, method string) {
+			if method == "Defragment" {
+				busy.Store(true)
+				defer busy.Store(false)
+			}
+			if busy.Load() && method != "Check" {
+				backoff.Sleep(ctx, longWork)
+			}
+		})
+		sh := &shell{t, servertest.One(t, likeEtcd).Endpoints()[0]}
 		sh.must("", "defrag", "--timeout=1h")
 		sh.must("", "defrag", "--timeout=0")
+	})
+}
+
+// A proxy responds to health checks for a member that hangs, and so does an etcd member that waits for a login's entry.
+func TestLongCommandsEndIfOnlyHealthChecksPass(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := &shell{t, servertest.One(t, largeStore(), slowCalls("Status")).Endpoints()[0]}
+		for _, line := range longCommands {
+			began := time.Now()
+			code, _, _ := sh.run("", strings.Fields(strings.Replace(line, "FILE", "-", 1))...)
+			require.NotEqual(t, cmdutil.ExitOK, code, line)
+			require.WithinDuration(t, began, time.Now(), 6*time.Second, line)
+		}
 	})
 }
 
