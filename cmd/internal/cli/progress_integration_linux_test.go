@@ -18,7 +18,7 @@ func TestLongCommandsShowProgressOnATerminal(t *testing.T) {
 		"endpoint hashkv":                            "hashing",
 		"defrag":                                     "defragmenting member 1 of 1",
 		"compact 1 --physical":                       "compacting",
-		"snapshot save $dir/a.db":                    "waiting for the member to prepare the snapshot",
+		"snapshot save $dir/a.db":                    "preparing the snapshot",
 		"snapshot status $fifo":                      "verifying",
 		"member replace b --peer-urls=unix://$dir/b": "replacing the member",
 	} {

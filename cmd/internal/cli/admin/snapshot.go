@@ -115,7 +115,7 @@ func (p *saveProgress) status(context.Context) string {
 	case p.complete.Load():
 		return "verifying " + cmdutil.BytesOf(received)
 	case received == 0:
-		return "waiting for the member to prepare the snapshot"
+		return "preparing the snapshot"
 	}
 	return fmt.Sprintf("saving: %s of %s", cmdutil.BytesOf(received), cmdutil.BytesOf(max(p.size, received)))
 }
