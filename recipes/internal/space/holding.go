@@ -22,8 +22,6 @@ const (
 	// pageKeysMax and holdingTimeout limit one page of a measurement.
 	pageKeysMax    = 4096
 	holdingTimeout = 5 * time.Second
-	// resumeAge is for how long after its last page an unfinished measurement is continued.
-	resumeAge = time.Minute
 	// readRate limits the bytes a second that a refused producer reads: a measurement that read more is used for longer.
 	readRate = 1 << 20
 	// rereadDivisor: a holding is measured early once the client has added this share of what the last measurement read.
@@ -94,7 +92,7 @@ func (g *Guard) reviseHolding(ctx context.Context, n, percent int64) (again bool
 	}
 	age := maxAge + time.Duration(h.read/readRate)*time.Second
 	if h.unfinished() {
-		age = resumeAge
+		age = holdingTimeout // for how long the next call continues it
 	}
 	h.expires = time.Now().Add(age)
 	maps.DeleteFunc(g.holdings, func(_ string, old *holding) bool { return !old.current() })

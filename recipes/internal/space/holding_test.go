@@ -171,6 +171,19 @@ func TestNextCallContinuesAMeasurement(t *testing.T) {
 	})
 }
 
+func TestOldUnfinishedMeasurementIsNotContinued(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := slowHolder(400 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+		defer cancel()
+		_ = h.Admit(ctx, 1)
+		<-time.After(holdingTimeout)
+		h.requests = 0
+		require.NoError(t, h.Admit(t.Context(), 1))
+		require.Equal(t, 6, h.requests)
+	})
+}
+
 func TestMeasurementDoesNotBlockOtherHolders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const perPage = 500 * time.Millisecond

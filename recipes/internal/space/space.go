@@ -124,7 +124,7 @@ func NewGuard(s Store, log *slog.Logger) *Guard {
 
 // Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of the quota, and
 // the queue or topic does not hold little.
-// A refusal always rests on a new measurement; close to the limit, Admit waits until that includes the latest writes.
+// A refusal always rests on a new measurement of the store; close to the limit, Admit waits until that includes the latest writes.
 // It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
 // The same holds for the quota of a prefix.
 func (g *Guard) Admit(ctx context.Context, size int) error {
