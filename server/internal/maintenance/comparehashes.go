@@ -48,7 +48,7 @@ func (c *Checker) CompareHashes(ctx context.Context) {
 	members := len(others) + 1
 	poll, err := c.pollHashes(ctx, others, members)
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, errors.Is(err, state.ErrCompacted): // the next comparison has another revision
 	case err != nil:
 		c.cfg.Logger.Warn("cannot compare hashes", "err", err)
 	case c.cfg.Alarms.reports.Load() == reports: // the hashes must not clear an alarm that is newer than they are
@@ -136,14 +136,15 @@ func collectHashes(responses <-chan hashResponse, asked, enough int, late <-chan
 	return hashes
 }
 
-// askHash returns a member's encoded hash, or "". It repeats a call that fails until starting ends.
+// askHash returns a member's encoded hash, or "". It repeats a call that fails until starting ends, or the revision
+// is compacted.
 func (c *Checker) askHash(ctx, starting context.Context, member uint64, revision int64) string {
 	for {
 		hash, err := c.cfg.Call(ctx, member, peer.CallHashKV, protowire.AppendVarint(nil, uint64(revision)))
 		if err == nil {
 			return string(hash)
 		}
-		if !backoff.Sleep(starting, hashStartRetry) {
+		if !backoff.Sleep(starting, hashStartRetry) || c.cfg.Store.CompactRevision() > revision {
 			c.cfg.Logger.Debug("a member did not answer a comparison", "member", hex(member), "err", err)
 			return ""
 		}
