@@ -144,6 +144,9 @@ func parse(args []string) (*options, error) {
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
+	if fs.NArg() > 0 {
+		return nil, fmt.Errorf("unexpected argument %q: separate the items of a list with commas", fs.Arg(0))
+	}
 	o.binaries = map[harness.Kind]string{harness.Latchkey: *binary}
 	o.flags = map[harness.Kind][]string{
 		harness.Etcd:     strings.Fields(*etcdFlags),
