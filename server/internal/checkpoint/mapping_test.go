@@ -10,12 +10,12 @@ import (
 )
 
 func TestMappingFollowsTheQuota(t *testing.T) {
-	if addressSpaceLimited() {
-		t.Skip("the address space is limited")
-	}
 	leader := create(t, 1)
 	rewrite(t, leader, reload(t, leader, 0), 1)
 	for quota, want := range map[int64]int64{1 << 20: mapBytesMin, 8 << 30: 64 << 30, math.MaxInt64: mapBytesMax, -1: mapBytesMax} {
+		if addressSpaceLimited() {
+			want = mapBytesMin
+		}
 		first := create(t, 2)
 		require.NoError(t, first.Close())
 		s, err := OpenForQuota(first.path, quota)
