@@ -230,6 +230,13 @@ func (op *operator) repair(leader *member) {
 	}
 }
 
+// ranUntilRemoved reports whether the host's directory has the log of a member that was then removed. A host that starts
+// before its replacement may join as the old member, if that has never run. The operator then empties it again.
+func (h *host) ranUntilRemoved() bool {
+	n := h.member
+	return !h.empty && !n.up && n.files.marker == identity.Removed && n.inspect().State == identity.Member
+}
+
 // replaceEmptied runs `member replace` for an emptied host, which starts before or after it is added. A single founder
 // cannot ask, so it starts afterwards.
 func (op *operator) replaceEmptied(h *host, cluster identity.ID) {
@@ -243,6 +250,9 @@ func (op *operator) replaceEmptied(h *host, cluster identity.ID) {
 	added := s.nodes[len(s.nodes)-1].id
 	for end := s.now + patience; !step() || !h.serves(); s.runUntil(s.now + replaceTick) {
 		if leader := op.readyLeader(); leader != nil && leader.memberAt(h).ID == added {
+			if h.ranUntilRemoved() && h.member.id != added {
+				h.wipe()
+			}
 			h.off = false
 			h.member.restartIfDown()
 		}
