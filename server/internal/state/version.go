@@ -197,7 +197,11 @@ func (f *Fields) DecodeKeyValue(b []byte) error {
 
 // fill sets all of kv but its key.
 func (v *Version) fill(kv *mvccpb.KeyValue) {
-	kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease = v.Value, v.Create(), v.Mod, v.Count(), v.Lease()
+	kv.Value = v.Value
+	kv.CreateRevision = v.Create()
+	kv.ModRevision = v.Mod
+	kv.Version = v.Count()
+	kv.Lease = v.Lease()
 }
 
 // past returns the record that remains of v once it is superseded.
