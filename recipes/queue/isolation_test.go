@@ -6,13 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // isolate does what a consumer group does for a message's last call.
 func (p *process) isolate() (leave func()) {
-	return isolation.Of(p.client).Isolate(p.rig.t.Context(), time.Minute)
+	return attempt.GateOf(p.client).Isolate(p.rig.t.Context(), time.Minute)
 }
 
 func TestIsolatedCallDoesNotDelayAStop(t *testing.T) {

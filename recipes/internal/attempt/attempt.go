@@ -11,6 +11,9 @@
 //
 // [Policy.Judge] turns the handler's error and the [Refusal] of its transaction into a [Verdict].
 //
+// Queues and topics also share [Gate], which pauses a client's handlers while one call runs alone; [StalledSince], the
+// rule for a stall, which has no clock and does no I/O; and [DeadTrimmer], which limits their dead letters.
+//
 // Invariants:
 //
 //  1. A slot is free only when it was released and all its calls have returned.

@@ -10,8 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/deadletter"
-	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -54,14 +52,14 @@ type runner struct {
 	load    load
 	hangs   hangs
 	probes  *probation
-	gate    *isolation.Gate
+	gate    *attempt.Gate
 }
 
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and
 // otherwise ctx's error or a permanent one.
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
-	r := &runner{Config: conf, log: conf.Log, probes: newProbation(), gate: isolation.Of(h.Client)}
+	r := &runner{Config: conf, log: conf.Log, probes: newProbation(), gate: attempt.GateOf(h.Client)}
 	r.policy = attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff}
 	r.repeats = &attempt.Repeats{Consumer: report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: r.log}}
 	r.pool = attempt.NewPool(attempt.Config{
@@ -86,7 +84,7 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 		joined = t
 		keys := t.Keys.Group(conf.Name)
 		defer conf.KeepTrimmed(ctx, t)()
-		defer (&deadletter.Trimmer{
+		defer (&attempt.DeadTrimmer{
 			Client: t.Client, Prefix: keys.DeadLetters, MaxAge: conf.DeadMaxAge, MaxCount: int64(conf.DeadMaxCount),
 			Buried: buriedAt, Log: r.log, Drop: hooks.Drop{Recipe: hooks.Topic, Name: t.Name, Group: conf.Name},
 		}).Start(ctx)()

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
 const (
@@ -57,7 +57,7 @@ func (c *consumer) lastCall(d *delivery) (*Call, error) {
 	case <-c.reading.Done():
 		return &Call{}, ErrLeft
 	}
-	defer isolation.Limit(max(turnMax, d.timeout), func() { <-calls.turn })()
+	defer attempt.ReleaseWithin(max(turnMax, d.timeout), func() { <-calls.turn })()
 	limit := isolationMax
 	if d.timeout > 0 {
 		limit = min(limit, d.timeout/2)

@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -26,7 +25,7 @@ func TestNoMessageOvertakesOneThatIsLeft(t *testing.T) {
 	calls := 0
 	m := &member{topic: &store.Topic{Client: c}, runner: &runner{
 		Config: Config{MaxCrashes: 1, Handle: func(context.Context, *Call) error { calls++; return ErrLeft }},
-		gate:   isolation.Of(c),
+		gate:   attempt.GateOf(c),
 		pool:   attempt.NewPool(attempt.Config{Size: 2, ErrTimeout: store.ErrTimeout}),
 	}}
 	m.seen.Store(&MemberSet{})

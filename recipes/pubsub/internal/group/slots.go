@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/stall"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -74,7 +73,7 @@ func (r *runner) checkLoad() {
 // needs an abandoned call or a long stall.
 func (r *runner) logLoad(busy bool) {
 	l := &r.load
-	stuck := r.pool.Abandoned() > 0 || time.Since(l.progressed) >= stall.After
+	stuck := r.pool.Abandoned() > 0 || time.Since(l.progressed) >= attempt.StallAfter
 	if busy && stuck && !l.warned {
 		l.warned = true
 		r.log.Warn("member has no free slot, and leaves its partitions to the others", "slots", r.Concurrency, "abandoned", r.pool.Abandoned())

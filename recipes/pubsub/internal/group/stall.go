@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/latchkey-go/latchkey/recipes/internal/stall"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -12,7 +12,7 @@ import (
 // It reads the oldest of them only if none has succeeded for long enough.
 func StalledSince(ctx context.Context, t *store.Topic, progress *store.Progress, counts []int64, members *MemberSet) (time.Time, error) {
 	now, succeeded := time.Now(), progress.Succeeded()
-	if !stall.Possible(now, succeeded) {
+	if !attempt.StallPossible(now, succeeded) {
 		return time.Time{}, nil
 	}
 	oldest, err := t.Oldest(ctx, progress, counts)
@@ -20,12 +20,12 @@ func StalledSince(ctx context.Context, t *store.Topic, progress *store.Progress,
 		return time.Time{}, err
 	}
 	work := workOf(oldest, progress.Cursor(oldest.Partition), members, now)
-	return stall.Since(now, succeeded, []stall.Work{work}), nil
+	return attempt.StalledSince(now, succeeded, []attempt.Pending{work}), nil
 }
 
 // workOf describes an unhandled message for the rule. It counts as running if it has an owner and waits for no retry.
-func workOf(m *store.Message, cur *store.Cursor, members *MemberSet, now time.Time) stall.Work {
-	work, offset := stall.Work{Since: time.UnixMilli(m.Time)}, m.Offset.String()
+func workOf(m *store.Message, cur *store.Cursor, members *MemberSet, now time.Time) attempt.Pending {
+	work, offset := attempt.Pending{Since: time.UnixMilli(m.Time)}, m.Offset.String()
 	retry := time.UnixMilli(cur.Retries[offset])
 	switch {
 	case cur.Failures[offset] > 1, cur.Delays[offset] > 0, cur.Repeats[offset] > 0:

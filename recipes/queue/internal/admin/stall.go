@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/stall"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -24,7 +24,7 @@ func (c *census) findStall(ctx context.Context) error {
 	}
 	succeeded, err := c.lastSuccess(ctx)
 	now := time.UnixMilli(c.now)
-	if err != nil || !stall.Possible(now, succeeded) {
+	if err != nil || !attempt.StallPossible(now, succeeded) {
 		return err
 	}
 	delayed, err := c.nextDelayed(ctx)
@@ -44,7 +44,7 @@ func (c *census) findStall(ctx context.Context) error {
 		}
 		jobs = append(jobs, jobOf(kv, c.claims, c.now))
 	}
-	var pending []stall.Work
+	var pending []attempt.Pending
 	starts := make(map[string]map[string]int64)
 	for _, j := range jobs {
 		if err := setStarted(ctx, c.reader, &j, starts); err != nil {
@@ -54,7 +54,7 @@ func (c *census) findStall(ctx context.Context) error {
 			pending = append(pending, c.workOf(j))
 		}
 	}
-	c.StalledSince = stall.Since(now, succeeded, pending)
+	c.StalledSince = attempt.StalledSince(now, succeeded, pending)
 	return nil
 }
 
@@ -105,8 +105,8 @@ func (c *census) mayWaitForGroup(j Job) bool {
 }
 
 // workOf describes a job for the rule. One that is not due yet, and has never run, is pending from a time in the future.
-func (c *census) workOf(j Job) stall.Work {
-	work := stall.Work{Since: time.UnixMilli(max(j.Enqueued, schema.DueTime(j.Key)))}
+func (c *census) workOf(j Job) attempt.Pending {
+	work := attempt.Pending{Since: time.UnixMilli(max(j.Enqueued, schema.DueTime(j.Key)))}
 	if j.Postponed > 0 {
 		work.Postponed = time.UnixMilli(j.Postponed)
 		work.Since = work.Postponed

@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/recipes/internal/deadletter"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -68,7 +68,7 @@ type Store struct {
 	// Leases are for results, unique keys and other keys that expire.
 	Leases *leasepool.Pool
 	// Dead enforces the limits of the dead letters.
-	Dead *deadletter.Trimmer
+	Dead *attempt.DeadTrimmer
 	// Tally counts the attempts of the workers.
 	Tally *Tally
 
@@ -83,7 +83,7 @@ func New(c *client.Client, config Config) *Store {
 	keys, log := c.Namespace(Prefix+config.Name+"/"), config.Log.With("queue", config.Name)
 	s := &Store{
 		Name: config.Name, Client: keys, Log: log, Leases: leasepool.New(keys), root: c, config: config,
-		Dead: &deadletter.Trimmer{
+		Dead: &attempt.DeadTrimmer{
 			Client: keys, Prefix: schema.DeadPrefix, MaxAge: config.DeadMaxAge, MaxCount: int64(config.DeadMaxCount),
 			Buried: buried, Log: log, Drop: hooks.Drop{Recipe: hooks.Queue, Name: config.Name},
 		},

@@ -56,7 +56,7 @@ type member struct {
 	writes  []*scheduler.Request   // not yet passed to the completer
 	pending int                    // requests without a response
 	watches map[int]*shardWatch
-	resumed <-chan struct{} // see isolation.Gate.Paused
+	resumed <-chan struct{} // see attempt.Gate.Paused
 
 	expired       int64 // jobs that were not reported yet
 	lastExpired   string

@@ -8,7 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/recipes/internal/stall"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -89,7 +89,7 @@ func (m *member) reportUnfinished(now time.Time) {
 		return
 	}
 	for _, j := range m.jobs {
-		if now.Sub(j.began) < stall.After || j.item.Timeout > 0 {
+		if now.Sub(j.began) < attempt.StallAfter || j.item.Timeout > 0 {
 			return
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
@@ -68,7 +67,7 @@ type Worker struct {
 	conf    Config
 	slots   *attempt.Pool
 	repeats *attempt.Repeats
-	gate    *isolation.Gate
+	gate    *attempt.Gate
 	space   *space.Guard
 	host    string
 	// hung has the slots of ended jobs whose handlers have not returned, by job. It belongs to the current loop.
@@ -109,7 +108,7 @@ func (s signal) wait(ctx context.Context) bool {
 func New(conf Config) *Worker {
 	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: newSignal(), abandonedChanged: newSignal()}
 	w.host, _ = os.Hostname() // only for display
-	w.gate = isolation.Of(conf.Client)
+	w.gate = attempt.GateOf(conf.Client)
 	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
 	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
 	w.slots = attempt.NewPool(attempt.Config{

@@ -1,4 +1,4 @@
-package deadletter
+package attempt
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ const (
 )
 
 // watchSize logs while the letters take over a tenth of the quota, until ctx ends.
-func (t *Trimmer) watchSize(ctx context.Context) {
+func (t *DeadTrimmer) watchSize(ctx context.Context) {
 	for rest := sizeDelay; backoff.Sleep(ctx, rest); rest = sizeInterval {
 		res, err := t.Client.Get(ctx, t.Prefix, client.Prefix(), client.Limit(sizeSample))
 		if err != nil || len(res.KVs) == 0 { // the consumer reports an outage
@@ -40,7 +40,7 @@ func (t *Trimmer) watchSize(ctx context.Context) {
 }
 
 // quota returns the smallest quota that the letters count for: the store's, or that of a prefix.
-func (t *Trimmer) quota(ctx context.Context) int64 {
+func (t *DeadTrimmer) quota(ctx context.Context) int64 {
 	usage, _ := t.Client.Usage(ctx) // zero after an error
 	quota := cmp.Or(usage.Quota, assumedQuota)
 	prefixes, _ := t.Client.QuotasOf(ctx, t.Prefix) // none after an error

@@ -1,6 +1,4 @@
-// Package deadletter keeps the dead letters of a queue or a consumer group within their limits. It deletes them in the
-// order in which they were buried, which is that of their create revisions.
-package deadletter
+package attempt
 
 import (
 	"cmp"
@@ -28,8 +26,8 @@ const (
 	deletesPerTxn = 48
 )
 
-// Client is what a Trimmer needs of a client.
-type Client interface {
+// TrimClient is what a DeadTrimmer needs of a client.
+type TrimClient interface {
 	Get(ctx context.Context, key string, opts ...client.GetOption) (*client.GetResult, error)
 	Txn() *client.Txn
 	Hooks() hooks.Set
@@ -37,9 +35,10 @@ type Client interface {
 	QuotasOf(ctx context.Context, prefix string) ([]client.Quota, error)
 }
 
-// Trimmer deletes the oldest dead letters while they exceed a limit.
-type Trimmer struct {
-	Client Client
+// DeadTrimmer keeps the dead letters of a queue or a consumer group within their limits. It deletes them in the order
+// in which they were buried, which is that of their create revisions.
+type DeadTrimmer struct {
+	Client TrimClient
 	// Prefix is that of the letters' keys, and ends with "/".
 	Prefix string
 	// MaxAge and MaxCount are the limits. Zero means none.
@@ -53,11 +52,11 @@ type Trimmer struct {
 }
 
 // Trim enforces both limits once, and returns how many letters it has deleted.
-func (t *Trimmer) Trim(ctx context.Context) (int, error) { return t.trim(ctx, t.MaxAge) }
+func (t *DeadTrimmer) Trim(ctx context.Context) (int, error) { return t.trim(ctx, t.MaxAge) }
 
 // Start trims in the background until ctx ends or stop is called. stop waits for that to end.
 // Without limits it only logs when the letters take much of the store.
-func (t *Trimmer) Start(ctx context.Context) (stop func()) {
+func (t *DeadTrimmer) Start(ctx context.Context) (stop func()) {
 	run := t.keepTrimming
 	if t.MaxAge <= 0 && t.MaxCount <= 0 {
 		run = t.watchSize
@@ -71,28 +70,31 @@ func (t *Trimmer) Start(ctx context.Context) (stop func()) {
 	}
 }
 
-func (t *Trimmer) keepTrimming(ctx context.Context) {
+func (t *DeadTrimmer) keepTrimming(ctx context.Context) {
 	var ageChecked time.Time
 	for rest := time.Duration(0); backoff.Sleep(ctx, rest); {
-		began, maxAge := time.Now(), time.Duration(0)
+		began := time.Now()
+		var maxAge time.Duration
 		if began.Sub(ageChecked) >= min(t.MaxAge/10, ageInterval) {
-			ageChecked, maxAge = began, t.MaxAge
+			ageChecked = began
+			maxAge = t.MaxAge
 		}
-		if _, err := t.trim(ctx, maxAge); err != nil && ctx.Err() == nil && !client.IsTransient(err) && !errors.Is(err, client.ErrClosed) {
+		_, err := t.trim(ctx, maxAge)
+		if err != nil && ctx.Err() == nil && !client.IsTransient(err) && !errors.Is(err, client.ErrClosed) {
 			t.trouble(err)
 		}
 		rest = min(max(countInterval, restFactor*time.Since(began)), ageInterval)
 	}
 }
 
-func (t *Trimmer) trouble(err error) {
+func (t *DeadTrimmer) trouble(err error) {
 	t.Log.Warn("cannot trim dead letters", "error", err)
 	if trouble := t.Client.Hooks().Trouble; trouble != nil {
 		trouble(t.Drop.Recipe, t.Drop.Name, hooks.Result{Outcome: client.OutcomeOf(err), Err: err})
 	}
 }
 
-func (t *Trimmer) trim(ctx context.Context, maxAge time.Duration) (int, error) {
+func (t *DeadTrimmer) trim(ctx context.Context, maxAge time.Duration) (int, error) {
 	if maxAge <= 0 {
 		if t.MaxCount <= 0 {
 			return 0, nil
@@ -120,21 +122,23 @@ func (t *Trimmer) trim(ctx context.Context, maxAge time.Duration) (int, error) {
 	n, err := t.remove(ctx, letters[:excess])
 	if n > 0 {
 		drop := t.Drop
-		drop.Reason, drop.Count = hooks.DeadTrimmed, int64(n)
+		drop.Reason = hooks.DeadTrimmed
+		drop.Count = int64(n)
 		report.Drop(t.Client.Hooks(), t.Log, drop, "deleted dead letters that exceeded their limits")
 	}
 	return n, err
 }
 
 // list returns the letters without their values, the oldest first.
-func (t *Trimmer) list(ctx context.Context) (letters []client.KV, err error) {
+func (t *DeadTrimmer) list(ctx context.Context) (letters []client.KV, err error) {
 	end := t.Prefix[:len(t.Prefix)-1] + "0" // the character after "/"
 	for from := t.Prefix; ; from = letters[len(letters)-1].Key + "\x00" {
 		res, err := t.Client.Get(ctx, from, client.Range(end), client.KeysOnly(), client.Limit(keysPerPage))
 		if err != nil {
 			return nil, err
 		}
-		if letters = append(letters, res.KVs...); !res.More {
+		letters = append(letters, res.KVs...)
+		if !res.More {
 			break
 		}
 	}
@@ -144,7 +148,7 @@ func (t *Trimmer) list(ctx context.Context) (letters []client.KV, err error) {
 
 // countExpired returns how many of the first letters are older than maxAge. A letter that cannot be read, or that a
 // wrong clock has dated in the future, expires with the next one that does.
-func (t *Trimmer) countExpired(ctx context.Context, letters []client.KV, maxAge time.Duration) (expired int, err error) {
+func (t *DeadTrimmer) countExpired(ctx context.Context, letters []client.KV, maxAge time.Duration) (expired int, err error) {
 	for i, key := range letters {
 		res, err := t.Client.Get(ctx, key.Key)
 		if err != nil {
@@ -165,7 +169,7 @@ func (t *Trimmer) countExpired(ctx context.Context, letters []client.KV, maxAge 
 }
 
 // remove deletes the letters that were not redriven and buried again meanwhile, and returns how many.
-func (t *Trimmer) remove(ctx context.Context, letters []client.KV) (n int, err error) {
+func (t *DeadTrimmer) remove(ctx context.Context, letters []client.KV) (n int, err error) {
 	for batch := range slices.Chunk(letters, deletesPerTxn) {
 		ops := make([]client.Op, len(batch))
 		for i, kv := range batch {

@@ -1,11 +1,4 @@
-// Package isolation lets one handler run while the others of its client wait, so that a crash identifies it.
-//
-// Invariants:
-//
-//  1. Every wait has a time limit, so handlers that hang or depend on each other cause no deadlock.
-//  2. The calls that have waited for one isolated call start before the next one.
-//  3. A call that hangs delays only one isolated call.
-package isolation
+package attempt
 
 import (
 	"context"
@@ -18,7 +11,14 @@ import (
 // drainTimeout is how long an isolated call waits for the running ones. Then it starts beside them.
 const drainTimeout = 30 * time.Second
 
-// Gate admits the handler calls of one client. It is safe for concurrent use.
+// Gate admits the handler calls of one client. It lets one call run while the others wait, so that a crash identifies
+// that call. It is safe for concurrent use.
+//
+// Invariants:
+//
+//  1. Every wait has a time limit, so handlers that hang or depend on each other cause no deadlock.
+//  2. The calls that have waited for one isolated call start before the next one.
+//  3. A call that hangs delays only one isolated call.
 type Gate struct {
 	mu     sync.Mutex // protects latest, and the fields of the batches
 	latest *batch
@@ -31,8 +31,8 @@ type batch struct {
 	drained chan struct{} // nil until an isolated call waits; closed when no calls are left
 }
 
-// Of returns the gate of a client, which all its namespaces share.
-func Of(c *client.Client) *Gate { return client.Local[Gate](c) }
+// GateOf returns the gate of a client, which all its namespaces share.
+func GateOf(c *client.Client) *Gate { return client.Local[Gate](c) }
 
 // join adds a call to the latest batch. The caller holds mu.
 func (g *Gate) join() *batch {
@@ -95,11 +95,11 @@ func (g *Gate) Isolate(ctx context.Context, limit time.Duration) (leave func()) 
 	case <-time.After(drainTimeout):
 	case <-ctx.Done():
 	}
-	return Limit(limit, func() { close(later.open) })
+	return ReleaseWithin(limit, func() { close(later.open) })
 }
 
-// Limit returns a function that calls release. If that has not happened after d, release is called then. It is called once.
-func Limit(d time.Duration, release func()) func() {
+// ReleaseWithin calls release once: when the returned function is called, or after d if that is earlier.
+func ReleaseWithin(d time.Duration, release func()) func() {
 	timer := time.AfterFunc(d, release)
 	return func() {
 		if timer.Stop() {
