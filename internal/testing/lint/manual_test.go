@@ -106,7 +106,7 @@ func TestManualNamesExistingTests(t *testing.T) {
 // TestManualCommandsExist checks the commands and flags in examples against the pages that are generated from the program.
 func TestManualCommandsExist(t *testing.T) {
 	pages := manual(t)
-	generated := pages["docs/internals/cli.md"] + pages["docs/flags.md"] + pages["docs/internals/flags.md"]
+	generated := pages["docs/internals/cli.md"] + pages["docs/flags.md"]
 	known := map[string]bool{"--help": true}
 	for _, m := range flagName.FindAllStringSubmatch(generated, -1) {
 		known[m[1]] = true
