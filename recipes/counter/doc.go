@@ -41,7 +41,7 @@
 //     its block, and never repeats its own numbers.
 //   - A Latchkey cluster is restored or forced: the next block of a Sequence jumps to the store's revision, above 10¹², so
 //     no process repeats a number. On etcd, and for a key that is not in the snapshot, advance the key before programs
-//     continue. docs/internals/recipes.md has the conditions.
+//     continue. docs/recipes/counter.md has the conditions.
 //
 // # Keys
 //

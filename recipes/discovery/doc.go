@@ -47,8 +47,8 @@
 //   - An instance dies or is cut off: watchers see it as lost when its lease expires, one TTL after the last renewal.
 //     Each change of the cluster's leader can add a full TTL. If it is still alive, it registers again.
 //   - Its health check fails, hangs or panics: with [WithHealth], it withdraws until it is healthy again; see [Health].
-//     Watchers report it as lost, but no provider or resolver falls back on it. "Service discovery" in
-//     docs/internals/recipes.md has the limits.
+//     Watchers report it as lost, but no provider or resolver falls back on it. "When all instances are lost" in
+//     docs/recipes/discovery.md has the limits.
 //   - It panics: a deferred Drain or Close withdraws it in the same way.
 //   - Requests to it fail: the provider ejects it for a while, and logs that. If too many fail, such as a whole zone, nine
 //     requests in ten go to the instances that do not; see [Ejection].
