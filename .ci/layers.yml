@@ -55,6 +55,7 @@ linters:
             - github.com/google/uuid
             - github.com/stretchr/testify # for the conformance suites
             - go.etcd.io/etcd/api/v3
+            - golang.org/x/sync/semaphore
             - google.golang.org/genproto/googleapis/rpc
             - google.golang.org/grpc
             - google.golang.org/protobuf

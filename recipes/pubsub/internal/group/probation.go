@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
 const (
@@ -20,12 +22,14 @@ const (
 // when it has run for a while, so that long calls do not run one at a time. Each call that is cleared and still runs
 // shortens the wait of the next. A call whose crash would bury its message runs alone to its end.
 type probation struct {
-	running  probeGate
-	starting probeGate    // the calls that are not cleared
-	trials   atomic.Int64 // calls that have started and not ended
+	running  *semaphore.Weighted
+	starting *semaphore.Weighted // the calls that are not cleared
+	trials   atomic.Int64        // calls that have started and not ended
 }
 
-func newProbation() *probation { return &probation{running: newProbeGate(), starting: newProbeGate()} }
+func newProbation() *probation {
+	return &probation{running: semaphore.NewWeighted(probesMax), starting: semaphore.NewWeighted(probesMax)}
+}
 
 // trial is the permission for one marked call.
 type trial struct {
@@ -37,11 +41,11 @@ type trial struct {
 // admit waits until a marked call may start. It returns nil if ctx ends first. Otherwise end must follow.
 // It calls beforeWait each time that it has to wait.
 func (p *probation) admit(ctx context.Context, crashed, fatal bool, beforeWait func()) *trial {
-	t := &trial{probation: p, leave: p.running.enter(ctx, fatal, beforeWait)}
+	t := &trial{probation: p, leave: acquirePermits(ctx, p.running, fatal, beforeWait)}
 	if t.leave == nil {
 		return nil
 	}
-	t.clear = p.starting.enter(ctx, crashed, beforeWait)
+	t.clear = acquirePermits(ctx, p.starting, crashed, beforeWait)
 	if t.clear == nil {
 		t.leave()
 		return nil
@@ -68,49 +72,18 @@ func (t *trial) end() {
 	t.leave()
 }
 
-// probeGate is a read-write lock for marked calls, whose wait can be canceled.
-type probeGate struct {
-	turn   chan struct{} // capacity 1: held while tokens are taken
-	tokens chan struct{} // a call that runs alone takes them all, and any other takes one
-}
-
-func newProbeGate() probeGate {
-	return probeGate{turn: make(chan struct{}, 1), tokens: make(chan struct{}, probesMax)}
-}
-
-// enter waits for the gate. It returns nil if ctx ends first. leave may be called more than once.
-func (g probeGate) enter(ctx context.Context, alone bool, beforeWait func()) (leave func()) {
-	if !takeToken(ctx, g.turn, beforeWait) {
-		return nil
+// acquirePermits takes one permit, or all of them for a call that must be alone. Waiters are served in order, so such a
+// call does not starve. It returns nil if ctx ends during the wait. release may be called more than once.
+func acquirePermits(ctx context.Context, permits *semaphore.Weighted, alone bool, beforeWait func()) (release func()) {
+	n := int64(1)
+	if alone {
+		n = probesMax
 	}
-	defer func() { <-g.turn }()
-	taken := 0
-	leave = sync.OnceFunc(func() {
-		for range taken {
-			<-g.tokens
-		}
-	})
-	for ; taken == 0 || alone && taken < probesMax; taken++ {
-		if !takeToken(ctx, g.tokens, beforeWait) {
-			leave()
+	if !permits.TryAcquire(n) {
+		beforeWait()
+		if err := permits.Acquire(ctx, n); err != nil {
 			return nil
 		}
 	}
-	return leave
-}
-
-// takeToken sends to a channel, and calls beforeWait if that is full. It returns false if ctx ends first.
-func takeToken(ctx context.Context, tokens chan<- struct{}, beforeWait func()) bool {
-	select {
-	case tokens <- struct{}{}:
-		return true
-	default:
-	}
-	beforeWait()
-	select {
-	case tokens <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return sync.OnceFunc(func() { permits.Release(n) })
 }
