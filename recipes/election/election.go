@@ -17,7 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 var reporter = &report.Recipe{Name: hooks.Election, Lost: "leadership was lost", Outcomes: []report.Outcome{
@@ -143,9 +142,9 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 			return err
 		}
 		if !created || len(former) > 0 {
-			return waitqueue.Await(ctx, l.claim, line, nil)
+			return leasedkey.Await(ctx, l.claim, line, nil)
 		}
-		return waitqueue.Await(ctx, l.claim, line, &view)
+		return leasedkey.Await(ctx, l.claim, line, &view)
 	})
 	var foreign *leasedkey.ForeignError
 	if errors.As(err, &foreign) {

@@ -8,7 +8,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // recordsSearched is how many of the oldest records are always searched for an identity.
@@ -58,11 +57,11 @@ func (e *Election[T]) replace(ctx context.Context, c *leasedkey.Claim, records [
 func (e *Election[T]) replaceOne(ctx context.Context, c *leasedkey.Claim, record client.KV) error {
 	id, _ := e.keys.recordID(record.Key)
 	key, term := e.keys.candidate(id), record.CreateRevision
-	res, err := e.client.Txn().Then(waitqueue.OpOlder(e.keys.candidates(), term)).Commit(ctx)
+	res, err := e.client.Txn().Then(leasedkey.OpOlder(e.keys.candidates(), term)).Commit(ctx)
 	if err != nil {
 		return err
 	}
-	older, err := waitqueue.Older(ctx, c, e.keys.candidates(), leasedkey.View{Token: term, Revision: res.Revision}, res.Results[0].Get)
+	older, err := leasedkey.Older(ctx, c, e.keys.candidates(), leasedkey.View{Token: term, Revision: res.Revision}, res.Results[0].Get)
 	if err != nil {
 		return err
 	}

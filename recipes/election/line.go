@@ -7,7 +7,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // recordsFirst records are read with each look at the queue. Only the first candidate needs them all.
@@ -35,7 +34,7 @@ type line struct {
 // not depend on the number of candidates.
 func (l *line) Reads(token client.Revision) []client.Op {
 	ops := []client.Op{
-		waitqueue.OpOlder(l.keys.candidates(), token),
+		leasedkey.OpOlder(l.keys.candidates(), token),
 		client.OpGet(l.keys.next()),
 		client.OpGet(l.keys.records(), client.Prefix(), client.Limit(recordsFirst)),
 	}
@@ -46,13 +45,13 @@ func (l *line) Reads(token client.Revision) []client.Op {
 }
 
 // Blocker returns the end of the candidate before us.
-func (l *line) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
-	older, err := waitqueue.Older(ctx, l.claim, l.keys.candidates(), v, v.Results[0].Get)
+func (l *line) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
+	older, err := leasedkey.Older(ctx, l.claim, l.keys.candidates(), v, v.Results[0].Get)
 	if err != nil {
 		return nil, err
 	}
 	if older != nil {
-		return waitqueue.Deletion(older.Key), nil
+		return leasedkey.Deletion(older.Key), nil
 	}
 	return nil, l.take(ctx, v)
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 )
 
 // roll is an election as it was at one revision: who stands, and who leads. It
@@ -83,7 +83,7 @@ func (r *roll) decide() {
 func (r *roll) set(kv client.KV) {
 	if id, ok := r.keys.candidateID(kv.Key); ok {
 		// A candidate that was taken off its lease keeps its place until it has removed its key.
-		if k, _ := waitqueue.Judge(r.keys.candidates(), kv); k == waitqueue.Contender {
+		if k, _ := leasedkey.Judge(r.keys.candidates(), kv); k == leasedkey.Contender {
 			r.candidates[id] = kv
 		}
 	} else if id, ok := r.keys.recordID(kv.Key); ok {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // inspectMax bounds the keys that Inspect reads.
@@ -63,10 +63,10 @@ func inspect(ctx context.Context, c *client.Client, name string, strict bool) (I
 	}
 	info := Info{Name: name, Revision: res.Revision, More: res.More}
 	for _, kv := range res.KVs {
-		switch k, recipe := waitqueue.Judge(name+"/", kv); {
-		case k == waitqueue.Contender:
+		switch k, recipe := leasedkey.Judge(name+"/", kv); {
+		case k == leasedkey.Contender:
 			info.Waiters = append(info.Waiters, contenderOf(kv))
-		case k == waitqueue.Foreign, k == waitqueue.Data && strict && len(info.Waiters) == 0:
+		case k == leasedkey.Foreign, k == leasedkey.Data && strict && len(info.Waiters) == 0:
 			return Info{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
 		}
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // editTries bounds the attempts to write a key that others write all the time.
@@ -127,14 +127,14 @@ func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Co
 		return Contender{}, err
 	}
 	for _, kv := range res.KVs {
-		switch k, recipe := waitqueue.Judge(name+"/", kv); {
-		case k == waitqueue.Contender, recipe == naming.Semaphore:
+		switch k, recipe := leasedkey.Judge(name+"/", kv); {
+		case k == leasedkey.Contender, recipe == naming.Semaphore:
 			return contenderOf(kv), nil
 		case recipe == naming.RWLock:
 			if _, ok, err := NewRW(c, name).rwKeyOf(kv); ok || err != nil {
 				return contenderOf(kv), err
 			}
-		case k != waitqueue.Nested:
+		case k != leasedkey.Nested:
 			return Contender{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
 		}
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 const (
@@ -41,7 +40,7 @@ type queue struct {
 // tries a create that does not read the queue.
 func (q *queue) wait(ctx context.Context) error {
 	if !q.target.isSimple() {
-		return waitqueue.Join(ctx, q.claim, q)
+		return leasedkey.Join(ctx, q.claim, q)
 	}
 	grants := grantsOf(q.claim.Key(0))
 	if grants.expectFree() {
@@ -50,7 +49,7 @@ func (q *queue) wait(ctx context.Context) error {
 		}
 		q.met = true
 	}
-	err := waitqueue.Join(ctx, q.claim, q)
+	err := leasedkey.Join(ctx, q.claim, q)
 	grants.record(err == nil && !q.met)
 	return err
 }
@@ -60,22 +59,22 @@ func (q *queue) wait(ctx context.Context) error {
 func (q *queue) Reads(token client.Revision) []client.Op {
 	ops := make([]client.Op, len(q.target.names))
 	for i, name := range q.target.names {
-		ops[i] = waitqueue.OpOlder(name+"/", token)
+		ops[i] = leasedkey.OpOlder(name+"/", token)
 	}
 	return append(ops, q.target.readMarks()...)
 }
 
 // Blocker returns the end of the first predecessor that is found; if there is
 // none, that of a mark.
-func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
 	for i, name := range q.target.names {
 		q.met = q.met || v.Results[i].Get.Count > 1
-		older, err := waitqueue.Older(ctx, q.claim, name+"/", v, v.Results[i].Get)
+		older, err := leasedkey.Older(ctx, q.claim, name+"/", v, v.Results[i].Get)
 		if err != nil {
 			return nil, conflict(name, err)
 		}
 		if older != nil {
-			w := waitqueue.Deletion(older.Key)
+			w := leasedkey.Deletion(older.Key)
 			w.First = q.target.isSimple()
 			return w, nil
 		}
@@ -84,7 +83,7 @@ func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait,
 	if left == nil || err != nil {
 		return nil, err
 	}
-	return waitqueue.Deletion(left.Key), nil
+	return leasedkey.Deletion(left.Key), nil
 }
 
 // seize creates the keys only if all locks are free. It returns nil when they
@@ -116,7 +115,7 @@ func (q *queue) seize(ctx context.Context) error {
 			return err
 		}
 	}
-	key, err := waitqueue.TryJoin(ctx, q.claim, q)
+	key, err := leasedkey.TryJoin(ctx, q.claim, q)
 	if err != nil || key == "" {
 		return err
 	}
@@ -154,7 +153,7 @@ func (q *queue) judge(ctx context.Context, v leasedkey.View, free []client.Compa
 // of them could be read at that revision.
 func (q *queue) oldest(ctx context.Context, name string, v leasedkey.View, page *client.GetResult) (*client.KV, error) {
 	for limit := int64(pageFirst); ; {
-		kv, err := waitqueue.FirstContender(ctx, q.claim, name+"/", page.KVs, leasedkey.View{Token: anyRevision, Revision: v.Revision})
+		kv, err := leasedkey.FirstContender(ctx, q.claim, name+"/", page.KVs, leasedkey.View{Token: anyRevision, Revision: v.Revision})
 		if err != nil || kv != nil || !page.More {
 			return kv, conflict(name, err)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // Who has a read-write lock is asked by a key beside the queue, "<name>.req/<token>":
@@ -26,7 +26,7 @@ func requestKey(name string, t fence.Token) string {
 
 // ofRW says that a contender's key is one of a read-write lock.
 func ofRW(name, key string) bool {
-	_, recipe := waitqueue.Classify(strings.TrimPrefix(key, name+"/"))
+	_, recipe := leasedkey.Classify(strings.TrimPrefix(key, name+"/"))
 	return recipe == naming.RWLock
 }
 

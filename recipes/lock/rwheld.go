@@ -11,7 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // holdMode is the mode that a lock is held in, which all handles of one acquisition
@@ -233,7 +232,7 @@ func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision,
 	if err := w.write(ctx); err != nil {
 		return 0, false, err
 	}
-	err = waitqueue.Await(ctx, u.hold.claim, w, nil)
+	err = leasedkey.Await(ctx, u.hold.claim, w, nil)
 	return w.since, true, err
 }
 
@@ -270,7 +269,7 @@ func (w *upgrade) Reads(client.Revision) []client.Op {
 }
 
 // Blocker returns the end of a sharer that is still there.
-func (w *upgrade) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+func (w *upgrade) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
 	me := v.Results[0].Get.KVs[0]
 	now := append(v.Results[1].Get.KVs, v.Results[2].Get.KVs...)
 	if w.since != me.ModRevision {
@@ -284,7 +283,7 @@ func (w *upgrade) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wai
 	}
 	for _, s := range w.sharers {
 		if there[s.key] {
-			return waitqueue.Deletion(s.key), nil
+			return leasedkey.Deletion(s.key), nil
 		}
 	}
 	return nil, nil

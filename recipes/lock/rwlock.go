@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // RWLock is a named lock for many readers or one writer. A contender waits only for earlier ones, so neither readers
@@ -191,7 +190,7 @@ func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 		h.claim = c
 		q := &rwQueue{lock: l, claim: c, mode: m, again: l.heldBy(ctx)}
 		if wait {
-			err = c.Run(ctx, func(ctx context.Context) error { return waitqueue.Join(ctx, c, q) })
+			err = c.Run(ctx, func(ctx context.Context) error { return leasedkey.Join(ctx, c, q) })
 		} else {
 			err = c.Run(ctx, q.seize)
 		}

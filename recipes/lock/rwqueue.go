@@ -11,7 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // errPositionUnknown means that compaction hides whether a reader held the lock at the revision of an upgrade. The reader
@@ -60,7 +59,7 @@ func newest(token client.Revision, limit int64) []client.GetOption {
 }
 
 // Blocker returns the wait for the one that blocks us, to leave or to let us in.
-func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
 	if n := len(q.lock.parts(q.mode)); len(v.Results) > n {
 		if err := q.lock.strangers(ctx, v.Results[n].Get, v.Revision); err != nil {
 			return nil, err
@@ -78,7 +77,7 @@ func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wai
 	if q.again {
 		return nil, errNested
 	}
-	return &waitqueue.Wait{Key: b.key}, nil
+	return &leasedkey.Wait{Key: b.key}, nil
 }
 
 // blocker returns the newest contender that we have to wait for, nil if there is
@@ -173,7 +172,7 @@ func (q *rwQueue) seize(ctx context.Context) error {
 			}
 		}
 	}
-	key, err := waitqueue.TryJoin(ctx, q.claim, q)
+	key, err := leasedkey.TryJoin(ctx, q.claim, q)
 	if err != nil || key == "" {
 		return err
 	}
@@ -230,15 +229,15 @@ func (l *RWLock) readStrangers() client.Op {
 // strangers returns an error if there is one among the keys, which were read at rev.
 func (l *RWLock) strangers(ctx context.Context, res *client.GetResult, rev client.Revision) error {
 	for _, kv := range res.KVs {
-		k, recipe := waitqueue.Classify(strings.TrimPrefix(kv.Key, l.prefix()))
-		if k != waitqueue.Contender && recipe != naming.Semaphore {
+		k, recipe := leasedkey.Classify(strings.TrimPrefix(kv.Key, l.prefix()))
+		if k != leasedkey.Contender && recipe != naming.Semaphore {
 			continue
 		}
-		k, recipe, err := waitqueue.JudgeKeysOnly(ctx, l.target.client, l.prefix(), kv, rev)
+		k, recipe, err := leasedkey.JudgeKeysOnly(ctx, l.target.client, l.prefix(), kv, rev)
 		if err != nil {
 			return err
 		}
-		if k == waitqueue.Contender {
+		if k == leasedkey.Contender {
 			recipe = "lock"
 		}
 		return &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: recipe}

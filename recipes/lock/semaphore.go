@@ -8,7 +8,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // limitMax bounds a semaphore's limit.
@@ -222,7 +221,7 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 		info.Limit = stored.Limit
 	}
 	for _, kv := range res.Results[0].Get.KVs {
-		if k, _ := waitqueue.Judge(s.prefix(), kv); k == waitqueue.Data {
+		if k, _ := leasedkey.Judge(s.prefix(), kv); k == leasedkey.Data {
 			continue
 		}
 		t, ok, err := s.ticketOf(kv)

@@ -13,7 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 const (
@@ -48,7 +47,7 @@ type semQueue struct {
 // wait queues for the permits.
 func (q *semQueue) wait(ctx context.Context) error {
 	q.countCarried(ctx)
-	return waitqueue.Join(ctx, q.claim, q)
+	return leasedkey.Join(ctx, q.claim, q)
 }
 
 // countCarried sets carried. It is for calls that wait: a try is refused as held.
@@ -109,7 +108,7 @@ func (q *semQueue) Reads(token client.Revision) []client.Op {
 }
 
 // Blocker returns whom to watch while the permits that we want are not free.
-func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
 	limit, err := q.readLimit(ctx, v)
 	if err != nil {
 		return nil, err
@@ -138,10 +137,10 @@ func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wa
 		return nil, leasedkey.ErrStale // a contender may have left in between
 	}
 	if p, head := ahead(older); !head {
-		return &waitqueue.Wait{Key: p.key}, nil
+		return &leasedkey.Wait{Key: p.key}, nil
 	}
 	if inLine(older) {
-		return &waitqueue.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
+		return &leasedkey.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
 	}
 	return q.change(func(ev client.Event) bool {
 		return slices.ContainsFunc(counted, func(t ticket) bool { return t.key == ev.KV.Key })
@@ -174,8 +173,8 @@ func (q *semQueue) say(ctx context.Context, waits bool, only ...client.Compare) 
 
 // change is the wait for a change of the limit, or of a key below the name for
 // which ends returns true. One range for both would include other names, such as "<name>.us".
-func (q *semQueue) change(ends func(client.Event) bool) *waitqueue.Wait {
-	return &waitqueue.Wait{
+func (q *semQueue) change(ends func(client.Event) bool) *leasedkey.Wait {
+	return &leasedkey.Wait{
 		Key:     q.sem.prefix(),
 		Options: []client.WatchOption{client.Prefix()},
 		Ends:    ends,
@@ -224,11 +223,11 @@ func (q *semQueue) tickets(
 // ticketOf judges a key below the name. It is a contender's, one of a nested
 // name, or a conflict.
 func (s *Semaphore) ticketOf(kv client.KV) (t ticket, ok bool, err error) {
-	k, recipe := waitqueue.Judge(s.prefix(), kv)
+	k, recipe := leasedkey.Judge(s.prefix(), kv)
 	switch {
-	case k == waitqueue.Nested:
+	case k == leasedkey.Nested:
 		return ticket{}, false, nil
-	case k == waitqueue.Contender:
+	case k == leasedkey.Contender:
 		recipe = "lock"
 	case recipe == naming.Semaphore:
 		var r record

@@ -8,7 +8,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // errRaceLost ends the claim of a barging caller whose provisional key did not get the permits. The key must be deleted
@@ -86,7 +85,7 @@ func (q *semQueue) race(ctx context.Context) error {
 	if !created {
 		view = nil
 	}
-	if err := waitqueue.Await(ctx, q.claim, r, view); err != nil {
+	if err := leasedkey.Await(ctx, q.claim, r, view); err != nil {
 		return err
 	}
 	return r.refusal
@@ -109,7 +108,7 @@ func (r *semRace) Reads(token client.Revision) []client.Op {
 }
 
 // Blocker returns the wait for an older provisional key, or nil when ours is decided.
-func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
 	q := r.q
 	limit, err := q.readLimit(ctx, v)
 	if err != nil {
@@ -138,7 +137,7 @@ func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wai
 		return nil, nil
 	}
 	r.awaited, r.decided = next, 0
-	return &waitqueue.Wait{Key: next, Timeout: undecidedTimeout, Ends: func(ev client.Event) bool {
+	return &leasedkey.Wait{Key: next, Timeout: undecidedTimeout, Ends: func(ev client.Event) bool {
 		r.decided = ev.KV.ModRevision
 		return true
 	}}, nil
@@ -175,7 +174,7 @@ func (q *semQueue) barge(ctx context.Context) error {
 				return err
 			}
 			q.warnIfNested()
-			if err := waitqueue.Watch(ctx, q.claim, freed, q.seen); err != nil {
+			if err := leasedkey.Watch(ctx, q.claim, freed, q.seen); err != nil {
 				return err
 			}
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // target is the names and options of a lock, or of several that are acquired together. It is immutable.
@@ -99,7 +98,7 @@ func (t *target) acquire(ctx context.Context) (*hold, error) {
 		return nil, t.wrap(err)
 	}
 	for _, name := range t.names {
-		if _, fenced := fence.FromContext(ctx, name); fenced && waitqueue.Leads(ctx, t.client, name) { // only Leads allocates
+		if _, fenced := fence.FromContext(ctx, name); fenced && leasedkey.Leads(ctx, t.client, name) { // only Leads allocates
 			return nil, t.wrap(fmt.Errorf("%w: it leads the election %q, which has the same keys; use another name", ErrWouldDeadlock, name))
 		}
 	}

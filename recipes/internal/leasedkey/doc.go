@@ -1,6 +1,6 @@
 // Package leasedkey owns the keys of one acquisition of a lock, semaphore or election, from before their creation until
 // they are known to be deleted. The keys are attached to a session's lease, and have that lease in their names. A key that
-// is lost is never restored. Package waitqueue decides when the keys are granted: when their owner holds the lock,
+// is lost is never restored. The recipe's [Rule] decides when the keys are granted: when their owner holds the lock,
 // the permits or the leadership.
 //
 //	Take or Try ─► Run(Create, then wait) ─► granted ─► Release ─┐
@@ -11,6 +11,19 @@
 // a slot: a queue in this process. The first claim in it has the turn, which is the right to use the key. [Claim.Run]
 // creates the keys and waits. Afterwards the recipe's handle uses [Claim.Token], [Claim.Context], [Claim.Guard] and
 // [Claim.Rewrite].
+//
+// # Waiting
+//
+// The keys below a name form a queue, ordered by create revision, in which a contender watches only the key that blocks it:
+//
+//	create the keys, and read ─► Rule.Blocker ─► nil: the claim is granted
+//	                                 ▲     │
+//	      confirm the keys, and read ┘     └─► a key: watch it until it changes
+//
+// A [View] is the result of such a read. To confirm the keys is to check that they still have the claim's token.
+//
+// [Join] runs the whole loop inside Claim.Run; [Await] and [Watch] are its parts. They keep no state and delete nothing.
+// [Older] finds the predecessor in a plain first-come, first-served queue, and [Judge] tells contenders from other keys.
 //
 // # Release
 //
@@ -39,6 +52,12 @@
 //     time, unless another client has taken all that they stand for.
 //  8. Writes of a claim's keys may use the reserve of a full store. The claim's context and [Claim.Txn], which reach the
 //     holder's code, do not carry it.
+//  9. A new key is never older than an existing one, so a claim that has no older key keeps that position.
+//  10. Each view is read at one revision, in the transaction that creates or confirms the claim's keys. A claim whose keys
+//     are gone is therefore never granted.
+//  11. The watch of a wait starts at the revision after its view, so no event is missed.
+//  12. An event grants a claim without another read only if the server has sent the claim's token with it, as that of the
+//     oldest key left, and the session is active. A predecessor that gave up only makes the claim read again.
 //
 // # Goroutines
 //

@@ -1,10 +1,9 @@
-package waitqueue
+package leasedkey
 
 import (
 	"context"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 )
 
 const (
@@ -39,8 +38,8 @@ func before(token client.Revision, limit int64) []client.GetOption {
 // what OpOlder has read; nil when there is none. Nested keys are skipped; if they
 // fill the page, a larger one of the same revision is read.
 //
-// Errors: [*leasedkey.ForeignError], client.ErrCompacted, and those of Get.
-func Older(ctx context.Context, c *leasedkey.Claim, prefix string, v leasedkey.View, page *client.GetResult) (*client.KV, error) {
+// Errors: [*ForeignError], client.ErrCompacted, and those of Get.
+func Older(ctx context.Context, c *Claim, prefix string, v View, page *client.GetResult) (*client.KV, error) {
 	for limit := int64(pageFirst); ; {
 		kv, err := FirstContender(ctx, c, prefix, page.KVs, v)
 		if err != nil || kv != nil || !page.More {
@@ -48,7 +47,8 @@ func Older(ctx context.Context, c *leasedkey.Claim, prefix string, v leasedkey.V
 		}
 		limit *= pageFactor
 		opts := append(before(v.Token, limit), client.KeysOnly(), client.AtRevision(v.Revision))
-		if page, err = c.Get(ctx, prefix, opts...); err != nil {
+		page, err = c.Get(ctx, prefix, opts...)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -56,8 +56,8 @@ func Older(ctx context.Context, c *leasedkey.Claim, prefix string, v leasedkey.V
 
 // FirstContender returns the first contender among kvs, which are keys below the prefix at
 // the view's revision; nil when there is none. Keys that are not older than the
-// view's token are skipped. [*leasedkey.ForeignError] when a foreign key or data comes first.
-func FirstContender(ctx context.Context, c *leasedkey.Claim, prefix string, kvs []client.KV, v leasedkey.View) (*client.KV, error) {
+// view's token are skipped. [*ForeignError] when a foreign key or data comes first.
+func FirstContender(ctx context.Context, c *Claim, prefix string, kvs []client.KV, v View) (*client.KV, error) {
 	for i := range kvs {
 		kv := &kvs[i]
 		if kv.CreateRevision >= v.Token {
@@ -69,7 +69,7 @@ func FirstContender(ctx context.Context, c *leasedkey.Claim, prefix string, kvs 
 		case k == Contender:
 			return kv, nil
 		case k != Nested:
-			return nil, &leasedkey.ForeignError{Key: kv.Key, Recipe: recipe}
+			return nil, &ForeignError{Key: kv.Key, Recipe: recipe}
 		}
 	}
 	return nil, nil

@@ -1,11 +1,10 @@
-package waitqueue
+package leasedkey
 
 import (
 	"context"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
-	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 )
 
 // leadingKey is the context key of a leadership: its client, with the election's name added to the namespace.
@@ -26,7 +25,7 @@ func (c *leading) Value(key any) any {
 }
 
 // WithLeadership returns ctx with the claim that leads the named election. ctx must end before the claim is released.
-func WithLeadership(ctx context.Context, c *leasedkey.Claim, name string) context.Context {
+func WithLeadership(ctx context.Context, c *Claim, name string) context.Context {
 	return &leading{Context: ctx, key: leadingKey(*c.Client().Namespace(name)), life: c.Context()}
 }
 

@@ -1,4 +1,4 @@
-package waitqueue
+package leasedkey
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -37,14 +36,14 @@ type Rule interface {
 	// and the results include the claim's own keys), and after each wait with the check that the keys still exist.
 	Reads(token client.Revision) []client.Op
 	// Blocker returns what to wait for before the next view, or nil if the claim is granted. It may read more at the
-	// view's revision, and rewrite the claim's keys. After leasedkey.ErrStale or a transient error, it is called again
+	// view's revision, and rewrite the claim's keys. After ErrStale or a transient error, it is called again
 	// with a new view. ctx ends with the claim and with the acquiring call.
-	Blocker(ctx context.Context, v leasedkey.View) (*Wait, error)
+	Blocker(ctx context.Context, v View) (*Wait, error)
 }
 
 // Join creates the claim's keys and waits until the rule grants the claim.
-func Join(ctx context.Context, c *leasedkey.Claim, r Rule) error {
-	view, created, err := c.Create(ctx, leasedkey.Entry{Then: r.Reads(0)})
+func Join(ctx context.Context, c *Claim, r Rule) error {
+	view, created, err := c.Create(ctx, Entry{Then: r.Reads(0)})
 	if err != nil {
 		return err
 	}
@@ -56,7 +55,7 @@ func Join(ctx context.Context, c *leasedkey.Claim, r Rule) error {
 
 // TryJoin is Join for a caller that does not wait. If the rule names a key to wait for, TryJoin returns it, and the
 // caller must fail so that Claim.Run deletes the claim's keys.
-func TryJoin(ctx context.Context, c *leasedkey.Claim, r Rule) (blocker string, err error) {
+func TryJoin(ctx context.Context, c *Claim, r Rule) (blocker string, err error) {
 	once := &noWait{Rule: r}
 	err = Join(ctx, c, once)
 	return once.blocker, err
@@ -68,7 +67,7 @@ type noWait struct {
 	blocker string
 }
 
-func (r *noWait) Blocker(ctx context.Context, v leasedkey.View) (*Wait, error) {
+func (r *noWait) Blocker(ctx context.Context, v View) (*Wait, error) {
 	w, err := r.Rule.Blocker(ctx, v)
 	if w != nil {
 		r.blocker = w.Key
@@ -79,7 +78,7 @@ func (r *noWait) Blocker(ctx context.Context, v leasedkey.View) (*Wait, error) {
 // Await waits until the rule grants the claim. It begins with view, or reads one if that is nil, and reads again after a
 // transient error. When it returns nil, the keys existed, with the session's lease, at a revision at which nothing
 // blocked them.
-func Await(ctx context.Context, c *leasedkey.Claim, r Rule, view *leasedkey.View) error {
+func Await(ctx context.Context, c *Claim, r Rule, view *View) error {
 	return c.Explain(retry.Loop(ctx, nil, func() error {
 		first := view
 		view = nil
@@ -87,7 +86,7 @@ func Await(ctx context.Context, c *leasedkey.Claim, r Rule, view *leasedkey.View
 	}))
 }
 
-func await(ctx context.Context, c *leasedkey.Claim, r Rule, view *leasedkey.View) error {
+func await(ctx context.Context, c *Claim, r Rule, view *View) error {
 	for seen := client.Revision(0); ; {
 		if view == nil {
 			v, err := c.Confirm(ctx, seen, r.Reads(c.Token()))
@@ -98,14 +97,15 @@ func await(ctx context.Context, c *leasedkey.Claim, r Rule, view *leasedkey.View
 		}
 		w, err := r.Blocker(ctx, *view)
 		switch {
-		case errors.Is(err, leasedkey.ErrStale):
+		case errors.Is(err, ErrStale):
 		case err != nil:
 			return err
 		case w == nil:
 			return nil
 		default:
 			var successor client.Revision
-			if seen, successor, err = watchUntil(ctx, c, w, view.Revision); err != nil {
+			seen, successor, err = watchUntil(ctx, c, w, view.Revision)
+			if err != nil {
 				return err
 			}
 			// The event proves what Confirm would read, unless this process was paused since, which its session shows.
@@ -118,13 +118,13 @@ func await(ctx context.Context, c *leasedkey.Claim, r Rule, view *leasedkey.View
 }
 
 // Watch returns nil after an event later than rev that ends the wait, and otherwise the error of the watch.
-func Watch(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Revision) error {
+func Watch(ctx context.Context, c *Claim, w *Wait, rev client.Revision) error {
 	_, _, err := watchUntil(ctx, c, w, rev)
 	return err
 }
 
 // watchUntil is Watch. It also returns the revision of the event, and the token of the successor that it names, or zero.
-func watchUntil(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
+func watchUntil(ctx context.Context, c *Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
 	if w.OrKey == "" {
 		return watchKey(ctx, c, w, rev)
 	}
@@ -144,7 +144,7 @@ func watchUntil(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Rev
 }
 
 // watchKey is watchUntil without OrKey.
-func watchKey(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
+func watchKey(ctx context.Context, c *Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
 	watching := ctx
 	if w.Timeout > 0 {
 		var cancel context.CancelFunc
