@@ -1,5 +1,5 @@
-// Package httpguard has what the console and the agent need to be safe on a listener that they do not own: the checks of
-// where a request comes from, and the end of long responses when the server shuts down.
+// Package httpguard has what the product's HTTP servers share: the checks of where a request comes from, the end of long
+// responses when the server shuts down, and the log of errors and panics.
 package httpguard
 
 import (

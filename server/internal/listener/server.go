@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/httplog"
+	"github.com/latchkey-go/latchkey/internal/httpguard"
 )
 
 const (
@@ -136,7 +136,7 @@ func (s *Server) newHTTPServer() *http.Server {
 		ReadHeaderTimeout: s.cfg.HandshakeTimeout,
 		IdleTimeout:       IdleTimeout,
 		MaxHeaderBytes:    HeaderBytesMax,
-		ErrorLog:          httplog.New(s.cfg.Logger, slog.LevelDebug),
+		ErrorLog:          httpguard.ErrorLog(s.cfg.Logger, slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return s.ctx },
 		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/agent"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/httplog"
+	"github.com/latchkey-go/latchkey/internal/httpguard"
 	"github.com/latchkey-go/latchkey/internal/unread"
 )
 
@@ -113,7 +113,7 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 	requests := &activity{handler: handler}
 	web := &http.Server{
 		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ErrorLog: httplog.New(c.Logger(), slog.LevelWarn), ConnContext: unread.ConnContext,
+		ErrorLog: httpguard.ErrorLog(c.Logger(), slog.LevelWarn), ConnContext: unread.ConnContext,
 	}
 	failed := make(chan error, 1)
 	var serving sync.WaitGroup

@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/console"
-	"github.com/latchkey-go/latchkey/internal/httplog"
+	"github.com/latchkey-go/latchkey/internal/httpguard"
 )
 
 const defaultConsoleAddress = "127.0.0.1:2390"
@@ -81,7 +81,7 @@ func (a *app) serveConsole(ctx context.Context, socket net.Listener, conf consol
 		log.Warn("other machines can reach the console over plain HTTP", "address", address, "read_only", conf.ReadOnly)
 	}
 	ui := console.New(c, conf)
-	web := &http.Server{Handler: ui, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, ErrorLog: httplog.New(log, slog.LevelWarn)}
+	web := &http.Server{Handler: ui, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, ErrorLog: httpguard.ErrorLog(log, slog.LevelWarn)}
 	stop := context.AfterFunc(ctx, func() { _ = web.Close() })
 	defer stop()
 	if address.IP.IsUnspecified() {

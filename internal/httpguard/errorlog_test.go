@@ -1,4 +1,4 @@
-package httplog_test
+package httpguard_test
 
 import (
 	"encoding/json"
@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/httplog"
+	"github.com/latchkey-go/latchkey/internal/httpguard"
 )
 
 // records receives what a JSON handler writes.
@@ -28,7 +28,7 @@ func TestPanicsAreErrorsWithTheirStack(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
 		logged := make(records, 1)
 		s := httptest.NewUnstartedServer(http.HandlerFunc(panickingHandler))
-		s.Config.ErrorLog = httplog.New(slog.New(slog.NewJSONHandler(logged, nil)), slog.LevelInfo)
+		s.Config.ErrorLog = httpguard.ErrorLog(slog.New(slog.NewJSONHandler(logged, nil)), slog.LevelInfo)
 		s.EnableHTTP2 = http2
 		s.StartTLS()
 		t.Cleanup(s.Close)
