@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/runbook"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
@@ -69,7 +68,7 @@ func (r *report) addGap(in scope, gap sampler.Gap) {
 	case gap.Source == sampler.SourceTopics && gap.Name != "":
 		s = in.subject("Topic "+gap.Name, "topic", "name", gap.Name)
 	}
-	r.explain(unseen, runbook.NotSeen, s, gap.Err.Error(), "could not be read completely")
+	r.explain(unseen, runbookNotSeen, s, gap.Err.Error(), "could not be read completely")
 }
 
 // addQueue reports on a queue. retries are the errors of delayed jobs that have failed.
@@ -80,42 +79,42 @@ func (r *report) addQueue(in scope, q sampler.Queue, retries errorSample) {
 	s, ready := tab(""), amount{int64(q.Ready), q.Estimated}
 	switch f := q.Failures; {
 	case f.Count >= manyFailures && f.Succeeded == 0:
-		r.explain(critical, runbook.HandlersFail, s, f.Error, "is failing: %s and no success in the last minute", plural(f.Count, "failed attempt"))
+		r.explain(critical, runbookHandlersFail, s, f.Error, "is failing: %s and no success in the last minute", plural(f.Count, "failed attempt"))
 	case f.Count > 0:
-		r.explain(warning, runbook.HandlersFail, s, f.Error, "is failing: %s in the last minute", plural(f.Count, "failed attempt"))
+		r.explain(warning, runbookHandlersFail, s, f.Error, "is failing: %s in the last minute", plural(f.Count, "failed attempt"))
 	case len(retries.counts) > 0:
-		r.explain(warning, runbook.HandlersFail, tab("retrying"), commonest(retries.counts), "has failed jobs that wait for a retry")
+		r.explain(warning, runbookHandlersFail, tab("retrying"), commonest(retries.counts), "has failed jobs that wait for a retry")
 	case retries.err != nil:
-		r.explain(unseen, runbook.NotSeen, tab("retrying"), retries.err.Error(), "could not be checked for jobs that wait for a retry")
+		r.explain(unseen, runbookNotSeen, tab("retrying"), retries.err.Error(), "could not be checked for jobs that wait for a retry")
 	}
 	if q.Crashes >= manyCrashes {
 		job := in.subject("Queue "+q.Name, "job", "name", q.Name, "id", string(q.CrashedJob))
-		r.add(warning, runbook.HandlersFail, job, "has a job that may crash its workers: %s died while holding %s", plural(q.Crashes, "worker"), q.CrashedJob.Short())
+		r.add(warning, runbookHandlersFail, job, "has a job that may crash its workers: %s died while holding %s", plural(q.Crashes, "worker"), q.CrashedJob.Short())
 	}
 	if n := q.Failures.Unreported; n > 0 {
-		r.add(unseen, runbook.NotSeen, tab("workers"), "has %s of a release before 0.3.0, whose failures are not reported", plural(n, "worker"))
+		r.add(unseen, runbookNotSeen, tab("workers"), "has %s of a release before 0.3.0, whose failures are not reported", plural(n, "worker"))
 	}
 	switch growth := 60 * q.Depth.Growth(growthPeriod); {
 	case q.Ready > 0 && q.Paused:
-		r.add(warning, runbook.NoWorker, s, "is paused with %s waiting", ready.of("job"))
+		r.add(warning, runbookNoWorker, s, "is paused with %s waiting", ready.of("job"))
 	case q.Ready > 0 && len(q.Workers) == 0:
-		r.add(critical, runbook.NoWorker, s, "has %s waiting and no worker", ready.of("job"))
+		r.add(critical, runbookNoWorker, s, "has %s waiting and no worker", ready.of("job"))
 	case !q.StalledSince.IsZero():
 		r.addStall(s, "job", q.StalledSince)
 	case q.Ready == 0:
 	case ready.grows(growth):
-		r.add(warning, runbook.Backlog, s, "has a backlog of %s that grows by %.0f a minute", ready.of("job"), growth)
+		r.add(warning, runbookBacklog, s, "has a backlog of %s that grows by %.0f a minute", ready.of("job"), growth)
 	case !q.Oldest.IsZero() && time.Since(q.Oldest) > oldJob:
-		r.add(warning, runbook.Backlog, s, "has a job that was enqueued %s", when(q.Oldest))
+		r.add(warning, runbookBacklog, s, "has a job that was enqueued %s", when(q.Oldest))
 	}
 	for _, cron := range q.MissedCrons {
 		entry := in.subject("Cron entry "+cron.Name+" of "+q.Name, "queue", "name", q.Name, "state", "cron")
-		r.add(warning, runbook.CronMissed, entry, "has missed its ticks for %s", ago(cron.Tick))
+		r.add(warning, runbookCronMissed, entry, "has missed its ticks for %s", ago(cron.Tick))
 	}
 	r.addAbandoned(tab("workers"), q.Abandoned)
 	r.addLoss(s, q.Expiring, "job", "that expired unstarted")
 	if q.Dead > 0 {
-		r.add(warning, runbook.DeadLetters, tab("dead"), "has %s", plural(q.Dead, "dead letter"))
+		r.add(warning, runbookDeadLetters, tab("dead"), "has %s", plural(q.Dead, "dead letter"))
 	}
 }
 
@@ -123,23 +122,23 @@ func (r *report) addQueue(in scope, q sampler.Queue, retries errorSample) {
 func (r *report) addGroup(in scope, topic string, g sampler.Group, dead errorSample) {
 	s := in.subject("Group "+g.Name+" of "+topic, "group", "name", topic, "group", g.Name)
 	if n := g.Lag.Failing; n > 0 {
-		r.explain(warning, runbook.HandlersFail, s, commonest(g.Lag.Errors), "is failing: %s waiting for a retry", plural(n, "message"))
+		r.explain(warning, runbookHandlersFail, s, commonest(g.Lag.Errors), "is failing: %s waiting for a retry", plural(n, "message"))
 	}
 	switch {
 	case g.Lag.Messages > 0 && g.Unowned() == len(g.Lag.Partitions):
-		r.add(critical, runbook.NoWorker, s, "is %s behind and has no member", amount{g.Lag.Messages, g.Estimated}.of("message"))
+		r.add(critical, runbookNoWorker, s, "is %s behind and has no member", amount{g.Lag.Messages, g.Estimated}.of("message"))
 	case !g.Lag.StalledSince.IsZero():
 		r.addStall(s, "message", g.Lag.StalledSince)
 	default:
 		r.addGrowingLag(s, g)
 	}
 	if n := g.Lag.Blocked(); n > 0 {
-		r.add(warning, runbook.Blocked, s, "has %s: all keys wait for messages that are snoozed, failing or slow", plural(n, "blocked partition"))
+		r.add(warning, runbookBlocked, s, "has %s: all keys wait for messages that are snoozed, failing or slow", plural(n, "blocked partition"))
 	}
 	r.addAbandoned(s, g.Abandoned())
 	r.addTrimmed(s, g)
 	if g.Dead > 0 {
-		r.explain(warning, runbook.DeadLetters, s, commonest(dead.counts), "has %s", plural(g.Dead, "dead letter"))
+		r.explain(warning, runbookDeadLetters, s, commonest(dead.counts), "has %s", plural(g.Dead, "dead letter"))
 	}
 }
 
@@ -151,12 +150,12 @@ func (r *report) addDurable(in scope, topic string, g sampler.Group) {
 }
 
 func (r *report) addStall(s subject, noun string, since time.Time) {
-	r.add(critical, runbook.Stalled, s, "is stalled: no %s has succeeded for %s", noun, ago(since))
+	r.add(critical, runbookStalled, s, "is stalled: no %s has succeeded for %s", noun, ago(since))
 }
 
 func (r *report) addGrowingLag(s subject, g sampler.Group) {
 	if lag, growth := (amount{g.Lag.Messages, g.Estimated}), 60*g.History.Growth(growthPeriod); lag.grows(growth) {
-		r.add(warning, runbook.Backlog, s, "is %s behind and falls back by %.0f a minute", lag.of("message"), growth)
+		r.add(warning, runbookBacklog, s, "is %s behind and falls back by %.0f a minute", lag.of("message"), growth)
 	}
 }
 
@@ -166,7 +165,7 @@ func (r *report) addTrimmed(s subject, g sampler.Group) {
 
 func (r *report) addAbandoned(s subject, n int) {
 	if n > 0 {
-		r.add(warning, runbook.HandlersHang, s, "has %s still running after the attempt was given up", plural(n, "abandoned handler"))
+		r.add(warning, runbookHandlersHang, s, "has %s still running after the attempt was given up", plural(n, "abandoned handler"))
 	}
 }
 
@@ -187,12 +186,12 @@ func (r *report) addLoss(s subject, loss sampler.Loss, noun, how string) {
 	if loss.Earlier {
 		last = "before the console first read it"
 	}
-	r.add(l, runbook.WorkDropped, s, "has lost %s %s, %s", n, how, last)
+	r.add(l, runbookWorkDropped, s, "has lost %s %s, %s", n, how, last)
 }
 
 func (r *report) addLock(in scope, l sampler.Line) {
 	if l.Holders > 0 && l.Waiters > 0 && time.Since(l.Since) > longHold {
-		r.add(warning, runbook.LockHeldLong, in.subject("Lock "+l.Name, "lock", "name", l.Name), "has been held for %s and has %s", ago(l.Since), plural(l.Waiters, "waiter"))
+		r.add(warning, runbookLockHeldLong, in.subject("Lock "+l.Name, "lock", "name", l.Name), "has been held for %s and has %s", ago(l.Since), plural(l.Waiters, "waiter"))
 	}
 }
 
@@ -202,17 +201,17 @@ func (r *report) addVacancy(in scope, v sampler.Vacancy) {
 	election := in.subject("Election "+v.Name, "election", "name", v.Name)
 	switch {
 	case v.Kind == sampler.Election && v.Looping:
-		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "has leaders that keep failing")
+		r.explain(critical, runbookElectionLeaderless, election, v.Error, "has leaders that keep failing")
 	case v.Looping:
-		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "has only instances that keep failing")
+		r.explain(critical, runbookServiceEmpty, service, v.Error, "has only instances that keep failing")
 	case v.Kind == sampler.Election && v.Unhealthy == 0:
-		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "lost its leader %s and has no candidate", when(v.Lost))
+		r.explain(critical, runbookElectionLeaderless, election, v.Error, "lost its leader %s and has no candidate", when(v.Lost))
 	case v.Kind == sampler.Election:
-		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "has no leader and %s", plural(v.Unhealthy, "unhealthy candidate"))
+		r.explain(critical, runbookElectionLeaderless, election, v.Error, "has no leader and %s", plural(v.Unhealthy, "unhealthy candidate"))
 	case v.Unhealthy > 0:
-		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "has no instance up and %s", plural(v.Unhealthy, "unhealthy instance"))
+		r.explain(critical, runbookServiceEmpty, service, v.Error, "has no instance up and %s", plural(v.Unhealthy, "unhealthy instance"))
 	default:
-		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "lost its last instance %s", when(v.Lost))
+		r.explain(critical, runbookServiceEmpty, service, v.Error, "lost its last instance %s", when(v.Lost))
 	}
 }
 

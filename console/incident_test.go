@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/runbook"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -34,7 +33,7 @@ type incident struct {
 	finding, noFinding string
 	metric             signal
 	// entry is where the finding, and an alert on the metric, must link to.
-	entry runbook.Entry
+	entry runbookEntry
 }
 
 var incidents = []incident{
@@ -48,7 +47,7 @@ var incidents = []incident{
 		log: `msg="job failed".* queue=pay .*database is down`, recovery: `msg="jobs succeed again"`,
 		finding: `Queue pay is failing.*database is down`,
 		metric:  rises(`latchkey_queue_failed_attempts_total{queue="pay"}`),
-		entry:   runbook.HandlersFail,
+		entry:   runbookHandlersFail,
 	},
 	{
 		name: "messages fail",
@@ -60,7 +59,7 @@ var incidents = []incident{
 		log: `msg="message failed".* group=billing .*database is down`, recovery: `msg="messages succeed again"`,
 		finding: `Group billing of orders is failing.*database is down`,
 		metric:  positive(`latchkey_topic_group_failing_messages{group="billing",topic="orders"}`),
-		entry:   runbook.HandlersFail,
+		entry:   runbookHandlersFail,
 	},
 	{
 		name: "jobs become dead letters",
@@ -76,7 +75,7 @@ var incidents = []incident{
 		log:     `moving it to the dead letters".* queue=pay .*database is down`,
 		finding: `Queue pay has \d+ dead letters`,
 		metric:  positive(`latchkey_queue_jobs{queue="pay",state="dead"}`),
-		entry:   runbook.DeadLetters,
+		entry:   runbookDeadLetters,
 	},
 	{
 		name: "all jobs snooze",
@@ -88,7 +87,7 @@ var incidents = []incident{
 		noLog:   "a snooze is no failure",
 		finding: `Queue pay is stalled`,
 		metric:  positive(`latchkey_queue_stalled_seconds{queue="pay"}`),
-		entry:   runbook.Stalled,
+		entry:   runbookStalled,
 	},
 	{
 		name: "handlers hang without a timeout",
@@ -100,7 +99,7 @@ var incidents = []incident{
 		noLog:   "no attempt ends",
 		finding: `Queue pay is stalled`,
 		metric:  positive(`latchkey_queue_stalled_seconds{queue="pay"}`),
-		entry:   runbook.Stalled,
+		entry:   runbookStalled,
 	},
 	{
 		name: "handlers ignore their timeout",
@@ -112,7 +111,7 @@ var incidents = []incident{
 		log:     `it is abandoned and keeps its slot`,
 		finding: `Queue pay has \d+ abandoned handler`,
 		metric:  positive(`latchkey_queue_abandoned_handlers{queue="pay"}`),
-		entry:   runbook.HandlersHang,
+		entry:   runbookHandlersHang,
 	},
 	{
 		name: "no worker runs",
@@ -125,7 +124,7 @@ var incidents = []incident{
 		noLog:   "the worker was stopped in order, and enqueueing works",
 		finding: `Queue pay has \d+ jobs waiting and no worker`,
 		metric:  zero(`latchkey_queue_workers{queue="pay"}`),
-		entry:   runbook.NoWorker,
+		entry:   runbookNoWorker,
 	},
 	{
 		name: "a group is stuck on one message",
@@ -137,7 +136,7 @@ var incidents = []incident{
 		noLog:   "no attempt ends",
 		finding: `Group billing of orders is stalled`,
 		metric:  positive(`latchkey_topic_group_stalled_seconds{group="billing",topic="orders"}`),
-		entry:   runbook.Stalled,
+		entry:   runbookStalled,
 	},
 	{
 		name: "snoozed messages block a partition",
@@ -154,7 +153,7 @@ var incidents = []incident{
 		recovery: `partition is no longer blocked`,
 		finding:  `Group billing of orders has 1 blocked partition`,
 		metric:   positive(`latchkey_topic_group_blocked_partitions{group="billing",topic="orders"}`),
-		entry:    runbook.Blocked,
+		entry:    runbookBlocked,
 	},
 	{
 		name: "cron misses its ticks",
@@ -167,7 +166,7 @@ var incidents = []incident{
 		noLog:   "no process runs the entry",
 		finding: `Cron entry invoices of pay has missed its ticks`,
 		metric:  positive(`latchkey_queue_missed_cron_entries{queue="pay"}`),
-		entry:   runbook.CronMissed,
+		entry:   runbookCronMissed,
 	},
 	{
 		name: "no candidate is healthy",
@@ -179,7 +178,7 @@ var incidents = []incident{
 		log: `msg="health check failed.* election=scheduler .*database is down`, recovery: `msg="health check passed`,
 		finding: `Election scheduler has no leader and 2 unhealthy candidates.*database is down`,
 		metric:  positive(`latchkey_election_leaderless{name="scheduler"}`),
-		entry:   runbook.ElectionLeaderless,
+		entry:   runbookElectionLeaderless,
 	},
 	{
 		name: "the only candidate crashes",
@@ -192,7 +191,7 @@ var incidents = []incident{
 		noLog:   "the process is gone",
 		finding: `Election scheduler lost its leader .* and has no candidate`,
 		metric:  positive(`latchkey_election_leaderless{name="scheduler"}`),
-		entry:   runbook.ElectionLeaderless,
+		entry:   runbookElectionLeaderless,
 	},
 	{
 		name: "each leader fails after eight seconds",
@@ -203,7 +202,7 @@ var incidents = []incident{
 		noLog:   "Run returns the error",
 		finding: `Election scheduler has leaders that keep failing.*database is down`,
 		metric:  positive(`latchkey_election_leaderless{name="scheduler"}`),
-		entry:   runbook.ElectionLeaderless,
+		entry:   runbookElectionLeaderless,
 	},
 	{
 		name: "no instance is healthy",
@@ -215,7 +214,7 @@ var incidents = []incident{
 		log: `msg="health check failed.* service=mail .*database is down`, recovery: `msg="health check passed`,
 		finding: `Service mail has no instance up and 2 unhealthy instances.*database is down`,
 		metric:  positive(`latchkey_service_down{name="mail"}`),
-		entry:   runbook.ServiceEmpty,
+		entry:   runbookServiceEmpty,
 	},
 	{
 		name: "a lock is lost",
@@ -231,7 +230,7 @@ var incidents = []incident{
 		log:       `msg="lock was lost".* lock=db .*reason=deleted`,
 		noFinding: "in the store, a lost lock looks like a released one",
 		metric:    rises(`latchkey_client_losses_total{cause="deleted",name="",recipe="lock"}`),
-		entry:     runbook.HoldLost,
+		entry:     runbookHoldLost,
 	},
 	{
 		name: "the member is down",
@@ -242,7 +241,7 @@ var incidents = []incident{
 		log: `msg="cluster lost"`, recovery: `msg="cluster regained"`,
 		finding: `Member default does not respond`,
 		metric:  zero("up"),
-		entry:   runbook.MemberDown,
+		entry:   runbookMemberDown,
 	},
 	{
 		name: "the store is full",
@@ -254,7 +253,7 @@ var incidents = []incident{
 		log: `msg="cron entry is waiting".* queue=pay `, recovery: `msg="errors have stopped"`,
 		finding: `Alarm NOSPACE is raised`,
 		metric:  positive(`latchkey_alarms{alarm="NOSPACE"}`),
-		entry:   runbook.StoreFull,
+		entry:   runbookStoreFull,
 	},
 	{
 		name: "a prefix is full",
@@ -267,7 +266,7 @@ var incidents = []incident{
 		noLog:   "the writer gets the error, and work outside the prefix goes on",
 		finding: `Prefix blob/ uses 94% of its quota`,
 		metric:  positive(`latchkey_prefix_quota_used_bytes{prefix="blob/"}`),
-		entry:   runbook.PrefixFull,
+		entry:   runbookPrefixFull,
 	},
 }
 
@@ -354,7 +353,7 @@ func rises(series string) signal {
 }
 
 // requireAlert checks that a shipped alert uses the metric and links to the entry. The rules' own tests check when it fires.
-func requireAlert(t *testing.T, metric signal, entry runbook.Entry) {
+func requireAlert(t *testing.T, metric signal, entry runbookEntry) {
 	t.Helper()
 	files, err := filepath.Glob("../deploy/prometheus/*.yaml")
 	require.NoError(t, err)

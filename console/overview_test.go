@@ -18,7 +18,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/runbook"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
@@ -208,7 +207,7 @@ func TestHealthyNeedsEveryArea(t *testing.T) {
 		require.False(t, r.rank(false).Healthy)
 		require.Contains(t, r.rank(false).Findings[0].Text, skipped)
 		r.examined(skipped)
-		r.add(note, runbook.NotSeen, clusterSubject, "is old")
+		r.add(note, runbookNotSeen, clusterSubject, "is old")
 		require.True(t, r.rank(false).Healthy)
 	}
 }
@@ -216,7 +215,7 @@ func TestHealthyNeedsEveryArea(t *testing.T) {
 func TestManyWarningsDoNotHideWhatWasNotSeen(t *testing.T) {
 	var r report
 	for range findingsMax + 3 {
-		r.add(warning, runbook.SlowMember, clusterSubject, "is slow")
+		r.add(warning, runbookSlowMember, clusterSubject, "is slow")
 	}
 	v := r.rank(false)
 	require.Equal(t, 3, v.More)

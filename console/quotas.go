@@ -1,9 +1,6 @@
 package console
 
-import (
-	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/runbook"
-)
+import "github.com/latchkey-go/latchkey/client"
 
 // The shares of a prefix's limit, in percent, from which the overview warns, and from which producers stop.
 const (
@@ -38,11 +35,11 @@ func (c clusterPage) QuotaRows() []quotaRow {
 func (r *report) addQuotas(c clusterPage) {
 	page := link("cluster") + "#quotas"
 	if c.QuotasErr != nil {
-		r.explain(unseen, runbook.NotSeen, subject{"Quotas of prefixes", page}, c.QuotasErr.Error(), "cannot be read")
+		r.explain(unseen, runbookNotSeen, subject{"Quotas of prefixes", page}, c.QuotasErr.Error(), "cannot be read")
 	}
 	for _, q := range c.QuotaRows() {
 		if q.Level != note {
-			r.add(q.Level, runbook.PrefixFull, subject{"Prefix " + q.Prefix, page},
+			r.add(q.Level, runbookPrefixFull, subject{"Prefix " + q.Prefix, page},
 				"uses %d%% of its quota of %s, and producers stop at %d%%: delete keys there or raise its quota", q.Percent, size(q.Limit), prefixCritical)
 		}
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/latchkey-go/latchkey/internal/runbook"
 )
 
 // findingsMax is how many findings of one level the overview shows before it is asked for all.
@@ -34,7 +32,7 @@ type subject struct{ Name, Link string }
 type finding struct {
 	subject
 	Level  level
-	Entry  runbook.Entry
+	Entry  runbookEntry
 	Text   string
 	Detail string // an error
 }
@@ -58,12 +56,12 @@ type report struct {
 	done     []area
 }
 
-func (r *report) add(l level, e runbook.Entry, s subject, format string, args ...any) {
+func (r *report) add(l level, e runbookEntry, s subject, format string, args ...any) {
 	r.explain(l, e, s, "", format, args...)
 }
 
 // explain is add with the text of an error.
-func (r *report) explain(l level, e runbook.Entry, s subject, detail, format string, args ...any) {
+func (r *report) explain(l level, e runbookEntry, s subject, detail, format string, args ...any) {
 	r.findings = append(r.findings, finding{s, l, e, fmt.Sprintf(format, args...), detail})
 }
 
@@ -88,7 +86,7 @@ func (r *report) rank(all bool) verdict {
 		}
 	}
 	if len(missing) > 0 {
-		findings = append(findings, finding{subject: clusterSubject, Level: unseen, Entry: runbook.NotSeen, Text: "was not read for " + strings.Join(missing, ", ")})
+		findings = append(findings, finding{subject: clusterSubject, Level: unseen, Entry: runbookNotSeen, Text: "was not read for " + strings.Join(missing, ", ")})
 	}
 	slices.SortStableFunc(findings, func(a, b finding) int { return cmp.Compare(a.Level, b.Level) })
 	var out verdict
