@@ -11,7 +11,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/etcddir"
 )
 
 // converting is where a directory of etcdutl is while it is converted.
@@ -25,7 +24,7 @@ func exists(path string) bool {
 // convertEtcdutlRestore turns a directory of `etcdutl snapshot restore` into a member's, and leaves any other alone. The
 // original is renamed first and removed last, so a start after a crash at any point finishes the conversion.
 func convertEtcdutlRestore(l layout, founders Founders, log *slog.Logger) error {
-	if _, err := etcddir.Read(l.member()); err == nil {
+	if _, err := readEtcdutlWAL(l.member()); err == nil {
 		if err := os.Rename(l.member(), l.converting()); err != nil {
 			return err
 		}
@@ -46,7 +45,7 @@ func convertEtcdutlRestore(l layout, founders Founders, log *slog.Logger) error 
 }
 
 func importEtcdutlRestore(l layout, founders Founders) (Restored, error) {
-	cluster, err := etcddir.Read(l.converting())
+	cluster, err := readEtcdutlWAL(l.converting())
 	if err != nil {
 		return Restored{}, err
 	}
@@ -86,6 +85,6 @@ func HasMember(dir string) bool { return exists(layout{root: dir}.member()) }
 // IsUsable reports whether the member in dir is Latchkey's or can be converted, unlike one on which etcd has run.
 func IsUsable(dir string) bool {
 	l := layout{root: dir}
-	_, err := etcddir.Read(l.member())
+	_, err := readEtcdutlWAL(l.member())
 	return err == nil || exists(l.lock())
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/etcddir"
 )
 
 // examiner collects findings. The worst condition stays.
@@ -108,7 +107,7 @@ func (x *examiner) restoredByEtcdutl() bool {
 	if !exists(dir) {
 		dir = x.l.converting()
 	}
-	cluster, err := etcddir.Read(dir)
+	cluster, err := readEtcdutlWAL(dir)
 	if err != nil {
 		return false
 	}

@@ -1,4 +1,4 @@
-package etcddir
+package datadir
 
 import (
 	"encoding/binary"
@@ -13,20 +13,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// segment writes records as etcd does. The module interop checks the reader against the real etcdutl.
-type segment struct {
+// etcdSegment writes records as etcd does. The module interop checks the reader against the real etcdutl.
+type etcdSegment struct {
 	t   *testing.T
 	b   []byte
 	sum uint32
 }
 
-func (s segment) marshal(m proto.Message) []byte {
+func (s etcdSegment) marshal(m proto.Message) []byte {
 	data, err := proto.Marshal(m)
 	require.NoError(s.t, err)
 	return data
 }
 
-func (s segment) with(kind uint64, m proto.Message) segment {
+func (s etcdSegment) with(kind uint64, m proto.Message) etcdSegment {
 	data := s.marshal(m)
 	s.sum = crc32.Update(s.sum, crc32.MakeTable(crc32.Castagnoli), data)
 	record := protowire.AppendVarint([]byte{1 << 3}, kind)
@@ -41,27 +41,27 @@ func (s segment) with(kind uint64, m proto.Message) segment {
 }
 
 func TestOnlyAnUnusedRestoreIsRecognised(t *testing.T) {
-	s := segment{t: t}
+	s := etcdSegment{t: t}
 	change := s.marshal(&raftpb.ConfChange{Context: []byte(`{"id":7,"name":"a","peerURLs":["http://a:1"]}`)})
-	nameless := s.with(recordMetadata, &pb.Metadata{NodeID: new(uint64(7)), ClusterID: new(uint64(9))})
-	restored := nameless.with(recordEntry, &raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(1)), Data: change})
+	nameless := s.with(etcdRecordMetadata, &pb.Metadata{NodeID: new(uint64(7)), ClusterID: new(uint64(9))})
+	restored := nameless.with(etcdRecordEntry, &raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(1)), Data: change})
 
-	got, err := parse(slices.Concat(restored.b, make([]byte, 64)))
+	got, err := parseEtcdutlWAL(slices.Concat(restored.b, make([]byte, 64)))
 	require.NoError(t, err)
-	a := Member{ID: 7, Name: "a", PeerURLs: []string{"http://a:1"}}
-	require.Equal(t, Restored{ClusterID: 9, Self: a, Members: []Member{a}}, got)
+	a := etcdMember{ID: 7, Name: "a", PeerURLs: []string{"http://a:1"}}
+	require.Equal(t, etcdCluster{ClusterID: 9, Self: a, Members: []etcdMember{a}}, got)
 
 	flipped := slices.Clone(restored.b)
 	flipped[len(flipped)-12] ^= 1
 	for name, wal := range map[string][]byte{
-		"an election": restored.with(recordState, &raftpb.HardState{Term: new(uint64(2))}).b,
-		"a write":     restored.with(recordEntry, &raftpb.Entry{Term: new(uint64(1)), Data: []byte("put")}).b,
+		"an election": restored.with(etcdRecordState, &raftpb.HardState{Term: new(uint64(2))}).b,
+		"a write":     restored.with(etcdRecordEntry, &raftpb.Entry{Term: new(uint64(1)), Data: []byte("put")}).b,
 		"no member":   nameless.b,
 		"truncated":   restored.b[:len(restored.b)-9],
 		"flipped bit": flipped,
 		"empty":       nil,
 	} {
-		_, err := parse(wal)
+		_, err := parseEtcdutlWAL(wal)
 		require.Error(t, err, name)
 	}
 }
