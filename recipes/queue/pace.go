@@ -11,15 +11,13 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
-// pace is the token bucket that carries a rate from one call of Receive or Jobs to the next. A nil pace has no limit. It is
-// safe for concurrent use.
+// pace carries a rate from one call of Receive or Jobs to the next. A nil pace has no limit. It is safe for concurrent use.
 type pace struct {
-	rate scheduler.Rate
+	created time.Time // the bucket's time zero
 
 	mu      sync.Mutex // protects what follows
-	tokens  float64
-	taken   int // tokens of calls that wait for jobs; they count against the burst
-	at      time.Time
+	bucket  scheduler.Bucket
+	taken   int           // tokens of calls that wait for jobs; they stay in the bucket, and so count against the burst
 	settled chan struct{} // closed and replaced by settle
 }
 
@@ -31,14 +29,14 @@ func (q *core) holdPace(r scheduler.Rate) (_ *pace, release func()) {
 	return shared.NewRef(q.store.Client, r, shared.Config[pace]{
 		Idle: timeFor(float64(r.Burst), r),
 		New: func() *pace {
-			return &pace{rate: r, tokens: float64(r.Burst), at: time.Now(), settled: make(chan struct{})}
+			return &pace{created: time.Now(), bucket: scheduler.NewBucket(r), settled: make(chan struct{})}
 		},
 	}).Hold()
 }
 
 // timeFor returns how long a rate takes to yield so many tokens, rounded up.
 func timeFor(tokens float64, r scheduler.Rate) time.Duration {
-	return time.Duration(min(tokens/r.PerSecond*float64(time.Second), float64(forever.Duration))) + 1
+	return time.Duration(min(r.MillisFor(tokens)*float64(time.Millisecond), float64(forever.Duration))) + 1
 }
 
 // take waits for a token, and takes up to n. settle must follow a success.
@@ -71,14 +69,14 @@ func (p *pace) await(ctx context.Context) error {
 func (p *pace) tryTake(n int) (taken int, wait time.Duration, settled <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.refillLocked()
-	taken = min(n, int(p.tokens))
-	p.tokens -= float64(taken)
+	free := p.refillLocked()
+	taken = min(n, int(free))
+	free -= float64(taken)
 	p.taken += taken
-	if p.taken == p.rate.Burst {
+	if p.taken == p.bucket.Rate().Burst {
 		return taken, forever.Duration, p.settled
 	}
-	return taken, timeFor(1-p.tokens, p.rate), p.settled
+	return taken, timeFor(1-free, p.bucket.Rate()), p.settled
 }
 
 // settle puts back the tokens that were taken, and counts the jobs that were delivered.
@@ -88,15 +86,15 @@ func (p *pace) settle(taken, delivered int) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.refillLocked()
 	p.taken -= taken
-	p.tokens = max(0, p.tokens+float64(taken-delivered))
+	free := p.refillLocked()
+	p.bucket.Take(min(float64(delivered), free))
 	close(p.settled)
 	p.settled = make(chan struct{})
 }
 
-func (p *pace) refillLocked() {
-	now := time.Now()
-	p.tokens = min(p.tokens+now.Sub(p.at).Seconds()*p.rate.PerSecond, float64(p.rate.Burst-p.taken))
-	p.at = now
+// refillLocked refills the bucket, and returns its tokens that no call has taken.
+func (p *pace) refillLocked() (free float64) {
+	p.bucket.Refill(float64(time.Since(p.created)) / float64(time.Millisecond))
+	return p.bucket.Tokens() - float64(p.taken)
 }

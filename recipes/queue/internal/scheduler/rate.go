@@ -14,36 +14,6 @@ const (
 	skewMax    = 3_600_000 // a time in RateTimeKey that is further ahead is ignored
 )
 
-// Rate is a limit on starts. The zero value is no limit.
-type Rate struct {
-	PerSecond float64
-	Burst     int
-}
-
-// bucket is a token bucket.
-type bucket struct {
-	rate   Rate
-	tokens float64
-	at     int64 // see clock.elapsed
-}
-
-func (b *bucket) limited() bool { return b.rate.PerSecond > 0 }
-
-func (b *bucket) empty() bool { return b.limited() && b.tokens < 1 }
-
-// over returns the starts that the rate allows in a period.
-func (b *bucket) over(ms int64) float64 { return float64(ms) * b.rate.PerSecond / 1000 }
-
-func (b *bucket) refill(elapsed int64) {
-	b.tokens, b.at = min(float64(b.rate.Burst), b.tokens+b.over(elapsed-b.at)), elapsed
-}
-
-func (b *bucket) wake(a *alarm) {
-	if b.empty() {
-		a.in(int64(math.Ceil(min(math.MaxInt32, (1-b.tokens)*1000/b.rate.PerSecond))))
-	}
-}
-
 // rates limits the starts of a worker and of the fleet.
 //
 // The fleet's bucket is RateKey, which has the tokens that its last writer left. A worker refills its copy from the moment
@@ -52,7 +22,7 @@ func (b *bucket) wake(a *alarm) {
 type rates struct {
 	clock      *clock
 	out        *outbox
-	own, fleet bucket
+	own, fleet Bucket // their time is clock.elapsed
 
 	mod      int64     // of RateKey
 	changed  bool      // RateKey has changed since the last step
@@ -66,24 +36,26 @@ type rates struct {
 }
 
 func newRates(own, fleet Rate, c *clock, out *outbox) rates {
-	return rates{clock: c, out: out, own: bucket{rate: own, tokens: float64(own.Burst)}, fleet: bucket{rate: fleet, tokens: float64(fleet.Burst)}}
+	return rates{clock: c, out: out, own: NewBucket(own), fleet: NewBucket(fleet)}
 }
 
 func (r *rates) refill() {
 	elapsed := r.clock.elapsed
 	if r.changed {
-		r.fleet.at, r.changed = elapsed, false
+		r.fleet.at = float64(elapsed)
+		r.changed = false
 		if written, err := strconv.ParseInt(string(r.stamp.Value), 10, 64); err == nil && r.stamp.Mod == r.mod {
-			if r.skew = max(0, written-r.clock.now); r.skew > skewMax {
+			r.skew = max(0, written-r.clock.now)
+			if r.skew > skewMax {
 				r.skew = 0
 			}
 			if r.stamp.Mod <= r.joinedAt {
-				r.fleet.at -= max(0, r.clock.now-written)
+				r.fleet.at -= float64(max(0, r.clock.now-written))
 			}
 		}
 	}
-	r.own.refill(elapsed)
-	r.fleet.refill(elapsed)
+	r.own.Refill(float64(elapsed))
+	r.fleet.Refill(float64(elapsed))
 	if r.drawnAt < 0 {
 		r.drawnAt = elapsed
 	}
@@ -98,7 +70,7 @@ func (r *rates) allow() bool {
 		return false
 	}
 	if r.own.limited() {
-		r.own.tokens--
+		r.own.Take(1)
 	}
 	r.permits = max(0, r.permits-1)
 	return true
@@ -139,13 +111,23 @@ func (r *rates) drawable() int {
 	return int(max(r.fleet.tokens, min(prefetchMax, r.fleet.over(drawFor))))
 }
 
+// needsPermits reports whether only the fleet's limit prevents a start, and no request for permits is in flight.
+func (r *rates) needsPermits() bool {
+	if !r.fleet.limited() || r.drawing {
+		return false
+	}
+	return r.permits == 0 && !r.own.empty()
+}
+
 // draw asks for up to n of the fleet's starts. If the response is lost, the resent request fails and they go unused.
 func (r *rates) draw(n int) {
-	if n = min(n, r.drawable()); !r.fleet.limited() || r.drawing || r.permits > 0 || n < 1 || r.own.empty() {
+	n = min(n, r.drawable())
+	if n < 1 || !r.needsPermits() {
 		return
 	}
 	r.drawing = true
-	left, sent := r.fleet.tokens-float64(n), r.clock.elapsed
+	left := r.fleet.tokens - float64(n)
+	sent := r.clock.elapsed
 	t := schema.Txn{
 		If: []schema.Compare{schema.ModIs(schema.RateKey, r.mod)},
 		Then: []schema.Op{
@@ -155,7 +137,8 @@ func (r *rates) draw(n int) {
 		Else: []schema.Op{schema.Get(schema.RateKey)},
 	}
 	r.out.send(&Request{Txn: t, done: func(resp *schema.Response) {
-		if r.drawing = false; !resp.Succeeded {
+		r.drawing = false
+		if !resp.Succeeded {
 			kv := resp.Results[0].First()
 			if kv.Create == 0 {
 				r.mod = 0
@@ -163,9 +146,13 @@ func (r *rates) draw(n int) {
 			r.noteBucket(kv)
 			return
 		}
-		r.permits, r.drawnAt = n, -1
+		r.permits = n
+		r.drawnAt = -1
 		if resp.Revision >= r.mod {
-			r.mod, r.fleet.tokens, r.fleet.at, r.changed = resp.Revision, left, sent, false
+			r.mod = resp.Revision
+			r.fleet.tokens = left
+			r.fleet.at = float64(sent)
+			r.changed = false
 		}
 	}})
 }
@@ -180,5 +167,7 @@ func (r *rates) noteBucket(kv schema.KV) {
 		tokens = 0
 	}
 	// The debt of a worker with a higher limit stops this one for at most a second.
-	r.mod, r.fleet.tokens, r.changed = kv.Mod, max(tokens, -r.fleet.rate.PerSecond), true
+	r.fleet.tokens = max(tokens, -r.fleet.rate.PerSecond)
+	r.mod = kv.Mod
+	r.changed = true
 }
