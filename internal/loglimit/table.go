@@ -1,4 +1,6 @@
-// Package loglimit limits the warnings and errors of one client. Records are alike if they have the same message and
+// Package loglimit keeps repeated records from flooding a log. A [Throttle] limits a single log statement.
+//
+// A [Table] limits the warnings and errors of one client. Records are alike if they have the same message and
 // subject; the subject is the attributes that their logger got from With, such as the name of a queue.
 //
 //	first record ─► logged at once

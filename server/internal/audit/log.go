@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 )
 
 // reportInterval is the time between two lines of the member's log about lines that could not be written here.
@@ -32,10 +34,10 @@ type Log struct {
 	cfg    Config
 	failed atomic.Int64
 
-	mu       sync.Mutex // protects the rest
-	file     *os.File
-	torn     bool // the file ends in the middle of a line
-	reported time.Time
+	mu         sync.Mutex // protects the rest
+	file       *os.File
+	torn       bool // the file ends in the middle of a line
+	failureLog loglimit.Throttle
 }
 
 // Open opens the file.
@@ -110,8 +112,7 @@ func (l *Log) write(e entry) {
 		return
 	}
 	l.failed.Add(1)
-	if now := time.Now(); now.Sub(l.reported) > reportInterval {
-		l.reported = now
+	if l.failureLog.Allow(time.Now(), reportInterval) {
 		l.cfg.Logger.Error("cannot write to the audit log", "lines", l.failed.Load(), "err", err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -89,11 +90,11 @@ type revisionSample struct {
 // member has ended.
 func (c *Cluster) checkRevisions() {
 	var last revisionSample
-	var warned time.Time
+	var throttle loglimit.Throttle
 	for {
 		now := revisionSample{at: time.Now(), revision: c.cfg.Store.Revision()}
-		if warning := revisionWarning(last, now); warning != "" && now.at.Sub(warned) >= revisionWarningInterval {
-			warned = now.at
+		warning := revisionWarning(last, now)
+		if warning != "" && throttle.Allow(now.at, revisionWarningInterval) {
 			c.log.Warn(warning, "revision", now.revision, "clock", datadir.ClockRevision(now.revision, now.at))
 		}
 		last = now

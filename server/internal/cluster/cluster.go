@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
@@ -115,7 +116,7 @@ type Cluster struct {
 	undecided        undecided
 	lost             sync.Once
 	candidate        identity.ID // what this member proposes if its cluster has no identity
-	foreignLogged    atomic.Pointer[time.Time]
+	foreignLog       loglimit.Throttle
 
 	unknown    chan uint64 // capacity 1: an unknown peer has connected
 	mismatched chan uint64 // capacity 1: a peer's message had another identity

@@ -123,8 +123,7 @@ func (c *Cluster) meet(other identity.View) error {
 }
 
 func (c *Cluster) logForeign(reason error) {
-	now, last := time.Now(), c.foreignLogged.Load()
-	if (last == nil || now.Sub(*last) >= foreignLogInterval) && c.foreignLogged.CompareAndSwap(last, &now) {
+	if c.foreignLog.Allow(time.Now(), foreignLogInterval) {
 		c.log.Error("refusing a member of another cluster", "reason", reason)
 	}
 }

@@ -124,10 +124,9 @@ func (g *Gate) finish(c *conn, err error) {
 	g.stats.Failed++
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, context.Canceled): // a port probe, or shutdown
-	case time.Since(g.failed) < failureInterval:
-		g.unreported++
-	default:
-		g.failed = time.Now()
+	case g.handshakeLog.Allow(time.Now(), failureInterval):
 		g.log.Warn("a client's TLS handshake failed", "from", c.RemoteAddr().String(), "err", err)
+	default:
+		g.unreported++
 	}
 }

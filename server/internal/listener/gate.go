@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/server/internal/admit"
 )
 
@@ -67,9 +68,10 @@ type Gate struct {
 	reserved   list.List // of *slot: root's beyond the limits
 	refusing   int       // slots with a refusal
 	handshakes []*conn   // in progress, oldest first
-	reported   time.Time
-	unreported uint64
-	failed     time.Time // when a failed handshake was logged
+
+	refusalLog   loglimit.Throttle
+	handshakeLog loglimit.Throttle
+	unreported   uint64 // lines that either throttle has suppressed since the last one of refusalLog
 }
 
 // New makes a gate; a nil log discards.
@@ -273,13 +275,12 @@ func (s *slot) uncount() {
 
 // report logs, but not for every connection of a flood. mu is held.
 func (g *Gate) report(message string, host netip.Addr, limit int) {
-	now := time.Now()
-	if now.Sub(g.reported) < reportInterval {
+	if !g.refusalLog.Allow(time.Now(), reportInterval) {
 		g.unreported++
 		return
 	}
 	g.log.Warn(message, "host", host, "limit", limit, "suppressed", g.unreported)
-	g.reported, g.unreported = now, 0
+	g.unreported = 0
 }
 
 // hostOf is the address that connections are counted for; the zero one if they are not.

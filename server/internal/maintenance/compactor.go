@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -65,10 +66,10 @@ type CompactorConfig struct {
 // Compactor proposes compactions. Only the Checkpointer's goroutine calls it.
 type Compactor struct {
 	cfg       CompactorConfig
-	samples   []sample  // ascending; of the last period, at most samplesMax
-	retained  int64     // how far the retention alone allowed the last target to go
-	compacted sample    // the compact revision, and when it was first seen
-	warned    time.Time // when compaction against the retention was last logged
+	samples   []sample // ascending; of the last period, at most samplesMax
+	retained  int64    // how far the retention alone allowed the last target to go
+	compacted sample   // the compact revision, and when it was first seen
+	earlyLog  loglimit.Throttle
 }
 
 // NewCompactor returns a Compactor.
@@ -79,10 +80,9 @@ const earlyCompactionLogInterval = time.Hour
 
 // warnIfEarly logs a compaction that drops history which the retention would keep.
 func (c *Compactor) warnIfEarly(now time.Time, target int64) {
-	if target <= c.retained || !c.warned.IsZero() && now.Sub(c.warned) < earlyCompactionLogInterval {
+	if target <= c.retained || !c.earlyLog.Allow(now, earlyCompactionLogInterval) {
 		return
 	}
-	c.warned = now
 	c.cfg.Logger.Warn("history is compacted earlier than auto-compaction-retention asks, for lack of space; "+
 		"raise history-bytes and quota-backend-bytes to keep more", "revision", target, "history-bytes", c.cfg.HistoryBytes)
 }

@@ -1,14 +1,18 @@
 package maintenance
 
-import "time"
+import (
+	"time"
+
+	"github.com/latchkey-go/latchkey/internal/loglimit"
+)
 
 // refusalLogInterval is the least time between two lines about refused writes.
 const refusalLogInterval = time.Minute
 
-// refusalLog describes the last line about refused writes.
+// refusalLog limits the lines about refused writes.
 type refusalLog struct {
-	count int64 // state.Counts.QuotaRefusals
-	at    time.Time
+	count    int64 // state.Counts.QuotaRefusals at the last line
+	throttle loglimit.Throttle
 }
 
 // logRefusals reports the writes that the quotas of prefixes have refused. They raise no alarm, and etcd's clients do not
@@ -19,11 +23,11 @@ func (q *Quota) logRefusals(now time.Time) {
 		q.logged.count = 0
 	}
 	unlogged := counts.QuotaRefusals - q.logged.count
-	if unlogged == 0 || now.Sub(q.logged.at) < refusalLogInterval {
+	if unlogged == 0 || !q.logged.throttle.Allow(now, refusalLogInterval) {
 		return
 	}
 	last := counts.LastRefusing
 	q.cfg.Logger.Warn("refused a write past the quota of a prefix; see latchkey quota list",
 		"prefix", last.Prefix, "used", last.Used, "limit", last.Limit, "suppressed", unlogged-1)
-	q.logged = refusalLog{count: counts.QuotaRefusals, at: now}
+	q.logged.count = counts.QuotaRefusals
 }
