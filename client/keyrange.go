@@ -1,7 +1,9 @@
 package client
 
+import "github.com/latchkey-go/latchkey/internal/keyrange"
+
 // noEnd as a range's end means that the range has none, in the wire protocol as here.
-const noEnd = "\x00"
+const noEnd = keyrange.NoEnd
 
 // keyRange is a key, or a range of keys, as the caller names them: without the namespace.
 type keyRange struct {
@@ -21,7 +23,7 @@ func (r keyRange) in(ns string) keyRange {
 	switch r.end {
 	case "":
 	case noEnd:
-		out.end = prefixEnd(ns)
+		out.end = keyrange.PrefixEnd(ns)
 	default:
 		out.end = ns + r.end
 	}
@@ -40,16 +42,8 @@ func (r keyRange) holds(key string) bool {
 }
 
 // prefixRange returns the range of all keys that start with prefix.
-func prefixRange(prefix string) keyRange { return keyRange{key: prefix, end: prefixEnd(prefix)} }
-
-// prefixEnd returns the first key behind all those with the prefix, or noEnd when there is none such.
-func prefixEnd(prefix string) string {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			return prefix[:i] + string([]byte{prefix[i] + 1})
-		}
-	}
-	return noEnd
+func prefixRange(prefix string) keyRange {
+	return keyRange{key: prefix, end: keyrange.PrefixEnd(prefix)}
 }
 
 // afterKey returns the first possible key behind key.

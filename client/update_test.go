@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 // add1 adds one to a decimal number.
@@ -118,7 +120,7 @@ func TestExactlyOnce(t *testing.T) {
 				// The marker goes on being of use.
 				require.NoError(t, cl.Update(ctx, add1, ExactlyOnce()))
 				require.Equal(t, "2", fake.value("n"))
-				require.Len(t, fake.store.at(1<<40, []byte(markerPrefix), []byte(prefixEnd(markerPrefix))), 1)
+				require.Len(t, fake.store.at(1<<40, []byte(markerPrefix), []byte(keyrange.PrefixEnd(markerPrefix))), 1)
 			})
 		})
 	}

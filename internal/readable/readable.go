@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 // Span is the keys from From up to End, without End. An empty End means no upper limit.
@@ -17,10 +18,8 @@ type Span struct{ From, End string }
 
 // Prefix returns the span of the keys that start with prefix.
 func Prefix(prefix string) Span {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			return Span{prefix, prefix[:i] + string([]byte{prefix[i] + 1})}
-		}
+	if end := keyrange.PrefixEnd(prefix); end != keyrange.NoEnd {
+		return Span{From: prefix, End: end}
 	}
 	return Span{From: prefix}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 const pageKeys = 512
@@ -25,7 +26,7 @@ var bulk = regexp.MustCompile(`^(.*?/)??(q/.+?/[ijkmpruwx]/|topic/[^:]+:log/)`)
 func Services(ctx context.Context, c *client.Client, prefix string) ([]string, error) {
 	names := make(map[string]bool)
 	for from, limit := prefix, int64(pageKeys); ; {
-		res, err := c.Get(ctx, from, untilEndOf(prefix), client.Limit(limit))
+		res, err := c.Get(ctx, from, client.Range(keyrange.PrefixEnd(prefix)), client.Limit(limit))
 		if errors.Is(err, client.ErrTooLarge) && limit > 1 {
 			limit /= 8
 			continue
@@ -43,7 +44,7 @@ func Services(ctx context.Context, c *client.Client, prefix string) ([]string, e
 			return slices.Sorted(maps.Keys(names)), nil
 		}
 		if _, ok := serviceOf(res.KVs[len(res.KVs)-1]); !ok && bulk.MatchString(from) {
-			from = strings.TrimSuffix(bulk.FindString(from), "/") + "0" // '0' follows '/'
+			from = keyrange.PrefixEnd(bulk.FindString(from))
 		}
 		if limit = min(8*limit, pageKeys); !strings.HasPrefix(from, prefix) {
 			return slices.Sorted(maps.Keys(names)), nil
@@ -61,14 +62,4 @@ func serviceOf(kv client.KV) (name string, ok bool) {
 	r, err := decodeRecord(kv.Value)
 	candidate := kv.Lease != 0 && id == kv.Lease.String() && r.Metadata == nil // of an election, whose value has an address
 	return name, err == nil && !candidate && checkService(name) == nil && checkID(id) == nil
-}
-
-// untilEndOf returns the range from a key to the end of a prefix.
-func untilEndOf(prefix string) client.RangeOption {
-	for end := []byte(prefix); len(end) > 0; end = end[:len(end)-1] {
-		if end[len(end)-1]++; end[len(end)-1] != 0 {
-			return client.Range(string(end))
-		}
-	}
-	return client.FromKey()
 }

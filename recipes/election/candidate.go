@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
@@ -84,9 +85,9 @@ func (k keys) requests(term fence.Token) string {
 }
 
 // all spans everything that says who leads, for one watch. It can have unrelated keys too.
-// ('.' comes right before '/', and that right before '0'.)
+// ('.' comes right before '/'.)
 func (k keys) all() (from string, to client.RangeOption) {
-	return k.next(), client.Range(string(k) + "0")
+	return k.next(), client.Range(keyrange.PrefixEnd(k.candidates()))
 }
 
 // candidateID returns the last part of a candidate's key; ok is false for any

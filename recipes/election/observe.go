@@ -7,9 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -237,7 +237,7 @@ func (e *Election[T]) readAt(ctx context.Context, rev client.Revision, prefixes 
 			if !page.More {
 				break
 			}
-			from, to := page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(strings.TrimSuffix(prefixes[i], "/")+"0")
+			from, to := page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(keyrange.PrefixEnd(prefixes[i]))
 			if page, err = e.client.Get(ctx, from, to, client.Limit(pageKeys), client.AtRevision(all.Revision)); err != nil {
 				return nil, err
 			}

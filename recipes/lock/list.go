@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
@@ -77,7 +78,7 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 		if !page.More {
 			return queues, rev, nil
 		}
-		key, end = page.KVs[len(page.KVs)-1].Key+"\x00", prefixEnd(prefix)
+		key, end = page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(keyrange.PrefixEnd(prefix))
 	}
 }
 
@@ -112,14 +113,4 @@ func listed(kv client.KV) (name string, c Contender, ok bool) {
 	// A lock may have a name such as "x.prio" too. Then its value has an owner, or is empty.
 	helper := naming.IsHelperKey(kv.Key) && c.Owner == "" && len(kv.Value) > 0
 	return kv.Key[:i], c, !helper
-}
-
-// prefixEnd returns the range from a key on to the end of the prefix.
-func prefixEnd(prefix string) client.RangeOption {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			return client.Range(prefix[:i] + string([]byte{prefix[i] + 1}))
-		}
-	}
-	return client.FromKey()
 }

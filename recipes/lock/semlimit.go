@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
@@ -24,7 +25,8 @@ func (s *Semaphore) onRelease(c *leasedkey.Claim) []client.Op {
 	key := c.Key(0)
 	last := []client.Compare{
 		// Keys without a lease are no contenders.
-		client.Lease(s.prefix(), client.Range(key)).Equal(0), client.Lease(key+"\x00", client.Range(s.Name()+"0")).Equal(0),
+		client.Lease(s.prefix(), client.Range(key)).Equal(0),
+		client.Lease(key+"\x00", client.Range(keyrange.PrefixEnd(s.prefix()))).Equal(0),
 		client.Value(s.limitKey()).Equal(limitRecord{Limit: s.limit}.encode()),
 	}
 	return []client.Op{client.OpTxn(last, []client.Op{client.OpDelete(s.limitKey())}, nil)}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -16,7 +17,7 @@ import (
 func List(ctx context.Context, c *client.Client) ([]string, error) {
 	var names []string
 	for from, more := store.Prefix, true; more; {
-		res, err := c.Get(ctx, from, client.Range(schema.PrefixEnd(store.Prefix)), client.KeysOnly(), client.Limit(store.PageSize))
+		res, err := c.Get(ctx, from, client.Range(keyrange.PrefixEnd(store.Prefix)), client.KeysOnly(), client.Limit(store.PageSize))
 		if err != nil {
 			return nil, fmt.Errorf("list queues: %w", err)
 		}
@@ -27,7 +28,7 @@ func List(ctx context.Context, c *client.Client) ([]string, error) {
 			}
 			from = kv.Key + "\x00"
 			if ok && (rest >= schema.ConfigKey || !strings.HasPrefix(rest, schema.ManagePrefix)) {
-				from = schema.PrefixEnd(store.Prefix + name + "/" + rest[:2]) // skip the rest of the section
+				from = keyrange.PrefixEnd(store.Prefix + name + "/" + rest[:2]) // skip the rest of the section
 			}
 		}
 		more = res.More

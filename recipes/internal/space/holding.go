@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 )
 
@@ -138,10 +139,9 @@ func (c contents) addPage(ctx context.Context, h *holding) (unread int64, _ erro
 		h.pager = paging.New(pageKeysMax)
 		h.from = h.left[0]
 	}
-	end := []byte(h.left[0])
-	end[len(end)-1]++ // prefixes end in a separator
+	end := keyrange.PrefixEnd(h.left[0])
 	kvs, err := h.pager.Read(ctx, func(keys int) ([]client.KV, error) {
-		page, err := c.page(ctx, h.from, string(end), keys)
+		page, err := c.page(ctx, h.from, end, keys)
 		if err != nil {
 			return nil, err
 		}

@@ -1,7 +1,6 @@
 package contention
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -254,12 +254,8 @@ func firstOf(prefix []byte) *pb.RangeRequest {
 	}
 }
 
-// endOf returns the key behind all that begin with prefix, which ends in "/".
-func endOf(prefix []byte) []byte {
-	end := bytes.Clone(prefix)
-	end[len(end)-1]++
-	return end
-}
+// endOf is keyrange.PrefixEnd for the fields of a request.
+func endOf(prefix []byte) []byte { return []byte(keyrange.PrefixEnd(string(prefix))) }
 
 func createdAt(key []byte, rev int64) *pb.Compare {
 	return &pb.Compare{

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -122,7 +123,7 @@ func (s *watchSink) successor(key string) int64 {
 	if slash < 0 || !s.shared || s.firstInLine == nil {
 		return 0
 	}
-	line := watch.Range{Start: key[:slash+1], End: key[:slash] + "0"}
+	line := watch.Range{Start: key[:slash+1], End: keyrange.PrefixEnd(key[:slash+1])}
 	if g := s.rights.guard; g != nil && g.enabled() && s.rights.still(g.backend.Auth(), line) != nil {
 		return 0
 	}

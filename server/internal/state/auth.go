@@ -7,6 +7,8 @@ import (
 
 	"github.com/tidwall/btree"
 	"go.etcd.io/etcd/api/v3/authpb"
+
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 const (
@@ -114,12 +116,8 @@ func spanOf(key, end []byte) span {
 
 // prefixSpan returns the keys that have a prefix.
 func prefixSpan(prefix string) span {
-	end := []byte(prefix)
-	for i := len(end) - 1; i >= 0; i-- {
-		if end[i] < 0xff {
-			end[i]++
-			return span{from: prefix, to: string(end[:i+1])}
-		}
+	if end := keyrange.PrefixEnd(prefix); end != keyrange.NoEnd {
+		return span{from: prefix, to: end}
 	}
 	return span{from: prefix}
 }

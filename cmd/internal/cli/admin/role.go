@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 func newRoleCommand(a *app) *cobra.Command {
@@ -233,7 +234,7 @@ func keysText(p client.Permission) string {
 		return "all keys"
 	case p.End == open:
 		return fmt.Sprintf("from %s on", cmdutil.Printable(p.Key))
-	case p.Key != "" && p.Key[len(p.Key)-1] < 0xff && p.End == p.Key[:len(p.Key)-1]+string([]byte{p.Key[len(p.Key)-1] + 1}):
+	case len(p.End) == len(p.Key) && p.End == keyrange.PrefixEnd(p.Key):
 		return fmt.Sprintf("%s... (prefix)", cmdutil.Printable(p.Key))
 	default:
 		return fmt.Sprintf("from %s to before %s", cmdutil.Printable(p.Key), cmdutil.Printable(p.End))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -125,7 +126,7 @@ func contendedNames(ctx context.Context, c *client.Client, prefix string, form *
 				continue
 			}
 			if start := backlog.FindString(kv.Key); start != "" {
-				from = start[:len(start)-1] + string(rune(start[len(start)-1]+1))
+				from = keyrange.PrefixEnd(start)
 				continue
 			}
 			from = kv.Key + "\x00"

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
@@ -41,7 +42,7 @@ func (k Keys) call(id string) string    { return string(k) + "call/" + id }
 func (k Keys) left(id string) string    { return string(k) + "left/" + id }
 func (k Keys) running(id string) string { return string(k) + "running/" + id }
 func (k Keys) server(id string) string  { return string(k) + "server/" + id }
-func (k Keys) end() string              { return string(k) + "server0" }
+func (k Keys) end() string              { return keyrange.PrefixEnd(k.server("")) }
 
 // Answer is a response, or the text of the handler's error, as it is stored.
 type Answer struct {

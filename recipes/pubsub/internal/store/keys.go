@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
@@ -78,7 +79,7 @@ func (k *Keys) Group(name string) GroupKeys {
 	p := k.Groups + name + "/"
 	return GroupKeys{
 		Name: k.GroupNames + name, Prefix: p, Cursors: p + "cursor/", DeadLetters: p + "dead/", Loss: p + "lost",
-		Members: p + "member/", Moved: p + "moved", Owners: p + "owner/", MembershipEnd: p + "owner0",
+		Members: p + "member/", Moved: p + "moved", Owners: p + "owner/", MembershipEnd: keyrange.PrefixEnd(p + "owner/"),
 	}
 }
 

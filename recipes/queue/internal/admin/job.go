@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -210,7 +211,7 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 
 // futureOf is the range of a shard's items that are due after now.
 func futureOf(n int, now int64) store.Range {
-	return store.Range{From: schema.DueKey(n, now+1, ""), End: schema.PrefixEnd(schema.DueOf(n))}
+	return store.Range{From: schema.DueKey(n, now+1, ""), End: keyrange.PrefixEnd(schema.DueOf(n))}
 }
 
 // rangesOf returns where the jobs in a state can be, in ascending order and without overlaps.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -124,7 +125,7 @@ func (c *census) take(ctx context.Context) (_ Stats, err error) {
 // readCounters reads the counters and the tallies, whose keys are adjacent.
 func (c *census) readCounters(ctx context.Context) error {
 	var reports []store.Report
-	for kv, err := range c.reader.Values(ctx, store.Range{From: schema.FailedPrefix, End: schema.PrefixEnd(schema.TallyPrefix)}) {
+	for kv, err := range c.reader.Values(ctx, store.Range{From: schema.FailedPrefix, End: keyrange.PrefixEnd(schema.TallyPrefix)}) {
 		var r store.Report
 		switch n := schema.Counted(kv.Key, kv.Version); {
 		case err != nil:

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -78,9 +79,9 @@ type pager struct {
 
 // next returns the read of the next page.
 func (p *pager) next(limit int64) schema.Op {
-	op := schema.Op{Kind: schema.OpGet, Key: p.horizon + "\x00", End: schema.PrefixEnd(p.prefix), Limit: limit}
+	op := schema.Op{Kind: schema.OpGet, Key: p.horizon + "\x00", End: keyrange.PrefixEnd(p.prefix), Limit: limit}
 	if len(p.window) > len(p.prefix) && strings.HasPrefix(p.horizon, p.window) {
-		op.End = schema.PrefixEnd(p.window)
+		op.End = keyrange.PrefixEnd(p.window)
 	}
 	return op
 }
@@ -99,7 +100,7 @@ func (p *pager) advance(op schema.Op, kvs []schema.KV) {
 		if p.pages++; p.pages > windowAfter {
 			p.window, p.widen = p.horizon[:n], 1
 		}
-	case op.End == schema.PrefixEnd(p.prefix):
+	case op.End == keyrange.PrefixEnd(p.prefix):
 		p.horizon, p.window, p.pages = end, "", 0
 	default:
 		p.window, p.widen = p.window[:max(0, len(p.window)-p.widen)], 2*p.widen

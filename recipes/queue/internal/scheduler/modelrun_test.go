@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -196,7 +197,7 @@ func (x *sim) run() {
 // checkEnd checks the final state.
 func (x *sim) checkEnd() {
 	if !x.settled() {
-		x.fail("not drained: items %v, %d packets", x.span(schema.ItemPrefix, schema.PrefixEnd(schema.ItemPrefix)), len(x.net))
+		x.fail("not drained: items %v, %d packets", x.span(schema.ItemPrefix, keyrange.PrefixEnd(schema.ItemPrefix)), len(x.net))
 		return
 	}
 	first := make(map[string]*schema.Item) // as each job was first written

@@ -6,6 +6,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -50,7 +51,7 @@ func (s *store) span(key, end string) []string {
 }
 
 func (s *store) list(prefix string) (out []schema.KV) {
-	for _, k := range s.span(prefix, schema.PrefixEnd(prefix)) {
+	for _, k := range s.span(prefix, keyrange.PrefixEnd(prefix)) {
 		out = append(out, s.m[k])
 	}
 	return out

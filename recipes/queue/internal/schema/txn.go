@@ -1,5 +1,7 @@
 package schema
 
+import "github.com/latchkey-go/latchkey/internal/keyrange"
+
 // Field is what a Compare looks at.
 type Field uint8
 
@@ -100,7 +102,7 @@ func Missing(key string) Compare { return CreateIs(key, 0) }
 func Get(key string) Op { return Op{Kind: OpGet, Key: key} }
 
 // GetAll reads the keys with a prefix.
-func GetAll(prefix string) Op { return Op{Kind: OpGet, Key: prefix, End: PrefixEnd(prefix)} }
+func GetAll(prefix string) Op { return Op{Kind: OpGet, Key: prefix, End: keyrange.PrefixEnd(prefix)} }
 
 // Put writes a key.
 func Put(key string, value []byte) Op { return Op{Kind: OpPut, Key: key, Value: value} }
@@ -117,9 +119,4 @@ func (r Result) First() KV {
 		return KV{}
 	}
 	return r.KVs[0]
-}
-
-// PrefixEnd returns the first key after all those with the prefix, whose last byte must not be 0xff.
-func PrefixEnd(prefix string) string {
-	return prefix[:len(prefix)-1] + string(prefix[len(prefix)-1]+1)
 }

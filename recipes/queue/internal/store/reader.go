@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -22,7 +23,7 @@ const (
 type Range struct{ From, End string }
 
 // Below returns the range of the keys with a prefix.
-func Below(prefix string) Range { return Range{prefix, schema.PrefixEnd(prefix)} }
+func Below(prefix string) Range { return Range{prefix, keyrange.PrefixEnd(prefix)} }
 
 // Only returns the range of one key.
 func Only(key string) Range { return Range{key, key + "\x00"} }
@@ -137,7 +138,7 @@ func (r *Reader) CountJobs(ctx context.Context, keys Range) (jobs int, _ error) 
 		if !strings.HasPrefix(last, due) {
 			continue
 		}
-		rest := Range{From: keys.From, End: min(keys.End, schema.PrefixEnd(due))}
+		rest := Range{From: keys.From, End: min(keys.End, keyrange.PrefixEnd(due))}
 		n, err := r.Count(ctx, rest)
 		if err != nil {
 			return 0, err

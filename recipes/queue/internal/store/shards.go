@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -119,7 +120,7 @@ func (q *Queue) ForgetShards(ctx context.Context) (*Queue, error) {
 	var t schema.Txn
 	for _, s := range q.Old {
 		end := s.First + s.Shards - 1
-		items := schema.Compare{Key: schema.ItemsOf(s.First), End: schema.PrefixEnd(schema.ItemsOf(end))}
+		items := schema.Compare{Key: schema.ItemsOf(s.First), End: keyrange.PrefixEnd(schema.ItemsOf(end))}
 		res, err := q.store.Client.Get(ctx, items.Key, client.Range(items.End), client.Limit(1), client.KeysOnly())
 		if err != nil {
 			return nil, err
@@ -148,7 +149,7 @@ func (q *Queue) ForgetShards(ctx context.Context) (*Queue, error) {
 func (q *Queue) deleteOrphans(ctx context.Context, s schema.Span) error {
 	end := s.First + s.Shards - 1
 	res, err := q.Write(ctx,
-		client.OpGet(schema.JournalsOf(s.First), client.Range(schema.PrefixEnd(schema.JournalsOf(end))), client.KeysOnly()),
+		client.OpGet(schema.JournalsOf(s.First), client.Range(keyrange.PrefixEnd(schema.JournalsOf(end))), client.KeysOnly()),
 		client.OpGet(schema.TokenKey(s.First), client.Range(schema.TokenKey(end)+"\x00")))
 	if err != nil {
 		return err
