@@ -66,8 +66,8 @@ var (
 	streamWatch      = &pb.Watch_ServiceDesc.Streams[0]
 )
 
-// lastWordTimeout is how long it is waited to be told why nothing can be sent on a stream.
-const lastWordTimeout = time.Second
+// streamStatusTimeout limits the wait for a stream's status after Send returns io.EOF.
+const streamStatusTimeout = time.Second
 
 // errBroken ends a stream on which nothing can be sent, without a word why. gRPC opens a stream anew by itself if its
 // connection breaks before the server has seen it, and repeats what was sent. If the next connection breaks while it does,
@@ -80,7 +80,7 @@ func streamError(stream grpc.ClientStream, cancel context.CancelFunc, err error)
 	if !errors.Is(err, io.EOF) {
 		return err
 	}
-	giveUp := time.AfterFunc(lastWordTimeout, cancel)
+	giveUp := time.AfterFunc(streamStatusTimeout, cancel)
 	var nothing emptypb.Empty
 	told := stream.RecvMsg(&nothing)
 	switch {

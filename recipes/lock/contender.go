@@ -42,7 +42,7 @@ type record struct {
 	Mode    string   `json:"mode,omitempty"`    // of a read-write lock
 	Permits int64    `json:"permits,omitempty"` // of a semaphore
 	Limit   int64    `json:"limit,omitempty"`   // that the contender of a semaphore came with
-	Waits   bool     `json:"waits,omitempty"`   // for permits; it says so when it has seen that it has to
+	Waits   bool     `json:"waits,omitempty"`   // set once the contender finds too few free permits
 	Tries   bool     `json:"tries,omitempty"`   // with Waits: it leaves at once unless it gets the permits
 }
 

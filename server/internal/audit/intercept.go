@@ -49,7 +49,7 @@ type stream struct {
 	method string
 }
 
-// RecvMsg receives what the caller may ask for, or fails and has received what he may not.
+// RecvMsg receives a request and audits it, even if it was denied.
 func (s *stream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	request, ok := m.(proto.Message)

@@ -11,8 +11,9 @@ import (
 // maxDeferredBytes bounds the entries that wait for one follower. So many are worth a sync of their own.
 const maxDeferredBytes = 128 << 10
 
-// untoldEntries is of how many committed entries a follower is told at once, and so applies together, unless its clients wait.
-const untoldEntries = 8
+// commitNotifyBatch is the number of commits that are announced to a follower together, and that it applies together.
+// A follower whose clients wait is notified at once.
+const commitNotifyBatch = 8
 
 // watchedMark is the Context of an acknowledgement whose sender has watches. Raft has no use for that field there.
 const watchedMark = "w"
@@ -201,7 +202,7 @@ func (f *follower) lacksUncommitted() bool {
 // writes. The next commit or heartbeat brings it again. To know less is safe, with one exception: who has a change of
 // members must know that the one before it is committed, or it could campaign with a quorum that is two changes old.
 func (f *follower) withholdCommit() {
-	if m := f.deferred; !f.waits() && m.GetCommit() < f.told+untoldEntries && !changesMembers(m.GetEntries()) {
+	if m := f.deferred; !f.waits() && m.GetCommit() < f.told+commitNotifyBatch && !changesMembers(m.GetEntries()) {
 		m.Commit = new(min(f.told, m.GetCommit()))
 	}
 }

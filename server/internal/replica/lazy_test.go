@@ -115,11 +115,11 @@ func TestDeferredBytesAreBounded(t *testing.T) {
 func TestNeededFollowerAppliesInBatches(t *testing.T) {
 	c, leader := busyCluster(t, 3)
 	most := 0
-	for range 3 * untoldEntries {
+	for range 3 * commitNotifyBatch {
 		c.commit(leader, 1)
 		most = max(most, len(leader.commands())-len(c.at(2).commands()))
 	}
-	require.Equal(t, untoldEntries, most)
+	require.Equal(t, commitNotifyBatch, most)
 }
 
 func TestLoadOutlastsTwoEmptyTicks(t *testing.T) {

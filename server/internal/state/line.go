@@ -16,8 +16,8 @@ const (
 	firstInLineKeys = 256
 )
 
-// JoinsLine returns the range of the line in which r takes a place, or nil if r is anything else: a place is taken on the
-// one condition that its key is new, and with a look at the others, by their age.
+// JoinsLine returns the range of the waiters if r is a lock request, and otherwise nil. A lock request creates its key if
+// absent, and lists the waiters by create revision.
 func JoinsLine(r *pb.TxnRequest) *pb.RangeRequest {
 	if len(r.GetCompare()) != 1 || len(r.GetSuccess()) < 2 {
 		return nil

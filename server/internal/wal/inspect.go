@@ -2,7 +2,7 @@ package wal
 
 import "errors"
 
-// Inspection is what a log holds that nobody has opened.
+// Inspection describes the contents of a closed WAL.
 type Inspection struct {
 	Recovery // as Open would return it; Torn has no Copy, as nothing was cut off
 	Identity Identity
@@ -11,7 +11,7 @@ type Inspection struct {
 }
 
 // Inspect reads the log, all of it, as Open does, and changes nothing. Its errors are those of Open. With a zero Identity in
-// c, the log's own is taken. Nobody may have the log open.
+// c, the log's own is taken. The log must not be open.
 func Inspect(c Config) (Inspection, error) {
 	c, err := c.withDefaults()
 	if err != nil {
