@@ -128,13 +128,13 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 	if e.health != nil {
 		checker.Go(func() { e.watchHealth(standing, cancel) })
 	}
-	line := &line{claim: l.claim, keys: e.keys, own: s.ID().String(), record: e.record}
+	rule := &candidateRule{claim: l.claim, keys: e.keys, own: s.ID().String(), record: e.record}
 	err = l.claim.Run(standing, func(ctx context.Context) error {
 		former, err := e.predecessors(ctx, s)
 		if err != nil {
 			return err
 		}
-		view, created, err := l.claim.Create(ctx, leasedkey.Entry{Then: line.Reads(0)})
+		view, created, err := l.claim.Create(ctx, leasedkey.Entry{Then: rule.Reads(0)})
 		if err != nil {
 			return err
 		}
@@ -142,9 +142,9 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 			return err
 		}
 		if !created || len(former) > 0 {
-			return leasedkey.Await(ctx, l.claim, line, nil)
+			return leasedkey.Await(ctx, l.claim, rule, nil)
 		}
-		return leasedkey.Await(ctx, l.claim, line, &view)
+		return leasedkey.Await(ctx, l.claim, rule, &view)
 	})
 	var foreign *leasedkey.ForeignError
 	if errors.As(err, &foreign) {
@@ -153,7 +153,7 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 	if err != nil {
 		return nil, err
 	}
-	l.begin(line)
+	l.begin(rule)
 	return l, nil
 }
 

@@ -23,15 +23,15 @@ type Leadership[T any] struct {
 	claim    *leasedkey.Claim
 	ctx      context.Context
 
-	heir atomic.Pointer[heir] // whom to name when we resign
+	successor atomic.Pointer[successor] // whom to name when we resign
 
 	asked    context.Context // ends when we are first asked to step down
 	ask      context.CancelCauseFunc
 	requests chan *StepDown // capacity 1: that request
 }
 
-// heir is a candidate who is to lead next.
-type heir struct {
+// successor is a candidate who is to lead next.
+type successor struct {
 	key   string
 	next  succession
 	lease client.LeaseID
@@ -69,7 +69,7 @@ func (l *Leadership[T]) onRelease(c *leasedkey.Claim) []client.Op {
 	ops := []client.Op{client.OpDelete(keys.requests(term), client.Prefix())}
 	ours := []client.Compare{client.Lease(keys.next()).Equal(c.Session().ID())}
 	forget := []client.Op{client.OpTxn(ours, []client.Op{client.OpDelete(keys.next())}, nil)}
-	if h := l.heir.Load(); h != nil {
+	if h := l.successor.Load(); h != nil {
 		stands := client.CreateRevision(h.key).Equal(client.Revision(h.next.Term))
 		name := client.OpPut(keys.next(), encode(h.next), client.WithLease(h.lease))
 		return append(ops, client.OpTxn([]client.Compare{stands}, []client.Op{name}, forget))
@@ -78,12 +78,12 @@ func (l *Leadership[T]) onRelease(c *leasedkey.Claim) []client.Op {
 }
 
 // begin starts what goes on during a leadership.
-func (l *Leadership[T]) begin(line *line) {
+func (l *Leadership[T]) begin(rule *candidateRule) {
 	l.ctx = l.values(l.claim.Context())
 	l.election.last.set(l.ctx, l.Valid)
 	context.AfterFunc(l.asked, func() { l.claim.Go(l.warnIfUnread) })
-	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line, line.keys.requests(l.Term()), line.requests) })
-	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line, line.keys.records(), line.records) })
+	l.claim.Go(func(ctx context.Context) { l.listen(ctx, rule, rule.keys.requests(l.Term()), rule.requests) })
+	l.claim.Go(func(ctx context.Context) { l.listen(ctx, rule, rule.keys.records(), rule.records) })
 	if l.election.health != nil {
 		l.claim.Go(func(ctx context.Context) { l.election.watchHealth(ctx, l.stepDown) })
 	}
@@ -189,11 +189,11 @@ func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
 	defer stop()
 	ctx, cancel := retry.Bounded(ctx, l.election.client)
 	defer cancel()
-	r, err := l.election.roll(ctx)
+	r, err := l.election.readState(ctx)
 	if err != nil {
 		return fmt.Errorf("hand over election %q: %w", l.election.name, err)
 	}
-	for _, c := range r.line() {
+	for _, c := range r.ordered() {
 		if c.answersTo(to) && c.Key != l.Key() {
 			l.name(c, false)
 			return l.resign(ctx)
@@ -202,14 +202,14 @@ func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
 	return fmt.Errorf("hand over election %q to %q: %w", l.election.name, to, ErrNoCandidate)
 }
 
-// name makes a candidate the heir. A preemptible one is safe only from us.
+// name makes a candidate the successor. A preemptible one is safe only from us.
 func (l *Leadership[T]) name(c Candidate, preemptible bool) {
 	id, _ := l.election.keys.candidateID(c.Key)
 	next := succession{To: id, Term: c.Term, Preemptible: preemptible}
 	if preemptible {
 		next.Former = l.claim.Session().ID().String()
 	}
-	l.heir.Store(&heir{key: c.Key, lease: c.Lease, next: next})
+	l.successor.Store(&successor{key: c.Key, lease: c.Lease, next: next})
 }
 
 // stepDown notes that we are asked to step down; only the first time counts.

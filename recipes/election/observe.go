@@ -37,7 +37,7 @@ type Leader[T any] struct {
 func (e *Election[T]) Leader(ctx context.Context) (Leader[T], error) {
 	ctx, cancel := retry.Bounded(ctx, e.client)
 	defer cancel()
-	r, err := e.roll(ctx)
+	r, err := e.readState(ctx)
 	if err != nil {
 		return Leader[T]{}, fmt.Errorf("leader of election %q: %w", e.name, err)
 	}
@@ -53,11 +53,11 @@ func (e *Election[T]) Leader(ctx context.Context) (Leader[T], error) {
 func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 	ctx, cancel := retry.Bounded(ctx, e.client)
 	defer cancel()
-	r, err := e.roll(ctx)
+	r, err := e.readState(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("candidates of election %q: %w", e.name, err)
 	}
-	return r.line(), nil
+	return r.ordered(), nil
 }
 
 // Observe yields the current leader or vacancy, and then each new leader, new value and vacancy. A slow loop falls
@@ -87,7 +87,7 @@ func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 type observer[T any] struct {
 	election *Election[T]
 	yield    func(Leader[T], error) bool
-	roll     *roll // nil before the first read
+	state    *electionState // nil before the first read
 	epoch    uint64
 	// narrow says that the user may not watch keys.all. The observer then watches the candidates, and reads the records and
 	// the named successor when it needs them: they change only together with a candidate's key.
@@ -126,8 +126,8 @@ func (o *observer[T]) run(ctx context.Context) error {
 // miss nothing.
 func (o *observer[T]) read(ctx context.Context) (*client.GetResult, error) {
 	e := o.election
-	if o.narrow && o.roll != nil && e.client.Epoch() == o.epoch {
-		res, err := e.readAt(ctx, o.roll.revision, e.keys.candidates(), e.keys.records())
+	if o.narrow && o.state != nil && e.client.Epoch() == o.epoch {
+		res, err := e.readAt(ctx, o.state.revision, e.keys.candidates(), e.keys.records())
 		if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, client.ErrFutureRevision) {
 			return res, err
 		}
@@ -137,51 +137,51 @@ func (o *observer[T]) read(ctx context.Context) (*client.GetResult, error) {
 
 // update applies a read, or the events of one revision.
 func (o *observer[T]) update(ctx context.Context, u follow.Update) error {
-	if o.roll == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
-		o.roll, o.epoch, o.begun = &roll{keys: o.election.keys}, u.Epoch, false
+	if o.state == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
+		o.state, o.epoch, o.begun = &electionState{keys: o.election.keys}, u.Epoch, false
 	}
 	if u.Reset {
-		o.roll.load(u.Revision, u.KVs)
+		o.state.load(u.Revision, u.KVs)
 		return nil
 	}
-	o.roll.apply(u.Revision, u.Events)
-	if o.narrow && o.roll.needsRanking() {
+	o.state.apply(u.Revision, u.Events)
+	if o.narrow && o.state.needsRanking() {
 		if err := retry.Do(ctx, func() error { return o.readRanking(ctx) }); err != nil {
 			return err
 		}
 	}
-	o.roll.decide()
+	o.state.decide()
 	return nil
 }
 
-// readRanking gives the roll the records and the named successor at its revision.
+// readRanking gives the state the records and the named successor at its revision.
 func (o *observer[T]) readRanking(ctx context.Context) error {
 	e := o.election
-	res, err := e.readAt(ctx, o.roll.revision, e.keys.records())
+	res, err := e.readAt(ctx, o.state.revision, e.keys.records())
 	switch {
 	case e.client.Epoch() != o.epoch, errors.Is(err, client.ErrFutureRevision):
 		return client.ErrClusterChanged
 	case err != nil:
 		return err
 	}
-	o.roll.setRanking(res.KVs)
+	o.state.setRanking(res.KVs)
 	return nil
 }
 
 // report yields the leader if it differs from what was yielded last. It returns
 // false when the loop wants no more.
 func (o *observer[T]) report() bool {
-	term, changed := o.roll.term, o.roll.candidates[o.roll.leader].ModRevision
+	term, changed := o.state.term, o.state.candidates[o.state.leader].ModRevision
 	if o.begun && term == o.term && changed == o.changed {
 		return true
 	}
 	o.begun, o.term, o.changed = true, term, changed
-	leader, err := o.election.leader(o.roll)
+	leader, err := o.election.leader(o.state)
 	return o.yield(leader, err)
 }
 
 // leader makes the public form of who leads.
-func (e *Election[T]) leader(r *roll) (Leader[T], error) {
+func (e *Election[T]) leader(r *electionState) (Leader[T], error) {
 	leader := Leader[T]{Revision: r.revision, Vacant: r.leader == ""}
 	if leader.Vacant {
 		return leader, nil
@@ -195,10 +195,9 @@ func (e *Election[T]) leader(r *roll) (Leader[T], error) {
 	return leader, nil
 }
 
-// roll reads the election as it is, again and again until it is answered or ctx
-// ends.
-func (e *Election[T]) roll(ctx context.Context) (*roll, error) {
-	r := &roll{keys: e.keys}
+// readState reads the election's current state. It retries transient errors until ctx ends.
+func (e *Election[T]) readState(ctx context.Context) (*electionState, error) {
+	r := &electionState{keys: e.keys}
 	return r, retry.Loop(ctx, nil, func() error {
 		res, err := e.read(ctx)
 		if err == nil {

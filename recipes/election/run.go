@@ -136,7 +136,7 @@ func (l *Leadership[T]) pause(ctx context.Context, pace *holder.Pace, verdict ho
 	pace.Wait(ctx, verdict, lasted)
 }
 
-// leave gives the leadership up, for the heir if a request has asked for it. It
+// leave gives the leadership up, for the successor if a request has asked for it. It
 // returns an error only if the resignation was not confirmed, although there was time for that.
 func (l *Leadership[T]) leave(ctx context.Context) error {
 	resigning, cancel := lifecycle.Final(ctx, l.election.client)
@@ -155,7 +155,7 @@ func (l *Leadership[T]) leave(ctx context.Context) error {
 // for good: without it, we could stand again before that one has its turn, and
 // be the one with the highest priority. It names none if the candidates cannot be read.
 func (l *Leadership[T]) appoint(ctx context.Context, to string) {
-	r, err := l.election.roll(ctx)
+	r, err := l.election.readState(ctx)
 	if err != nil {
 		return
 	}
@@ -163,8 +163,8 @@ func (l *Leadership[T]) appoint(ctx context.Context, to string) {
 	delete(r.candidates, own)
 	next, ok := r.first()
 	preemptible := true
-	if heir := r.heir(next); heir != "" {
-		next = heir
+	if successor := r.successor(next); successor != "" {
+		next = successor
 	}
 	for id := range r.candidates {
 		if to != "" && r.candidate(id).answersTo(to) {

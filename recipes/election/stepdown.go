@@ -47,7 +47,7 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	if err := e.scope.Settle(ctx); err != nil {
 		return err
 	}
-	r, err := e.roll(ctx)
+	r, err := e.readState(ctx)
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 		return ErrNoLeader
 	}
 	leader, known := r.candidate(r.leader), req.To == ""
-	for _, c := range r.line() {
+	for _, c := range r.ordered() {
 		known = known || c.answersTo(req.To) && c.Key != leader.Key
 	}
 	switch {
@@ -110,22 +110,22 @@ func (e *Election[T]) awaitEnd(ctx context.Context, leader Candidate) error {
 
 // listen passes the keys below a prefix to hear, for as long as the leader leads. A leader that
 // may not watch is not asked, and leads all the same.
-func (l *Leadership[T]) listen(ctx context.Context, line *line, prefix string, known []client.KV) {
+func (l *Leadership[T]) listen(ctx context.Context, rule *candidateRule, prefix string, known []client.KV) {
 	c := l.election.client
 	conf := follow.Config{Key: prefix, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutDeletes()}}
-	for u, err := range follow.Held(ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: known}) {
+	for u, err := range follow.Held(ctx, c, conf, &client.GetResult{Revision: rule.revision, KVs: known}) {
 		if err != nil && ctx.Err() == nil {
 			reporter.For(c, l.Name()).Trouble("cannot watch for step-down requests", err)
 		}
 		for kv := range u.Written() {
-			l.hear(line, kv)
+			l.hear(rule, kv)
 		}
 	}
 }
 
 // hear judges a key beside the candidates: a request to us, or the record of one
 // who preempts.
-func (l *Leadership[T]) hear(line *line, kv client.KV) {
+func (l *Leadership[T]) hear(rule *candidateRule, kv client.KV) {
 	keys := l.election.keys
 	if strings.HasPrefix(kv.Key, keys.requests(l.Term())) {
 		var req request
@@ -135,7 +135,7 @@ func (l *Leadership[T]) hear(line *line, kv client.KV) {
 		return
 	}
 	id, ok := keys.recordID(kv.Key)
-	if !ok || line.named.protects(id) {
+	if !ok || rule.named.protects(id) {
 		return
 	}
 	rec := decodeRecord(kv.Value)
@@ -143,7 +143,7 @@ func (l *Leadership[T]) hear(line *line, kv client.KV) {
 		return
 	}
 	// A record alone outranks nobody.
-	term, err := line.stands(l.ctx, id, 0)
+	term, err := rule.stands(l.ctx, id, 0)
 	if err != nil || term == 0 {
 		return
 	}

@@ -48,7 +48,7 @@ func (s *script) name(id string) client.Event {
 }
 
 // Each step is one revision; wanted is who leads after it, empty for nobody.
-func TestRoll(t *testing.T) {
+func TestElectionState(t *testing.T) {
 	type step struct {
 		do     func(s *script) []client.Event
 		wanted string
@@ -122,7 +122,7 @@ func TestRoll(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &script{rev: 100, live: make(map[string]client.KV)}
-			r := roll{keys: "e"}
+			r := electionState{keys: "e"}
 			r.load(s.rev, nil)
 			require.Empty(t, r.leader)
 			for i, step := range steps {
@@ -140,14 +140,14 @@ func TestRoll(t *testing.T) {
 			}
 			again.load(s.rev, kvs)
 			require.Equal(t, r.leader, again.leader)
-			require.Equal(t, r.line(), again.line())
+			require.Equal(t, r.ordered(), again.ordered())
 		})
 	}
 }
 
 // A reader who does not know since when the first one is first takes it for the
 // leader, even if it is outranked.
-func TestRollLoadedAnew(t *testing.T) {
+func TestElectionStateLoadedAgain(t *testing.T) {
 	s := &script{rev: 100, live: make(map[string]client.KV)}
 	var kvs []client.KV
 	for i, id := range []string{"b", "a"} {
@@ -156,14 +156,14 @@ func TestRollLoadedAnew(t *testing.T) {
 			kvs = append(kvs, ev.KV)
 		}
 	}
-	r := roll{keys: "e"}
+	r := electionState{keys: "e"}
 	r.load(s.rev, kvs)
 	require.Equal(t, "b", r.leader)
-	require.Equal(t, "a", r.heir("b"))
+	require.Equal(t, "a", r.successor("b"))
 	require.Equal(t, []Candidate{
 		{ID: "node-b", Term: 101, Key: "e/b", Lease: 0xb, Proposal: []byte("b"), Leads: true, Ours: true},
 		{ID: "node-a", Term: 102, Key: "e/a", Lease: 0xa, Proposal: []byte("a"), Priority: 1, Preempts: true, Ours: true},
-	}, r.line())
+	}, r.ordered())
 
 	// What was compacted away may hide that the leader has changed.
 	r.load(200, kvs[2:])

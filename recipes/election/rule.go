@@ -15,9 +15,9 @@ const recordsFirst = 4
 // errPassed ends a candidacy whose turn has come and was passed on.
 var errPassed = errors.New("the turn was passed on")
 
-// line is how a candidate waits for its turn, and judges then whether to take
-// it: the rule of the roll, from the inside.
-type line struct {
+// candidateRule is the [leasedkey.Rule] of a candidate. It waits for the older candidates, and then applies the observers'
+// rule for choosing a leader, that of [electionState], to this candidate.
+type candidateRule struct {
 	claim  *leasedkey.Claim
 	keys   keys
 	own    string // the last part of our key
@@ -32,38 +32,38 @@ type line struct {
 
 // Reads reads the newest candidates before us, the successor, a few records, and the requests to us. Their size does
 // not depend on the number of candidates.
-func (l *line) Reads(token client.Revision) []client.Op {
+func (r *candidateRule) Reads(token client.Revision) []client.Op {
 	ops := []client.Op{
-		leasedkey.OpOlder(l.keys.candidates(), token),
-		client.OpGet(l.keys.next()),
-		client.OpGet(l.keys.records(), client.Prefix(), client.Limit(recordsFirst)),
+		leasedkey.OpOlder(r.keys.candidates(), token),
+		client.OpGet(r.keys.next()),
+		client.OpGet(r.keys.records(), client.Prefix(), client.Limit(recordsFirst)),
 	}
 	if token != 0 {
-		ops = append(ops, client.OpGet(l.keys.requests(fence.Token(token)), client.Prefix()))
+		ops = append(ops, client.OpGet(r.keys.requests(fence.Token(token)), client.Prefix()))
 	}
 	return ops
 }
 
-// Blocker returns the end of the candidate before us.
-func (l *line) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
-	older, err := leasedkey.Older(ctx, l.claim, l.keys.candidates(), v, v.Results[0].Get)
+// Blocker returns the wait for the deletion of the preceding candidate.
+func (r *candidateRule) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait, error) {
+	older, err := leasedkey.Older(ctx, r.claim, r.keys.candidates(), v, v.Results[0].Get)
 	if err != nil {
 		return nil, err
 	}
 	if older != nil {
 		return leasedkey.Deletion(older.Key), nil
 	}
-	return nil, l.take(ctx, v)
+	return nil, r.take(ctx, v)
 }
 
 // take takes the turn, or returns errPassed if it is another's.
-func (l *line) take(ctx context.Context, v leasedkey.View) error {
+func (r *candidateRule) take(ctx context.Context, v leasedkey.View) error {
 	all, next := v.Results[2].Get, succession{}
 	for _, kv := range v.Results[1].Get.KVs {
 		next = decodeSuccession(kv.Value)
 	}
-	if next.To != "" && next.To != l.own {
-		switch term, err := l.stands(ctx, next.To, v.Revision); {
+	if next.To != "" && next.To != r.own {
+		switch term, err := r.stands(ctx, next.To, v.Revision); {
 		case err != nil:
 			return err
 		case term != 0 && term == next.Term:
@@ -72,27 +72,28 @@ func (l *line) take(ctx context.Context, v leasedkey.View) error {
 	}
 	if all.More {
 		var err error
-		if all, err = l.claim.Get(ctx, l.keys.records(), client.Prefix(), client.AtRevision(v.Revision)); err != nil {
+		all, err = r.claim.Get(ctx, r.keys.records(), client.Prefix(), client.AtRevision(v.Revision))
+		if err != nil {
 			return err
 		}
 	}
-	l.revision = v.Revision
-	l.records = all.KVs
+	r.revision = v.Revision
+	r.records = all.KVs
 	if len(v.Results) > 3 {
-		l.requests = v.Results[3].Get.KVs
+		r.requests = v.Results[3].Get.KVs
 	}
-	if next.To == l.own && next.Term == fence.Token(v.Token) {
-		l.named = next
+	if next.To == r.own && next.Term == fence.Token(v.Token) {
+		r.named = next
 		return nil
 	}
 	records := make(map[string]record)
 	for _, kv := range all.KVs {
-		if id, ok := l.keys.recordID(kv.Key); ok {
+		if id, ok := r.keys.recordID(kv.Key); ok {
 			records[id] = decodeRecord(kv.Value)
 		}
 	}
-	for _, id := range rivals(records, l.record.Priority) {
-		switch term, err := l.stands(ctx, id, v.Revision); {
+	for _, id := range rivals(records, r.record.Priority) {
+		switch term, err := r.stands(ctx, id, v.Revision); {
 		case err != nil:
 			return err
 		case term != 0:
@@ -103,8 +104,8 @@ func (l *line) take(ctx context.Context, v leasedkey.View) error {
 }
 
 // stands returns a candidate's term, zero for one that does not stand.
-func (l *line) stands(ctx context.Context, id string, rev client.Revision) (fence.Token, error) {
-	res, err := l.claim.Get(ctx, l.keys.candidate(id), client.AtRevision(rev), client.KeysOnly())
+func (r *candidateRule) stands(ctx context.Context, id string, rev client.Revision) (fence.Token, error) {
+	res, err := r.claim.Get(ctx, r.keys.candidate(id), client.AtRevision(rev), client.KeysOnly())
 	if err != nil || len(res.KVs) == 0 {
 		return 0, err
 	}
