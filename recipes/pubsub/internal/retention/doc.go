@@ -1,21 +1,130 @@
-// Package retention trims a topic to its limits. Publishers and consumers make the passes, so a topic needs no process
-// of its own. A pass takes these steps:
+// Package retention trims a topic to its limits. The topic's clients do that in passes, so it needs no process of its own.
 //
-//  1. It adds a segment to the history for the records since the last pass, dated by this host's clock.
-//  2. It cuts the leading segments that exceed a limit, except by age those that the age guard knows to be fresh.
-//  3. It saves the history and raises the floor, unless another pass has done so first or the limits have changed.
-//  4. It counts the messages of the cut segments that each group and durable subscription has not handled.
-//  5. It deletes their records, and saves that it has. The next pass repeats steps 4 and 5 after a failure.
+//	publisher: Published --.
+//	consumer:  Keep -------+--> regular pass --.
+//	user:      Trim ----------> exact pass ----+--> pass.run --> logStore:   history, floor, records, losses
+//	reader:    Expire -----+--> idle pass -----'        '------> guardStore: the age guard and its lease
+//	client:    a round ----'
 //
-// A topic without publishers and consumers gets its passes from its next reader, before that reads, and from the clients
-// that use other topics of its namespace; see idle.go.
+// The decisions are pure, with no clock, goroutine or client: due.go, dates.go, history.go, cut.go, guard.go and loss.go.
+// pass.go orders them, over the two interfaces that the store*.go files implement. Goroutines and timers are in
+// trimmer.go, schedule.go, tail.go and idle.go.
 //
-// The invariants:
+// # Terms
 //
-//  1. Records are deleted only below the floor, where a late duplicate of their publish cannot bring them back.
-//  2. A record is counted before it is deleted, and at most once for each consumer: the count is stored with the revision
-//     that it covers, by compare-and-swap.
-//  3. A cut that was not counted, by an earlier release, is recognized, because only step 3 writes [store.Counted].
-//  4. No host's clock decides alone that a message is old: the age guard measures time with a lease, on the cluster.
-//     Records that it has not timed are cut for their age only by Trim and by the topic's own publishers and consumers.
+//   - A record is one key with one or more messages. A consumer is a group or a durable subscription.
+//   - A is the maximum age. The size limits are those on messages and on bytes.
+//   - The history divides the records into at most 128 segments, each with a date and, under a size limit, with counts.
+//     Beyond that number, the smallest neighbors merge and take the later date.
+//   - To cut a segment is to remove it from the history. Its records are deleted afterwards.
+//   - The floor is the lowest id under which a publish can still commit.
+//   - The interval is A/20, but at least 0.5 s and at most 10 s. Without A it is 10 s.
+//
+// # A pass
+//
+//  1. It reads the limits and the history, and with A the age guard.
+//  2. It adds segments for the records since the last pass. Under a size limit, a segment takes whole commits until it
+//     has 1/32 of the limit.
+//  3. It cuts segments, from the oldest up to the first that no limit cuts.
+//  4. It saves the history and raises the floor. If another pass has saved or the limits have changed since step 1, it is
+//     overtaken and ends here. A pass that was due by time is not repeated; any other runs up to 8 times. Being
+//     overtaken is never an error.
+//  5. It adds to each consumer's loss the cut messages that the consumer has not handled, and logs them. A running
+//     consumer logs its loss too.
+//  6. It deletes the cut records, and saves that it has. After a failure, the next pass repeats steps 5 and 6.
+//  7. With A, and if segments are left, it gives the new records a mark in the age guard.
+//
+// A pass goes on to delete even if a full store refuses its writes.
+//
+// # When a pass is due
+//
+// A regular pass is due by time or by volume:
+//
+//   - By time. A client attempts one an interval after its last attempt. That shrinks to 0.5 s once it has published more
+//     than 1/4 of a size limit since its last pass. Publishers check after each commit, and consumers on a timer. The
+//     first attempt is due at once, unless the client has just created a topic without A.
+//   - The attempt is skipped if the last saved pass of any client is less than 9/10 of that time ago. Under a size limit,
+//     1/20 of the oldest segment's age, but at least 0.5 s, is also long enough. With A, a client with new messages does
+//     not skip if that pass found no new records.
+//   - By volume. A client makes one for each 1/4 of the byte limit, but at least 64 KiB, that it publishes. It is never
+//     skipped, and the publisher waits for the previous pass. A byte limit from before 0.5.0 causes none.
+//
+// An idle pass serves a topic without publishers and consumers:
+//
+//   - [Expire] makes one before a reader starts, if the topic has A, and its oldest segment is more than 1.1 A old or
+//     step 6 is unfinished.
+//   - A round makes one for each topic of the namespace that has A or a size limit, and no saved pass within two
+//     intervals. A client makes a round 10 minutes after its first attempt in the namespace, and then every 10 minutes
+//     plus 10 s for each topic. If a full store refuses a publish, a round follows the next attempt, once a minute at most.
+//
+// # What a pass cuts
+//
+// Only an exact pass cuts records that it has added itself in step 2; the others leave those, except a tail, to the next
+// pass. Any one limit suffices to cut the oldest segment, whether or not consumers have handled it:
+//
+//   - Size: the topic without the segment still reaches the limit. If the topic stays more than 1/16 above the limit, the
+//     oldest segment is split as in step 2, and the rule applies again. The age guard has no say.
+//   - Interest: every consumer has handled the segment, or there is none, and an earlier pass has added it. An idle pass
+//     ignores Interest.
+//   - Age: the segment's date is at least A ago, by the clocks in this table.
+//
+// The rows are the state of the records in the age guard:
+//
+//	           regular pass                 exact pass   idle pass
+//	fresh      never                        never        never
+//	unproven   both host and topic clock    host clock   never
+//	expired    host clock                   host clock   host clock
+//
+// An exact pass also cuts the leading records that are not fresh and whose own timestamps are more than A ago.
+//
+// # Dates and the topic clock
+//
+// A segment's date is the time of the pass that added it, not that of the publish. The topic clock, stored in the history,
+// is the latest trusted reading of a host clock. A reading is trusted if it is within max(1 minute, A/20) of the topic
+// clock. Any other is a jump, which does not move the topic clock. A later pass:
+//
+//   - discards the jump, and dates its segments again, if its own reading is trusted, is before the jump, or is on the
+//     other side of the topic clock;
+//   - otherwise sets the topic clock to the jump if it reads at least min(30 s, A) later. Its own reading is judged next.
+//
+// The tail is the records that followed a pass too closely to cause another. With A, their client gives them a mark when
+// it closes, or has made no attempt for two intervals. A pass that comes more than two intervals after the previous one
+// dates a marked tail two intervals after that one.
+//
+// # The age guard
+//
+// The guard measures time on the cluster, as the falling TTL of a lease that is never kept alive. A new leader may restart
+// the lease, which only makes records seem younger. New records join the last mark while that is fresh and at most A/20
+// old, and otherwise get a new mark. The age of their mark gives their state:
+//
+//	fresh      below 0.95 A - 1 s    for A = 1 h, below 56m59s; all records after a fresh one are fresh too
+//	unproven   in between
+//	expired    from 1.05 A + 2 s     for A = 1 h, from 1h3m2s; the mark is dropped
+//
+// The guard is saved when it marks records, and by a pass a minute or more after the last save while it has marks. A save
+// takes a new lease of 2 A + 1 s if the current one has A or less left. When the lease expires, so do all marks.
+//
+// The timed range, a key without a lease, says which records have had a mark. Records outside it are not expired until a
+// later mark is. It starts again when A is set, when an earlier release has written without it, and when an exact pass
+// finds new records after a fresh mark that is more than A/20 old; those stay under that mark.
+//
+// When A is raised, [ExtendGuard] keeps the marks that exist, with their ages. When A is lowered, a mark that has taken
+// records for longer than A/20 expires that much later. [ReleaseGuard] revokes the lease of a deleted topic.
+//
+// # Invariants
+//
+// The code that keeps an invariant cites its number.
+//
+//  1. Records are deleted only below the floor, where a late duplicate of their publish cannot bring them back. The
+//     exception is a full store that refuses to raise the floor.
+//  2. A record is counted before it is deleted, and at most once for each consumer: the loss is stored with the revision
+//     that it covers, by compare-and-swap. A loss that a full store refuses is reported but not stored.
+//  3. A cut that an earlier release has not counted is recognized, because only a release that counts saves
+//     [store.Counted]. The loss of a consumer that was behind such a cut is marked as unknown.
+//  4. No host clock makes a pass cut a fresh record for its age, or an idle pass one that has not expired.
+//  5. Cuts remove whole commits, oldest first, and a size limit never takes the topic below that limit.
+//  6. The guard's lease outlasts each save by more than A.
+//  7. A pass that changes nothing but its own time does not save the history.
+//
+// pass_test.go runs passes over an in-memory store for up to a year, and pass_integration_test.go plants defects in them.
 package retention

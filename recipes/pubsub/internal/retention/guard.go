@@ -1,19 +1,16 @@
 package retention
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
 const (
-	// A mark covers the records of 1/markShare of the maximum age, and ends as much before that age, so that it delays no
-	// trimming. It is dropped as much after that age: only then are all its records known to be old.
+	// A mark takes records for 1/markShare of the maximum age. It stops being fresh as much before that age, so that it
+	// delays no trimming. It is dropped as much after that age: only then are all its records known to be old.
 	markShare = 20
 	// markSlack allows for the whole seconds in which leases are read.
 	markSlack = 2 * time.Second
@@ -23,26 +20,19 @@ const (
 	guardTTLMax = 100 * 365 * 24 * time.Hour
 )
 
-// ageGuard knows which records are fresh, without any host's clock. Its key has a lease that is never renewed, so the
-// remaining TTL is a stopwatch. A new leader may restart that, which only makes records seem younger. The lease outlasts
-// each write of the key by the maximum age.
+// ageGuard knows the ages of records without any host's clock (invariant 4). Its exported fields are the value of
+// Keys.AgeGuard. That key's lease is never kept alive, so the remaining TTL measures time.
 type ageGuard struct {
-	TTL   time.Duration   `json:"ttl"`  // of the lease, when the marks had their ages
-	Seen  client.Revision `json:"seen"` // records up to it have been given a mark
-	Marks []mark          `json:"marks"`
+	TTL   time.Duration   `json:"ttl"`   // of the lease, when the marks had their ages
+	Seen  client.Revision `json:"seen"`  // records up to it have been given a mark
+	Marks []mark          `json:"marks"` // oldest first
 
-	kv      client.KV
-	elapsed time.Duration // since the key was written
-	ended   int           // how many of the leading marks have ended
-	timed   timed         // zero if it does not describe this guard
-}
-
-// timed says that each record in (After, Until] has had a mark for an age. It is written with the guard and has no lease, so
-// it tells a mark that was dropped from one that was never made: by an earlier release, or before the age was set or raised.
-type timed struct {
-	After client.Revision `json:"after"`
-	Until client.Revision `json:"until"`
-	Age   time.Duration   `json:"age"`
+	maxAge   time.Duration
+	timed    timedRange // zero if the stored one does not describe this guard
+	lease    client.LeaseID
+	modified client.Revision // of the key; zero if it is missing
+	unsaved  time.Duration   // time since the key was written
+	stale    int             // how many of the leading marks are no longer fresh
 }
 
 // mark says that the records after a revision were first seen Age ago, or later.
@@ -53,66 +43,96 @@ type mark struct {
 	Span time.Duration `json:"span,omitempty"`
 }
 
-// readGuard reads a topic's guard as of now. If there is none, the records in the history get no mark.
-func readGuard(ctx context.Context, t *store.Topic, s *store.State) (*ageGuard, error) {
-	res, err := t.Commit(ctx, client.OpGet(t.Keys.AgeGuard), client.OpGet(t.Keys.Timed))
-	if err != nil {
-		return nil, err
-	}
-	maxAge := s.Retention.Age
-	g := &ageGuard{Seen: s.History.Revision}
-	for _, g.kv = range res.Results[0].Get.KVs {
-		_ = json.Unmarshal(g.kv.Value, g) // a value that cannot be read is replaced
-		lease, err := t.Client.TimeToLive(ctx, g.kv.Lease)
-		if err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
-			return nil, err
-		}
-		g.advance(lease, maxAge)
-	}
-	for _, kv := range res.Results[1].Get.KVs {
-		var stored timed
-		if json.Unmarshal(kv.Value, &stored) != nil || stored.Age < maxAge {
-			continue
-		}
-		ended := g.kv.ModRevision == 0 && history{&s.History}.last().Until <= stored.Until
-		if ended || kv.ModRevision == g.kv.ModRevision {
-			g.timed = stored
-			g.timed.Age = maxAge
-			g.Seen = stored.Until
-		}
-	}
-	return g, nil
+// timedRange is the value of Keys.Timed: each record in (After, Until] has had a mark for a maximum age. It is written
+// with the guard and has no lease, so it tells a mark that was dropped from one that was never made.
+type timedRange struct {
+	After client.Revision `json:"after"`
+	Until client.Revision `json:"until"`
+	Age   time.Duration   `json:"age"`
 }
 
-// advance ages the marks by a reading of the lease, drops those whose records are old, and counts those that have ended.
-func (g *ageGuard) advance(lease client.LeaseInfo, maxAge time.Duration) {
-	if g.elapsed = g.TTL - lease.TTL; g.elapsed < -time.Second { // restarted
-		g.elapsed = lease.Granted - lease.TTL
+// storedGuard is a guard as it was read. A missing key or lease is zero.
+type storedGuard struct {
+	marks client.KV
+	timed client.KV
+	lease client.LeaseInfo // of marks
+}
+
+// guardBounds is what the guard tells a pass.
+type guardBounds struct {
+	allowed client.Revision // records up to it may be cut if the trusted time says that they are old
+	expired client.Revision // records up to it are old by the cluster's clock
+	marked  client.Revision // the end of the timed range
+}
+
+// newAgeGuard returns the guard as of the reading of its lease. If none is stored, the records in h get no mark.
+func newAgeGuard(stored storedGuard, h history, maxAge time.Duration) *ageGuard {
+	g := &ageGuard{Seen: h.Revision, maxAge: maxAge, lease: stored.marks.Lease, modified: stored.marks.ModRevision}
+	if g.modified != 0 {
+		_ = json.Unmarshal(stored.marks.Value, g) // a value that cannot be read is replaced
+		g.advance(stored.lease)
+	}
+	var timed timedRange
+	err := json.Unmarshal(stored.timed.Value, &timed)
+	if err != nil || timed.Age < maxAge {
+		return g
+	}
+	// An earlier release may have written the marks or the history without the timed range.
+	writtenTogether := stored.timed.ModRevision == g.modified
+	leaseExpired := g.modified == 0 && h.last().Until <= timed.Until
+	if writtenTogether || leaseExpired {
+		g.timed = timed
+		g.timed.Age = maxAge
+		g.Seen = timed.Until
+	}
+	return g
+}
+
+// window returns how long a mark takes records.
+func (g *ageGuard) window() time.Duration { return g.maxAge / markShare }
+
+func (g *ageGuard) isFresh(m mark) bool { return m.Age+time.Second < g.maxAge-g.window() }
+
+func (g *ageGuard) isExpired(m mark) bool { return m.Age-markSlack-max(m.Span, g.window()) >= g.maxAge }
+
+// hasOpenMark reports whether the last mark still takes records.
+func (g *ageGuard) hasOpenMark() bool { return len(g.Marks) > 0 && g.lastMark().Age <= g.window() }
+
+func (g *ageGuard) hasFreshMark() bool { return len(g.Marks) > g.stale }
+
+func (g *ageGuard) lastMark() *mark { return &g.Marks[len(g.Marks)-1] }
+
+// advance ages the marks by a reading of the lease, and drops those that have expired.
+func (g *ageGuard) advance(lease client.LeaseInfo) {
+	g.unsaved = g.TTL - lease.TTL
+	if g.unsaved < -time.Second { // a new leader has restarted the lease
+		g.unsaved = lease.Granted - lease.TTL
 	}
 	g.TTL = lease.TTL
 	for i := range g.Marks {
-		g.Marks[i].Age += g.elapsed
+		g.Marks[i].Age += g.unsaved
 	}
-	g.Marks = slices.DeleteFunc(g.Marks, func(m mark) bool { return m.Age-markSlack-max(m.Span, maxAge/markShare) >= maxAge })
-	g.ended = 0
-	for _, m := range g.Marks {
-		if m.Age+time.Second < maxAge-maxAge/markShare {
-			break
-		}
-		g.ended++
+	g.Marks = slices.DeleteFunc(g.Marks, g.isExpired)
+	g.stale = slices.IndexFunc(g.Marks, g.isFresh)
+	if g.stale < 0 {
+		g.stale = len(g.Marks)
 	}
 }
 
-// limit returns the revision after which records are fresh, or else now.
-func (g *ageGuard) limit(now client.Revision) client.Revision {
-	if len(g.Marks) > g.ended {
-		return g.Marks[g.ended].After
+// bounds returns the bounds for a pass that has read the topic at a revision.
+func (g *ageGuard) bounds(kind passKind, revision client.Revision) guardBounds {
+	b := guardBounds{allowed: revision, expired: g.expiredUntil(), marked: min(g.timed.Until, revision)}
+	switch {
+	case kind == idlePass:
+		b.allowed = b.expired
+	case g.hasFreshMark():
+		b.allowed = g.Marks[g.stale].After
 	}
-	return now
+	return b
 }
 
-// expired returns the revision up to which records are old by the cluster's clock: their mark, or a later one, was dropped.
-func (g *ageGuard) expired() client.Revision {
+// expiredUntil returns the revision up to which records are expired: their mark, or a later one, was dropped.
+func (g *ageGuard) expiredUntil() client.Revision {
 	if len(g.Marks) == 0 {
 		return g.timed.Until
 	}
@@ -122,125 +142,75 @@ func (g *ageGuard) expired() client.Revision {
 	return min(g.timed.Until, g.Marks[0].After)
 }
 
-// startTiming begins timed at a recent mark, unless it has begun. It follows cover, and reports whether it has changed the guard.
-func (g *ageGuard) startTiming(maxAge time.Duration) bool {
-	if g.timed.Age > 0 {
-		return false
+// cover gives the records up to a revision a mark, and reports whether the guard must be saved.
+func (g *ageGuard) cover(newest client.Revision, kind passKind) (save bool) {
+	save = len(g.Marks) > 0 && g.unsaved >= guardSave
+	if newest > g.Seen {
+		g.markNewRecords(kind)
+		g.Seen = newest
+		save = true
 	}
-	if !g.hasRecentMark(maxAge) {
+	if g.timed.Age <= 0 {
+		g.startTimedRange()
+		save = true
+	}
+	return save
+}
+
+// markNewRecords gives the records after Seen a mark.
+func (g *ageGuard) markNewRecords(kind passKind) {
+	switch {
+	case g.hasFreshMark() && g.hasOpenMark():
+		g.extendLastMark()
+	case g.hasFreshMark() && kind == exactPass:
+		// Trim may come long after records that closely followed a publisher's pass, so they stay under that pass's mark.
+		// They may also be younger than it, so its expiry proves nothing.
+		g.timed = timedRange{}
+	default:
+		g.Marks = append(g.Marks, mark{After: g.Seen})
+	}
+}
+
+// startTimedRange begins the timed range at an open mark.
+func (g *ageGuard) startTimedRange() {
+	if !g.hasOpenMark() {
 		g.Marks = append(g.Marks, mark{After: g.Seen})
 	}
 	g.extendLastMark()
-	g.timed = timed{After: g.Marks[len(g.Marks)-1].After, Age: maxAge}
-	return true
-}
-
-// hasRecentMark reports whether new records can share the last mark.
-func (g *ageGuard) hasRecentMark(maxAge time.Duration) bool {
-	return len(g.Marks) > 0 && g.Marks[len(g.Marks)-1].Age <= maxAge/markShare
-}
-
-// update covers the records up to a revision, and saves the guard if necessary.
-func (g *ageGuard) update(ctx context.Context, t *store.Topic, newest client.Revision, maxAge time.Duration, exact bool) error {
-	changed := g.cover(newest, maxAge, exact)
-	started := g.startTiming(maxAge)
-	if !changed && !started {
-		return nil
-	}
-	err := g.save(ctx, t, maxAge)
-	if errors.Is(err, client.ErrNoSpace) {
-		return nil // a full store takes no fresh records either
-	}
-	return err
-}
-
-// cover gives the records up to a revision a mark, and reports whether the guard should be saved. An exact pass
-// relies on a mark that exists: it may come long after the records, which followed a publisher's own pass closely.
-func (g *ageGuard) cover(newest client.Revision, maxAge time.Duration, exact bool) bool {
-	n, seen := len(g.Marks)-g.ended, g.Seen
-	g.Seen = max(seen, newest)
-	if newest > seen && (n == 0 || !exact && !g.hasRecentMark(maxAge)) {
-		g.Marks = append(g.Marks, mark{After: seen})
-		return true
-	}
-	if newest <= seen {
-		return len(g.Marks) > 0 && g.elapsed >= guardSave
-	}
-	if g.hasRecentMark(maxAge) {
-		g.extendLastMark()
-	} else {
-		g.timed = timed{} // the records may be younger than their mark
-	}
-	return true
+	g.timed = timedRange{After: g.lastMark().After, Age: g.maxAge}
 }
 
 // extendLastMark records that the last mark covers the records up to now.
 func (g *ageGuard) extendLastMark() {
-	last := &g.Marks[len(g.Marks)-1]
+	last := g.lastMark()
 	last.Span = last.Age
 }
 
-// save writes the guard, unless another pass has.
-func (g *ageGuard) save(ctx context.Context, t *store.Topic, maxAge time.Duration) error {
-	ctx, maxAge = client.WithReserve(ctx), min(maxAge, guardTTLMax/2)
-	granted := g.TTL <= maxAge
-	if granted {
-		lease, err := t.Client.Grant(ctx, 2*maxAge+time.Second)
-		if err != nil {
-			return err
-		}
-		g.kv.Lease, g.TTL = lease.ID, lease.TTL
+// raise keeps the marks for a higher maximum age, and reports whether the guard must be saved. It adds no mark, which
+// would make old records fresh.
+func (g *ageGuard) raise(maxAge time.Duration) (save bool) {
+	if len(g.Marks) == 0 {
+		return false
 	}
-	value, err := json.Marshal(g)
-	if err != nil {
-		return err
-	}
-	g.timed.Until = g.Seen
-	timedValue, err := json.Marshal(g.timed)
-	if err != nil {
-		return err
-	}
-	key := t.Keys.AgeGuard
-	res, err := t.Txn().If(client.ModRevision(key).Equal(g.kv.ModRevision)).Then(
-		client.OpPut(key, value, client.WithLease(g.kv.Lease)),
-		client.OpPut(t.Keys.Timed, timedValue),
-	).Commit(ctx)
-	if err == nil && !res.Succeeded && granted {
-		return t.Client.Revoke(ctx, g.kv.Lease)
-	}
-	return err
-}
-
-// ExtendGuard makes the marks of an earlier maximum age last for the raised one. Their lease could otherwise expire before
-// the next pass. It adds no mark, which would make old records fresh.
-func ExtendGuard(ctx context.Context, t *store.Topic, earlier time.Duration) error {
-	s, err := t.State(ctx)
-	if err != nil || s.Retention.Age <= earlier {
-		return err
-	}
-	raised := s.Retention.Age
-	s.Retention.Age = earlier
-	g, err := readGuard(ctx, t, &s)
-	if err != nil || len(g.Marks) == 0 {
-		return err
-	}
+	g.maxAge = maxAge
 	if g.timed.Age > 0 {
-		g.timed = timed{After: max(g.timed.After, g.Marks[0].After), Age: raised}
+		g.timed = timedRange{After: max(g.timed.After, g.Marks[0].After), Age: maxAge}
 	}
-	return g.save(ctx, t, raised)
+	return true
 }
 
-// ReleaseGuard calls remove, which deletes a topic, and then revokes the lease that the topic's guard had.
-func ReleaseGuard(ctx context.Context, c *client.Client, keys store.Keys, remove func() error) error {
-	res, err := c.Get(ctx, keys.AgeGuard)
+// needsLease reports whether the guard must be saved with a new lease, and its TTL (invariant 6).
+func (g *ageGuard) needsLease() (ttl time.Duration, needed bool) {
+	age := min(g.maxAge, guardTTLMax/2)
+	return 2*age + time.Second, g.TTL <= age
+}
+
+// encode returns the values of the guard's keys.
+func (g *ageGuard) encode() (marks, timed []byte, err error) {
+	marks, err = json.Marshal(g)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	if err := remove(); err != nil {
-		return err
-	}
-	for _, guard := range res.KVs {
-		_ = c.Revoke(ctx, guard.Lease) // otherwise it expires within twice the maximum age
-	}
-	return nil
+	timed, err = json.Marshal(timedRange{After: g.timed.After, Until: g.Seen, Age: g.timed.Age})
+	return marks, timed, err
 }

@@ -14,14 +14,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-const (
-	// A client looks for idle topics in a namespace every roundPause, plus topicPause for each topic in it.
-	roundPause = 10 * time.Minute
-	topicPause = 10 * time.Second
-	// refusedPause is the least time between the rounds that a full store causes.
-	refusedPause = time.Minute
-)
-
 // Expire makes a pass if the topic has messages well beyond its maximum age. A reader calls it before it resolves its
 // start, since the topic may have had no process to trim it. A failure is logged.
 func Expire(ctx context.Context, t *store.Topic) {
@@ -30,35 +22,25 @@ func Expire(ctx context.Context, t *store.Topic) {
 	}
 }
 
-// overdue reports whether the oldest segment should have been deleted by now.
-func overdue(s *store.State) bool {
-	h, age := &s.History, s.Retention.Age
-	return h.Swept < h.Trimmed.Until || len(h.Segments) > 0 && time.Since(time.UnixMilli(h.Segments[0].At))-age > age/10
-}
-
-// idle reports whether no process seems to make passes.
-func idle(s *store.State) bool {
-	return time.Since(time.UnixMilli(s.History.At)).Abs() > 2*limits(s.Retention).pause()
-}
-
-// trimIf makes a pass if the topic's state needs one. It leaves Interest to the topic's publishers and consumers,
+// trimIf makes an idle pass if the topic's state needs one. It leaves Interest to the topic's publishers and consumers,
 // because a consumer may be about to be created.
-func trimIf(ctx context.Context, t *store.Topic, needed func(*store.State) bool) {
-	limited, cancel := context.WithTimeout(ctx, trimTimeout)
+func trimIf(ctx context.Context, t *store.Topic, needed func(*store.State, time.Time) bool) {
+	limited, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
-	trouble(ctx, t.Reporter, whileOvertaken(limited, func() error {
+	err := whileOvertaken(limited, func() error {
 		s, err := t.State(limited)
-		if err != nil || !needed(&s) {
+		if err != nil || !needed(&s, time.Now()) {
 			return err
 		}
 		s.Retention.Interest = false
-		_, err = topicStore{t}.trim(limited, s, idlePass)
+		_, err = runPass(limited, t, s, idlePass)
 		return err
-	}))
+	})
+	reportFailure(ctx, t.Reporter, err)
 }
 
-// trimIdle makes a round: a pass for each idle topic of c's namespace that has a limit. It returns the number of topics.
-func trimIdle(ctx context.Context, c *client.Client) (topics int, _ error) {
+// runRound makes a pass for each idle topic of c's namespace that has a limit. It returns the number of topics.
+func runRound(ctx context.Context, c *client.Client) (topics int, _ error) {
 	res, err := c.Get(ctx, store.Registry, client.Prefix())
 	if err != nil {
 		return 0, err
@@ -84,13 +66,15 @@ type rounds struct{ namespaces sync.Map }
 // startRounds makes rounds in c's namespace until it has no topics, c may not list them, or c is closed.
 func startRounds(c *client.Client) {
 	running := &client.Local[rounds](c).namespaces
-	if _, found := running.LoadOrStore(c.Prefix(), true); found {
+	_, found := running.LoadOrStore(c.Prefix(), true)
+	if found {
 		return
 	}
 	_ = c.Go(func(ctx context.Context) { // a closed client trims nothing
 		defer running.Delete(c.Prefix())
-		for pause := roundPause; backoff.Sleep(ctx, pause); {
-			topics, err := trimIdle(ctx, c)
+		pause := roundPause
+		for backoff.Sleep(ctx, pause) {
+			topics, err := runRound(ctx, c)
 			if err == nil && topics == 0 || errors.Is(err, client.ErrPermissionDenied) {
 				return
 			}
@@ -102,15 +86,16 @@ func startRounds(c *client.Client) {
 // refusedRound is when a full store last caused a round in a namespace.
 type refusedRound struct{ at atomic.Pointer[time.Time] }
 
-// makeRoom makes a round for a publisher that was refused, unless its client has just made one.
-func makeRoom(ctx context.Context, c *client.Client) {
+// roundAfterRefusal makes a round for a publisher that was refused, unless its client has just made one.
+func roundAfterRefusal(ctx context.Context, c *client.Client) {
 	round, release := shared.NewRef(c, "", shared.Config[refusedRound]{Idle: refusedPause}).Hold()
 	defer release()
 	last := round.at.Load()
 	if last != nil && time.Since(*last) < refusedPause {
 		return
 	}
-	if round.at.CompareAndSwap(last, new(time.Now())) {
-		_, _ = trimIdle(ctx, c) // the publisher has its error, and a later refusal tries again
+	first := round.at.CompareAndSwap(last, new(time.Now()))
+	if first {
+		_, _ = runRound(ctx, c) // the publisher has its error, and a later refusal tries again
 	}
 }

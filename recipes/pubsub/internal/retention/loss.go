@@ -1,143 +1,27 @@
 package retention
 
 import (
-	"context"
-	"errors"
-	"slices"
-
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
-	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// consumers reads the progress of all groups and durable subscriptions.
-func (t topicStore) consumers(ctx context.Context) (all []*store.Progress, _ error) {
-	for _, durable := range []bool{false, true} {
-		names, err := t.Consumers(ctx, durable)
-		if err != nil {
-			return nil, err
-		}
-		for _, name := range names {
-			p, err := t.Progress(ctx, store.Consumer{Name: name, Durable: durable})
-			if err == nil {
-				all = append(all, p)
-			} else if !errors.Is(err, store.ErrNoGroup) {
-				return nil, err
-			}
-		}
+// addedLoss returns a consumer's loss with n more messages up to a revision, and whether that must be saved. An earlier
+// release has trimmed up to uncounted (invariant 3).
+func addedLoss(p *store.Progress, n int64, until, uncounted client.Revision) (loss store.Loss, save bool) {
+	loss = store.Loss{
+		Messages: p.Loss.Messages + n,
+		Until:    max(p.Loss.Until, until),
+		Unknown:  p.Loss.Unknown || p.MayHaveLost(uncounted),
 	}
-	return all, nil
+	return loss, n != 0 || loss.Unknown != p.Loss.Unknown
 }
 
-// handled implements passStore.
-func (t topicStore) handled(ctx context.Context, from sequence.Position, until client.Revision) (client.Revision, error) {
-	all, err := t.consumers(ctx)
-	if err != nil || len(all) == 0 {
-		return until, err
+// unloggedLoss returns how many lost messages a consumer has not logged yet, and whether it has anything to log.
+func unloggedLoss(stored, logged store.Loss) (n int64, log bool) {
+	recreated := stored.Messages < logged.Messages || stored.Messages == logged.Messages && stored.Until != logged.Until
+	if recreated {
+		logged = store.Loss{}
 	}
-	for e, err := range t.Records(ctx, store.AllPartitions, from, until) {
-		if err != nil {
-			return 0, err
-		}
-		if slices.ContainsFunc(all, func(p *store.Progress) bool { return p.Cursor(e.Lane).MessagesAfter(e) > 0 }) {
-			return e.Revision - 1, nil
-		}
-	}
-	return until, nil
-}
-
-// countLosses implements passStore.
-func (t topicStore) countLosses(ctx context.Context, s *store.State) error {
-	until := s.History.Trimmed.Until
-	all, err := t.consumers(ctx)
-	if err != nil {
-		return err
-	}
-	if len(all) == 0 {
-		if s.Retention.Interest && shared.First(t.Client, "no interest "+t.Name) {
-			store.Recipe.For(t.Client, t.Name).Log.Warn("topic with Interest has no group or durable subscription, so its messages are deleted; create one first")
-		}
-		return nil
-	}
-	lost := make([]int64, len(all))
-	for e, err := range t.Records(ctx, store.AllPartitions, sequence.Position{From: s.History.Deleted}, until) {
-		if err != nil {
-			return err
-		}
-		for i, p := range all {
-			if e.Revision <= p.Loss.Until {
-				continue
-			}
-			n, err := t.Unhandled(ctx, p.Cursor(e.Lane), e.Lane, e)
-			if err != nil {
-				return err
-			}
-			lost[i] += n
-		}
-	}
-	for i, p := range all {
-		if err := t.addLoss(ctx, p, lost[i], until, s.Uncounted); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// addLoss stores and reports that a consumer has lost n more messages up to a revision, and whether it may have lost
-// some up to uncounted. If another pass has stored a loss meanwhile, it returns client.ErrConflict and reports nothing.
-func (t topicStore) addLoss(ctx context.Context, p *store.Progress, n int64, until, uncounted client.Revision) error {
-	loss := store.Loss{Messages: p.Loss.Messages + n, Until: max(p.Loss.Until, until), Unknown: p.Loss.Unknown || p.MayHaveLost(uncounted)}
-	if n == 0 && loss.Unknown == p.Loss.Unknown {
-		return nil
-	}
-	err := t.SaveLoss(ctx, p, loss)
-	if errors.Is(err, client.ErrUncertain) {
-		if now, failed := t.Progress(ctx, p.Consumer); failed == nil && now.Loss == loss {
-			err = nil
-		}
-	}
-	if err != nil && !errors.Is(err, client.ErrNoSpace) { // a full store must be trimmed all the same
-		return err
-	}
-	p.Loss = loss
-	t.reportLoss(t.Client.Hooks(), "trimmer", p, n)
-	return nil
-}
-
-// reportLoss reports n lost messages. Both the trimmer and the consumer see a loss; seenBy keeps their counts apart.
-func (t topicStore) reportLoss(set hooks.Set, seenBy string, p *store.Progress, n int64) {
-	kind, text := "group", store.TrimmedWarning
-	if p.Durable {
-		kind = "durable"
-	}
-	if p.Loss.Unknown {
-		text = store.MaybeTrimmedWarning
-	}
-	log := store.Recipe.For(t.Client, t.Name).Log.With(kind, p.Name, "seen_by", seenBy)
-	drop := hooks.Drop{Recipe: hooks.Topic, Name: t.Name, Group: p.Name, Reason: hooks.Trimmed, Count: n}
-	report.Drop(set, log, drop, text, "total", p.Loss.Messages)
-}
-
-// checkLoss logs, in a consumer's own process, what it has lost beyond known, and returns its loss. It also stores that an
-// earlier release has trimmed its messages, which cannot be seen once its cursors have moved on.
-func (t topicStore) checkLoss(ctx context.Context, c store.Consumer, known store.Loss) (store.Loss, error) {
-	s, err := t.State(ctx)
-	if err != nil || s.History.Trimmed.Until == 0 {
-		return known, err
-	}
-	p, err := t.Progress(ctx, c)
-	if err != nil {
-		return known, err
-	}
-	if p.Loss.Messages < known.Messages || p.Loss.Messages == known.Messages && p.Loss.Until != known.Until {
-		known = store.Loss{} // the consumer was created again
-	}
-	if p.Loss.Messages > known.Messages || p.Loss.Unknown && !known.Unknown {
-		t.reportLoss(hooks.Set{}, "consumer", p, p.Loss.Messages-known.Messages) // the process that has trimmed counts the drop
-	}
-	err = t.addLoss(ctx, p, 0, 0, s.Uncounted)
-	return p.Loss, err
+	n = stored.Messages - logged.Messages
+	return n, n > 0 || stored.Unknown && !logged.Unknown
 }

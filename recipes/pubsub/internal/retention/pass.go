@@ -1,8 +1,8 @@
 package retention
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -11,28 +11,17 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-const (
-	// A segment that is counted is split into pieces of 1/pieceShare of the size
-	// limit. The oldest one is split again while the topic exceeds the limit by more
-	// than 1/excessShare.
-	pieceShare  = 32
-	excessShare = 16
-)
-
-// limits is the pure logic of a store.Retention.
-type limits store.Retention
-
-// passStore is the part of the store that a pass uses.
-type passStore interface {
+// logStore is what a pass needs of a topic's records, history and consumers.
+type logStore interface {
 	// save writes the history and raises the floor to a bound, unless that is empty.
-	// It returns false if another pass has written since s was read.
-	save(ctx context.Context, s *store.State, floor string) (bool, error)
+	// It returns client.ErrConflict if the history or the limits have changed since s was read.
+	save(ctx context.Context, s *store.State, floor string) error
 	// commits yields the commits in (from, until] as segments without times. It adds overhead bytes for each record.
 	commits(ctx context.Context, from sequence.Position, until client.Revision, overhead int64, yield func(store.Segment) bool) error
 	// Since returns the position before the first record in (from, until] that was
 	// published at a time or later, or else the position after until.
 	Since(ctx context.Context, from sequence.Position, until client.Revision, ms int64) (sequence.Position, error)
-	// handled returns the revision up to which all groups and durable names have
+	// handled returns the revision up to which all consumers have
 	// handled the records after from, or until if that is lower.
 	handled(ctx context.Context, from sequence.Position, until client.Revision) (client.Revision, error)
 	// countLosses adds the records that are cut and not yet deleted to the losses of consumers.
@@ -41,193 +30,235 @@ type passStore interface {
 	sweep(ctx context.Context, from string, until client.Revision) (int64, error)
 }
 
-// pass is one round of trimming: it adds a segment for the records since the last
-// pass, cuts the segments that exceed the retention, and deletes their keys. Passes
-// of different processes may overlap; the first to save wins.
-type pass struct {
-	store.State
-	aged  client.Revision // later records are too fresh to be cut for their age
-	topic passStore
-	// exact goes by this host's clock and the times of the records, and may cut the
-	// newest segment for its age or size. Otherwise that is left to the next pass, so
-	// that the floor stays below the ids of publishes that are in flight.
-	exact   bool
-	expired client.Revision // see horizon
-	hasTail bool            // dateTail has added a segment
+// guardStore is what a pass needs of the age guard's keys and lease.
+type guardStore interface {
+	// readGuard reads the keys, and then the lease.
+	readGuard(ctx context.Context) (storedGuard, error)
+	// saveGuard writes the keys, with a new lease if g needs one, unless another pass has written them since g was read.
+	saveGuard(ctx context.Context, g *ageGuard) error
 }
 
-// dateTail adds a segment for the records that followed the previous pass too closely to cause another, if that pass is
-// long ago. They would otherwise count as published now. It takes only those that markTail has marked, because a fresh
-// record can have an old time.
-func (p *pass) dateTail(ctx context.Context, now int64, marked client.Revision) error {
-	h := history{&p.History}
-	last := *h.last()
-	end := last.At + 2*limits(p.Retention).pause().Milliseconds()
-	if !h.grew() || now <= end || marked <= h.Revision {
+// passKind says what has caused a pass. The package comment has the rules of each kind.
+type passKind int
+
+const (
+	regularPass passKind = iota // a publisher or consumer of the topic
+	exactPass                   // Trim
+	idlePass                    // a new reader or a round
+)
+
+// Result is the outcome of a pass.
+type Result struct {
+	Until client.Revision // messages up to it have been, or are being, deleted
+	Keys  int64           // deleted by this pass
+}
+
+// pass trims a topic once, from a State that was just read. One goroutine owns it.
+type pass struct {
+	store.State
+	kind   passKind
+	log    logStore
+	guards guardStore
+	clock  func() time.Time
+}
+
+func (p *pass) history() history { return history{&p.History} }
+
+func (p *pass) limits() limits { return limits(p.Retention) }
+
+// run takes the steps that the package comment lists. It returns client.ErrConflict if another pass has written first.
+func (p *pass) run(ctx context.Context) (Result, error) {
+	if p.Retention.Age <= 0 {
+		return p.trim(ctx, guardBounds{})
+	}
+	guard, err := loadGuard(ctx, p.guards, &p.History, p.Retention.Age)
+	if err != nil {
+		return Result{}, err
+	}
+	res, err := p.trim(ctx, guard.bounds(p.kind, p.Revision))
+	if err != nil || len(p.History.Segments) == 0 {
+		return res, err
+	}
+	return res, updateGuard(ctx, p.guards, guard, p.history().last().Until, p.kind)
+}
+
+// loadGuard reads the age guard as of now.
+func loadGuard(ctx context.Context, guards guardStore, h *store.History, maxAge time.Duration) (*ageGuard, error) {
+	stored, err := guards.readGuard(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return newAgeGuard(stored, history{h}, maxAge), nil
+}
+
+// updateGuard gives the records up to a revision a mark, and saves the guard if necessary.
+func updateGuard(ctx context.Context, guards guardStore, g *ageGuard, newest client.Revision, kind passKind) error {
+	save := g.cover(newest, kind)
+	if !save {
 		return nil
 	}
-	at, err := p.topic.Since(ctx, last.End(), marked, end)
-	if err != nil {
-		return err
-	}
-	h.Segments = append(h.Segments, store.Segment{Until: at.Revision, At: end, Floor: at.From})
-	pieces, err := p.split(ctx, len(h.Segments)-1)
-	if pieces > 0 {
-		p.hasTail = true
-		h.Revision = at.Revision
+	err := guards.saveGuard(ctx, g)
+	if errors.Is(err, client.ErrNoSpace) {
+		return nil // a full store takes no fresh records either
 	}
 	return err
 }
 
-// run makes the pass at a clock reading. It writes nothing if nothing has changed, and returns
-// client.ErrConflict if another pass has written first.
-func (p *pass) run(ctx context.Context, now int64) (Result, error) {
-	h := history{&p.History}
-	before := p.History
-	before.Segments = slices.Clone(h.Segments)
-	at := h.observe(now, p.Retention.Age)
-	h.Segments = append(h.Segments, store.Segment{Until: p.Revision, At: at, Floor: p.Floor})
-	h.Revision = p.Revision
-	z := horizon{now: min(now, h.Clock), handled: before.Revision, aged: p.aged, limit: before.Revision, reading: now, expired: p.expired}
-	if p.exact {
-		z.now, z.limit = now, p.Revision
-	}
-	if err := p.cut(ctx, z); err != nil {
+// trim takes steps 2 to 6, within the guard's bounds.
+func (p *pass) trim(ctx context.Context, guard guardBounds) (Result, error) {
+	h := p.history()
+	now := p.clock().UnixMilli()
+	hasTail, err := p.addTail(ctx, now, guard.marked)
+	if err != nil {
 		return Result{}, err
 	}
-	out := Result{Until: h.Trimmed.Until}
-	// Records are deleted only below the floor, where a late duplicate of their
-	// publish cannot bring them back.
-	floor := ""
-	if p.Floor < sequence.Bound(h.last().Until) {
-		floor = sequence.Bound(max(before.Revision, h.Trimmed.Until))
+	before := p.History
+	before.Segments = slices.Clone(h.Segments)
+	if err := p.addNewRecords(ctx, now); err != nil {
+		return Result{}, err
 	}
-	if floor <= p.Floor {
-		floor = ""
+
+	bounds, err := p.bounds(ctx, now, before.Revision, guard)
+	if err != nil {
+		return Result{}, err
 	}
-	recounted := h.Overhead != before.Overhead && len(h.Segments) > 0
-	if floor != "" || p.hasTail || recounted || h.Trimmed != before.Trimmed || !slices.Equal(h.Segments, before.Segments) ||
-		h.Jump != before.Jump && p.Retention.Age > 0 && len(h.Segments) > 0 {
-		if ok, err := p.topic.save(ctx, &p.State, floor); err != nil || !ok {
-			return out, cmp.Or(err, client.ErrConflict)
+	if err := p.cut(ctx, bounds); err != nil {
+		return Result{}, err
+	}
+	h.compact(p.Retention.Age)
+
+	res := Result{Until: h.Trimmed.Until}
+	floor := h.raisedFloor(p.Floor, before.Revision)
+	if floor != "" || hasTail || h.differs(&before, p.limits()) {
+		if err := p.log.save(ctx, &p.State, floor); err != nil {
+			return res, err
 		}
 	}
-	if h.Swept >= h.Trimmed.Until && h.Deleted >= h.Trimmed.Floor {
-		return out, nil
-	}
-	err := p.topic.countLosses(ctx, &p.State)
-	if err != nil {
-		return out, err
-	}
-	if out.Keys, err = p.topic.sweep(ctx, h.Deleted, h.Trimmed.Until); err != nil {
-		return out, err
-	}
-	h.Deleted, h.Swept = h.Trimmed.Floor, h.Trimmed.Until
-	_, err = p.topic.save(ctx, &p.State, "")
-	return out, err
+	res.Keys, err = p.deleteCut(ctx)
+	return res, err
 }
 
-// cut counts what the retention needs counted, and cuts the history.
-func (p *pass) cut(ctx context.Context, z horizon) (err error) {
-	h, r := history{&p.History}, limits(p.Retention)
-	h.countWith(r, p.Overhead)
+// addTail adds a segment for the tail, which would otherwise count as published now. It reports whether there was one.
+func (p *pass) addTail(ctx context.Context, now int64, marked client.Revision) (bool, error) {
+	h := p.history()
+	date, ok := h.tailDate(p.limits(), now, marked)
+	if !ok {
+		return false, nil
+	}
+	end, err := p.log.Since(ctx, h.last().End(), marked, date)
+	if err != nil {
+		return false, err
+	}
+	h.Segments = append(h.Segments, store.Segment{Until: end.Revision, At: date, Floor: end.From})
+	pieces, err := p.split(ctx, len(h.Segments)-1)
+	if err != nil || pieces == 0 {
+		return false, err
+	}
+	h.Revision = end.Revision
+	return true, nil
+}
+
+// addNewRecords adds segments for the records since the last pass. Under a size limit it also counts the earlier segments
+// that have no counts.
+func (p *pass) addNewRecords(ctx context.Context, now int64) error {
+	h := p.history()
+	date := h.observe(now, p.Retention.Age)
+	h.Segments = append(h.Segments, store.Segment{Until: p.Revision, At: date, Floor: p.Floor})
+	h.Revision = p.Revision
+	h.setOverhead(p.limits(), p.Overhead)
 	newest := len(h.Segments) - 1
 	for i := newest; i >= 0; i-- {
-		if i == newest || r.sized() && h.Segments[i].Messages == 0 {
+		needsCount := p.limits().sized() && h.Segments[i].Messages == 0
+		if i == newest || needsCount {
 			if _, err := p.split(ctx, i); err != nil {
 				return err
 			}
 		}
 	}
-	if r.Interest && len(h.Segments) > 0 {
-		if z.handled, err = p.topic.handled(ctx, h.Trimmed.End(), z.handled); err != nil {
-			return err
-		}
-	}
-	h.cut(r, z)
-	for pieces := 2; pieces > 1 && r.exceeded(h.total()) && h.Segments[0].Until <= z.limit; {
-		if pieces, err = p.split(ctx, 0); err != nil {
-			return err
-		}
-		h.cut(r, z)
-	}
-	if p.exact && r.Age > 0 {
-		err = p.expire(ctx, z.now-r.Age.Milliseconds())
-	}
-	h.compact(r.Age)
-	return err
+	return nil
 }
 
-// split replaces segment i by counted pieces and returns their number: none if it
-// has no records. Without a size limit it only looks for a record.
+// split replaces segment i by counted pieces and returns their number: none if it has no records. Without a size limit
+// it only looks for a record.
 func (p *pass) split(ctx context.Context, i int) (int, error) {
-	h, r := history{&p.History}, limits(p.Retention)
+	h := p.history()
 	whole := h.Segments[i]
 	pieces := history{new(store.History)}
-	err := p.topic.commits(ctx, h.Previous(i).End(), whole.Until, p.Overhead, func(c store.Segment) bool {
-		if !r.sized() {
+	err := p.log.commits(ctx, h.Previous(i).End(), whole.Until, p.Overhead, func(commit store.Segment) bool {
+		if !p.limits().sized() {
 			pieces.Segments = []store.Segment{whole}
 			return false
 		}
-		c.At = whole.At
-		if last := pieces.last(); len(pieces.Segments) > 0 && !r.fills(*last) {
-			c.Messages, c.Bytes = c.Messages+last.Messages, c.Bytes+last.Bytes
-			*last = c
-			return true
-		}
-		pieces.Segments = append(pieces.Segments, c)
-		pieces.compact(0)
+		commit.At = whole.At
+		pieces.addCommit(p.limits(), commit)
 		return true
 	})
 	if err != nil {
 		return 0, err
 	}
-	end := h.Previous(i)
-	if len(pieces.Segments) > 0 {
-		end = pieces.last()
-		end.Until = whole.Until
-	}
-	end.Floor = max(end.Floor, whole.Floor)
-	h.Segments = slices.Replace(h.Segments, i, i+1, pieces.Segments...)
+	h.replace(i, pieces.Segments)
 	return len(pieces.Segments), nil
 }
 
-// expire cuts the leading records that were published before a time.
-func (p *pass) expire(ctx context.Context, ms int64) error {
-	h := history{&p.History}
-	at, err := p.topic.Since(ctx, h.Trimmed.End(), max(p.aged, h.Trimmed.Until), ms)
+// bounds returns what the pass may cut. previous is the revision of the previous pass.
+func (p *pass) bounds(ctx context.Context, now int64, previous client.Revision, guard guardBounds) (b cutBounds, err error) {
+	h := p.history()
+	b = cutBounds{until: previous, guard: guard, hostTime: now, trustedTime: min(now, h.Clock)}
+	if p.kind == exactPass {
+		b.until = p.Revision
+		b.trustedTime = now
+	}
+	if p.Retention.Interest && len(h.Segments) > 0 {
+		b.handled, err = p.log.handled(ctx, h.Trimmed.End(), previous)
+	}
+	return b, err
+}
+
+// cut cuts whole segments, and then parts of the oldest ones that are left.
+func (p *pass) cut(ctx context.Context, b cutBounds) error {
+	h := p.history()
+	r := p.limits()
+	h.cut(r, b)
+	for r.farExceeded(h.total()) && h.Segments[0].Until <= b.until {
+		pieces, err := p.split(ctx, 0)
+		if err != nil {
+			return err
+		}
+		h.cut(r, b)
+		if pieces <= 1 {
+			break
+		}
+	}
+	if p.kind != exactPass || r.Age <= 0 {
+		return nil
+	}
+	oldestKept := b.hostTime - r.Age.Milliseconds()
+	end, err := p.log.Since(ctx, h.Trimmed.End(), max(b.guard.allowed, h.Trimmed.Until), oldestKept)
 	if err != nil {
 		return err
 	}
-	for len(h.Segments) > 0 && h.Segments[0].Until <= at.Revision {
-		s := h.Segments[0]
-		h.Trimmed, h.Segments = store.Segment{Until: s.Until, At: min(s.At, ms), Floor: s.Floor}, h.Segments[1:]
-	}
-	if len(h.Segments) > 0 && at.Revision > h.Trimmed.Until {
-		h.Trimmed = store.Segment{Until: at.Revision, At: ms, Floor: at.From}
-		h.Segments[0].Messages, h.Segments[0].Bytes = 0, 0
-	}
+	h.cutAt(end, oldestKept)
 	return nil
 }
 
-// sized reports whether the retention limits messages or bytes.
-func (r limits) sized() bool { return r.Messages > 0 || r.Bytes > 0 }
-
-// fills reports whether s is large enough for a piece.
-func (r limits) fills(s store.Segment) bool {
-	return r.Messages > 0 && s.Messages >= r.Messages/pieceShare || r.Bytes > 0 && s.Bytes >= r.Bytes/pieceShare
-}
-
-// exceeded reports whether total is too far above a size limit.
-func (r limits) exceeded(total store.Segment) bool {
-	return r.Messages > 0 && total.Messages-r.Messages > r.Messages/excessShare ||
-		r.Bytes > 0 && total.Bytes-r.Bytes > r.Bytes/excessShare
-}
-
-// pause returns the time between two passes.
-func (r limits) pause() time.Duration {
-	if r.Age > 0 {
-		return min(max(r.Age/agePasses, trimPauseMin), trimPause)
+// deleteCut counts and then deletes the records that this or an earlier pass has cut (invariant 2). It returns their number.
+func (p *pass) deleteCut(ctx context.Context) (int64, error) {
+	h := p.history()
+	if h.swept() {
+		return 0, nil
 	}
-	return trimPause
+	if err := p.log.countLosses(ctx, &p.State); err != nil {
+		return 0, err
+	}
+	deleted, err := p.log.sweep(ctx, h.Deleted, h.Trimmed.Until)
+	if err != nil {
+		return deleted, err
+	}
+	h.Deleted = h.Trimmed.Floor
+	h.Swept = h.Trimmed.Until
+	err = p.log.save(ctx, &p.State, "")
+	if errors.Is(err, client.ErrConflict) {
+		return deleted, nil // a later pass saves that they are deleted
+	}
+	return deleted, err
 }

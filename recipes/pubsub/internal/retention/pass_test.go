@@ -23,7 +23,7 @@ const (
 	year = 365 * day
 )
 
-// simTopic is a passStore in memory and in simulated time.
+// simTopic is a logStore and guardStore in memory and in simulated time.
 type simTopic struct {
 	retention limits
 	now       int64
@@ -33,7 +33,10 @@ type simTopic struct {
 	records   []store.Segment // that are stored; At is the true time of the commit
 	gone      store.Segment   // the last record that was deleted
 	done      client.Revision
+	guard     storedGuard
+	leaseEnd  int64
 	writes    int
+	countErr  error // of countLosses
 	problem   string
 	mutant    mutant
 }
@@ -55,13 +58,46 @@ func (s *simTopic) publish(messages, bytes int64) {
 	s.records = append(s.records, store.Segment{Until: s.rev, At: s.now, Messages: messages, Bytes: bytes})
 }
 
-// pass makes a pass on a host whose clock is off by skew.
-func (s *simTopic) pass(skew time.Duration, exact bool) {
-	p := store.State{History: s.history, Floor: s.floor, Retention: store.Retention(s.retention), Revision: s.rev}
-	p.History.Segments = slices.Clone(p.History.Segments)
-	if _, err := (&pass{State: p, aged: s.rev, topic: s, exact: exact}).run(context.Background(), s.now+skew.Milliseconds()); err != nil {
+// newPass returns a pass on a host whose clock is off by skew.
+func (s *simTopic) newPass(skew time.Duration, kind passKind) *pass {
+	state := store.State{History: s.history, Floor: s.floor, Retention: store.Retention(s.retention), Revision: s.rev}
+	state.History.Segments = slices.Clone(s.history.Segments)
+	clock := func() time.Time { return time.UnixMilli(s.now).Add(skew) }
+	return &pass{State: state, kind: kind, log: s, guards: s, clock: clock}
+}
+
+// pass makes a pass without the age guard, so that only the topic clock protects from skew.
+func (s *simTopic) pass(skew time.Duration, kind passKind) {
+	if _, err := s.newPass(skew, kind).trim(context.Background(), guardBounds{allowed: s.rev}); err != nil {
 		s.problem = err.Error()
 	}
+}
+
+func (s *simTopic) guardedPass(t *testing.T, skew time.Duration, kind passKind) {
+	t.Helper()
+	_, err := s.newPass(skew, kind).run(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, s.problem)
+}
+
+func (s *simTopic) readGuard(context.Context) (storedGuard, error) {
+	if s.now >= s.leaseEnd {
+		return storedGuard{timed: s.guard.timed}, nil
+	}
+	s.guard.lease.TTL = time.Duration(s.leaseEnd-s.now) * time.Millisecond
+	return s.guard, nil
+}
+
+func (s *simTopic) saveGuard(_ context.Context, g *ageGuard) error {
+	if ttl, needed := g.needsLease(); needed {
+		g.TTL = ttl
+		s.leaseEnd = s.now + ttl.Milliseconds()
+	}
+	marks, timed, err := g.encode()
+	s.rev++
+	s.guard.marks = client.KV{Value: marks, ModRevision: s.rev}
+	s.guard.timed = client.KV{Value: timed, ModRevision: s.rev}
+	return err
 }
 
 func (s *simTopic) between(from, until client.Revision) []store.Segment {
@@ -72,7 +108,7 @@ func (s *simTopic) between(from, until client.Revision) []store.Segment {
 	return s.records[after(from):after(max(from, until))]
 }
 
-func (s *simTopic) save(_ context.Context, p *store.State, floor string) (bool, error) {
+func (s *simTopic) save(_ context.Context, p *store.State, floor string) error {
 	s.rev++
 	s.writes++
 	s.history = p.History
@@ -81,7 +117,7 @@ func (s *simTopic) save(_ context.Context, p *store.State, floor string) (bool, 
 		s.mutant.saved(&s.history, &floor)
 	}
 	s.floor = max(s.floor, floor)
-	return true, nil
+	return nil
 }
 
 func (s *simTopic) commits(_ context.Context, from sequence.Position, until client.Revision, _ int64, yield func(store.Segment) bool) error {
@@ -112,7 +148,7 @@ func (s *simTopic) handled(_ context.Context, _ sequence.Position, now client.Re
 	return min(s.done, now), nil
 }
 
-func (*simTopic) countLosses(context.Context, *store.State) error { return nil }
+func (s *simTopic) countLosses(context.Context, *store.State) error { return s.countErr }
 
 func (s *simTopic) sweep(_ context.Context, _ string, until client.Revision) (int64, error) {
 	if sequence.Bound(until) > s.floor {
@@ -184,9 +220,9 @@ func simulate(seed uint64, r limits, pause time.Duration, passes int, skew time.
 			s.done = s.rev
 		}
 		if wrong = !wrong && i > 0 && skew != 0 && rng.IntN(5) == 0; wrong {
-			s.pass(skew, false)
+			s.pass(skew, regularPass)
 		}
-		s.pass(0, false)
+		s.pass(0, regularPass)
 		if s.gone == gone && i%16 != 0 {
 			continue
 		}
@@ -208,9 +244,9 @@ type simCase struct {
 }
 
 var simCases = []simCase{
-	{limits{Age: 5 * time.Second}, trimPauseMin, 1000, 0},
-	{limits{Age: time.Hour}, trimPause, 3000, 0},
-	{limits{Age: day}, trimPause, 12000, 0},
+	{limits{Age: 5 * time.Second}, intervalMin, 1000, 0},
+	{limits{Age: time.Hour}, intervalMax, 3000, 0},
+	{limits{Age: day}, intervalMax, 12000, 0},
 	{limits{Age: time.Hour}, day, 365, 0}, // a daily cron job
 	{limits{Age: 30 * day}, 2 * time.Hour, 4380, 0},
 	{limits{Age: year}, 3 * time.Hour, 4380, 0},
@@ -218,8 +254,8 @@ var simCases = []simCase{
 	{limits{Bytes: 1 << 20}, 2 * time.Hour, 4380, 0},
 	{limits{Age: 60 * day, Messages: 20_000, Bytes: 2 << 20}, 2 * time.Hour, 4380, 0},
 	{limits{Interest: true}, 2 * time.Hour, 1000, 0},
-	{limits{Age: time.Hour}, trimPause, 2000, year},
-	{limits{Age: time.Hour}, trimPause, 2000, -30 * time.Minute},
+	{limits{Age: time.Hour}, intervalMax, 2000, year},
+	{limits{Age: time.Hour}, intervalMax, 2000, -30 * time.Minute},
 	{limits{Age: 7 * day}, day, 365, -year},
 	{limits{Age: 7 * day}, day, 365, 10 * year},
 }
@@ -235,17 +271,17 @@ func TestRetentionOverAYear(t *testing.T) {
 	}
 }
 
-// steady publishes one message and makes one pass each trimPause.
+// steady publishes one message and makes one pass each intervalMax.
 func (s *simTopic) steady(d, skew time.Duration) {
-	for range d / trimPause {
+	for range d / intervalMax {
 		s.publish(1, 100)
-		s.now += trimPause.Milliseconds()
-		s.pass(skew, false)
+		s.now += intervalMax.Milliseconds()
+		s.pass(skew, regularPass)
 	}
 }
 
 func TestRetentionAfterAWrongClockWasAlone(t *testing.T) {
-	const kept = int(time.Hour / trimPause)
+	const kept = int(time.Hour / intervalMax)
 	s := newSimTopic(limits{Age: time.Hour})
 	s.steady(time.Minute, year)
 	s.steady(70*time.Minute, 0)
@@ -261,13 +297,13 @@ func TestChangedRetentionAppliesToWhatIsStored(t *testing.T) {
 	s := newSimTopic(limits{})
 	s.steady(10*time.Hour, 0)
 	s.retention = limits{Messages: 1000}
-	s.pass(0, false)
+	s.pass(0, regularPass)
 	require.InDelta(t, 1050, len(s.records), 50)
 	s.retention = limits{Messages: 7}
-	s.pass(0, false)
+	s.pass(0, regularPass)
 	require.Len(t, s.records, 7)
 	s.retention = limits{Age: 35 * time.Second}
-	s.pass(0, true)
+	s.pass(0, exactPass)
 	require.Len(t, s.records, 3)
 }
 
@@ -281,7 +317,7 @@ func TestHistoryOfTheFirstRelease(t *testing.T) {
 	stored := fmt.Sprintf(`{"at":%d,"revision":241,"trimmed":{"until":0,"at":0,"floor":"","messages":0,"bytes":0},"deleted":"",
 		"segments":[{"until":241,"at":%[1]d,"floor":"00000000000000e0","messages":0,"bytes":0}]}`, s.now)
 	require.NoError(t, json.Unmarshal([]byte(stored), &s.history))
-	s.pass(0, true)
+	s.pass(0, exactPass)
 	require.Len(t, s.records, 24)
 }
 
@@ -290,9 +326,9 @@ func TestIdleTopicIsEmptiedAndThenNotWritten(t *testing.T) {
 	s.steady(time.Minute, 0)
 	idle := func(d time.Duration) (writes int) {
 		s.writes = 0
-		for range d / trimPause {
-			s.now += trimPause.Milliseconds()
-			s.pass(0, false)
+		for range d / intervalMax {
+			s.now += intervalMax.Milliseconds()
+			s.pass(0, regularPass)
 		}
 		return s.writes
 	}
@@ -301,37 +337,55 @@ func TestIdleTopicIsEmptiedAndThenNotWritten(t *testing.T) {
 	require.Zero(t, idle(day))
 }
 
-func TestPassDue(t *testing.T) {
-	for _, c := range []struct {
-		r               limits
-		messages, bytes int64
-		pause           time.Duration
+// One record gets its date and mark, and the next pass comes much later.
+func TestAgeCutByKindOfPass(t *testing.T) {
+	for name, c := range map[string]struct {
+		after, skew time.Duration
+		cutBy       []passKind
 	}{
-		{limits{}, 1 << 40, 1 << 40, trimPause},
-		{limits{Age: time.Hour}, 1 << 40, 1 << 40, trimPause},
-		{limits{Age: time.Minute}, 0, 0, 3 * time.Second},
-		{limits{Age: time.Second}, 0, 0, trimPauseMin},
-		{limits{Messages: 100}, 25, 1 << 40, trimPause},
-		{limits{Messages: 100}, 26, 0, trimPauseMin},
-		{limits{Bytes: 100}, 1 << 40, 26, trimPauseMin},
+		"fresh, clock ahead":    {56 * time.Minute, day, nil},
+		"unproven, not old":     {58 * time.Minute, 0, nil},
+		"unproven, clock ahead": {58 * time.Minute, day, []passKind{exactPass}},
+		"unproven, old":         {61 * time.Minute, 0, []passKind{exactPass}},
+		"expired":               {64 * time.Minute, 0, []passKind{regularPass, exactPass, idlePass}},
+		"expired, clock behind": {64 * time.Minute, -10 * time.Minute, nil},
+		"the lease has expired": {day, 0, []passKind{regularPass, exactPass, idlePass}},
 	} {
-		_, due := passDue(c.r, c.pause-1, c.messages, c.bytes)
-		require.False(t, due, "%+v", c)
-		apart, due := passDue(c.r, c.pause, c.messages, c.bytes)
-		require.True(t, due, "%+v", c)
-		require.Less(t, apart, c.pause, "a process is not held up by its own last pass")
+		for _, kind := range []passKind{regularPass, exactPass, idlePass} {
+			s := newSimTopic(limits{Age: time.Hour})
+			s.publish(1, 100)
+			s.guardedPass(t, 0, regularPass)
+			s.now += c.after.Milliseconds()
+			s.guardedPass(t, c.skew, kind)
+			require.Equal(t, slices.Contains(c.cutBy, kind), len(s.records) == 0, "%s, kind %d", name, kind)
+		}
 	}
 }
 
-func TestPassOfAnotherProcessCounts(t *testing.T) {
-	const now = 1_000_000_000
-	due := func(r limits, oldest, last time.Duration) bool {
-		h := store.History{At: now - last.Milliseconds(), Segments: []store.Segment{{At: now - oldest.Milliseconds()}}}
-		return topicDue(&store.State{Retention: store.Retention(r), History: h}, now, trimPause)
+func TestSizeCutByKindOfPass(t *testing.T) {
+	for kind, kept := range map[passKind][]int{regularPass: {405, 325}, idlePass: {405, 325}, exactPass: {325, 325}} {
+		s := newSimTopic(limits{Age: time.Hour, Messages: 320})
+		for range 405 {
+			s.publish(1, 100)
+		}
+		for i, want := range kept {
+			s.guardedPass(t, 0, kind)
+			require.Len(t, s.records, want, "kind %d, pass %d", kind, i)
+		}
 	}
-	require.False(t, due(limits{Age: day}, time.Second, time.Second))
-	require.False(t, due(limits{Messages: 5}, time.Hour, time.Second))
-	require.True(t, due(limits{Messages: 5}, time.Second, time.Second), "the topic turns over in a second")
-	require.True(t, due(limits{Age: day}, time.Hour, trimPause))
-	require.True(t, due(limits{Age: day}, time.Hour, -year), "a clock was ahead")
+}
+
+func TestNothingIsDeletedBeforeItIsCounted(t *testing.T) {
+	s := newSimTopic(limits{Messages: 1})
+	s.publish(1, 100)
+	s.publish(1, 100)
+	s.countErr = client.ErrUncertain
+	_, err := s.newPass(0, exactPass).run(t.Context())
+	require.ErrorIs(t, err, client.ErrUncertain)
+	require.Len(t, s.records, 2)
+
+	s.countErr = nil
+	s.retention = limits{}
+	s.guardedPass(t, 0, regularPass)
+	require.Len(t, s.records, 1, "a saved cut is finished under any limits")
 }

@@ -17,51 +17,22 @@ const (
 	sweepRanges = 60
 )
 
-// topicStore is the passStore of an incarnation.
+// topicStore is the logStore and guardStore of an incarnation.
 type topicStore struct{ *store.Topic }
 
-// passKind says what has caused a pass.
-type passKind int
-
-const (
-	regularPass passKind = iota // a publisher or consumer of the topic
-	exactPass                   // Trim; see pass.exact
-	idlePass                    // a new reader or a round: it cuts for its age only what the cluster's clock has seen expire
-)
-
-// trim makes a pass over a state that was just read, under the age guard.
-func (t topicStore) trim(ctx context.Context, s store.State, kind passKind) (Result, error) {
-	p, maxAge := &pass{State: s, aged: s.Revision, topic: t, exact: kind == exactPass}, s.Retention.Age
-	if maxAge <= 0 {
-		return p.run(ctx, time.Now().UnixMilli())
-	}
-	guard, err := readGuard(ctx, t.Topic, &s)
-	if err != nil {
-		return Result{}, err
-	}
-	p.aged = guard.limit(s.Revision)
-	p.expired = guard.expired()
-	if kind == idlePass {
-		p.aged = p.expired
-	}
-	now := time.Now().UnixMilli()
-	if err := p.dateTail(ctx, now, min(guard.timed.Until, s.Revision)); err != nil {
-		return Result{}, err
-	}
-	out, err := p.run(ctx, now)
-	if err != nil || len(p.History.Segments) == 0 {
-		return out, err
-	}
-	return out, guard.update(ctx, t.Topic, history{&p.History}.last().Until, maxAge, p.exact)
+// runPass makes a pass over a state of t that was just read.
+func runPass(ctx context.Context, t *store.Topic, s store.State, kind passKind) (Result, error) {
+	p := pass{State: s, kind: kind, log: topicStore{t}, guards: topicStore{t}, clock: time.Now}
+	return p.run(ctx)
 }
 
-// save implements passStore. A full store that refuses the write counts as saved:
+// save implements logStore. A full store that refuses the write counts as saved:
 // the pass then deletes what the next one would cut again.
-func (t topicStore) save(ctx context.Context, p *store.State, floor string) (bool, error) {
+func (t topicStore) save(ctx context.Context, s *store.State, floor string) error {
 	k := &t.Keys
-	ops := []client.Op{client.OpPut(k.History, p.History.Encode())}
-	if until := p.History.Trimmed.Until; until > 0 {
-		ops = append(ops, client.OpPut(k.Counted, store.Counted{Until: until, Uncounted: p.Uncounted}.Encode()))
+	ops := []client.Op{client.OpPut(k.History, s.History.Encode())}
+	if until := s.History.Trimmed.Until; until > 0 { // invariant 3
+		ops = append(ops, client.OpPut(k.Counted, store.Counted{Until: until, Uncounted: s.Uncounted}.Encode()))
 	}
 	if floor != "" {
 		ops = append(ops, client.OpPut(k.Floor, []byte(floor)))
@@ -70,24 +41,27 @@ func (t topicStore) save(ctx context.Context, p *store.State, floor string) (boo
 		}
 	}
 	res, err := t.Txn().If(
-		client.ModRevision(k.History).Equal(p.HistoryMod),
-		client.ModRevision(k.Floor).Equal(p.FloorMod),
+		client.ModRevision(k.History).Equal(s.HistoryMod),
+		client.ModRevision(k.Floor).Equal(s.FloorMod),
 	).Then(ops...).Commit(client.WithReserve(ctx))
 	if errors.Is(err, client.ErrNoSpace) {
-		p.HistoryMod = -1 // a later save would lack the floor of this one
-		return true, nil
+		s.HistoryMod = -1 // a later save would lack the floor of this one
+		return nil
 	}
-	if err != nil || !res.Succeeded {
-		return false, err
+	if err != nil {
+		return err
 	}
-	p.HistoryMod = res.Revision
+	if !res.Succeeded {
+		return client.ErrConflict
+	}
+	s.HistoryMod = res.Revision
 	if floor != "" {
-		p.FloorMod = res.Revision
+		s.FloorMod = res.Revision
 	}
-	return true, nil
+	return nil
 }
 
-// commits implements passStore, from the notes in the keys.
+// commits implements logStore, from the notes in the keys.
 func (t topicStore) commits(ctx context.Context, from sequence.Position, until client.Revision, overhead int64, yield func(store.Segment) bool) error {
 	for b, err := range t.ScanKeys(ctx, store.AllPartitions, from) {
 		if err != nil {
@@ -99,7 +73,10 @@ func (t topicStore) commits(ctx context.Context, from sequence.Position, until c
 				return nil
 			}
 			note := store.NoteOf(e)
-			c = store.Segment{Until: e.Revision, Floor: b.Position.From, Messages: c.Messages + note.Messages, Bytes: c.Bytes + note.Bytes + overhead}
+			c.Until = e.Revision
+			c.Floor = b.Position.From
+			c.Messages += note.Messages
+			c.Bytes += note.Bytes + overhead
 			if i+1 < len(b.Entries) && b.Entries[i+1].Revision == e.Revision {
 				continue
 			}
@@ -112,46 +89,37 @@ func (t topicStore) commits(ctx context.Context, from sequence.Position, until c
 	return nil
 }
 
-// sweep implements passStore.
+// sweep implements logStore.
 func (t topicStore) sweep(ctx context.Context, from string, until client.Revision) (deleted int64, err error) {
 	for _, lane := range t.Log.Lanes {
-		for next, more := lane+from, true; more; {
+		next := lane + from
+		for {
 			res, err := t.Client.Get(ctx, next, client.Range(lane+sequence.Bound(until)), client.Limit(sweepKeys), client.KeysOnly())
 			if err != nil {
 				return deleted, err
 			}
-			n, err := t.deleteOld(ctx, res.KVs, until)
-			if deleted += n; err != nil {
+			n, err := t.deleteRanges(ctx, rangesUntil(res.KVs, until), until)
+			deleted += n
+			if err != nil {
 				return deleted, err
 			}
-			if more = res.More; more {
-				next = res.KVs[len(res.KVs)-1].Key + "\x00"
+			if !res.More {
+				break
 			}
+			next = res.KVs[len(res.KVs)-1].Key + "\x00"
 		}
 	}
 	return deleted, nil
 }
 
-// deleteOld deletes those of a page of keys that were created up to a revision, as ranges.
-func (t topicStore) deleteOld(ctx context.Context, kvs []client.KV, until client.Revision) (deleted int64, err error) {
-	young := func(kv client.KV) bool { return kv.CreateRevision > until }
-	for len(kvs) > 0 {
-		txn, ranges := t.Txn(), 0
-		for len(kvs) > 0 && ranges < sweepRanges {
-			n := slices.IndexFunc(kvs, young)
-			if n < 0 {
-				n = len(kvs)
-			}
-			if n > 0 {
-				first, end := kvs[0].Key, client.Range(kvs[n-1].Key+"\x00")
-				// On a full store the floor is not raised, so a new record may be in the range by now.
-				txn.If(client.CreateRevision(first, end).Less(until + 1)).Then(client.OpDelete(first, end))
-				ranges++
-			}
-			kvs = kvs[min(n+1, len(kvs)):]
-		}
-		if ranges == 0 {
-			break
+// deleteRanges deletes ranges of keys. It returns client.ErrConflict at one with a key that was created after a revision.
+func (t topicStore) deleteRanges(ctx context.Context, ranges []keyRange, until client.Revision) (deleted int64, err error) {
+	for batch := range slices.Chunk(ranges, sweepRanges) {
+		txn := t.Txn()
+		for _, r := range batch {
+			end := client.Range(r.end)
+			// On a full store the floor is not raised, so a new record may be in the range by now.
+			txn.If(client.CreateRevision(r.first, end).Less(until + 1)).Then(client.OpDelete(r.first, end))
 		}
 		res, err := txn.Commit(ctx)
 		if err != nil {

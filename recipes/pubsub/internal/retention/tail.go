@@ -15,7 +15,11 @@ const (
 // watchTail marks the tail, the messages after this client's last pass, when the client stops publishing or is closed.
 // Client.Close waits for one mark at most: later messages count as published at the next pass.
 func (tr *Trimmer) watchTail(sc *schedule) {
-	if tr.handle.Retention().Age <= 0 || sc.tail.Swap(true) {
+	if tr.handle.Retention().Age <= 0 {
+		return
+	}
+	watching := sc.watchingTail.Swap(true)
+	if watching {
 		return
 	}
 	c := tr.handle.Client
@@ -24,7 +28,7 @@ func (tr *Trimmer) watchTail(sc *schedule) {
 		defer done()
 		tr.awaitTail(c.Closing(), sc)
 		if !c.Closed() {
-			sc.tail.Store(false)
+			sc.watchingTail.Store(false)
 		}
 		if sc.messages.Load() > 0 {
 			_ = tr.markTail(ctx) // the messages then count as published at the next pass
@@ -38,8 +42,7 @@ func (tr *Trimmer) watchTail(sc *schedule) {
 // awaitTail returns when a pass has taken all messages, no message has started the pass that is due, or ctx ends.
 func (tr *Trimmer) awaitTail(ctx context.Context, sc *schedule) {
 	for poll := time.Millisecond; backoff.Sleep(ctx, poll); poll = min(2*poll, tailPollMax) {
-		since := time.Since(sc.began) - time.Duration(sc.last.Load())
-		if sc.messages.Load() == 0 || since >= 2*limits(tr.handle.Retention()).pause() {
+		if sc.messages.Load() == 0 || sc.sinceAttempt() >= tr.limits().idleAfter() {
 			return
 		}
 	}
@@ -56,9 +59,9 @@ func (tr *Trimmer) markTail(ctx context.Context) error {
 	if err != nil || s.Retention.Age <= 0 {
 		return err
 	}
-	guard, err := readGuard(ctx, t, &s)
+	guard, err := loadGuard(ctx, topicStore{t}, &s.History, s.Retention.Age)
 	if err != nil {
 		return err
 	}
-	return guard.update(ctx, t, s.Revision, s.Retention.Age, false)
+	return updateGuard(ctx, topicStore{t}, guard, s.Revision, regularPass)
 }
