@@ -42,6 +42,19 @@ linters:
             - pkg: time
             - pkg: github.com/latchkey-go/latchkey
             - pkg: google.golang.org/grpc
+        # As pure, but it uses the types of time, attempt and store.
+        group-recovery:
+          list-mode: strict
+          files:
+            - ${base-path}/recipes/pubsub/internal/recovery/*.go
+          allow:
+            - errors
+            - fmt
+            - hash/crc32
+            - slices
+            - time
+            - github.com/latchkey-go/latchkey/recipes/internal/attempt
+            - github.com/latchkey-go/latchkey/recipes/pubsub/internal/store
         # What applications link has no server and no telemetry library.
         light:
           list-mode: strict

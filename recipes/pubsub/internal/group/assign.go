@@ -14,8 +14,8 @@ import (
 
 // MemberSet is a group's members and the owners of its partitions. It is immutable.
 type MemberSet struct {
-	Members map[string]MemberInfo // by id
-	Owners  map[int]Owner         // by partition
+	Members map[string]store.MemberInfo // by id
+	Owners  map[int]Owner               // by partition
 
 	leases map[string]client.LeaseID // of the members' keys
 	ids    []string                  // of the members, sorted
@@ -29,35 +29,12 @@ type Owner struct {
 	token  client.Revision // create revision of its key
 }
 
-// MemberInfo is the value of a member's key.
-type MemberInfo struct {
-	Process string `json:"process"`
-	// Busy means that the member wants no partitions. It has no slot left, unless it is Passing: then it waits until
-	// another member has a message that hangs in this one.
-	Busy    bool `json:"busy,omitempty"`
-	Passing bool `json:"passing,omitempty"`
-	// Adopts means that another member may claim a partition for this one, which then tries its messages that have timed out.
-	Adopts bool `json:"adopts,omitempty"`
-	// Timeout is Config.Timeout in milliseconds.
-	Timeout int64 `json:"timeout,omitempty"`
-	// Run is Config.RunID.
-	Run string `json:"run,omitempty"`
-	// Abandoned counts the member's calls that hang, and Hanging counts them for each message.
-	Abandoned int                  `json:"abandoned,omitempty"`
-	Hanging   map[store.Offset]int `json:"hanging,omitempty"`
-}
-
-func (i MemberInfo) encode() []byte {
-	b, _ := json.Marshal(i) // no field can fail to encode
-	return b
-}
-
 // ParseMemberSet reads the keys from keys.Members up to keys.MembershipEnd.
 func ParseMemberSet(keys store.GroupKeys, kvs []client.KV) *MemberSet {
-	s := &MemberSet{Members: make(map[string]MemberInfo), Owners: make(map[int]Owner), leases: make(map[string]client.LeaseID)}
+	s := &MemberSet{Members: make(map[string]store.MemberInfo), Owners: make(map[int]Owner), leases: make(map[string]client.LeaseID)}
 	for _, kv := range kvs {
 		if id, ok := strings.CutPrefix(kv.Key, keys.Members); ok {
-			var info MemberInfo
+			var info store.MemberInfo
 			if json.Unmarshal(kv.Value, &info) != nil {
 				s.hashed, info.Process = true, string(kv.Value)
 			}
@@ -71,45 +48,6 @@ func ParseMemberSet(keys store.GroupKeys, kvs []client.KV) *MemberSet {
 	}
 	slices.Sort(s.ids)
 	return s
-}
-
-// alive reports whether a Run has a member.
-func (s *MemberSet) alive(run string) bool {
-	return slices.ContainsFunc(s.ids, func(id string) bool { return s.Members[id].Run == run })
-}
-
-// hangingElsewhere returns in how many members of other Runs than the one given a message hangs.
-func (s *MemberSet) hangingElsewhere(o store.Offset, run string) (members int) {
-	for _, info := range s.Members {
-		if info.Run != run && info.Hanging[o] > 0 {
-			members++
-		}
-	}
-	return members
-}
-
-// anyHangingElsewhere reports whether any message hangs in another Run.
-func (s *MemberSet) anyHangingElsewhere(run string) bool {
-	return slices.ContainsFunc(s.ids, func(id string) bool { return s.Members[id].Run != run && len(s.Members[id].Hanging) > 0 })
-}
-
-// canPass reports whether another Run could take a partition, now or when its calls have returned.
-func (s *MemberSet) canPass(run string) bool {
-	return !s.hashed && slices.ContainsFunc(s.ids, func(id string) bool {
-		info := s.Members[id]
-		return info.Run != run && (!info.Busy || info.Passing || info.Abandoned == 0)
-	})
-}
-
-// anyHealthy reports whether another Run, in which nothing hangs, could take a partition.
-func (s *MemberSet) anyHealthy(run string) bool {
-	return !s.hashed && slices.ContainsFunc(s.ids, func(id string) bool { return s.Members[id].Run != run && s.Members[id].Abandoned == 0 })
-}
-
-// passesBefore reports whether a member with a smaller id is Passing. Without a healthy member they take turns, since
-// no partition moves if all are busy.
-func (s *MemberSet) passesBefore(member string) bool {
-	return slices.ContainsFunc(s.ids, func(id string) bool { return id < member && s.Members[id].Passing })
 }
 
 // assign returns the member that should own each partition. Every member computes

@@ -46,7 +46,7 @@ func settle(rng *rand.Rand, r MemberSet, partitions int, assign assigner) (probl
 func churn(seed uint64, assign assigner) string {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	partitions, most := 1+rng.IntN(store.PartitionsMax), 1+rng.IntN(50)
-	r := MemberSet{Members: make(map[string]MemberInfo), Owners: make(map[int]Owner)}
+	r := MemberSet{Members: make(map[string]store.MemberInfo), Owners: make(map[int]Owner)}
 	for range 100 {
 		before := maps.Clone(r.Owners)
 		i := rng.IntN(max(len(r.ids), 1))
@@ -55,7 +55,7 @@ func churn(seed uint64, assign assigner) string {
 			r.ids = append(r.ids, fmt.Sprintf("%016x", rng.Uint64()))
 			slices.Sort(r.ids)
 		case event == 2:
-			r.Members[r.ids[i]] = MemberInfo{Busy: !r.Members[r.ids[i]].Busy}
+			r.Members[r.ids[i]] = store.MemberInfo{Busy: !r.Members[r.ids[i]].Busy}
 		default: // its claims stay for a while, as when it drains
 			r.ids = slices.Delete(r.ids, i, i+1)
 		}
@@ -131,9 +131,9 @@ func TestAssignmentWithAMemberOfTheFirstRelease(t *testing.T) {
 	topic := store.KeysOf("t")
 	keys := topic.Group("g")
 	set := ParseMemberSet(keys, []client.KV{
-		{Key: keys.Members + "a", Value: MemberInfo{Process: "host/1", Busy: true}.encode()},
+		{Key: keys.Members + "a", Value: store.MemberInfo{Process: "host/1", Busy: true}.Encode()},
 		{Key: keys.Members + "b", Value: []byte("host/2")},
-		{Key: keys.Members + "c", Value: MemberInfo{Process: "host/3"}.encode()},
+		{Key: keys.Members + "c", Value: store.MemberInfo{Process: "host/3"}.Encode()},
 	})
 	require.Equal(t, []string{"a", "a", "a", "c", "b", "c", "a", "c"}, set.assign(8))
 }

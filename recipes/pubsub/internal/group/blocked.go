@@ -4,77 +4,30 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
 )
 
-const (
-	// blockedTick is how often a consumer checks whether its partition is blocked.
-	blockedTick = time.Second
-	// blockedHold is how long the report outlasts its cause, so that a cause that keeps returning is logged once.
-	blockedHold = 15 * time.Second
-	// quickRetryMax is how long a postponed message may take before it is stuck.
-	quickRetryMax = time.Second
-	// longCallMin is the least time after which a running message is stuck.
-	longCallMin = 10 * time.Second
-	// longFirstCall is that time while no call has returned to compare it with.
-	longFirstCall = time.Minute
-)
+// blockedTick is how often a consumer checks whether its partition is blocked.
+const blockedTick = time.Second
 
-// reportBlocked keeps Cursor.Blocked current until the consumer stops.
+// reportBlocked keeps Cursor.Blocked current until the consumer stops (R1).
 func (c *consumer) reportBlocked() {
-	var until time.Time
+	var report recovery.Blocked
 	for backoff.Sleep(c.reading, blockedTick) {
-		if c.isBlocked() {
-			until = time.Now().Add(blockedHold)
-		} else if c.caughtUp() {
-			until = time.Time{}
-		}
-		c.setBlocked(time.Now().Before(until))
+		blocked := report.Update(time.Now(), c.member.slots(), c.describeWindow())
+		c.setBlocked(blocked)
 	}
 }
 
-// caughtUp reports whether all messages that were read are handled.
-func (c *consumer) caughtUp() bool {
+// describeWindow returns the state of the window.
+func (c *consumer) describeWindow() recovery.Window {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.window.deliveries) == 0
-}
-
-// isBlocked reports whether the window is full, no message is ready for a slot, and most unfinished messages are in
-// stuck queues. Any other full window is a backlog.
-func (c *consumer) isBlocked() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.window.full || len(c.ready) > 0 {
-		return false
+	keys := make([]recovery.Key, len(c.window.deliveries))
+	for i, d := range c.window.deliveries {
+		keys[i] = recovery.Key{Began: d.queue.began, Failing: d.queue.failing}
 	}
-	stuck := 0
-	for _, d := range c.window.deliveries {
-		if c.isStuck(d.queue) {
-			stuck++
-		}
-	}
-	return 2*stuck > len(c.window.deliveries)
-}
-
-// isStuck reports whether a queue's current message is postponed, or runs unusually long while a slot is free. The
-// caller holds mu.
-func (c *consumer) isStuck(q *queue) bool {
-	if q.began.IsZero() {
-		return false
-	}
-	if q.failing {
-		return time.Since(q.began) >= quickRetryMax
-	}
-	return time.Since(q.began) >= c.member.load.longCall() && c.member.pool.Free() > 0
-}
-
-// longCall returns the duration from which a call is unusually long for the member.
-func (l *load) longCall() time.Duration {
-	slowest := time.Duration(l.slowest.Load())
-	if slowest == 0 {
-		return longFirstCall
-	}
-	return max(longCallMin, stallFactor*slowest)
+	return recovery.Window{Full: c.window.full, Ready: len(c.ready) > 0, Unfinished: keys}
 }
 
 // setBlocked stores and logs a change of Cursor.Blocked.

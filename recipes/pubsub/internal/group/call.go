@@ -56,46 +56,6 @@ type Message struct {
 	guard   attempt.Refusal // the failure of a guard in its transaction
 }
 
-// probe is call for suspects: the cursor counts the call as a crash until it has ended. A message that already has a
-// crash, or would be buried for its first, is alone in its call. enter waits for the client's gate.
-func (c *consumer) probe(ds []*delivery, enter func() (leave func())) (*Call, error) {
-	m := c.member
-	crashed := ds[0].crashes > 0
-	fatal := ds[0].crashes+1 >= m.MaxCrashes
-	trial := m.probes.admit(c.reading, crashed, fatal, func() { c.freeSlot(ds[0]) })
-	if trial == nil {
-		return &Call{}, ErrLeft
-	}
-	defer trial.end()
-	mark := func(marked bool) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for _, d := range ds {
-			d.marked = marked
-			d.suspect = false
-		}
-	}
-	leave := func() {}
-	defer func() { leave() }() // when the mark is gone
-	call, err := c.call(ds, func() error {
-		leave = enter()
-		if c.reading.Err() != nil {
-			return ErrLeft
-		}
-		trial.start(ds[0].timeout)
-		mark(true)
-		return c.commit(nil)
-	})
-	if trial.started() {
-		mark(false)
-		if (crashed || fatal) && c.failure() == nil {
-			_ = c.commit(nil) // before the next suspect starts; an error has failed the consumer
-		}
-		notify(c.dirty)
-	}
-	return call, err
-}
-
 // call runs the handler in the first message's slot, which the caller must free. It returns ErrLeft if the consumer stops
 // before the handler starts. step, if set, runs between taking the slot and starting the handler, and must pass the
 // client's gate.
@@ -168,7 +128,7 @@ func (call *Call) load() bool {
 			return false
 		}
 		call.consumer.mu.Lock()
-		call.Messages[i] = Message{Message: m, Attempt: d.failures + d.crashes + 1, Crashes: d.crashes, LastError: d.lastError, call: call, index: i}
+		call.Messages[i] = Message{Message: m, Attempt: d.failures + d.crashes.Count + 1, Crashes: d.crashes.Count, LastError: d.lastError, call: call, index: i}
 		call.consumer.mu.Unlock()
 	}
 	return true
@@ -212,7 +172,8 @@ func (call *Call) abandon() {
 		call.consumer.fail(attempt.ErrAbandoned)
 		call.consumer.stopWriting()
 	}
-	if call.countHang(1); call.phase.Swap(handlerSettled) != handlerStarted {
+	call.countHang(1)
+	if call.phase.Swap(handlerSettled) != handlerStarted {
 		call.countHang(-1)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -68,10 +69,11 @@ type consumer struct {
 	queues    map[uint64]*queue   // by the hash of their key
 	ready     []*delivery         // first in their queues, and wait for a slot; by offset
 	running   map[*Call]time.Time // since when
-	handover  handover
-	leaving   []*delivery // wait for another member; see awaitSuccessor
-	succeeded bool        // a message has, since the last snapshot
-	batchMax  int         // the size of the next batch; see resize
+	handover  recovery.Handover
+	resumed   chan struct{} // nil unless the handover has paused the partition; closed when that ends
+	leaving   []*delivery   // wait for another member; see awaitSuccessor
+	succeeded bool          // a message has, since the last snapshot
+	batchMax  int           // the size of the next batch; see resize
 }
 
 func newConsumer(ctx context.Context, m *member, partition int, token client.Revision) *consumer {
@@ -227,7 +229,8 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			}
 			skip := from.Handled(m.Offset) || !c.member.gets(m, placement)
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
-				d.suspect, suspects = true, suspects-1
+				d.suspicion = recovery.Suspect
+				suspects--
 			}
 			if !c.awaitDispatch(d, skip) {
 				return nil

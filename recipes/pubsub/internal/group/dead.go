@@ -98,7 +98,7 @@ func (c *consumer) bury(d *delivery, cause error) {
 	if m == nil {
 		return
 	}
-	l := newLetter(m, d.failures+d.crashes, cause)
+	l := newLetter(m, d.failures+d.crashes.Count, cause)
 	if err := c.storeLetter(l, m, c.snapshot(d).Encode()); err != nil {
 		c.fail(err)
 		return

@@ -27,21 +27,18 @@
 //  4. The window has at most 256 unfinished messages, and the offsets of the handled ones after the first of those: 4,352
 //     together. It holds a limited number of bytes. Values that wait for a failing key are dropped to make room, and
 //     read again in their turn.
-//  5. A message hangs in at most three members, with at most two calls in one. Each member lists its hanging calls in
-//     its key, and does so before it releases their partition. The first passes the partition to another, if there is
-//     one, which keeps it until it has tried the message. The second passes it only to a member in which nothing hangs.
-//     A further attempt makes no call: it fails if the message has a timeout, and otherwise waits.
-//  6. A crash counts against a message only if the cursor marked it as running, and the Run that marked it has not
-//     joined again. The mark is stored when the message has a slot. A message that the next crash would bury runs while
-//     no other marked one does; see [probation]. If it has had a crash, that is its last call: the member must first
-//     stay alive without it, and the client's other handlers pause for it.
-//  7. A member that stays in the group gives up a partition only when none of its calls runs, except abandoned ones.
-//  8. A message has at most one commit, and a call whose commit was refused does not handle it. The failure of
+//  5. A message has at most one commit, and a call whose commit was refused does not handle it. The failure of
 //     the handler's own guard is no refusal, but a batch is halved until it concerns one message.
-//  9. A message that has timed out in a member, whose call has returned, is next tried by one in which it has not. The
-//     cursor lists the former. The owner releases the partition and claims it for the other member, which keeps it until
-//     it has made an attempt. The assignment may then move it again.
 //
-// Members of earlier releases ignore the fields of member keys and cursors that 5, 6 and 9 need. Those invariants
-// then hold only among the others.
+// # Crashes, timeouts and hangs
+//
+// Package [recovery] has the rules and their invariants. This package collects the facts, waits, writes and logs. Its
+// comments cite the rules by their numbers:
+//
+//	crashes.go, probation.go   C1 to C6   marked calls and last calls
+//	timeouts.go                T1 to T3   the wait for a successor, and its claim
+//	hangs.go                   H1 to H7   the hanging calls of each message
+//	slots.go                   B1, B2     whether the member is busy
+//	handover.go                P1 to P4   pausing and releasing a partition
+//	blocked.go, stall.go       R1, R2     reports
 package group

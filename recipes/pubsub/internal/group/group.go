@@ -45,21 +45,21 @@ type Config struct {
 // runner is the state of a Run that outlives its sessions. Its parts are safe for concurrent use.
 type runner struct {
 	Config
-	log     *slog.Logger
-	pool    *attempt.Pool
-	policy  attempt.Policy
-	repeats *attempt.Repeats
-	load    load
-	hangs   hangs
-	probes  *probation
-	gate    *attempt.Gate
+	log       *slog.Logger
+	pool      *attempt.Pool
+	policy    attempt.Policy
+	repeats   *attempt.Repeats
+	load      load
+	hangs     hangs
+	probation *probation
+	gate      *attempt.Gate
 }
 
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and
 // otherwise ctx's error or a permanent one.
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
-	r := &runner{Config: conf, log: conf.Log, probes: newProbation(), gate: attempt.GateOf(h.Client)}
+	r := &runner{Config: conf, log: conf.Log, probation: newProbation(), gate: attempt.GateOf(h.Client)}
 	r.policy = attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff}
 	r.repeats = &attempt.Repeats{Consumer: report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: r.log}}
 	r.pool = attempt.NewPool(attempt.Config{

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -99,24 +100,29 @@ func (m *member) follow(ctx context.Context, join *presence.Join, out chan<- *Me
 	})
 }
 
+// peers returns the group as the member has last seen it.
+func (m *member) peers() recovery.Peers {
+	s := m.seen.Load()
+	return recovery.Peers{Run: m.RunID, Members: s.Members, Hashed: s.hashed}
+}
+
 // info returns the value that the member's key should have.
 func (m *member) info() []byte {
-	info := MemberInfo{
+	info := store.MemberInfo{
 		Process: presence.Process(), Run: m.RunID, Busy: m.load.busy.Load(), Abandoned: m.pool.Abandoned(), Hanging: m.hangs.list(m.topic),
 		Adopts: true, Timeout: m.Timeout.Milliseconds(),
 	}
-	seen := m.seen.Load()
-	if !info.Busy && m.load.passing() && (seen.anyHealthy(m.RunID) || !seen.passesBefore(m.id)) {
+	if !info.Busy && m.load.passing() && m.peers().HasTurnToPass(m.id) {
 		info.Busy = true
 		info.Passing = true
 	}
-	return info.encode()
+	return info.Encode()
 }
 
 // announce updates the member's key if it is out of date. The next tick makes up for a failure.
 func (m *member) announce(ctx context.Context) {
 	if listed, ok := m.seen.Load().Members[m.id]; ok {
-		if info := m.info(); !bytes.Equal(info, listed.encode()) {
+		if info := m.info(); !bytes.Equal(info, listed.Encode()) {
 			key := m.keys.Members + m.id
 			_, _ = m.topic.Txn().If(client.Exists(key)).Then(client.OpPut(key, info, client.WithLease(m.session.ID()))).Commit(ctx)
 		}
@@ -155,9 +161,9 @@ func (m *member) reconcile(ctx context.Context, joined bool) {
 			notify(c.check)
 		}
 		if mine && c.successor() == "" {
-			c.resume()
+			c.cancelHandover()
 		} else {
-			c.release(s.hashed || joined && !s.Members[m.id].Busy)
+			c.handOver(s.hashed || joined && !s.Members[m.id].Busy)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
 )
 
 // The calls arrive in order and at the same time, and each runs for an hour.
@@ -46,7 +47,8 @@ func TestProbationStartsCallsInOrder(t *testing.T) {
 					if c.cancelAfter > 0 {
 						time.AfterFunc(c.cancelAfter, cancel)
 					}
-					permit := p.admit(ctx, c.startsAlone, c.runsAlone, func() { waited[i] = true })
+					plan := recovery.Plan{Marked: true, StartsAlone: c.startsAlone, RunsAlone: c.runsAlone}
+					permit := p.admit(ctx, plan, func() { waited[i] = true })
 					if permit == nil {
 						return
 					}

@@ -137,8 +137,8 @@ func (c *consumer) next(q *queue) []*delivery {
 
 // needsOwnCall reports whether a message may fail, crash or hang a batch, or has its own pause. The caller holds mu.
 func (c *consumer) needsOwnCall(d *delivery) bool {
-	here, elsewhere := c.hanging(d)
-	return d.suspect && c.member.MaxCrashes == 1 || d.failures+d.crashes+here+elsewhere > 0 || d.delay > 0
+	postponed := d.failures > 0 || d.delay > 0
+	return postponed || c.plan(d).Alone() || c.hangsAnywhere(d)
 }
 
 // resize sets the size of the next batch. It is halved after a failure or crash, to find the message that has caused
@@ -170,7 +170,7 @@ func (c *consumer) judge(ds []*delivery, call *Call, err error) attempt.Verdict 
 // handleBatch makes one call for several messages, and returns those that it leaves unhandled to the queue. That counts
 // no attempt, since it is not known which message is at fault. It returns false if the consumer stops.
 func (c *consumer) handleBatch(q *queue, ds []*delivery) bool {
-	call, err := c.callOrProbe(ds)
+	call, err := c.callAsPlanned(ds)
 	v := c.judge(ds, call, err)
 	call.report(v)
 	if v.Kind == attempt.Done {

@@ -18,8 +18,7 @@ func (c *consumer) schedule(q *queue) {
 		return
 	}
 	d := q.waiting[0]
-	here, elsewhere := c.hanging(d)
-	if q.batched() || here+elsewhere > 0 { // a batch must fill first, and a message that hangs may need no free slot
+	if q.batched() || c.hangsAnywhere(d) { // a batch must fill first, and a message that hangs may need no free slot
 		c.serving.Go(func() { c.serve(q) })
 		return
 	}
@@ -49,7 +48,7 @@ func (c *consumer) startReady() {
 func (c *consumer) awaitReady() bool {
 	for c.reading.Err() == nil {
 		c.mu.Lock()
-		ready := len(c.ready) > 0 && c.handover.resumed == nil
+		ready := len(c.ready) > 0 && c.resumed == nil
 		c.mu.Unlock()
 		if ready {
 			return true

@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -43,20 +44,18 @@ type delivery struct {
 	attempted bool // this consumer has made an attempt
 	history
 	lastError string // of an attempt by this consumer
-	suspect   bool   // it may have been running when an earlier owner died
-	marked    bool   // the cursor counts the current call as a crash
-	survived  bool   // this consumer has made its last call, so its retries are not marked
+	suspicion recovery.Suspicion
+	marked    bool // the cursor counts the current call as a crash
 }
 
 // history is what a cursor stores about the attempts of an unhandled message.
 type history struct {
-	failures   int
-	crashes    int
-	crashedIn  []string // the Runs of those crashes, as far as they are known
-	timedOutIn []string // the runHash of each Run in which a call has timed out, and has returned
-	repeats    int      // see attempt.Repeated
-	retryAt    int64    // when the next attempt is due, in Unix milliseconds
-	delay      int64    // in milliseconds, if the handler has chosen retryAt
+	failures int
+	crashes  recovery.Crashes
+	timeouts recovery.Timeouts
+	repeats  int   // see attempt.Repeated
+	retryAt  int64 // when the next attempt is due, in Unix milliseconds
+	delay    int64 // in milliseconds, if the handler has chosen retryAt
 }
 
 // addTo stores the history in a cursor, whose maps are not nil.
@@ -73,14 +72,14 @@ func (h history) addTo(c *store.Cursor, o store.Offset) {
 	if h.repeats > 0 {
 		c.Repeats[o.String()] = h.repeats
 	}
-	if h.crashes > 0 {
-		c.Crashes[o.String()] = h.crashes
+	if h.crashes.Count > 0 {
+		c.Crashes[o.String()] = h.crashes.Count
 	}
-	if len(h.crashedIn) > 0 {
-		c.CrashedIn[o.String()] = h.crashedIn
+	if len(h.crashes.Runs) > 0 {
+		c.CrashedIn[o.String()] = h.crashes.Runs
 	}
-	if len(h.timedOutIn) > 0 {
-		c.TimedOutIn[o.String()] = h.timedOutIn
+	if len(h.timeouts) > 0 {
+		c.TimedOutIn[o.String()] = h.timeouts
 	}
 }
 
@@ -114,8 +113,12 @@ func (w *window) add(d *delivery) bool {
 	if c := &w.found; len(c.Retries)+len(c.Failures)+len(c.Crashes)+len(c.Repeats) > 0 {
 		o := d.offset.String()
 		d.history = history{
-			failures: c.Failures[o], crashes: c.Crashes[o], crashedIn: c.CrashedIn[o], repeats: c.Repeats[o], retryAt: c.Retries[o], delay: c.Delays[o],
-			timedOutIn: c.TimedOutIn[o],
+			failures: c.Failures[o],
+			crashes:  recovery.Crashes{Count: c.Crashes[o], Runs: c.CrashedIn[o]},
+			timeouts: c.TimedOutIn[o],
+			repeats:  c.Repeats[o],
+			retryAt:  c.Retries[o],
+			delay:    c.Delays[o],
 		}
 	}
 	w.deliveries, w.bytes, w.reached = append(w.deliveries, d), w.bytes+size, d.offset
@@ -204,7 +207,7 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 		}
 		h := d.history
 		if d.marked {
-			h.crashes, h.crashedIn = h.crashes+1, append(slices.Clip(h.crashedIn), run)
+			h.crashes = h.crashes.With(run)
 		}
 		h.addTo(&c, d.offset)
 		if d.lastError != "" {

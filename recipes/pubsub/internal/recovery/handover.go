@@ -1,0 +1,102 @@
+package recovery
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// pauseLimitMin is the least limit of a partition's pause.
+	pauseLimitMin = 10 * time.Second
+	// firstReadTime is the time in which a new owner reads the first messages of its partition.
+	firstReadTime = 2 * time.Second
+)
+
+// Partition is the state of a partition that its owner is to give up.
+type Partition struct {
+	OwnedFor        time.Duration
+	Adopted         bool // the claim existed when this owner started
+	MayHaveTimeouts bool // the cursor listed timeouts, or has not been read yet
+	Unfinished      []Message
+	Running         []time.Duration // for how long each call has run
+	Urgent          bool            // the second case of P4 applies
+}
+
+// HandoverAction is what the owner does with the partition until the next step.
+type HandoverAction uint8
+
+// The values of a HandoverAction.
+const (
+	Continue HandoverAction = iota // start calls as usual
+	Pause                          // start no calls, and release it when the last running one ends
+	Postpone                       // as Continue, after a pause that has reached its limit
+	Release                        // release it now
+)
+
+// Handover is the progress of giving up one partition. The zero value has not begun. It is not safe for concurrent use.
+type Handover struct {
+	since  time.Time     // when the last pause began or ended, or else when the handover was first wanted
+	limit  time.Duration // of the pause
+	paused bool
+}
+
+// Step applies P1 to P4.
+func (h *Handover) Step(now time.Time, p Peers, s Slots, part Partition) HandoverAction {
+	if h.since.IsZero() {
+		h.since = now
+	}
+	elapsed := now.Sub(h.since)
+	limit := max(pauseLimitMin, slowFactor*s.Slowest, h.limit)
+	switch {
+	case !s.Exhausted && (part.owesAfterTimeout(p) || part.owesAfterHang(p, s)): // P1
+		*h = Handover{}
+		return Continue
+	case len(part.Running) == 0: // P2
+		return Release
+	case h.paused && elapsed > limit: // P3
+		*h = Handover{since: now, limit: 2 * limit}
+		return Postpone
+	case h.paused:
+		h.limit = limit
+		return Pause
+	case part.endsSoon(s, limit, elapsed): // P4
+		*h = Handover{since: now, limit: limit, paused: true}
+		return Pause
+	}
+	return Continue
+}
+
+// endsSoon reports whether the oldest running call is likely to end within a pause.
+func (part Partition) endsSoon(s Slots, limit, elapsed time.Duration) bool {
+	oldest := slices.Max(part.Running)
+	usual := s.Slowest > 0 && oldest <= max(2*s.Slowest, time.Second)
+	urgent := part.Urgent && oldest <= limit
+	beganLater := oldest < elapsed // otherwise overlapping calls could delay the handover forever
+	return usual || urgent || beganLater
+}
+
+// owesAfterTimeout is the first case of P1.
+func (part Partition) owesAfterTimeout(p Peers) bool {
+	if part.Adopted && part.MayHaveTimeouts && part.OwnedFor < firstReadTime {
+		return true
+	}
+	return slices.ContainsFunc(part.Unfinished, func(m Message) bool {
+		return len(m.Timeouts) > 0 && !m.Attempted && !m.Timeouts.lists(p.Run)
+	})
+}
+
+// owesAfterHang is the second case of P1.
+func (part Partition) owesAfterHang(p Peers, s Slots) bool {
+	switch {
+	case !p.anotherHasHangs():
+		return false
+	case !s.Healthy && p.anotherIsHealthy(): // which would otherwise never get the partition
+		return false
+	case part.OwnedFor < firstReadTime:
+		return true
+	}
+	return slices.ContainsFunc(part.Unfinished, func(m Message) bool {
+		onlyElsewhere := m.HangingHere == 0 && p.HangingElsewhere(m.Offset) > 0
+		return onlyElsewhere && AfterHangs(p, s, m, 0) == Call
+	})
+}
