@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -131,7 +132,7 @@ func (t *DeadTrimmer) trim(ctx context.Context, maxAge time.Duration) (int, erro
 
 // list returns the letters without their values, the oldest first.
 func (t *DeadTrimmer) list(ctx context.Context) (letters []client.KV, err error) {
-	end := t.Prefix[:len(t.Prefix)-1] + "0" // the character after "/"
+	end := keyrange.PrefixEnd(t.Prefix)
 	for from := t.Prefix; ; from = letters[len(letters)-1].Key + "\x00" {
 		res, err := t.Client.Get(ctx, from, client.Range(end), client.KeysOnly(), client.Limit(keysPerPage))
 		if err != nil {
