@@ -124,6 +124,9 @@ func (m *meter) cost(target string, tabs int) (calls, bytes int64) {
 	return calls, bytes
 }
 
+// To print what each page reads from a larger store:
+//
+//	go test ./console -tags=integration -run TestCost -v -items 200000
 func TestCostDependsOnNeitherDataNorTabs(t *testing.T) {
 	t.Parallel()
 	small, large := newMeter(t, 200), newMeter(t, *largeSize)

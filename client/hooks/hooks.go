@@ -7,7 +7,7 @@
 //		Hooks:     hooks.Join(m.Hooks(), tracer.Hooks()),
 //	})
 //
-// docs/internals/observability.md lists what each recipe reports.
+// docs/observability.md lists what each recipe reports.
 //
 // This package is part of the core, and has no extras. Package client lists the names that are only for the recipes.
 // See "Core and extras" in docs/recipes/README.md.

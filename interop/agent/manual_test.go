@@ -101,10 +101,8 @@ func examples(t *testing.T, page string) (found [][]string) {
 
 func TestManual(t *testing.T) {
 	m := newTerminal(t)
-	for _, page := range []string{"docs/agent.md", "docs/internals/agent.md"} {
-		for _, e := range examples(t, page) {
-			m.run(e[0], e[1])
-		}
+	for _, e := range examples(t, "docs/agent.md") {
+		m.run(e[0], e[1])
 	}
 }
 

@@ -258,8 +258,8 @@ func TestNginxAcceptsTheExamplesWithoutInstances(t *testing.T) {
 		h.run("nginx -t")
 
 		h.run("mkdir conf.d")
-		render := h.fromManual("internals/agent.md", `(?m)^(latchkey render --template=web.tmpl .*\n.*) -- nginx`) + " --once"
-		h.installNginx(nginx, "check.tmpl", h.fromManual("internals/agent.md", `(?m)^echo '(events .*)' >`))
+		render := h.fromManual("render.md", `(?m)^(latchkey render --template=web.tmpl .*\n.*) -- nginx`) + " --once"
+		h.installNginx(nginx, "check.tmpl", h.fromManual("render.md", `(?m)^echo '(events .*)' >`))
 		h.write("web.tmpl", h.fromManual("render.md", `(?s)(upstream web \{.*?\n    \})`))
 		h.run(render)
 		require.Contains(t, h.read("conf.d/web.conf"), "down;")

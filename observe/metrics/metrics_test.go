@@ -168,7 +168,7 @@ func TestNamesAreBounded(t *testing.T) {
 
 // Each outcome that the manual lists has a series before it first happens.
 func TestCountersStartAtZero(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/internals/observability.md")
+	manual, err := os.ReadFile("../../docs/observability.md")
 	require.NoError(t, err)
 	m := New(Config{})
 	for _, kind := range []hooks.Kind{hooks.Send, hooks.Process} {
@@ -230,7 +230,7 @@ func TestRulesDashboardAndManualNameExistingMetrics(t *testing.T) {
 		return found
 	}
 	require.Subset(t, names("docs/observability.md"), known)
-	for _, file := range []string{"docs/observability.md", "docs/internals/observability.md", "deploy/prometheus/clients.yaml", "deploy/grafana/clients.json"} {
+	for _, file := range []string{"docs/observability.md", "deploy/prometheus/clients.yaml", "deploy/grafana/clients.json"} {
 		require.Subset(t, known, names(file), file)
 	}
 }

@@ -28,28 +28,9 @@ func handwritten(t *testing.T, path string) *bytes.Buffer {
 	return bytes.NewBufferString(head + generatedMark + "\n")
 }
 
-// TestCommandsPageForUsers holds the list in docs/cli.md against the commands.
-func TestCommandsPageForUsers(t *testing.T) {
-	const path = "../../../docs/cli.md"
-	page := handwritten(t, path)
-	root := newRoot(&cmdutil.App{})
-	for _, g := range groups {
-		fmt.Fprintf(page, "- **%s**\n", strings.TrimSuffix(g.title, ":"))
-		for _, name := range g.commands {
-			if name == "cluster-health" || name == "endpoint" { // etcdctl's names for health and status
-				continue
-			}
-			c, _, err := root.Find([]string{name})
-			require.NoError(t, err)
-			fmt.Fprintf(page, "  - `%s`: %s\n", name, c.Short)
-		}
-	}
-	clitest.Golden(t, path, page.Bytes())
-}
-
-// TestCommandsPage holds docs/internals/cli.md against the commands.
+// TestCommandsPage holds docs/cli.md against the commands.
 func TestCommandsPage(t *testing.T) {
-	const path = "../../../docs/internals/cli.md"
+	const path = "../../../docs/cli.md"
 	page := handwritten(t, path)
 	root := newRoot(&cmdutil.App{})
 	fmt.Fprintf(page, "All client commands take %s.\n", strings.Join(globalFlags(root), ", "))
@@ -57,7 +38,7 @@ func TestCommandsPage(t *testing.T) {
 		title    string
 		commands []string
 	}{"The program:", []string{"version", "completion"}}) {
-		fmt.Fprintf(page, "\n## %s\n\n| command | what it does | flags |\n|---|---|---|\n", strings.TrimSuffix(g.title, ":"))
+		fmt.Fprintf(page, "\n### %s\n\n| command | what it does | flags |\n|---|---|---|\n", strings.TrimSuffix(g.title, ":"))
 		for _, name := range g.commands {
 			c, _, err := root.Find([]string{name})
 			if err != nil || c == root {

@@ -106,13 +106,15 @@ func TestManualNamesExistingTests(t *testing.T) {
 // TestManualCommandsExist checks the commands and flags in examples against the pages that are generated from the program.
 func TestManualCommandsExist(t *testing.T) {
 	pages := manual(t)
-	generated := pages["docs/internals/cli.md"] + pages["docs/flags.md"]
+	_, commands, found := strings.Cut(pages["docs/cli.md"], "\n## Commands\n")
+	require.True(t, found)
+	generated := commands + pages["docs/flags.md"]
 	known := map[string]bool{"--help": true}
 	for _, m := range flagName.FindAllStringSubmatch(generated, -1) {
 		known[m[1]] = true
 	}
 	for name, text := range pages {
-		if name == "docs/internals/cli.md" || path.Base(name) == "flags.md" {
+		if path.Base(name) == "flags.md" {
 			continue
 		}
 		for _, m := range commandLine.FindAllStringSubmatch(strings.ReplaceAll(text, "\\\n", ""), -1) {
