@@ -1,5 +1,5 @@
 // Command bench measures etcd and Latchkey side by side on the same work, and
-// prints one table. docs/performance.md and docs/internals/performance.md hold what it measured.
+// prints one table. docs/performance.md has its results, and docs/internals/benchmarks.md their commands.
 //
 //	go run ./bench                                  # official and failover, 10 pairs of 5 s runs
 //	go run ./bench -scenario recipes,typed          # the other groups of scenarios
