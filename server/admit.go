@@ -16,7 +16,7 @@ import (
 //	joined      everything. The member has applied its own publication, and so all that the cluster held before.
 //
 // A member that finds no quorum does not join. If it has data, admitOperators lets connections in nevertheless, and
-// rpc.Admission refuses every call but an inspection.
+// rpc.Readiness refuses every call but an inspection.
 
 func isClosed(c <-chan struct{}) bool {
 	select {
@@ -27,10 +27,10 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// Joined implements rpc.Admitter.
+// Joined implements rpc.MemberState.
 func (s *server) Joined() bool { return isClosed(s.ready) }
 
-// AwaitLeader implements rpc.Admitter.
+// AwaitLeader implements rpc.MemberState.
 func (s *server) AwaitLeader(ctx context.Context, patient bool) bool {
 	giveUp := s.node.ElectionOverdue()
 	if patient {

@@ -55,7 +55,7 @@ func (s *server) assembleAuth() error {
 		name = func(context.Context) string { return "" }
 	}
 	limits := rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}
-	s.api.guard = rpc.NewGuard(s, s.api.tokens, limits, name)
+	s.api.guard = rpc.NewGuard(s, s.api.tokens, limits, name, s.log)
 	return nil
 }
 

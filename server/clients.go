@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
@@ -72,7 +73,7 @@ type apiServers struct {
 	watches  *rpc.Watch
 	lease    *rpc.Lease
 	pipes    *rpc.Pipe
-	budget   *rpc.Budget
+	budget   *admission.Budget
 	guard    *rpc.Guard
 	tokens   *auth.Tokens
 	audit    *audit.Log // nil for none
@@ -83,7 +84,8 @@ func (s *server) serveClientPorts() error {
 	f, limits := &s.api, s.cfg.Limits
 	s.metrics.init(s)
 	ext := s.cfg.Extensions
-	f.local, f.budget = rpc.NewLocal(), rpc.NewBudget(rpc.BudgetConfig{
+	f.local = rpc.NewLocal()
+	f.budget = admission.New(admission.Config{
 		Bytes: limits.ResponseBytes, MessageBytes: s.cfg.MaxRequestBytes + messageOverhead, Stopped: s.stopped, Logger: s.log,
 		Stopping:    s.stopping,
 		Applied:     func() uint64 { return s.store.Applied() }, // the store exists once calls are served
@@ -137,11 +139,11 @@ func (l Limits) maxStreams() uint32 {
 	return uint32(min(int64(l.StreamsPerConnection), math.MaxUint32))
 }
 
-func grpcOptions(cfg Config, budget *rpc.Budget) []grpc.ServerOption {
+func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 	limits := cfg.Limits
 	options := []grpc.ServerOption{
 		listener.Credentials(),
-		grpc.ForceServerCodecV2(rpc.Codec()),
+		grpc.ForceServerCodecV2(admission.Codec()),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes + messageOverhead),
 		grpc.MaxHeaderListSize(listener.HeaderBytesMax),
 		grpc.MaxConcurrentStreams(limits.maxStreams()),
@@ -150,16 +152,16 @@ func grpcOptions(cfg Config, budget *rpc.Budget) []grpc.ServerOption {
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			Time: limits.KeepAliveInterval, Timeout: limits.KeepAliveTimeout, MaxConnectionIdle: listener.IdleTimeout,
 		}),
-		grpc.StaticStreamWindowSize(rpc.StreamWindowBytes),
+		grpc.StaticStreamWindowSize(admission.StreamWindowBytes),
 		grpc.StaticConnWindowSize(connectionWindowBytes),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.WaitForHandlers(true),
 		grpc.ChainUnaryInterceptor(cfg.Extensions.UnaryInterceptors...),
-		grpc.ChainStreamInterceptor(budget.Stream),
+		grpc.ChainStreamInterceptor(budget.ServeStream),
 		grpc.ChainStreamInterceptor(cfg.Extensions.StreamInterceptors...),
 	}
 	if h := cfg.Extensions.StatsHandler; h != nil {
-		options = append(options, grpc.StatsHandler(rpc.PlainStats(h)))
+		options = append(options, grpc.StatsHandler(admission.PlainStats(h)))
 	}
 	return append(options, cfg.Extensions.ServerOptions...)
 }
@@ -167,10 +169,10 @@ func grpcOptions(cfg Config, budget *rpc.Budget) []grpc.ServerOption {
 // registerServices registers the member's own services.
 func (s *server) registerServices(g *grpc.Server) {
 	f, ext := &s.api, s.cfg.Extensions
-	admission := rpc.Admission{Member: s}
+	readiness := rpc.Readiness{Member: s}
 	timings := rpc.Timings(s.metrics.latencies.ofRequest)
-	intercept := timings.Around(rpc.Chain(admission.Unary, contentionCodes(f.guard.Unary)))
-	unary, stream := intercept, rpc.ChainStreams(admission.Stream, f.guard.Stream)
+	intercept := timings.Around(rpc.Chain(readiness.Unary, contentionCodes(f.guard.Unary)))
+	unary, stream := intercept, rpc.ChainStreams(readiness.Stream, f.guard.Stream)
 	if f.audit != nil { // outside the permission check for unary calls, and inside it for streams, where it wraps each message
 		unary, stream = rpc.Chain(f.audit.Unary, unary), rpc.ChainStreams(stream, f.audit.Stream)
 	}
@@ -197,7 +199,7 @@ func (s *server) registerServices(g *grpc.Server) {
 	pb.RegisterWatchServer(r, f.watches)
 	pb.RegisterClusterServer(r, rpc.NewCluster(s, s, s.cluster))
 	maintenance := rpc.NewMaintenance(s, s, s.checkpointer, s.cluster, s.log)
-	maintenance.Accounts = f.budget.LargestFor
+	maintenance.Accounts = f.largestAccounts
 	pb.RegisterMaintenanceServer(r, maintenance)
 	pb.RegisterAuthServer(r, rpc.NewAuth(s, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
 	latchkeyv1.RegisterQuotasServer(r, rpc.NewQuotas(s, f.guard))
@@ -216,6 +218,14 @@ func (s *server) registerServices(g *grpc.Server) {
 	if f.pipes = rpc.NewPipe(piping); len(ext.ServerOptions) == 0 {
 		latchkeyv1.RegisterPipeServer(r, f.pipes)
 	}
+}
+
+// largestAccounts returns the budget's largest accounts to root, and nothing to other callers.
+func (f *apiServers) largestAccounts(ctx context.Context) []admission.AccountUsage {
+	if !f.guard.IsRoot(ctx) {
+		return nil
+	}
+	return f.budget.Largest()
 }
 
 // newSite makes what the member serves over plain HTTP.

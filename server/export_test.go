@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -85,4 +85,4 @@ func AwaitLossOfLeader(public *Server) {
 func Methods(s *Server) []string { return s.control.(*server).api.registry.Methods() }
 
 // BudgetStats returns what clients hold at a member.
-func BudgetStats(s *Server) rpc.BudgetStats { return s.control.(*server).api.budget.Stats() }
+func BudgetStats(s *Server) admission.Stats { return s.control.(*server).api.budget.Stats() }

@@ -8,9 +8,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
 // Defaults of Limits that no other package defines.
@@ -34,9 +34,9 @@ func (l Limits) withDefaults() Limits {
 	l.Connections = cmp.Or(l.Connections, listener.DefaultConnections)
 	l.StreamsPerConnection = cmp.Or(l.StreamsPerConnection, defaultStreamsPerConnection)
 	l.WatchesPerStream = cmp.Or(l.WatchesPerStream, defaultWatchesPerStream)
-	l.Watches = cmp.Or(l.Watches, rpc.DefaultWatches)
-	l.Leases = cmp.Or(l.Leases, rpc.DefaultLeases)
-	l.ResponseBytes = cmp.Or(l.ResponseBytes, rpc.DefaultResponseBytes)
+	l.Watches = cmp.Or(l.Watches, admission.DefaultWatches)
+	l.Leases = cmp.Or(l.Leases, admission.DefaultLeases)
+	l.ResponseBytes = cmp.Or(l.ResponseBytes, admission.DefaultResponseBytes)
 	l.HandshakeTimeout = cmp.Or(l.HandshakeTimeout, listener.DefaultHandshakeTimeout)
 	l.KeepAliveInterval = cmp.Or(max(0, l.KeepAliveInterval), defaultKeepAliveInterval)
 	l.KeepAliveTimeout = cmp.Or(max(0, l.KeepAliveTimeout), defaultKeepAliveTimeout)

@@ -66,5 +66,5 @@ func (s *server) WaitLeader(ctx context.Context) (uint64, error) { return s.node
 
 func (s *server) ClusterVersion() int { return int(s.cluster.Version()) }
 
-// Learner implements rpc.Admitter.
+// Learner implements rpc.MemberState.
 func (s *server) Learner() bool { return s.cluster.Learner() }

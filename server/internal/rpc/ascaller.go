@@ -4,13 +4,11 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 )
 
@@ -57,16 +55,7 @@ func (AsCaller) AsMember(ctx context.Context) context.Context { return withCalle
 
 // AdmitWatches implements contention.Access. From now on the call is charged as a stream.
 func (c AsCaller) AdmitWatches(ctx context.Context, n int) (release func(), err error) {
-	call := c.KV.budget.paying(ctx)
-	if err := call.makeLasting(); err != nil {
-		return nil, err
-	}
-	a := call.current()
-	count := a.Hold(admit.Watches)
-	if !count.Grow(int64(n)) {
-		return nil, a.Refuse(admit.Watches, int64(n), rpctypes.ErrGRPCRequestTooManyRequests)
-	}
-	return count.Release, nil
+	return c.KV.budget.AdmitWaiter(ctx, n)
 }
 
 // withReserve asks for the reserve, so that locks and elections work in a full store or prefix.
@@ -80,11 +69,9 @@ func intercepted[Q, R any](ctx context.Context, c AsCaller, service any, name st
 	request *Q, method func(context.Context, *Q) (*R, error),
 ) (*R, error) {
 	info := &grpc.UnaryServerInfo{Server: service, FullMethod: name}
-	call := c.KV.budget.subcall(ctx)
-	defer call.held.Release()
-	if m, ok := any(request).(proto.Message); ok {
-		call.requestBytes = int64(proto.Size(m))
-	}
+	message, _ := any(request).(proto.Message) // every request is one
+	call := c.KV.budget.Subcall(ctx, int64(proto.Size(message)))
+	defer call.Release()
 	response, err := c.Intercept(call, request, info, func(ctx context.Context, request any) (any, error) {
 		q, _ := request.(*Q) // interceptors do not change its type
 		return method(ctx, q)

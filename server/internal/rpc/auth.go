@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -36,11 +37,12 @@ type Guard struct {
 	limits  Limits
 	// commonName returns the name in the certificate that the caller proved to have; "" for none.
 	commonName func(ctx context.Context) string
+	denials    denialLog
 }
 
-// NewGuard returns a guard.
-func NewGuard(b AuthBackend, tokens *auth.Tokens, limits Limits, commonName func(ctx context.Context) string) *Guard {
-	return &Guard{backend: b, tokens: tokens, limits: limits, commonName: commonName}
+// NewGuard returns a guard, which logs denials to log.
+func NewGuard(b AuthBackend, tokens *auth.Tokens, limits Limits, commonName func(ctx context.Context) string, log *slog.Logger) *Guard {
+	return &Guard{backend: b, tokens: tokens, limits: limits, commonName: commonName, denials: denialLog{log: log}}
 }
 
 // enabled reports whether users are needed.

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/peer"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -68,7 +69,7 @@ func (s *Auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 			}
 			return nil, wireError(err)
 		}
-		chargeLogin(ctx, r.Name)
+		admission.ChargeLogin(ctx, r.Name)
 		resp, err := s.token(ctx, auth.Identity{User: r.Name, Revision: revision})
 		if !errors.Is(err, state.ErrAuthOldRevision) {
 			return resp, wireError(err)
@@ -215,7 +216,7 @@ func (s *Auth) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*pb.AuthR
 	return propose[*pb.AuthRoleAddResponse](ctx, s.store, state.Command{Kind: state.KindRoleAdd, Request: r})
 }
 
-// RoleGet tells the permissions of a role. Those of the role root are what they mean, whatever it was given.
+// RoleGet returns the permissions of a role. The root role always reports read-write access to all keys.
 func (s *Auth) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetResponse, error) {
 	if err := s.guard.Confirmed(ctx, pb.Auth_RoleGet_FullMethodName, r); err != nil {
 		return nil, wireError(err)

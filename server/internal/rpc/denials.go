@@ -47,16 +47,15 @@ func (l *denialLog) due(d denial) bool {
 }
 
 // logDenial logs a denial of the call of ctx.
-func logDenial(ctx context.Context, level slog.Level, d denial, details ...slog.Attr) {
-	c := callOf(ctx)
-	if c == nil || !c.budget.denials.due(d) {
+func (g *Guard) logDenial(ctx context.Context, level slog.Level, d denial, details ...slog.Attr) {
+	if !g.denials.due(d) {
 		return
 	}
 	attrs := []slog.Attr{slog.String("user", d.user)}
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		attrs = append(attrs, slog.String("from", p.Addr.String()))
 	}
-	c.budget.denials.log.LogAttrs(ctx, level, d.message, append(attrs, details...)...)
+	g.denials.log.LogAttrs(ctx, level, d.message, append(attrs, details...)...)
 }
 
 // logRefusedLogin logs why a login has failed.
@@ -64,7 +63,7 @@ func (g *Guard) logRefusedLogin(ctx context.Context, user string, err error) {
 	if g.backend.Auth().User(user) == nil {
 		user = "(no such user)" // the name may be a misplaced password
 	}
-	logDenial(ctx, slog.LevelWarn, denial{"refused a login", user}, slog.String("err", err.Error()))
+	g.logDenial(ctx, slog.LevelWarn, denial{"refused a login", user}, slog.String("err", err.Error()))
 }
 
 // logDenied logs the first permission that a request lacks. That is no warning, because correct programs try what they may
@@ -72,7 +71,7 @@ func (g *Guard) logRefusedLogin(ctx context.Context, user string, err error) {
 func (g *Guard) logDenied(ctx context.Context, id auth.Identity, row auth.Row, m proto.Message) {
 	a := g.backend.Auth()
 	if a.User(id.User) == nil {
-		logDenial(ctx, slog.LevelWarn, denial{"denied a request: the certificate's user does not exist", id.User})
+		g.logDenial(ctx, slog.LevelWarn, denial{"denied a request: the certificate's user does not exist", id.User})
 		return
 	}
 	if _, ok := m.(*pb.RangeRequest); ok {
@@ -84,7 +83,7 @@ func (g *Guard) logDenied(ctx context.Context, id auth.Identity, row auth.Row, m
 		return a.Check(callerOf(id, a), n, g.backend)
 	})
 	if err != nil {
-		logDenial(ctx, slog.LevelInfo, denial{"denied a request: the user lacks a permission", id.User},
+		g.logDenial(ctx, slog.LevelInfo, denial{"denied a request: the user lacks a permission", id.User},
 			slog.String("request", string(proto.MessageName(m).Name())), slog.String("needs", describeNeed(last)))
 	}
 }

@@ -8,13 +8,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
-
-// ErrTooManyLeases is the refusal of a grant beyond the member's limit. etcd has no such limit, and so no text for it.
-var ErrTooManyLeases = status.Error(codes.ResourceExhausted, "latchkey: too many leases: revoke some, or raise --max-leases")
 
 // errTxnWork begins like etcd's refusal of too many operations, so that clients which know that one split the transaction.
 var errTxnWork = status.Errorf(codes.InvalidArgument, "%s: its compares and ranges visit more than %d keys plus twice the store's; split it",
@@ -39,7 +37,7 @@ var wire = []struct{ from, to error }{
 	{api.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
 	{api.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
 	{state.ErrTxnWork, errTxnWork},
-	{state.ErrAllowance, errResponseDropped},
+	{state.ErrAllowance, admission.ErrResponseDropped},
 	{api.ErrNoLeader, rpctypes.ErrGRPCNoLeader},
 	{state.ErrMemberNotFound, rpctypes.ErrGRPCMemberNotFound},
 	{state.ErrMemberRemoved, rpctypes.ErrGRPCMemberNotFound},
@@ -72,8 +70,8 @@ var wire = []struct{ from, to error }{
 	{state.ErrInvalidAuthMgmt, rpctypes.ErrGRPCInvalidAuthMgmt},
 	{state.ErrAuthOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{errInvalidToken, rpctypes.ErrGRPCInvalidAuthToken},
-	{auth.ErrBusy, overloaded(codes.Unavailable, auth.ErrBusy.Error())}, // etcd's client logs in to resume a watch
-	{auth.ErrThrottled, overloaded(codes.Unavailable, auth.ErrThrottled.Error())},
+	{auth.ErrBusy, admission.Overloaded(codes.Unavailable, auth.ErrBusy.Error())}, // etcd's client logs in to resume a watch
+	{auth.ErrThrottled, admission.Overloaded(codes.Unavailable, auth.ErrThrottled.Error())},
 	{context.Canceled, rpctypes.ErrGRPCCanceled},
 	{context.DeadlineExceeded, rpctypes.ErrGRPCDeadlineExceeded},
 }

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
@@ -56,7 +58,7 @@ func TestProposeWhileUsersBecomeNeeded(t *testing.T) {
 		require.NoError(t, b.apply(state.Command{
 			Kind: state.KindAuthDisable, Request: &pb.AuthDisableRequest{}, Caller: state.Caller{User: "root", AuthRevision: b.Auth().Revision()},
 		}).Err)
-		g := NewGuard(b, tokens, Limits{}, func(context.Context) string { return user })
+		g := NewGuard(b, tokens, Limits{}, func(context.Context) string { return user }, slog.New(slog.DiscardHandler))
 		tries := 0
 		_, err = g.Propose(t.Context(), state.Command{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("k")}},
 			func(c state.Command) (proto.Message, error) {
@@ -95,7 +97,7 @@ func TestMemberCatchesUpBeforeAdministration(t *testing.T) {
 		tokens, err := auth.NewTokens(auth.Config{Spec: "simple"})
 		require.NoError(t, err)
 		row, _ := auth.RowOf(method)
-		_, err = NewGuard(b, tokens, Limits{}, nil).admit(withCaller(t.Context(), login), row, request)
+		_, err = NewGuard(b, tokens, Limits{}, nil, slog.New(slog.DiscardHandler)).admit(withCaller(t.Context(), login), row, request)
 		require.ErrorIs(t, err, errInvalidToken, method)
 	}
 }
@@ -110,7 +112,7 @@ type heard struct {
 func (h *heard) Context() context.Context { return h.ctx }
 
 func (h *heard) SendMsg(m any) error {
-	b, err := Codec().Marshal(m)
+	b, err := admission.Codec().Marshal(m)
 	if err != nil {
 		return err
 	}
@@ -149,7 +151,7 @@ func TestWatchForbiddenMeanwhile(t *testing.T) {
 	}
 	tokens, err := auth.NewTokens(auth.Config{Spec: "simple"})
 	require.NoError(t, err)
-	guard := NewGuard(b, tokens, Limits{}, func(context.Context) string { return "alice" })
+	guard := NewGuard(b, tokens, Limits{}, func(context.Context) string { return "alice" }, slog.New(slog.DiscardHandler))
 
 	m := startWatch(t, WatchConfig{})
 	to := &heard{ctx: t.Context()}

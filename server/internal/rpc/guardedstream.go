@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -33,7 +34,7 @@ type callerContext struct {
 
 // Value implements context.Context.
 func (c *callerContext) Value(key any) any {
-	if _, ok := key.(callerKey); ok {
+	if _, ok := key.(admission.CallerKey); ok {
 		if id := c.id.Load(); id != nil {
 			return *id
 		}
@@ -101,7 +102,7 @@ func (s *guardedStream) SendMsg(m any) error {
 // finalStatus returns the status of the stream for its handler's error.
 func (s *guardedStream) finalStatus(err error) error {
 	reason := unwrapStatus(err)
-	if s.served.Load() && !s.refused.Load() && (deniesAccess(reason) || lacksRoom(reason)) {
+	if s.served.Load() && !s.refused.Load() && (deniesAccess(reason) || isOverloaded(reason)) {
 		return interrupted(reason)
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -15,17 +16,14 @@ import (
 // errInvalidToken: the caller shows a token that is not valid, or no longer.
 var errInvalidToken = errors.New("invalid auth token")
 
-// callerKey is the key of an admitted call's auth.Identity in its context. The call keeps it when the token expires.
-type callerKey struct{}
-
-// withCaller returns the context of a call that was admitted as id.
+// withCaller returns the context of a call that was admitted as id. The call keeps it when the token expires.
 func withCaller(ctx context.Context, id auth.Identity) context.Context {
-	return context.WithValue(ctx, callerKey{}, id)
+	return context.WithValue(ctx, admission.CallerKey{}, id)
 }
 
 // admittedAs returns the identity that a call was admitted with; the zero value if there is none.
 func admittedAs(ctx context.Context) auth.Identity {
-	id, _ := ctx.Value(callerKey{}).(auth.Identity)
+	id, _ := ctx.Value(admission.CallerKey{}).(auth.Identity)
 	return id
 }
 
@@ -65,6 +63,14 @@ func (g *Guard) identifyMetadata(ctx context.Context, a *state.Auth) (auth.Ident
 	return auth.Identity{User: g.commonName(ctx)}, nil
 }
 
+// identifyRequest is identifyMetadata for a request that may have a token of its own, as on a pipe.
+func (g *Guard) identifyRequest(ctx context.Context, token string, a *state.Auth) (auth.Identity, error) {
+	if token != "" {
+		return g.identifyToken(token, a)
+	}
+	return g.identifyMetadata(ctx, a)
+}
+
 func tokenOf(ctx context.Context) (token string, ok bool) {
 	for _, key := range [...]string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
 		if values := metadata.ValueFromIncomingContext(ctx, key); len(values) > 0 {
@@ -89,4 +95,18 @@ func (g *Guard) Who(ctx context.Context) string {
 		return ""
 	}
 	return id.User
+}
+
+// IsRoot reports whether the caller has the role root, or users are not needed.
+func (g *Guard) IsRoot(ctx context.Context) bool {
+	a := g.backend.Auth()
+	if !a.Enabled() {
+		return true
+	}
+	id, err := g.identify(ctx, a)
+	return err == nil && g.hasRootRole(id, a)
+}
+
+func (g *Guard) hasRootRole(id auth.Identity, a *state.Auth) bool {
+	return a.Check(callerOf(id, a), state.Need{Right: state.RightRoot}, g.backend) == nil
 }

@@ -31,8 +31,8 @@ func deniesAccess(err error) bool {
 	})
 }
 
-// lacksRoom reports whether a status is a refusal at one of the member's limits.
-func lacksRoom(err error) bool {
+// isOverloaded reports whether a status is a refusal at one of the member's limits.
+func isOverloaded(err error) bool {
 	return strings.HasPrefix(rpctypes.ErrorDesc(err), rpctypes.ErrTooManyRequests.Error())
 }
 

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"io"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 
@@ -43,7 +44,7 @@ func TestRenewalsShareARoundOfTheQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const n = 2*renewalsMax + 1
 		r := &renewing{left: n}
-		guard := NewGuard(&behind{Machine: state.New(state.Config{})}, nil, Limits{}, nil)
+		guard := NewGuard(&behind{Machine: state.New(state.Config{})}, nil, Limits{}, nil, slog.New(slog.DiscardHandler))
 		require.NoError(t, NewLease(r, r, nil, guard, nil).LeaseKeepAlive(r))
 		require.Equal(t, n, r.answered)
 		require.Len(t, r.rounds, 3)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -19,12 +20,12 @@ type KV struct {
 	store  Store
 	guard  *Guard
 	limits Limits
-	budget *Budget
+	budget *admission.Budget
 	pb.UnsafeKVServer
 }
 
 // NewKV returns the KV service over store, whose responses are charged to budget.
-func NewKV(store Store, guard *Guard, limits Limits, budget *Budget) *KV {
+func NewKV(store Store, guard *Guard, limits Limits, budget *admission.Budget) *KV {
 	return &KV{store: store, guard: guard, limits: limits, budget: budget}
 }
 
@@ -49,7 +50,7 @@ func (s *KV) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error)
 		return nil, err
 	}
 	c := state.Command{Kind: state.KindPut, Request: r}
-	return proposeInTurn[*pb.PutResponse](ctx, s.budget.paying(ctx), s.store, c)
+	return proposeInTurn[*pb.PutResponse](ctx, s.budget, s.store, c)
 }
 
 // DeleteRange deletes the keys of a range.
@@ -76,21 +77,15 @@ func (s *KV) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
 	return readWithin(ctx, s, view, r, view.TxnWithin)
 }
 
-// readWithin builds the response to a read of view in its turn, once the budget has room for it.
+// readWithin builds the response to a read of view in its turn, once the budget has the memory for it.
 func readWithin[Q proto.Message, R response](ctx context.Context, s *KV, view *state.View, request Q,
 	read func(Q, state.Allowance) (R, error),
 ) (resp R, err error) {
-	c := s.budget.paying(ctx)
-	r := c.reserve()
-	err = r.build(c, func() error {
-		turn, err := c.awaitTurn(request, false, func() *state.View { return view })
-		defer turn.Release()
-		if err == nil {
-			resp, err = read(request, r)
-		}
+	err = s.budget.Read(ctx, view, request, func(a state.Allowance) (err error) {
+		resp, err = read(request, a)
 		return err
 	})
-	if c.finish(r); err == nil {
+	if err == nil {
 		s.store.FillHeader(resp.GetHeader())
 	}
 	return resp, wireError(err)
@@ -185,4 +180,23 @@ func propose[R response](ctx context.Context, store Store, c state.Command) (R, 
 	}
 	store.FillHeader(resp.GetHeader())
 	return resp, nil
+}
+
+// proposeInTurn is propose for a client's write of keys or leases, which waits for its turn in the budget.
+func proposeInTurn[R response](ctx context.Context, budget *admission.Budget, store Store, c state.Command) (resp R, err error) {
+	err = budget.Write(ctx, store, c.Request, func() (err error) {
+		resp, err = propose[R](ctx, store, c)
+		return err
+	})
+	return resp, err
+}
+
+// proposeWithin is proposeInTurn for a write that may return keys; asTxn is the request as a transaction.
+func proposeWithin[R response](ctx context.Context, s *KV, c state.Command, asTxn *pb.TxnRequest) (resp R, err error) {
+	err = s.budget.WriteReturning(ctx, s.store, c.Request, asTxn, func(a state.Allowance) (err error) {
+		c.Allowance = a
+		resp, err = propose[R](ctx, s.store, c)
+		return err
+	})
+	return resp, err
 }

@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -20,7 +20,7 @@ type Lease struct {
 	lessor Lessor
 	node   Node
 	guard  *Guard
-	budget *Budget
+	budget *admission.Budget
 
 	lastID    atomic.Int64 // that this member has chosen
 	receivers sync.WaitGroup
@@ -28,7 +28,7 @@ type Lease struct {
 }
 
 // NewLease returns the Lease service. Lists of leases and of their keys are charged to budget.
-func NewLease(store Store, lessor Lessor, node Node, guard *Guard, budget *Budget) *Lease {
+func NewLease(store Store, lessor Lessor, node Node, guard *Guard, budget *admission.Budget) *Lease {
 	s := &Lease{store: store, lessor: lessor, node: node, guard: guard, budget: budget}
 	s.lastID.Store(rand.Int64())
 	return s
@@ -36,14 +36,6 @@ func NewLease(store Store, lessor Lessor, node Node, guard *Guard, budget *Budge
 
 // listItemBytes is what a lease or key in a list is charged, beside the key's own bytes.
 const listItemBytes = 48
-
-// charge reserves the memory of a list.
-func (s *Lease) charge(ctx context.Context, bytes int) error {
-	c := s.budget.paying(ctx)
-	r := c.reserve()
-	defer c.finish(r)
-	return r.charge(c, int64(bytes))
-}
 
 // Wait returns when no goroutine of the service runs any more. They end when gRPC ends their streams, so Wait is for
 // after the server has stopped.
@@ -55,27 +47,14 @@ var _ pb.LeaseServer = (*Lease)(nil)
 // an election, and an id is chosen when none is given: both before the request
 // enters the log, so that every member applies the same.
 func (s *Lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	call := s.budget.paying(ctx)
-	a := call.current()
-	granting, ok := s.budget.beginGrant(a)
-	if !ok {
-		return nil, a.Refuse(admit.Leases, 1, ErrTooManyLeases)
+	granting, err := s.budget.AdmitLease(ctx)
+	if err != nil {
+		return nil, err
 	}
 	defer granting.Release()
 	grant := &pb.LeaseGrantRequest{ID: r.ID, TTL: r.TTL}
 	s.complete(grant)
-	return proposeInTurn[*pb.LeaseGrantResponse](ctx, call, s.store, state.Command{Kind: state.KindLeaseGrant, Request: grant})
-}
-
-// beginGrant reports whether the account may have another lease, and counts it until the caller releases the hold. Grants that
-// are on their way through other members are not counted, so there may be a few leases more.
-func (b *Budget) beginGrant(a *account) (admit.Hold, bool) {
-	granting := a.Hold(admit.Leases)
-	ok := granting.GrowBeside(1, func() (own, all int64) {
-		leases := b.cfg.LeaseCounts()
-		return leases.Of(a.user), leases.All()
-	})
-	return granting, ok
+	return proposeInTurn[*pb.LeaseGrantResponse](ctx, s.budget, s.store, state.Command{Kind: state.KindLeaseGrant, Request: grant})
 }
 
 // leaseIDStep is how far apart the ids are that a member chooses, at most. They ascend
@@ -95,7 +74,7 @@ func (s *Lease) complete(grant *pb.LeaseGrantRequest) {
 // LeaseRevoke ends a lease and deletes its keys in one revision.
 func (s *Lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	c := state.Command{Kind: state.KindLeaseRevoke, Request: r}
-	return proposeInTurn[*pb.LeaseRevokeResponse](ctx, s.budget.paying(ctx), s.store, c)
+	return proposeInTurn[*pb.LeaseRevokeResponse](ctx, s.budget, s.store, c)
 }
 
 // LeaseTimeToLive tells what is left of a lease; -1 for one that is unknown.
@@ -112,7 +91,7 @@ func (s *Lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReques
 		for _, key := range st.Keys {
 			bytes += len(key) + listItemBytes
 		}
-		if err := s.charge(ctx, bytes); err != nil {
+		if err := s.budget.ReserveResponse(ctx, int64(bytes)); err != nil {
 			return nil, err
 		}
 		for _, key := range st.Keys {
@@ -129,7 +108,7 @@ func (s *Lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReques
 // LeaseLeases lists the leases.
 func (s *Lease) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	ids := s.lessor.Leases()
-	if err := s.charge(ctx, len(ids)*listItemBytes); err != nil {
+	if err := s.budget.ReserveResponse(ctx, int64(len(ids)*listItemBytes)); err != nil {
 		return nil, err
 	}
 	resp := &pb.LeaseLeasesResponse{Header: newHeader(s.store)}

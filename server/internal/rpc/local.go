@@ -11,7 +11,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 )
 
 // Local calls the methods of a Registry for the JSON gateway. A method sees the values of its caller's context, such as the
@@ -68,17 +69,16 @@ func (l *Local) Invoke(ctx context.Context, path string, args, reply any, _ ...g
 	if err != nil {
 		return err
 	}
-	var response proto.Message
-	start, c := m.begin(), new(call).begin(ctx, m.cfg.Budget, jsonWeight)
-	defer func() { context.AfterFunc(ctx, c.held.Release) }() // when the response has been written
-	err = c.chargeConnection(c.account.Load(), path)
-	if err == nil {
-		err = c.admitFromBody(int64(len(request)))
+	start := m.begin()
+	c, err := m.cfg.Budget.BeginGatewayCall(ctx, path, int64(len(request)))
+	if err != nil {
+		m.end(start, err)
+		return statusOf(err).Err()
 	}
-	if err == nil {
-		response, err = m.callUnary(c, request)
-	}
-	if m.end(start, err); err != nil {
+	defer context.AfterFunc(ctx, c.Release) // ctx ends when the response has been written
+	response, err := m.callUnary(c, request)
+	m.end(start, err)
+	if err != nil {
 		return statusOf(err).Err()
 	}
 	body, err := encode(response)
@@ -164,7 +164,7 @@ func (s *localStream) RecvMsg(m any) error {
 	select {
 	case message := <-s.down:
 		defer s.keep(message)
-		return decodeError(Codec().Unmarshal(message, m))
+		return decodeError(admission.Codec().Unmarshal(message, m))
 	case <-s.done:
 		if s.err == nil {
 			return io.EOF
@@ -227,14 +227,14 @@ func (s noStream) SetTrailer(metadata.MD) error { return nil }
 // encodeRequest applies the limit that the gRPC server has, with its error.
 func (m *method) encodeRequest(request any) ([]byte, error) {
 	b, err := encode(request)
-	if limit := m.cfg.Budget.cfg.MessageBytes; err == nil && len(b) > limit {
+	if limit := m.cfg.Budget.MessageBytes(); err == nil && len(b) > limit {
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", len(b), limit)
 	}
 	return b, err
 }
 
 func marshal(m any) (mem.BufferSlice, error) {
-	buffers, err := Codec().Marshal(m)
+	buffers, err := admission.Codec().Marshal(m)
 	if err != nil {
 		return nil, status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
 	}
@@ -251,7 +251,7 @@ func encode(m any) ([]byte, error) {
 }
 
 func decode(b []byte, m any) error {
-	return decodeError(Codec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, m))
+	return decodeError(admission.Codec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, m))
 }
 
 func decodeError(err error) error {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -34,7 +35,7 @@ type Custodian interface {
 // a downgrade.
 type Maintenance struct {
 	// Accounts, unless nil, returns the largest accounts if the caller may see them.
-	Accounts func(context.Context) []AccountUsage
+	Accounts func(context.Context) []admission.AccountUsage
 
 	store     Store
 	node      Node
@@ -61,7 +62,7 @@ func (s *Maintenance) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.Stat
 	md := statusMetadata(st)
 	if s.Accounts != nil {
 		for _, a := range s.Accounts(ctx) {
-			md.Append(latchkeyv1.LargestAccount, a.headerValue())
+			md.Append(latchkeyv1.LargestAccount, a.HeaderValue())
 		}
 	}
 	_ = grpc.SetHeader(ctx, md) // it fails only if an interceptor has sent the header already

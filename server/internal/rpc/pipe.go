@@ -14,8 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 )
 
 const (
@@ -37,9 +36,6 @@ var pipeMethods = map[latchkeyv1.Method]string{
 	latchkeyv1.Method_METHOD_LEASE_TIME_TO_LIVE: pb.Lease_LeaseTimeToLive_FullMethodName,
 }
 
-// txnShape is that of the only request on a pipe that has parts.
-var txnShape = sync.OnceValue(func() *shape { return shapeOf(new(pb.TxnRequest).ProtoReflect().Descriptor()) })
-
 // PipeConfig configures the pipe service.
 type PipeConfig struct {
 	// Registry has the methods of KV and Lease.
@@ -47,7 +43,7 @@ type PipeConfig struct {
 	KV       *KV
 	Lease    *Lease
 	Guard    *Guard
-	Member   Admitter
+	Member   MemberState
 	// Async lets writes and short reads be served without a goroutine each, and so without the registry's interceptors.
 	// It is nil if those must see every call.
 	Async Async
@@ -63,14 +59,13 @@ type PipeConfig struct {
 type Pipe struct {
 	latchkeyv1.UnimplementedPipeServer
 	cfg     PipeConfig
-	budget  *Budget
 	methods map[latchkeyv1.Method]*method
 	running sync.WaitGroup // receivers, and calls that have a goroutine
 }
 
 // NewPipe returns the pipe service.
 func NewPipe(cfg PipeConfig) *Pipe {
-	s := &Pipe{cfg: cfg, budget: cfg.KV.budget, methods: make(map[latchkeyv1.Method]*method)}
+	s := &Pipe{cfg: cfg, methods: make(map[latchkeyv1.Method]*method)}
 	for number, name := range pipeMethods {
 		s.methods[number] = cfg.Registry.methods[name]
 	}
@@ -85,12 +80,12 @@ func (s *Pipe) Wait() { s.running.Wait() }
 // sends their responses: all that have finished meanwhile make one message.
 type pipe struct {
 	*Pipe
-	stream latchkeyv1.Pipe_CarryServer
-	call   *stream
-	ctx    context.Context
-	md     metadata.MD
-	wake   chan struct{} // capacity 1: finished has grown
-	room   chan struct{} // capacity 1: finished has been emptied
+	stream  latchkeyv1.Pipe_CarryServer
+	call    *admission.Stream
+	ctx     context.Context
+	md      metadata.MD
+	wake    chan struct{} // capacity 1: finished has grown
+	drained chan struct{} // capacity 1: finished has been emptied
 
 	mu       sync.Mutex           // protects the rest, and each call's cancel
 	calls    map[uint64]*pipeCall // that the client waits for
@@ -103,9 +98,9 @@ type pipe struct {
 func (s *Pipe) Carry(stream latchkeyv1.Pipe_CarryServer) error {
 	p := &pipe{
 		Pipe: s, stream: stream, ctx: stream.Context(), calls: make(map[uint64]*pipeCall),
-		wake: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), drained: make(chan struct{}, 1),
 	}
-	if p.call = streamOf(p.ctx); p.call == nil {
+	if p.call = admission.StreamOf(p.ctx); p.call == nil {
 		return status.Error(codes.Unimplemented, "no pipe: an interceptor has replaced the stream's context")
 	}
 	p.md, _ = metadata.FromIncomingContext(p.ctx)
@@ -134,7 +129,7 @@ func (s *Pipe) Carry(stream latchkeyv1.Pipe_CarryServer) error {
 		batch, p.finished = p.finished, batch[:0]
 		done := halfClosed && len(p.calls) == 0
 		p.mu.Unlock()
-		signal(p.room)
+		signal(p.drained)
 		if err := p.send(batch); err != nil || done {
 			return err
 		}
@@ -158,7 +153,7 @@ func (p *pipe) end() {
 		c.abandonLocked()
 	}
 	for _, c := range p.finished {
-		c.held.Release()
+		c.charge.Release()
 	}
 }
 
@@ -199,7 +194,7 @@ func (p *pipe) start(r *latchkeyv1.Request) error {
 		p.mu.Unlock()
 		p.flush()
 		select {
-		case <-p.room:
+		case <-p.drained:
 		case <-p.ctx.Done():
 			return p.ctx.Err()
 		}
@@ -227,9 +222,11 @@ func (p *pipe) start(r *latchkeyv1.Request) error {
 	p.inFlight++
 	p.mu.Unlock()
 	c.start = c.method.begin()
-	if err := c.admit(); err != nil {
+	var err error
+	c.who, err = c.charge.Admit(p.ctx, p.call, c.method.path, r)
+	if err != nil {
 		c.finish(nil, err)
-	} else if c.owed > 0 || p.cfg.Async == nil || !c.startAsync() {
+	} else if c.charge.MustWait() || p.cfg.Async == nil || !c.startAsync() {
 		c.startHandler()
 	}
 	return nil
@@ -266,12 +263,9 @@ func (p *pipe) send(calls []*pipeCall) (err error) {
 func (p *pipe) sendMessage(calls []*pipeCall, size int) error {
 	responses, bodies := make([]latchkeyv1.Response, len(calls)), make([]byte, 0, size)
 	m := &latchkeyv1.Responses{Responses: make([]*latchkeyv1.Response, len(calls))}
-	if p.call.held.Amount() == 0 {
-		p.call.held = p.call.account.Load().Hold(admit.Calls)
-	}
 	for i, c := range calls {
 		m.Responses[i], bodies = &responses[i], c.encode(&responses[i], bodies)
-		p.call.held.Absorb(&c.held)
+		c.charge.Respond(p.call)
 	}
 	return p.stream.Send(m)
 }

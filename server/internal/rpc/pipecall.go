@@ -13,17 +13,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-const (
-	// pipeCallBytes is what a call on a pipe takes beside its request and response, while it has no goroutine.
-	pipeCallBytes = smallBytes
-	// shortResponseBytes is the size of the largest response that is built on a goroutine which serves other calls too.
-	shortResponseBytes = 64 << 10
-)
+// shortResponseBytes is the size of the largest response that is built on a goroutine which serves other calls too.
+const shortResponseBytes = 64 << 10
 
 // pipeCall is one request on a pipe. It is finished exactly once.
 //
@@ -39,13 +35,8 @@ type pipeCall struct {
 	cancel  context.CancelFunc // of its handler; nil while it has none
 
 	read   proto.Message // the decoded request of an asynchronous read
-	memory *reservation  // of an asynchronous write whose response has keys
-
-	account    *account
-	who        auth.Identity // the zero value unless it is known
-	held, turn admit.Hold    // its memory, and the work of an asynchronous write
-	granting   admit.Hold    // the lease of an asynchronous grant
-	owed       int64         // the memory of its request, if it has to wait for that
+	who    auth.Identity // the zero value unless it is known
+	charge admission.PipeCall
 
 	// The outcome.
 	response proto.Message
@@ -81,57 +72,23 @@ func (c *pipeCall) finish(response proto.Message, err error) {
 	}
 	p.mu.Unlock()
 	if gone {
-		c.held.Release()
+		c.charge.Release()
 	} else {
 		signal(p.wake)
 	}
-}
-
-// admit charges for the request, or leaves that to spawn: to wait here would hold up the pipe's other requests.
-func (c *pipeCall) admit() error {
-	p, b := c.pipe, c.pipe.budget
-	c.account, c.who = b.accountOf(p.call.link, c.identifyAnew)
-	if err := p.call.chargeConnection(c.account, c.method.path); err != nil {
-		return err
-	}
-	var structs int64
-	if c.request.Method == latchkeyv1.Method_METHOD_TXN {
-		structs = txnShape().structBytes(c.request.Body)
-	}
-	cost := pipeCallBytes + requestWeight*int64(len(c.request.Body)) + int64(len(c.request.Token)) + structs
-	if c.account.guest && cost > guestRequestBytes {
-		return c.account.Refuse(admit.Calls, cost, loginError(c.identifyAnew(p.cfg.Guard, p.cfg.Guard.backend.Auth())))
-	} else if err := b.checkStructs(c.account, structs); err != nil {
-		return err
-	}
-	cost = c.account.clamp(admit.Calls, cost)
-	c.held = c.account.Hold(admit.Calls)
-	if !c.held.TryTake(cost) {
-		c.owed = cost
-	}
-	return nil
 }
 
 // spawn finishes the call with the result of f, which runs on a new goroutine in the call's context. The call has had no
 // effect so far.
 func (c *pipeCall) spawn(f func(ctx context.Context) (proto.Message, error)) {
 	p := c.pipe
-	var parked admit.Hold
-	if c.owed > 0 || !c.held.Grow(callBytes) {
-		c.owed += c.held.Amount() + callBytes
-		var err error
-		parked, err = p.call.link.park(&c.held, waitingCallBytes+int64(len(c.request.Body)), errCallsFull)
-		if err != nil {
-			c.finish(nil, err)
-			return
-		}
+	if err := c.charge.PrepareRun(); err != nil {
+		c.finish(nil, err)
+		return
 	}
 	p.mu.Lock()
 	if c.Gone() {
 		p.mu.Unlock()
-		if c.owed > 0 {
-			p.call.link.unpark(&parked)
-		}
 		c.finish(nil, context.Canceled)
 		return
 	}
@@ -140,29 +97,8 @@ func (c *pipeCall) spawn(f func(ctx context.Context) (proto.Message, error)) {
 	c.cancel = cancel
 	p.running.Go(func() {
 		defer cancel()
-		c.finish(c.run(ctx, &parked, f))
+		c.finish(c.charge.Run(c.method.callContext(ctx, c.metadata()), f))
 	})
-}
-
-// run waits for the memory that the call owes, for which it is parked, and calls f.
-func (c *pipeCall) run(ctx context.Context, parked *admit.Hold, f func(context.Context) (proto.Message, error)) (proto.Message, error) {
-	p := c.pipe
-	call := &call{
-		Context: c.method.callContext(ctx, c.metadata()), budget: p.budget, link: p.call.link, weight: grpcWeight,
-		held: c.held, requestBytes: int64(len(c.request.Body)),
-	}
-	call.account.Store(c.account)
-	defer func() { c.held = call.held }()
-	if c.owed > 0 {
-		call.patience = pipePatience
-		err := call.take(&call.held, c.owed, errCallsFull)
-		call.patience = 0
-		call.link.unpark(parked)
-		if err != nil {
-			return nil, err
-		}
-	}
-	return f(call)
 }
 
 // startHandler serves the call like one that came by itself.
@@ -190,7 +126,7 @@ func (c *pipeCall) metadata() metadata.MD {
 func (c *pipeCall) startAsync() bool {
 	cfg, body := &c.pipe.cfg, c.request.Body
 	if m := cfg.Member; !m.Joined() || m.Learner() || c.request.RequireLeader && !m.HasLeader() {
-		return false // Admission decides
+		return false // Readiness decides
 	}
 	switch c.request.Method {
 	case latchkeyv1.Method_METHOD_RANGE:
@@ -225,14 +161,12 @@ func (c *pipeCall) startAsync() bool {
 }
 
 func (c *pipeCall) startGrant(r *pb.LeaseGrantRequest) bool {
-	var ok bool
-	c.granting, ok = c.pipe.budget.beginGrant(c.account)
-	if !ok {
+	if !c.charge.TryLease() {
 		return false
 	}
 	c.pipe.cfg.Lease.complete(r) // so it is encoded again
 	if !c.startWrite(state.Command{Kind: state.KindLeaseGrant, Request: r}, r) {
-		c.granting.Release()
+		c.charge.EndWrite()
 		return false
 	}
 	return true
@@ -241,27 +175,21 @@ func (c *pipeCall) startGrant(r *pb.LeaseGrantRequest) bool {
 func (c *pipeCall) startWrite(command state.Command, r proto.Message) bool {
 	c.watch = c.pipe.cfg.Timings.start(r)
 	cfg := &c.pipe.cfg
-	keys := returnedKeys(r)
-	if keys > unmeasuredKeysMax || len(c.pipe.md[latchkeyv1.MetadataReserve]) > 0 {
+	if len(c.pipe.md[latchkeyv1.MetadataReserve]) > 0 {
 		return false
 	}
-	var permitted bool
-	if command.Caller, permitted = c.permit(r); !permitted {
+	caller, permitted := c.permit(r)
+	if !permitted {
 		return false
 	}
-	b := c.pipe.budget
-	work, known := estimate(r, int64(len(c.request.Body)), func() *state.View { return b.recentView(cfg.Async.TryView) })
-	c.turn = c.account.Hold(admit.Work)
-	if !known || !c.turn.TryTake(work) {
+	allowance, admitted := c.charge.TryWrite(r, cfg.Async.TryView)
+	if !admitted {
 		return false
 	}
-	if keys > 0 {
-		c.memory = c.account.reserve(admit.Calls, grpcWeight, c.held.Amount())
-		c.memory.noRetry, command.Allowance = true, c.memory
-	}
+	command.Caller = caller
+	command.Allowance = allowance
 	if err := cfg.Async.ProposeTo(command, c); err != nil {
-		c.turn.Release()
-		c.granting.Release()
+		c.charge.EndWrite()
 		c.finish(nil, wireError(err))
 	}
 	return true
@@ -283,12 +211,7 @@ func (c *pipeCall) startRead(r proto.Message, serializable bool) bool {
 
 // Done implements Completion.
 func (c *pipeCall) Done(result proto.Message, err error) {
-	c.turn.Release()
-	c.granting.Release()
-	if c.memory != nil {
-		_, held := c.memory.close()
-		c.held.Absorb(&held)
-	}
+	c.charge.EndWrite()
 	switch {
 	case errors.Is(err, state.ErrAuthOldRevision), errors.Is(err, state.ErrUserEmpty):
 		c.startHandler() // users or roles have changed since it was permitted, and it had no effect
@@ -300,7 +223,7 @@ func (c *pipeCall) Done(result proto.Message, err error) {
 		if r, ok := result.(response); ok {
 			c.pipe.cfg.KV.store.FillHeader(r.GetHeader())
 		}
-		c.pipe.budget.keepUntilSaved(&c.held, int64(len(c.request.Body)))
+		c.charge.Applied()
 		c.finish(result, nil)
 	}
 }
@@ -313,7 +236,7 @@ func (c *pipeCall) answer() {
 	if ok && isShort(view, c.read) && c.mayRead(view.Auth()) {
 		left := fixedAllowance(shortResponseBytes)
 		resp, err := execute(view, c.read, &left)
-		if bytes := grpcWeight * (shortResponseBytes - int64(left)); err == nil && (bytes <= smallBytes || c.held.Grow(bytes)) {
+		if err == nil && c.charge.TryResponse(shortResponseBytes-int64(left)) {
 			kv.store.FillHeader(resp.GetHeader())
 			c.finish(resp, nil)
 			return
@@ -341,14 +264,7 @@ func (c *pipeCall) identify(a *state.Auth) (auth.Identity, error) {
 	if c.who.User != "" {
 		return c.who, g.checkRevoked(c.who, a)
 	}
-	return c.identifyAnew(g, a)
-}
-
-func (c *pipeCall) identifyAnew(g *Guard, a *state.Auth) (auth.Identity, error) {
-	if c.request.Token != "" {
-		return g.identifyToken(c.request.Token, a)
-	}
-	return g.identifyMetadata(c.pipe.ctx, a)
+	return g.identifyRequest(c.pipe.ctx, c.request.Token, a)
 }
 
 // permit returns who makes the call, if that user is known, without waiting, to be allowed to.

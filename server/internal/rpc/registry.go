@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 )
 
 // RegistryConfig configures a Registry.
@@ -29,9 +30,9 @@ type RegistryConfig struct {
 	// OuterStats is the gRPC server's stats handler, or nil. The registry reports the begin and end of such unary calls to it.
 	OuterStats stats.Handler
 	// Budget is charged for every call, by the user that Guard finds.
-	Budget *Budget
+	Budget *admission.Budget
 	Guard  *Guard
-	Member Admitter
+	Member MemberState
 	// Observe, if set, is told how long each call took, and its type, service and method.
 	Observe func(kind, service, method string, took time.Duration)
 }
@@ -50,7 +51,9 @@ func NewRegistry(server grpc.ServiceRegistrar, cfg RegistryConfig) *Registry {
 }
 
 // Open tells the budget that all services are registered.
-func (r *Registry) Open() { r.cfg.Budget.opened.Store(r) }
+func (r *Registry) Open() {
+	r.cfg.Budget.Open(&budgetMember{guard: r.cfg.Guard, state: r.cfg.Member, methods: r.methods})
+}
 
 // method is one registered method.
 type method struct {
@@ -111,14 +114,15 @@ func (m *method) serveUnary(_ any, ctx context.Context, decode func(any) error, 
 	if outer != nil {
 		intercept = Chain(outer, intercept)
 	}
-	start, c := m.begin(), new(call).begin(ctx, m.cfg.Budget, grpcWeight)
-	if err := c.chargeConnection(c.account.Load(), m.path); err != nil {
+	start := m.begin()
+	c, err := m.cfg.Budget.BeginCall(ctx, m.path)
+	if err != nil {
 		m.end(start, err)
 		return nil, err
 	}
-	response, err := m.unary(m.impl, c, func(into any) error { return c.receiveOne(into, c, decode) }, intercept)
+	response, err := m.unary(m.impl, c, func(into any) error { return c.Receive(into, decode) }, intercept)
 	m.end(start, err)
-	return c.respond(response, err)
+	return c.Respond(response, err)
 }
 
 // callUnary calls the method with an encoded request that did not come through the gRPC server as a call of its own.
@@ -140,7 +144,7 @@ func (m *method) callUnary(ctx context.Context, request []byte) (_ proto.Message
 
 // callStream serves a stream of the JSON gateway.
 func (m *method) callStream(s grpc.ServerStream) error {
-	return m.cfg.Budget.serveStream(s, m.info, jsonWeight, func(s grpc.ServerStream) error {
+	return m.cfg.Budget.ServeGatewayStream(s, m.info, func(s grpc.ServerStream) error {
 		if len(m.cfg.OuterStream) == 0 {
 			return m.serveStream(m.impl, s)
 		}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -66,7 +66,7 @@ type WatchConfig struct {
 	Logger *slog.Logger
 }
 
-// Watch is etcd's watch service. The server that it is registered with must use Codec.
+// Watch is etcd's watch service. The server that it is registered with must use admission.Codec.
 type Watch struct {
 	pb.UnimplementedWatchServer
 
@@ -100,7 +100,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 		config:  &w.config,
 		rights:  watchRights{guard: w.config.Guard, stream: stream},
 		stream:  stream,
-		call:    streamOf(ctx),
+		call:    admission.StreamOf(ctx),
 		sink: watchSink{
 			rpc: rpc, backend: w.backend, fragmentBytes: w.config.RequestBytes + watchResponseOverhead,
 			shared: sharesEvents(ctx), firstInLine: w.config.FirstInLine,
@@ -108,6 +108,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 	}
 	s.sink.rights = &s.rights
 	s.sink.call = s.call
+	s.watchers = admission.NewWatchers(s.call)
 	defer s.close()
 	err := s.run(ctx, receive(&w.receivers, rpc, 0, func(r *pb.WatchRequest) *pb.WatchRequest { return r }), leaderless)
 	if s.rights.revoked {
@@ -125,10 +126,9 @@ type watchStream struct {
 	sink     watchSink
 	ticker   *time.Ticker // nil until a watcher asks for progress
 	rights   watchRights
-	call     *stream    // nil if nothing is counted
-	watchers admit.Hold // the memory of the watchers
-	count    admit.Hold // their number
-	denied   time.Time  // when a watcher was last denied
+	call     *admission.Stream // nil if nothing is counted
+	watchers admission.Watchers
+	denied   time.Time // when a watcher was last denied
 }
 
 // run serves the stream until it ends, and returns why.
@@ -175,10 +175,7 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 		if empty == nil && requests == nil && s.stream.Len() == 0 {
 			empty = time.After(emptyStreamDelay)
 		}
-		if s.watchers.Amount() > s.stream.Bytes() {
-			s.watchers.Resize(s.stream.Bytes())
-			s.count.Resize(int64(s.stream.Len()))
-		}
+		s.watchers.Shrink(s.stream.Len(), s.stream.Bytes())
 	}
 }
 
@@ -203,7 +200,6 @@ func (s *watchStream) ticks() <-chan time.Time {
 func (s *watchStream) close() {
 	s.stream.Close()
 	s.watchers.Release()
-	s.count.Release()
 	if s.ticker != nil {
 		s.ticker.Stop()
 	}
@@ -212,10 +208,10 @@ func (s *watchStream) close() {
 // step sends events. An error that is not the sink's is the archive's: the member is about to stop for it, and
 // clients should go on elsewhere.
 func (s *watchStream) step() (more bool, err error) {
-	if err := s.call.beginStep(s.stream.ReadsArchive()); err != nil {
+	if err := s.call.BeginStep(s.stream.ReadsArchive()); err != nil {
 		return false, err
 	}
-	defer s.call.endStep()
+	defer s.call.EndStep()
 	if err := s.rights.judgeIfChanged(s.sink.rpc); err != nil {
 		return false, err
 	}
@@ -282,12 +278,12 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		request.NoPut = request.NoPut || f == pb.WatchCreateRequest_NOPUT
 		request.NoDelete = request.NoDelete || f == pb.WatchCreateRequest_NODELETE
 	}
-	if !s.reserve(request.Bytes()) {
+	if !s.watchers.Add(request.Bytes()) {
 		return s.refuse(createRefusal(watch.ErrTooManyWatchers))
 	}
 	id, revision, err := s.stream.Create(request)
-	if errors.Is(err, watch.ErrTooManyWatchers) && s.call != nil {
-		_ = s.count.Account().Refuse(admit.Watches, 1, errStreamWatchesFull) // clients compare etcd's text
+	if errors.Is(err, watch.ErrTooManyWatchers) {
+		s.watchers.NoteStreamLimit()
 	}
 	if err != nil {
 		return s.refuse(createRefusal(err))
@@ -297,28 +293,6 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		s.ticker = time.NewTicker(interval + rand.N(interval/10))
 	}
 	return s.sink.control(revision, &pb.WatchResponse{WatchId: id, Created: true})
-}
-
-// reserve takes the memory and the count of another watcher, if there is room. The stream's loop returns what is not used.
-func (s *watchStream) reserve(bytes int64) bool {
-	if s.call == nil {
-		return true
-	}
-	a := s.call.current() // a guest's watchers move to its user
-	watchers, count := a.Hold(admit.Streams), a.Hold(admit.Watches)
-	watchers.Absorb(&s.watchers)
-	count.Absorb(&s.count)
-	s.watchers = watchers
-	s.count = count
-	switch {
-	case !s.watchers.Grow(bytes):
-		_ = a.Refuse(admit.Streams, bytes, errStreamsFull) // clients compare etcd's text
-	case !s.count.Grow(1):
-		_ = a.Refuse(admit.Watches, 1, errWatchesFull)
-	default:
-		return true
-	}
-	return false
 }
 
 // refuse answers a creation that is not carried out.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
@@ -102,7 +103,7 @@ func BenchmarkWatchSend(b *testing.B) {
 				_, _, err := stream.Create(watch.Request{Range: watch.Range{Start: "a"}})
 				require.NoError(b, err)
 			}
-			to := &nowhere{codec: Codec()}
+			to := &nowhere{codec: admission.Codec()}
 			sink := &watchSink{rpc: to, backend: m, rights: new(watchRights)}
 			value := strings.Repeat("v", valueBytes)
 			b.ReportAllocs()
@@ -122,7 +123,7 @@ func BenchmarkWatchSend(b *testing.B) {
 // BenchmarkWatchPlain is what BenchmarkWatchSend replaces: a message of protobuf for each watcher.
 func BenchmarkWatchPlain(b *testing.B) {
 	const watchers = 1000
-	to := &nowhere{codec: Codec()}
+	to := &nowhere{codec: admission.Codec()}
 	kv := &mvccpb.KeyValue{Key: []byte("a"), Value: make([]byte, 100), CreateRevision: 2, ModRevision: 1000, Version: 999}
 	b.ReportAllocs()
 	events := 0
@@ -178,7 +179,7 @@ func TestWatchBudget(t *testing.T) {
 			_, _, err := stream.Create(watch.Request{Range: watch.Range{Start: "a"}})
 			require.NoError(t, err)
 		}
-		to := &nowhere{codec: Codec()}
+		to := &nowhere{codec: admission.Codec()}
 		sink := &watchSink{rpc: to, backend: m, rights: new(watchRights)}
 		value := strings.Repeat("v", valueBytes)
 		event := func() {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -53,7 +54,7 @@ func startWatch(t testing.TB, c WatchConfig) *watchMember {
 	}
 	m.hub = watch.NewHub(watch.Config{}, m.machine.History(), m.machine.CompactRevision())
 	service := NewWatch(m, c)
-	server := grpc.NewServer(grpc.ForceServerCodecV2(Codec()), grpc.WaitForHandlers(true))
+	server := grpc.NewServer(grpc.ForceServerCodecV2(admission.Codec()), grpc.WaitForHandlers(true))
 	pb.RegisterWatchServer(server, service)
 	listener := bufconn.Listen(1 << 20)
 	var serving sync.WaitGroup

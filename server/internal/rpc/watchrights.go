@@ -78,7 +78,7 @@ func (r *watchRights) judge(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	logDenial(ctx, slog.LevelInfo, denial{"interrupted a watch stream: its login or permissions have changed", r.id.User},
+	r.guard.logDenial(ctx, slog.LevelInfo, denial{"interrupted a watch stream: its login or permissions have changed", r.id.User},
 		slog.String("err", err.Error()))
 	r.revoked = true
 	return interrupted(err)

@@ -14,6 +14,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -40,7 +41,7 @@ const (
 // watchSink sends the responses of one stream. It implements watch.Sink.
 type watchSink struct {
 	rpc           grpc.ServerStream
-	call          *stream // nil if nothing is counted
+	call          *admission.Stream // nil if nothing is counted
 	backend       WatchBackend
 	fragmentBytes int
 	shared        bool // the client takes one response for several watches
@@ -52,12 +53,8 @@ type watchSink struct {
 // watchMessage is a response in its wire format.
 type watchMessage struct {
 	own     mem.SliceBuffer // the first buffer, which no other response has
-	buffers mem.BufferSlice
-	memory  messageParts
+	encoded admission.Encoded
 }
-
-func (m *watchMessage) encoded() mem.BufferSlice { return m.buffers }
-func (m *watchMessage) parts() messageParts      { return m.memory }
 
 // control sends a response without events.
 func (s *watchSink) control(revision int64, r *pb.WatchResponse) error {
@@ -190,7 +187,7 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 	}
 	small, large := measureEvents(events)
 	ownBytes := n * (len(header) + idsBytesHint)
-	s.err = s.call.payEvents(int64(small+ownBytes+n*queuedMessageBytes), large)
+	s.err = s.call.ReserveEvents(n, int64(small+ownBytes), large)
 	if s.err != nil {
 		return s.err
 	}
@@ -208,11 +205,11 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 			own = latchkeyv1.AppendOtherWatches(own, ids[1:])
 		}
 		m.own = own[start:]
-		m.memory = messageParts{private: int64(len(m.own) + small), shared: large, followed: i < n-1}
+		m.encoded = admission.Encoded{PrivateBytes: int64(len(m.own) + small), Shared: large, Followed: i < n-1}
 		small = 0 // the others refer to the same bytes
 		buffers = append(append(buffers, &m.own), body...)
-		m.buffers = slices.Clip(buffers[len(buffers)-1-len(body):])
-		s.err = s.rpc.SendMsg(m)
+		m.encoded.Buffers = slices.Clip(buffers[len(buffers)-1-len(body):])
+		s.err = s.rpc.SendMsg(&m.encoded)
 		if s.err != nil {
 			return s.err
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
@@ -20,7 +21,7 @@ type valueCopies struct {
 }
 
 func (c *valueCopies) SendMsg(m any) error {
-	buffers, err := Codec().Marshal(m)
+	buffers, err := admission.Codec().Marshal(m)
 	for _, b := range buffers {
 		data := b.ReadOnlyData()
 		if i := bytes.Index(data, c.value); i >= 0 {
