@@ -3,6 +3,7 @@ package admission
 import (
 	"context"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	_ "google.golang.org/grpc/encoding/gzip" // clients may compress their requests
 	"google.golang.org/grpc/mem"
@@ -76,6 +77,21 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil
 	}
 	return proto.Unmarshal(b.ReadOnlyData(), m.Message)
+}
+
+// compressorNames are undocumented methods of gRPC's transport stream.
+type compressorNames interface {
+	RecvCompress() string
+	SendCompress() string
+}
+
+// sendUncompressed keeps gRPC from compressing the responses to a compressed request. It would not tell when it has written
+// them.
+func sendUncompressed(ctx context.Context) {
+	if s, ok := grpc.ServerTransportStreamFromContext(ctx).(compressorNames); ok && s.SendCompress() == "" {
+		return // naming no compressor would add a header to every response
+	}
+	_ = grpc.SetSendCompressor(ctx, encoding.Identity) // it fails for a call without a gRPC stream
 }
 
 // PlainStats returns a handler that shows h the messages themselves, without the wrappers of this package.

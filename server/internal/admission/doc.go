@@ -89,7 +89,7 @@
 //     account's limit. Those that do not fit, and a pipe's, close the connection if rule 1 or 2 holds for five more sweeps.
 //  4. A connection with an unfinished unary request, which for two sweeps completes none and sends less than 64 KiB, is closed
 //     if the account is blamed for Calls. Without blame it stays open, but after ten such sweeps the calls in its receive queues
-//     are refused.
+//     are refused. A request is finished with its last byte: no rule covers a client that then does not half-close.
 //
 // # Invariants
 //
@@ -99,4 +99,17 @@
 //     releases it when gRPC frees the message, when the garbage collector shows that gRPC has lost it, or when it closes.
 //  4. The raft loop, the applier and a pipe's receiver do not wait for the memory or the turn of a call.
 //  5. Every refusal is counted and logged by admit.Account.Refuse, except that of an anonymous pipe in a half-full account.
+//
+// # Assumptions about grpc-go
+//
+// grpc-go does not promise the following. grpc_test.go checks each, and names the code to review when an upgrade changes it.
+//
+//   - It frees a message's buffers, an empty last one too, in order and only when they are written or the client cancels.
+//   - It does not free queued messages when a connection breaks, and loses a message that crosses a reset. A buffer's
+//     pool is reachable while its message is queued, and not after that is lost.
+//   - It blocks a sender at 64 KiB. The transport stream's WriteStatus wakes the sender, and keeps the queued messages.
+//   - The transport stream names its compressors, and a handler can turn off the compression of responses.
+//   - A unary handler starts before its request is read. Until it reads, one stream window is buffered.
+//   - The codec gets whole messages within the size limit, may wait, and cannot choose the status. It also gets a surplus
+//     request of a unary call. A stats handler sees the codec's values before RecvMsg or SendMsg returns.
 package admission

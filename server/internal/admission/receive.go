@@ -45,7 +45,7 @@ func (c *call) finishReceiving() {
 // noteArrival notes that a message is complete. A compressed one took fewer bytes of the connection, so it does not count.
 func (c *call) noteArrival(encodedBytes int64) {
 	c.finishReceiving()
-	s, ok := grpc.ServerTransportStreamFromContext(c.Context).(interface{ RecvCompress() string })
+	s, ok := grpc.ServerTransportStreamFromContext(c.Context).(compressorNames)
 	if ok && (s.RecvCompress() == "" || s.RecvCompress() == encoding.Identity) {
 		c.conn.decoded.Add(encodedBytes)
 	}
@@ -69,6 +69,7 @@ func (c *call) receive(m any, by admitter, recv func(any) error) error {
 // admitRequest implements admitter for a unary call.
 func (c *call) admitRequest(encodedBytes, structBytes int64) (err error) {
 	c.noteArrival(encodedBytes)
+	c.held.Release() // gRPC decodes a surplus request too, before it fails the call
 	_, named := c.in.Message.(interface{ GetName() []byte })
 	cost := requestCost(encodedBytes, structBytes, named) + c.conn.extraBytes
 	a, err := c.accountFor(cost, structBytes)

@@ -149,6 +149,9 @@ func (s *Stream) track(shared [][]byte, response bool) *receipt {
 	return s.conn.track(cost)
 }
 
+// statusWriter is an undocumented method of gRPC's transport stream. Nothing else wakes a handler that is blocked in SendMsg.
+type statusWriter interface{ WriteStatus(*status.Status) error }
+
 // abort ends a stream that is not read, from another goroutine than its handler's. A gRPC client gets the error after the
 // messages that are queued. It may be called again.
 func (s *Stream) abort(k admit.Kind) {
@@ -156,10 +159,9 @@ func (s *Stream) abort(k admit.Kind) {
 		body.abort(k, s.unwritten.Load())
 		return
 	}
-	// gRPC's stream has this method, and nothing else wakes a handler that is blocked in SendMsg.
-	transport, ok := grpc.ServerTransportStreamFromContext(s.call.Context).(interface{ WriteStatus(*status.Status) error })
+	writer, ok := grpc.ServerTransportStreamFromContext(s.call.Context).(statusWriter)
 	if ok && s.Err() == nil {
 		refusal := s.account.Load().Refuse(k, s.unwritten.Load(), errUnread)
-		_ = transport.WriteStatus(status.Convert(refusal)) // it fails only if the connection has ended
+		_ = writer.WriteStatus(status.Convert(refusal)) // it fails only if the connection has ended
 	}
 }

@@ -3,8 +3,6 @@ package admission
 import (
 	"context"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/encoding"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/server/internal/admit"
@@ -63,13 +61,4 @@ func (c *Call) Respond(response any, err error) (any, error) {
 	cost := messageCost{held: c.held.Split(c.held.Amount()), response: true}
 	c.out = outgoing{Message: m, size: size, receipt: c.conn.track(cost)}
 	return &c.out, nil
-}
-
-// sendUncompressed keeps gRPC from compressing the responses to a compressed request. It would not tell when it has written
-// them.
-func sendUncompressed(ctx context.Context) {
-	if s, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ SendCompress() string }); ok && s.SendCompress() == "" {
-		return // naming no compressor would add a header to every response
-	}
-	_ = grpc.SetSendCompressor(ctx, encoding.Identity) // it fails for a call without a gRPC stream
 }
