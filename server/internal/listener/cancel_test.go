@@ -45,7 +45,7 @@ func TestCanceledRequestsReturnTheirWindowExactlyOnce(t *testing.T) {
 			synctest.Wait()
 			require.NoError(t, c.WritePing(false, [8]byte{}))
 			require.NoError(t, c.until(isFrame[*http2.PingFrame]))
-			require.Equal(t, before, c.window, "after %d requests", i+1)
+			require.Equal(t, before, c.window, "after %d requests; %s", i+1, review("the choice of server in newHTTPServer"))
 		}
 		require.Equal(t, "0", c.request(true)[1]["grpc-status"])
 	})

@@ -27,4 +27,18 @@
 //     free or uncharged.
 //  2. The Gate never closes a charged connection to make room.
 //  3. Clients that keep reconnecting cannot push another out of the overflow before overflowGrace has passed.
+//
+// # Assumptions about libraries
+//
+// The libraries do not promise the following. libraries_test.go and cancel_test.go check each, and name the code to review
+// when an upgrade changes it.
+//
+//   - grpc-go's client leaves server push enabled, waits for SETTINGS, and names itself in its user agent.
+//   - grpc-go's server gives its credentials the accepted connection, and its handlers that connection's LocalAddr. It resets
+//     a stream with CANCEL at its deadline.
+//   - x/net's server takes a window of 1 GiB, returns a canceled request's window once, and disables RFC 7540's priorities.
+//     It rejects a surplus SETTINGS acknowledgement, sends only the final GOAWAY, and sends one for "Connection: close".
+//     It ends an unflushed response with its headers, and omits headers that are nil.
+//   - net/http's client disables server push, takes the relay's windows, and is unavailable after a GOAWAY. Its stream
+//     errors convert to x/net's.
 package listener

@@ -74,7 +74,7 @@ func (r *relay) acquire(ctx context.Context) (*upstream, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.current == nil || r.current.conn.Err() != nil {
-		conn, err := r.connect()
+		conn, err := connectUpstream(r.client.ctx, r.dial)
 		if err != nil {
 			return nil, err
 		}
@@ -100,14 +100,15 @@ func (r *relay) release(u *upstream, responded bool) {
 	}
 }
 
-func (r *relay) connect() (*http.ClientConn, error) {
+// connectUpstream starts an HTTP/2 client on the connection that dial returns.
+func connectUpstream(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error)) (*http.ClientConn, error) {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
 	transport := http.Transport{
-		Protocols: &protocols, DisableCompression: true, DialContext: r.dial,
+		Protocols: &protocols, DisableCompression: true, DialContext: dial,
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: relayWindowBytes, MaxReceiveBufferPerConnection: upstreamWindowBytes},
 	}
-	return transport.NewClientConn(r.client.ctx, "http", "relay:80")
+	return transport.NewClientConn(ctx, "http", "relay:80")
 }
 
 // dial gives the gRPC server a connection that ends with the client's at the latest.

@@ -165,12 +165,16 @@ type rawClient struct {
 func (r *rig) rawClient(settings ...http2.Setting) *rawClient {
 	nc, err := r.dial(r.t.Context())
 	require.NoError(r.t, err)
-	r.t.Cleanup(func() { _ = nc.Close() })
-	c := &rawClient{Framer: http2.NewFramer(nc, nc), t: r.t, next: 1, window: initialWindowBytes}
+	return newRawClient(r.t, nc, settings...)
+}
+
+func newRawClient(t *testing.T, nc net.Conn, settings ...http2.Setting) *rawClient {
+	t.Cleanup(func() { _ = nc.Close() })
+	c := &rawClient{Framer: http2.NewFramer(nc, nc), t: t, next: 1, window: initialWindowBytes}
 	c.ReadMetaHeaders = hpack.NewDecoder(headerTableBytes, nil)
-	_, err = io.WriteString(nc, http2.ClientPreface)
-	require.NoError(r.t, err)
-	require.NoError(r.t, c.WriteSettings(settings...))
+	_, err := io.WriteString(nc, http2.ClientPreface)
+	require.NoError(t, err)
+	require.NoError(t, c.WriteSettings(settings...))
 	return c
 }
 
