@@ -71,3 +71,27 @@ func TestMessageThatTimesOutEverywhereIsBuried(t *testing.T) {
 		require.Equal(r, []int{1, 1, 1}, r.shares())
 	})
 }
+
+// After its lost session, the second member no longer knows that it has tried the message.
+func TestMessageThatTimedOutElsewhereAndHangsHereIsPassedOn(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 1, func(r *groupRig) {
+		var calls counts
+		opts := []pubsub.RunOption{pubsub.WithTimeout(time.Second), backoffOf(30 * time.Second)}
+		first := r.join(untilTimeout(&calls, "timeout"), opts...)
+		r.publish("k", "hangs")
+		time.Sleep(3 * time.Second)
+		first.stop()
+		<-first.done
+		second := r.join(r.hanging(&calls, 0), opts...)
+		time.Sleep(35 * time.Second)
+		r.loseSession(second)
+		time.Sleep(5 * time.Second)
+		r.join(taking(0), opts...)
+		time.Sleep(time.Minute)
+		require.Equal(r, 1, calls.of("timeout"))
+		require.Equal(r, 1, calls.of("hangs"))
+		require.Zero(r, r.lag().Messages)
+		require.Empty(r, r.deadValues())
+	})
+}

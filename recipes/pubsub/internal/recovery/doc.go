@@ -114,7 +114,7 @@
 //
 // P1. Unless it is exhausted, it keeps the partition while it owes an attempt to a message that
 //
-//   - has timed out only in other members, and that it has not tried; or
+//   - has timed out only in other members, and that it has not tried and is not to pass by H2 or H5; or
 //   - hangs only in other members, and that H3 or H4 lets it call. It owes none if it is unhealthy and another is healthy.
 //
 // A new owner may not have read that message yet. For its first 2 s it assumes the first if the partition was claimed for
@@ -151,7 +151,7 @@
 //  3. Every wait for a marked call has a time limit (C5, C6), so handlers that hang or need each other cause no deadlock.
 //  4. A message hangs in at most three members, with at most two calls in one (H1 to H7).
 //  5. A message that has timed out is next tried by a member in which it has not, within the limits of T3. That member
-//     keeps the partition until it has made the attempt (P1).
+//     keeps the partition until it has made the attempt, or passes the message (P1).
 //  6. A handover interrupts no call: a member that stays in the group releases a partition only when none runs (P2).
 //
 // Members of earlier releases ignore fields of member keys and cursors that 1, 2, 4 and 5 need, which then hold only

@@ -48,7 +48,7 @@ func (h *Handover) Step(now time.Time, p Peers, s Slots, part Partition) Handove
 	elapsed := now.Sub(h.since)
 	limit := max(pauseLimitMin, slowFactor*s.Slowest, h.limit)
 	switch {
-	case !s.Exhausted && (part.owesAfterTimeout(p) || part.owesAfterHang(p, s)): // P1
+	case !s.Exhausted && (part.owesAfterTimeout(p, s) || part.owesAfterHang(p, s)): // P1
 		*h = Handover{}
 		return Continue
 	case len(part.Running) == 0: // P2
@@ -76,12 +76,13 @@ func (part Partition) endsSoon(s Slots, limit, elapsed time.Duration) bool {
 }
 
 // owesAfterTimeout is the first case of P1.
-func (part Partition) owesAfterTimeout(p Peers) bool {
+func (part Partition) owesAfterTimeout(p Peers, s Slots) bool {
 	if part.Adopted && part.MayHaveTimeouts && part.OwnedFor < firstReadTime {
 		return true
 	}
 	return slices.ContainsFunc(part.Unfinished, func(m Message) bool {
-		return len(m.Timeouts) > 0 && !m.Attempted && !m.Timeouts.lists(p.Run)
+		untried := len(m.Timeouts) > 0 && !m.Attempted && !m.Timeouts.lists(p.Run)
+		return untried && AfterHangs(p, s, m, 0) != Pass
 	})
 }
 
