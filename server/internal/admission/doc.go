@@ -26,13 +26,18 @@
 //	Leases       1,000,000  the cluster's leases                     refuse at once
 //	Connections  20,000     users' connections                       refuse at once
 //
-// An account that has filled one kind can still use the others.
+// Calls, Events and Streams are the kinds of memory, and form one pool. The four fifths apply to the whole pool, and that
+// share is divided in the ratio of the three caps. So one user's streams lower another user's limit for calls, but an
+// account that has filled one kind can still use the others.
+//
+// A lease that does not fit fails with ResourceExhausted, "latchkey: too many leases".
 //
 // # A unary call
 //
 //  1. The connection is charged to the first user on it whose share it fits, and is then free for all others. Until then a
 //     user's call fails with ResourceExhausted, "latchkey: too many connections", and a watch stream with Unavailable after
-//     3 s. Root, logins and the opening of a pipe are not refused.
+//     3 s. Root, logins and the opening of a pipe are not refused. Callers that are not users skip this step: only the
+//     limits of package listener apply to their connections.
 //  2. An account receives at most 64 requests at once on a connection. Further calls wait in its receive queue.
 //  3. The call takes 2 MiB of Calls, because the request's size is unknown, and reads the request.
 //  4. Before decoding, it exchanges that for its cost: 16 KiB, four times the request (20 times if that has a name, as a
@@ -48,7 +53,8 @@
 // takes effect and fails with [ErrResponseDropped], whose code is Unknown. An applied write of 1 KiB or more stays charged
 // until the checkpoint has it. A call that waits for a lock or an election moves from Calls to Streams.
 //
-// Each request on a pipe pays from the account of its own token. It skips steps 2 and 3, and does not catch up in step 4.
+// Each request on a pipe pays from the account of its own token. It skips steps 2 and 3. In step 4 it does not catch up,
+// and pays 4 KiB; the 16 KiB are added only if it needs a goroutine.
 //
 // # Waiting
 //
@@ -62,13 +68,15 @@
 //
 // A call that waits for memory is charged to Streams meanwhile. If that does not fit, it gets the same error at once, except
 // that one small call of each connection may always wait for the pool. A canceled call gets Canceled, which is no refusal.
+// A wait also ends early with its error if the call would not fit even after all memory but Streams were returned.
 //
 // # A stream
 //
 // An open stream takes 10 KiB of Streams, or fails with Unavailable, "...open streams hold the member's memory". Up to 16
 // keep-alive streams of a connection open even if they do not fit, unless they are anonymous. An anonymous bidirectional
 // stream takes 2 MiB more, or fails with Unavailable, "...too many streams without a login are open"; an anonymous pipe gets
-// that error once the account is half full. A watcher that does not fit is refused in a response, and its stream goes on.
+// that error once the account is half full. A watcher that does not fit is refused in a response with the reason
+// "etcdserver: too many requests", and its stream goes on.
 //
 // A watch stream builds no more messages while 64 KiB are unwritten. A message that takes more than 16 KiB waits for Events;
 // if the wait runs out, the stream ends with the error of a stream that does not fit. A shorter message, or a pipe's, waits at

@@ -25,7 +25,10 @@
 //
 //   - A member is one call of Group.Run. It keeps its Run id when it loses its session and joins again. It has a slot
 //     for each message that it may handle at once.
-//   - A partition has one owner. A message moves to another member only with its partition.
+//   - A member's key is its entry in the store, which tells the others whether it is busy and which calls hang in it.
+//   - A partition has one owner. A message moves to another member only with its partition. The assignment spreads the
+//     partitions evenly over the members.
+//   - The window holds the messages that a partition's owner has read ahead; package group has its limits.
 //   - The cursor is a partition's stored progress, with the failures, [Crashes] and [Timeouts] of its unhandled messages.
 //   - To bury a message is to make it a dead letter. MaxAttempts failures (default 20) do that, or MaxCrashes crashes
 //     (default 3). They are counted separately.
@@ -73,7 +76,8 @@
 //
 // T2. A listed owner leaves the next attempt to a successor: a member that is not listed, is not busy, and in which the
 // message does not hang. Among n of them, sorted by id, partition p takes index p mod n. The owner hands the partition
-// over, and claims it for the successor.
+// over, and claims it for the successor. Once that has made its attempt (P1), the assignment may move the partition again.
+// An owner that is not listed makes the next attempt itself.
 //
 // T3. The owner makes the attempt itself at once if there is no successor or the list is full. It also does if the
 // handover takes 4 times the longest of 10 s, the message's timeout and the stall timeout (B1).

@@ -17,7 +17,8 @@
 //   - The history divides the records into at most 128 segments, each with a date and, under a size limit, with counts.
 //     Beyond that number, the smallest neighbors merge and take the later date.
 //   - To cut a segment is to remove it from the history. Its records are deleted afterwards.
-//   - The floor is the lowest id under which a publish can still commit.
+//   - The floor is the lowest id that a new record may have: a publish with a lower one cannot commit.
+//   - The age guard measures the records' ages without any host's clock. A mark is its entry for a run of records.
 //   - The interval is A/20, but at least 0.5 s and at most 10 s. Without A it is 10 s.
 //
 // # A pass
@@ -86,6 +87,9 @@
 //   - discards the jump, and dates its segments again, if its own reading is trusted, is before the jump, or is on the
 //     other side of the topic clock;
 //   - otherwise sets the topic clock to the jump if it reads at least min(30 s, A) later. Its own reading is judged next.
+//
+// A trusted reading alone is not saved (invariant 7). So even with right clocks, the topic clock of a quiet topic lags and
+// advances by jumps, and a regular pass may keep an unproven record that is older than A.
 //
 // The tail is the records that followed a pass too closely to cause another. With A, their client gives them a mark when
 // it closes, or has made no attempt for two intervals. A pass that comes more than two intervals after the previous one
