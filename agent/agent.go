@@ -69,7 +69,7 @@ type Agent struct {
 	mu       sync.Mutex // protects what follows
 	open     [classes]int
 	deadline time.Time // of Shutdown, if it has one
-	holders  holders
+	handlers handlers
 }
 
 // class is a kind of request that has its own limit.
@@ -112,7 +112,6 @@ func New(c *client.Client, conf Config) *Agent {
 	if c != nil { // the document and the guards work without a client
 		a.log = client.Local[loglimit.Table](c).Limit(c.Logger())
 	}
-	a.holders = holders{requests: make(map[*request]struct{}), removed: make(chan struct{})}
 	a.draining, a.drain = context.WithCancel(context.Background())
 	a.stopped, a.stop = context.WithCancel(context.Background())
 	return a
@@ -164,10 +163,8 @@ func (a *Agent) serve(r *request) error {
 	case name == "":
 		return errInvalid.errorf("the path %q must end with a name", r.URL.Path)
 	}
-	if verb == "lock" {
-		r.lock = name
-	}
-	if err := a.admit(route.class, r.lock); err != nil {
+	r.isLock = verb == "lock"
+	if err := a.admit(route.class, r.isLock); err != nil {
 		return err
 	}
 	defer a.dismiss(route.class)
@@ -196,12 +193,13 @@ func (a *Agent) authorize(r *http.Request) error {
 	return nil
 }
 
-// admit counts a request against the limit of its class. lock is the lock that it asks for, or "". dismiss must follow.
-func (a *Agent) admit(c class, lock string) error {
+// admit counts a request against the limit of its class. dismiss must follow.
+func (a *Agent) admit(c class, isLock bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	handlerMayNeed := isLock && a.handlers.running > 0
 	switch {
-	case c == lasting && a.draining.Err() != nil && !a.holders.mayNeed(lock):
+	case c == lasting && a.draining.Err() != nil && !handlerMayNeed:
 		return errStopping
 	case a.open[c] >= a.conf.MaxRequests:
 		return errBusy.errorf("%d requests of this kind are open, which is the agent's limit", a.open[c])
@@ -226,7 +224,9 @@ func (a *Agent) waiting(r *request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	stopping := func() { cancel(errStopping) }
 	draining := func() {
-		a.awaitUnneeded(ctx, r.lock)
+		if r.isLock {
+			a.awaitHandlers(ctx)
+		}
 		stopping()
 	}
 	stops := []func() bool{context.AfterFunc(a.draining, draining), context.AfterFunc(r.server, stopping)}

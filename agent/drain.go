@@ -6,7 +6,7 @@ import (
 )
 
 // Shutdown drains the agent, and returns when it holds nothing. It refuses new holds and ends waits and subscriptions, but
-// grants locks as long as an earlier holder may need them to finish. A leader gets the time that it was last promised. Locks,
+// grants locks while the handler of a job or message may need them. A leader gets the time that it was last promised. Locks,
 // jobs and messages last until their callers are done or ctx ends; then the callers are told, and the work goes back without
 // counting an attempt. Enqueueing and publishing keep working.
 //
@@ -30,56 +30,42 @@ func (a *Agent) drainDeadline() time.Time {
 	return a.deadline
 }
 
-// holders has the requests for whose callers a drain still grants locks. Agent.mu protects it.
-type holders struct {
-	requests map[*request]struct{}
-	removed  chan struct{} // closed and replaced at each removal
+// handlers counts the jobs and messages that callers hold. A drain grants locks only while there are any. Locks and
+// leaderships do not count: they can last for the whole drain, and a lock that is granted then may end halfway.
+// Agent.mu protects it.
+type handlers struct {
+	running int
+	done    chan struct{} // closed when running falls to 0; nil before the first handler
 }
 
-// mayNeed reports whether a request for a lock may come from a holder. That lock's own holder does not ask for it.
-func (hs *holders) mayNeed(lock string) bool {
-	if lock == "" {
-		return false
-	}
-	for r := range hs.requests {
-		if r.lock != lock {
-			return true
-		}
-	}
-	return false
-}
-
-// addHolder counts r as a holder until remove is called. A lock that is granted during the drain does not count, or locks
-// that overlap would prolong the drain without end.
-func (a *Agent) addHolder(r *request) (remove func()) {
+// addHandler counts a handler as running until remove is called.
+func (a *Agent) addHandler() (remove func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if r.lock == "" || a.draining.Err() == nil {
-		a.holders.requests[r] = struct{}{}
+	if a.handlers.running == 0 {
+		a.handlers.done = make(chan struct{})
 	}
+	a.handlers.running++
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		delete(a.holders.requests, r)
-		close(a.holders.removed)
-		a.holders.removed = make(chan struct{})
+		a.handlers.running--
+		if a.handlers.running == 0 {
+			close(a.handlers.done)
+		}
 	}
 }
 
-// awaitUnneeded returns when no holder may need the lock, or ctx ends.
-func (a *Agent) awaitUnneeded(ctx context.Context, lock string) {
-	for {
-		a.mu.Lock()
-		needed := a.holders.mayNeed(lock)
-		removed := a.holders.removed
-		a.mu.Unlock()
-		if !needed {
-			return
-		}
-		select {
-		case <-removed:
-		case <-ctx.Done():
-			return
-		}
+// awaitHandlers returns when no handler runs, or ctx ends.
+func (a *Agent) awaitHandlers(ctx context.Context) {
+	a.mu.Lock()
+	current := a.handlers
+	a.mu.Unlock()
+	if current.running == 0 {
+		return
+	}
+	select {
+	case <-current.done:
+	case <-ctx.Done():
 	}
 }

@@ -38,7 +38,7 @@ func (a *Agent) ready(ctx context.Context) error {
 	if a.draining.Err() != nil {
 		return errStopping
 	}
-	if err := a.admit(probing, ""); err != nil {
+	if err := a.admit(probing, false); err != nil {
 		return err
 	}
 	defer a.dismiss(probing)

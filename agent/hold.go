@@ -177,7 +177,9 @@ func (a *Agent) giveAway(h *hold, ended error, told bool) outcome {
 
 // heartbeat writes lines until the receipt has a verdict, or else returns why the hold has ended.
 func (a *Agent) heartbeat(r *request, h *hold) error {
-	defer a.addHolder(r)()
+	if h.first.item != nil {
+		defer a.addHandler()()
+	}
 	timer := time.NewTimer(lineInterval)
 	defer timer.Stop()
 	h.reading.last = time.Now()

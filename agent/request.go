@@ -28,10 +28,10 @@ type request struct {
 	*response
 	server context.Context // ends when the http.Server shuts down
 
-	name  string
-	lock  string // the name, if the request is for a lock
-	query url.Values
-	body  []byte
+	name   string
+	isLock bool
+	query  url.Values
+	body   []byte
 	// sending is set while an authorized caller may be sending its body without looking for a response.
 	sending bool
 }

@@ -130,7 +130,7 @@ func TestOnlyTheCallersCloseIsARelease(t *testing.T) {
 	}
 }
 
-func TestDrainGrantsLocksWhileAHolderRuns(t *testing.T) {
+func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
 		busy := h.other.do(200, "POST lock/busy", "")
 		earlier := h.agent.waiter("POST lock/busy")
@@ -140,6 +140,13 @@ func TestDrainGrantsLocksWhileAHolderRuns(t *testing.T) {
 		exiting.Go(func() { h.agent.exit(time.Until(deadline)) })
 		synctest.Wait()
 
+		if h.kind == "lock" || h.kind == "campaign" {
+			h.agent.refused(errUnavailable, "POST lock/free", "")
+			busy.close()
+			await(t, earlier, 503)
+			h.agent.do(204, "POST release/"+h.first.Receipt, "")
+			return
+		}
 		granted := h.agent.do(200, "POST lock/free", "").next()
 		require.LessOrEqual(t, granted.Until, deadline.UnixMilli())
 		busy.close()
