@@ -95,6 +95,8 @@ func (g *Gate) Hold(ctx context.Context) error {
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
+// Once the session of [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost].
+//
 // If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
 // [WithSession] holds. Without that option, it logs and returns ctx's error.
 //
@@ -110,8 +112,12 @@ func (g *Gate) Open(ctx context.Context) error {
 	var err error
 	switch {
 	case ctx.Err() == nil:
-		err = deleteOnce(ctx, g.client, g.name)
-		holds.remove(name)
+		err = g.open(ctx)
+		if errors.Is(err, ErrLost) {
+			holds.removeOwn(name, g.session)
+		} else {
+			holds.remove(name)
+		}
 	case g.session != nil:
 		err = g.giveUp(ctx)
 		holds.removeOwn(name, g.session)
@@ -123,6 +129,49 @@ func (g *Gate) Open(ctx context.Context) error {
 		return fmt.Errorf("open gate %q: %w", g.name, err)
 	}
 	return nil
+}
+
+// open ends the hold that the gate has now. A request that is repeated or arrives late spares a later one.
+func (g *Gate) open(ctx context.Context) error {
+	if g.session == nil {
+		return deleteOnce(ctx, g.client, g.name)
+	}
+	ctx, cancel := retry.Bounded(ctx, g.client)
+	defer cancel()
+	kv, epoch, err := readKey(ctx, g.client, g.name)
+	if errors.Is(err, client.ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if kv.Lease != g.session.ID() {
+		if err := g.checkSession(ctx); err != nil { // after the read, which may have outlasted the session
+			return err
+		}
+	}
+	sameKey := client.CreateRevision(g.name).Equal(kv.CreateRevision)
+	sameHolder := client.Lease(g.name).Equal(kv.Lease)
+	return retry.Do(ctx, func() error {
+		_, err := g.client.Txn().InEpoch(epoch).If(sameKey, sameHolder).Then(client.OpDelete(g.name)).Commit(ctx)
+		return err
+	})
+}
+
+// checkSession returns a *LostError if g.session has ended. It asks the cluster, because a session learns of its
+// revocation only at its next renewal.
+func (g *Gate) checkSession(ctx context.Context) error {
+	if err := g.session.Err(); err != nil {
+		return &LostError{Name: g.name, Reason: err, At: time.Now()}
+	}
+	err := retry.Do(ctx, func() error {
+		_, err := g.client.TimeToLive(ctx, g.session.ID())
+		return err
+	})
+	if errors.Is(err, client.ErrLeaseNotFound) {
+		return &LostError{Name: g.name, Reason: client.ErrSessionRevoked, At: time.Now()}
+	}
+	return err
 }
 
 // giveUp opens the gate only if g.session holds it, as the end of that session would.
@@ -146,13 +195,7 @@ func (g *Gate) giveUp(ctx context.Context) error {
 func deleteOnce(ctx context.Context, c *client.Client, key string, more ...client.Op) error {
 	ctx, cancel := retry.Bounded(ctx, c)
 	defer cancel()
-	var epoch uint64
-	var kv client.KV
-	err := retry.Do(ctx, func() (err error) {
-		epoch = c.Epoch()
-		kv, err = c.GetOne(ctx, key)
-		return err
-	})
+	kv, epoch, err := readKey(ctx, c, key)
 	if missing := errors.Is(err, client.ErrNotFound); missing && len(more) == 0 {
 		return nil
 	} else if err != nil && !missing {
@@ -163,6 +206,16 @@ func deleteOnce(ctx context.Context, c *client.Client, key string, more ...clien
 			If(client.CreateRevision(key).Equal(kv.CreateRevision)).Then(client.OpDelete(key)).Then(more...).Commit(ctx)
 		return err
 	})
+}
+
+// readKey returns a key, and the client's epoch from before the read.
+func readKey(ctx context.Context, c *client.Client, key string) (kv client.KV, epoch uint64, err error) {
+	err = retry.Do(ctx, func() (err error) {
+		epoch = c.Epoch()
+		kv, err = c.GetOne(ctx, key)
+		return err
+	})
+	return kv, epoch, err
 }
 
 // Closed reports whether the gate is closed. It is a request.

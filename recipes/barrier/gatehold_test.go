@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -42,4 +43,68 @@ func TestFormerHolderOfAGateLeavesItsSuccessorTheStopTime(t *testing.T) {
 		require.NoError(t, successor.session.Close(t.Context()))
 		require.GreaterOrEqual(t, time.Since(began), successor.session.StopTime())
 	})
+}
+
+func TestLostHolderDoesNotOpenItsSuccessorsGate(t *testing.T) {
+	for name, lose := range map[string]func(context.Context, *client.Client, *client.Session) error{
+		"closed": func(ctx context.Context, _ *client.Client, s *client.Session) error { return s.Close(ctx) },
+		"revoked unnoticed": func(ctx context.Context, other *client.Client, s *client.Session) error {
+			return other.Revoke(ctx, s.ID())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				m := fixture.Start(t)
+				c := m.Client()
+				former := heldGate(t, c)
+				require.NoError(t, lose(t.Context(), m.Client(), former.session))
+				require.NoError(t, former.Open(t.Context()), "the gate is open")
+
+				successor := heldGate(t, c)
+				require.ErrorIs(t, former.Open(t.Context()), ErrLost)
+				requireClosed(t, successor, true)
+				began := time.Now()
+				require.NoError(t, successor.session.Close(t.Context()))
+				require.GreaterOrEqual(t, time.Since(began), successor.session.StopTime())
+			})
+		})
+	}
+}
+
+func TestDelayedOpenSparesAGateThatWasTakenOver(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		var wire clienttest.Wire
+		c, _ := m.ClientWith(wire.Config())
+		former := heldGate(t, c)
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if call.Deletes() {
+				heldGate(t, m.Client())
+			}
+			return clienttest.Arrives
+		})
+		require.NoError(t, former.Open(t.Context()))
+		wire.Before(nil)
+		requireClosed(t, former, true)
+	})
+}
+
+func TestNonHolderOpensAGate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
+		session, err := c.NewSession(t.Context())
+		require.NoError(t, err)
+		for _, opener := range []*Gate{NewGate(c, "gate"), NewGate(c, "gate", WithSession(session))} {
+			held := heldGate(t, c)
+			require.NoError(t, opener.Open(t.Context()))
+			requireClosed(t, held, false)
+		}
+	})
+}
+
+func requireClosed(t *testing.T, g *Gate, want bool) {
+	t.Helper()
+	closed, err := g.Closed(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, want, closed)
 }
