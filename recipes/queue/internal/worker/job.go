@@ -26,6 +26,8 @@ type job struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	retryAddsKey bool // see scheduler.Job.RetryAddsKey
+
 	// The job's goroutine owns these.
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
 	slot     *attempt.Slot
@@ -40,7 +42,7 @@ type job struct {
 }
 
 func (m *member) newJob(claim scheduler.Job) *job {
-	j := &job{member: m, claim: claim, item: claim.Item()}
+	j := &job{member: m, claim: claim, item: claim.Item(), retryAddsKey: claim.RetryAddsKey()}
 	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)
 	return j
 }
@@ -138,7 +140,7 @@ func (j *job) beginSpan() (context.Context, report.Span) {
 	return reporter.Begin(j.ctx, conf.Client, hooks.Activity{Kind: hooks.Process, Name: conf.Store.Name, Messages: []hooks.Message{message}})
 }
 
-// run is the job's goroutine. It makes one attempt, and further ones while a call hangs in its slot.
+// run is the job's goroutine. It makes one attempt, and further ones while a call hangs in its slot or its retry lacks room.
 func (j *job) run(a *Attempt) {
 	m, first := j.member, a
 	for {
@@ -155,7 +157,7 @@ func (j *job) run(a *Attempt) {
 				m.wanted.Add(1)
 			}
 		}
-		if end == nil || end.Kind != scheduler.Retry || !j.slot.Hung() {
+		if end == nil || end.Kind != scheduler.Retry || !j.slot.Hung() && !j.lacksRoom() {
 			m.events <- func() {
 				ended()
 				j.finish(a, end, err)
@@ -270,20 +272,42 @@ func (j *job) call(ctx context.Context, a *Attempt) error {
 	return j.slot.Call(ctx, call)
 }
 
+// lacksRoom reports whether the job's retry needs a key that would take the space which the queue needs to drain. It is
+// false for a job that hangs, which has its own rule, and for a pulled one, whose caller waits until the retry is stored.
+func (j *job) lacksRoom() bool {
+	m := j.member
+	if !j.retryAddsKey || m.conf.Pull || j.slot.Hung() {
+		return false
+	}
+	err := m.reserve.Admit(j.ctx, j.item.Size())
+	if err != nil {
+		m.conf.Store.Subject().Blocked("no room to store retries; failed jobs keep their slots", err, "error", err)
+	}
+	return err != nil
+}
+
 // awaitRetry waits until the job's next attempt may start in its slot. It returns false if the job is to be retried
-// through the store instead: no call hangs any more, another worker should try it, this one is stopping, or the job is gone.
+// through the store instead: no call hangs and there is room, another worker should try it, this one is stopping, or the job is gone.
 func (j *job) awaitRetry(end *scheduler.End) bool {
 	m := j.member
-	keep := func() bool { return j.slot.Hung() && !m.stopping && j.ctx.Err() == nil && !j.claim.BelongsElsewhere() }
+	var full, kept, ready bool
+	keep := func() bool {
+		return (full || j.slot.Hung() && !j.claim.BelongsElsewhere()) && !m.stopping && j.ctx.Err() == nil
+	}
 	backoff := time.Until(time.UnixMilli(end.At))
-	due, kept := time.Now().Add(backoff), false
+	due := time.Now().Add(backoff)
 	defer time.AfterFunc(backoff, m.wake.send).Stop()
-	m.await(func() bool {
-		kept = keep()
-		return !kept || !m.paused && !time.Now().Before(due)
-	})
-	if !kept {
-		return false
+	for !ready {
+		full = j.lacksRoom()
+		checked := time.Now()
+		m.await(func() bool {
+			kept = keep()
+			ready = !m.paused && !time.Now().Before(due)
+			return !kept || ready || full && time.Since(checked) >= upkeepInterval
+		})
+		if !kept {
+			return false
+		}
 	}
 	// On a full store, Cancel deletes a job without notifying its worker.
 	res, err := m.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})
