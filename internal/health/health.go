@@ -136,16 +136,25 @@ type Verdict struct {
 
 	Voters, HealthyVoters, AbsentVoters int
 
+	workingVoters int // see [Cluster.works]
+
 	// Upgrade says what is left of an upgrade, if anything is. It does not affect the grade.
 	Upgrade string
 }
 
-// FailureTolerance returns how many of the healthy voters can fail while the rest are a majority.
+// FailureTolerance returns how many of the working voters can fail while the rest are a majority.
 func (v Verdict) FailureTolerance() int {
-	if v.Grade == Unhealthy {
+	if v.Split != nil {
 		return 0
 	}
-	return v.HealthyVoters - (v.Voters/2 + 1)
+	return max(0, v.workingVoters-(v.Voters/2+1))
+}
+
+// works reports whether a member is healthy apart from a full store, which does not keep it from voting and replicating.
+func (c Cluster) works(o Observation) bool {
+	isNoSpace := func(alarm string) bool { return strings.Contains(alarm, client.AlarmNoSpace.String()) }
+	o.Status.Errors = slices.DeleteFunc(slices.Clone(o.Status.Errors), isNoSpace)
+	return c.Diagnose(o.Member, o.Response).Condition.Healthy()
 }
 
 // QuorumLost reports whether the voters that may be running are no majority.
@@ -170,6 +179,9 @@ func Judge(members []Observation, now time.Time) Verdict {
 			continue
 		}
 		v.Voters++
+		if cluster.works(m) {
+			v.workingVoters++
+		}
 		if d.Condition.Healthy() {
 			v.HealthyVoters++
 		} else if d.Condition.Absent() {

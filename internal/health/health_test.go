@@ -107,3 +107,30 @@ func TestTwoAddressesOfTheLeaderAreNoSplit(t *testing.T) {
 	alias.Endpoint = "alias"
 	require.NoError(t, CheckOneCluster([]client.Status{leader, alias}))
 }
+
+func TestFullStoreKeepsTheFailureTolerance(t *testing.T) {
+	const full, corrupt = "memberID:1 alarm:NOSPACE", "memberID:3 alarm:CORRUPT"
+	now := time.Now()
+	for name, c := range map[string]struct {
+		change func(third *Observation)
+		want   int
+	}{
+		"all run":        {func(*Observation) {}, 1},
+		"one is down":    {func(o *Observation) { o.Err = client.ErrUnavailable }, 0},
+		"one is corrupt": {func(o *Observation) { o.Status.Errors = []string{full, corrupt} }, 0},
+		"split":          {func(o *Observation) { o.Status.Leader = 3 }, 0},
+		"an expired certificate": {func(o *Observation) {
+			o.Status.Certificates = []client.CertificateExpiry{{Use: "members", NotAfter: now.Add(-time.Hour)}}
+		}, 0},
+	} {
+		var members []Observation
+		for id := uint64(1); id <= 3; id++ {
+			status := client.Status{MemberID: id, Leader: 1, Errors: []string{full}}
+			members = append(members, Observation{Member: client.Member{ID: id}, Response: Response{Status: status}})
+		}
+		c.change(&members[2])
+		v := Judge(members, now)
+		require.Equal(t, Unhealthy, v.Grade, name)
+		require.Equal(t, c.want, v.FailureTolerance(), name)
+	}
+}
