@@ -75,7 +75,7 @@ func (l *Local) Invoke(ctx context.Context, path string, args, reply any, _ ...g
 		m.end(start, err)
 		return statusOf(err).Err()
 	}
-	defer context.AfterFunc(ctx, c.Release) // ctx ends when the response has been written
+	defer func() { context.AfterFunc(ctx, c.Release) }() // ctx ends when the response has been written
 	response, err := m.callUnary(c, request)
 	m.end(start, err)
 	if err != nil {
