@@ -95,3 +95,22 @@ func TestMessageThatTimedOutElsewhereAndHangsHereIsPassedOn(t *testing.T) {
 		require.Empty(r, r.deadValues())
 	})
 }
+
+func TestMessageThatHangsElsewhereAndTimedOutHereIsPassedOn(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 1, func(r *groupRig) {
+		var calls counts
+		opts := []pubsub.RunOption{pubsub.WithTimeout(time.Second), pubsub.WithMaxAttempts(3), backoffOf(30 * time.Second)}
+		r.join(r.hanging(&calls, 0), opts...)
+		r.publish("k", "hangs")
+		time.Sleep(5 * time.Second)
+		r.join(untilTimeout(&calls, "timeout"), opts...)
+		time.Sleep(40 * time.Second)
+		r.join(taking(0), opts...)
+		time.Sleep(2 * time.Minute)
+		require.Empty(r, r.deadValues())
+		require.Zero(r, r.lag().Messages)
+		require.Equal(r, 1, calls.of("hangs"))
+		require.Equal(r, 1, calls.of("timeout"))
+	})
+}

@@ -118,11 +118,13 @@
 //
 // P1. Unless it is exhausted, it keeps the partition while it owes an attempt to a message that
 //
-//   - has timed out only in other members, and that it has not tried and is not to pass by H2 or H5; or
+//   - has timed out only in other members, and that it has not tried; or
 //   - hangs only in other members, and that H3 or H4 lets it call. It owes none if it is unhealthy and another is healthy.
 //
 // A new owner may not have read that message yet. For its first 2 s it assumes the first if the partition was claimed for
 // it and the cursor lists timeouts, and the second if anything hangs in another member.
+//
+// An owner owes no attempt to a message that T2, H2 or H5 sends to another member.
 //
 // P2. If no call of the partition runs, it releases the partition.
 //

@@ -82,7 +82,7 @@ func (part Partition) owesAfterTimeout(p Peers, s Slots) bool {
 	}
 	return slices.ContainsFunc(part.Unfinished, func(m Message) bool {
 		untried := len(m.Timeouts) > 0 && !m.Attempted && !m.Timeouts.lists(p.Run)
-		return untried && AfterHangs(p, s, m, 0) != Pass
+		return untried && !goesElsewhere(p, s, m)
 	})
 }
 
@@ -98,6 +98,12 @@ func (part Partition) owesAfterHang(p Peers, s Slots) bool {
 	}
 	return slices.ContainsFunc(part.Unfinished, func(m Message) bool {
 		onlyElsewhere := m.HangingHere == 0 && p.HangingElsewhere(m.Offset) > 0
-		return onlyElsewhere && AfterHangs(p, s, m, 0) == Call
+		return onlyElsewhere && !goesElsewhere(p, s, m) && AfterHangs(p, s, m, 0) == Call
 	})
+}
+
+// goesElsewhere reports whether T2, H2 or H5 leaves a message's next attempt to another member.
+func goesElsewhere(p Peers, s Slots, m Message) bool {
+	const anyPartition = 0 // it only chooses among the successors
+	return p.Successor(anyPartition, m.Offset, m.Timeouts) != "" || AfterHangs(p, s, m, 0) == Pass
 }
