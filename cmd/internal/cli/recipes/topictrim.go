@@ -70,7 +70,7 @@ Flags replace the whole retention first. A limit that they change stays when pro
 			if err != nil {
 				return err
 			}
-			return a.WithClient(func(cl *client.Client) error {
+			return a.WithClientAs(client.Config{Logger: a.Warnings()}, func(cl *client.Client) error {
 				t, err := openTopic(c.Context(), cl, args[0])
 				if err == nil && given {
 					err = t.SetRetention(c.Context(), limits)
