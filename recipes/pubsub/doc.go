@@ -47,6 +47,9 @@
 //   - Any order between publishers other than the commit order.
 //   - A count of the trimmed messages for a reader without a stored cursor. Every reader logs a warning when it begins or
 //     resumes at a position that is trimmed.
+//   - A stored count of what is trimmed on a full etcd, or when the reserve is used up. The process that trims logs it.
+//     The first pass that can write again usually sets TrimmedUnknown in [Lag], and readers then warn. It can miss a small
+//     deletion, and a consumer that has moved on by then; see "Messages that were not handled" in docs/recipes/pubsub.md.
 //
 // # Failure handling
 //

@@ -23,7 +23,7 @@ type Lag struct {
 	// of them, if it had begun to read them.
 	Trimmed int64
 	// TrimmedUnknown means that Trimmed is only a lower bound: a release before 0.3.0, which does not count, has trimmed
-	// beyond the cursors.
+	// beyond the cursors, or the store was too full to record a count.
 	TrimmedUnknown bool
 	// Failing counts the messages that have failed or are repeated, and are neither handled nor dead letters yet.
 	Failing int64

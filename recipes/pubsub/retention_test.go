@@ -134,6 +134,27 @@ func TestOpenSucceedsIfItCannotWrite(t *testing.T) {
 	}
 }
 
+func TestTrimmingOnAFullStoreIsUnknown(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxMessages(100)}, func(r *topicRig) {
+		durable := pubsub.Durable("d", pubsub.Earliest())
+		r.consume()
+		r.read(durable)
+		r.publish(40)
+		r.trim()
+		full := r.open(r.refusedClient(rpctypes.ErrGRPCNoSpace, new(atomic.Int64)))
+		require.ErrorIs(r, full.SetRetention(r.ctx, pubsub.Retention{Messages: 10}), client.ErrNoSpace)
+		require.EqualValues(r, 10, r.stored())
+
+		r.trim()
+		r.warnings.Store(0)
+		r.consume()
+		require.EqualValues(r, 10, r.read(durable))
+		require.Positive(r, r.warnings.Load())
+		g, d := r.lags()
+		require.True(r, g.TrimmedUnknown && d.TrimmedUnknown)
+	})
+}
+
 func TestOldByteLimitKeepsItsMessagesAndIsLogged(t *testing.T) {
 	const limit = 4000
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxBytes(limit)}, func(r *topicRig) {

@@ -98,6 +98,29 @@ func (h history) cutAt(end sequence.Position, before int64) {
 	}
 }
 
+// firstWithRecords returns the oldest segment that is known to have had records. Every segment is added with some, but
+// cutAt can leave an empty rest of one, without counts.
+func (h history) firstWithRecords() (store.Segment, bool) {
+	for i, s := range h.Segments {
+		mayBeRest := i == 0 && h.Trimmed.Until > 0 && s.Messages == 0
+		if !mayBeRest {
+			return s, true
+		}
+	}
+	return store.Segment{}, false
+}
+
+// cutEmpty cuts up to a revision up to which no record is left. That may be inside a segment, or after the last.
+func (h history) cutEmpty(until client.Revision) {
+	for len(h.Segments) > 0 && h.Segments[0].Until <= until {
+		h.cutOldest()
+	}
+	h.Trimmed.Until = until
+	if len(h.Segments) > 0 {
+		clearCounts(&h.Segments[0])
+	}
+}
+
 // raisedFloor returns the floor to save with h, or "" if the current one stays. It covers what is cut (invariant 1), and
 // otherwise stays at the previous pass's revision, below the ids of publishes that are in flight.
 func (h history) raisedFloor(current string, previous client.Revision) string {

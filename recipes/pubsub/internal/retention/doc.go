@@ -35,7 +35,10 @@
 //  6. It deletes the cut records, and saves that it has. After a failure, the next pass repeats steps 5 and 6.
 //  7. With A, and if segments are left, it gives the new records a mark in the age guard.
 //
-// A pass goes on to delete even if a full store refuses its writes.
+// A pass goes on to delete even if a full store refuses its writes. So before step 2, a pass looks for the oldest record.
+// If a segment has lost all of its records, the pass cuts up to that record, and saves the cut as uncounted. After any cut,
+// an oldest segment without counts does not suffice for that: an exact pass may have left it empty.
+// Release 0.1.0 adds empty segments, which are taken for such a cut too.
 //
 // # When a pass is due
 //
@@ -124,7 +127,8 @@
 //  2. A record is counted before it is deleted, and at most once for each consumer: the loss is stored with the revision
 //     that it covers, by compare-and-swap. A loss that a full store refuses is reported but not stored.
 //  3. A cut that an earlier release has not counted is recognized, because only a release that counts saves
-//     [store.Counted]. The loss of a consumer that was behind such a cut is marked as unknown.
+//     [store.Counted]. A cut that a full store has refused to save is recognized by its empty segments. The loss of a
+//     consumer that is behind such a cut is marked as unknown.
 //  4. No host clock makes a pass cut a fresh record for its age, or an idle pass one that has not expired.
 //  5. Cuts remove whole commits, oldest first, and a size limit never takes the topic below that limit.
 //  6. The guard's lease outlasts each save by more than A.

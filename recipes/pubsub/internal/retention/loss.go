@@ -5,8 +5,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// addedLoss returns a consumer's loss with n more messages up to a revision, and whether that must be saved. An earlier
-// release has trimmed up to uncounted (invariant 3).
+// addedLoss returns a consumer's loss with n more messages up to a revision, and whether that must be saved. Messages
+// up to uncounted were trimmed without a stored count (invariant 3).
 func addedLoss(p *store.Progress, n int64, until, uncounted client.Revision) (loss store.Loss, save bool) {
 	loss = store.Loss{
 		Messages: p.Loss.Messages + n,

@@ -114,6 +114,9 @@ func (p *pass) trim(ctx context.Context, guard guardBounds) (Result, error) {
 	}
 	before := p.History
 	before.Segments = slices.Clone(h.Segments)
+	if err := p.cutMissing(ctx); err != nil {
+		return Result{}, err
+	}
 	if err := p.addNewRecords(ctx, now); err != nil {
 		return Result{}, err
 	}
@@ -156,6 +159,27 @@ func (p *pass) addTail(ctx context.Context, now int64, marked client.Revision) (
 	}
 	h.Revision = end.Revision
 	return true, nil
+}
+
+// cutMissing cuts, as uncounted, what a pass on a full store has deleted without saving (invariant 3). If the records are
+// missing because another pass has cut them since the state was read, this one is overtaken when it saves.
+func (p *pass) cutMissing(ctx context.Context) error {
+	h := p.history()
+	filled, ok := h.firstWithRecords()
+	if !ok {
+		return nil
+	}
+	emptyUntil := h.last().Until
+	err := p.log.commits(ctx, h.Trimmed.End(), p.Revision, p.Overhead, func(oldest store.Segment) bool {
+		emptyUntil = oldest.Until - 1
+		return false
+	})
+	if err != nil || emptyUntil < filled.Until {
+		return err
+	}
+	h.cutEmpty(emptyUntil)
+	p.Uncounted = emptyUntil
+	return nil
 }
 
 // addNewRecords adds segments for the records since the last pass. Under a size limit it also counts the earlier segments

@@ -389,3 +389,45 @@ func TestNothingIsDeletedBeforeItIsCounted(t *testing.T) {
 	s.guardedPass(t, 0, regularPass)
 	require.Len(t, s.records, 1, "a saved cut is finished under any limits")
 }
+
+// Three segments have two records each. A pass that could not save has deleted some of them.
+func TestMissingRecordsAreAnUncountedCut(t *testing.T) {
+	for _, r := range []limits{{Age: time.Hour}, {Messages: 1000}} {
+		for _, deleted := range []int{0, 2, 3, 6} {
+			s := newSimTopic(r)
+			for range 3 {
+				s.publish(1, 100)
+				s.publish(1, 100)
+				s.pass(0, regularPass)
+			}
+			all := s.records
+			s.records = all[deleted:]
+			p := s.newPass(0, regularPass)
+			_, err := p.run(t.Context())
+			require.NoError(t, err)
+			require.Empty(t, s.problem)
+			require.Equal(t, all[deleted:], s.records)
+			require.Equal(t, p.Uncounted, s.history.Trimmed.Until)
+			for i, record := range all {
+				require.Equal(t, i < deleted, record.Until <= p.Uncounted, "%+v, %d deleted, record %d", r, deleted, i)
+			}
+		}
+	}
+}
+
+func TestEmptyRestOfASegmentIsNoUncountedCut(t *testing.T) {
+	s := newSimTopic(limits{Age: time.Hour})
+	s.publish(1, 100)
+	marked := s.rev
+	s.rev++
+	s.now += day.Milliseconds()
+	_, err := s.newPass(0, exactPass).trim(t.Context(), guardBounds{allowed: marked})
+	require.NoError(t, err)
+	require.Empty(t, s.records)
+	require.Len(t, s.history.Segments, 1)
+
+	p := s.newPass(0, regularPass)
+	_, err = p.run(t.Context())
+	require.NoError(t, err)
+	require.Zero(t, p.Uncounted)
+}

@@ -27,7 +27,7 @@ func runPass(ctx context.Context, t *store.Topic, s store.State, kind passKind) 
 }
 
 // save implements logStore. A full store that refuses the write counts as saved:
-// the pass then deletes what the next one would cut again.
+// the pass then deletes, and a later one finds the records missing; see cutMissing.
 func (t topicStore) save(ctx context.Context, s *store.State, floor string) error {
 	k := &t.Keys
 	ops := []client.Op{client.OpPut(k.History, s.History.Encode())}

@@ -123,8 +123,8 @@ func (t topicStore) reportLoss(set hooks.Set, seenBy string, p *store.Progress, 
 	report.Drop(set, log, drop, text, "total", p.Loss.Messages)
 }
 
-// checkLoss logs, in a consumer's own process, what it has lost beyond logged, and returns its loss. It also stores that an
-// earlier release has trimmed its messages, which cannot be seen once its cursors have moved on.
+// checkLoss logs, in a consumer's own process, what it has lost beyond logged, and returns its loss. It also stores that its
+// messages were trimmed without a count, which cannot be seen once its cursors have moved on.
 func (t topicStore) checkLoss(ctx context.Context, c store.Consumer, logged store.Loss) (store.Loss, error) {
 	s, err := t.State(ctx)
 	if err != nil || s.History.Trimmed.Until == 0 {

@@ -89,7 +89,7 @@ type State struct {
 	FloorMod   client.Revision
 	History    History
 	HistoryMod client.Revision // zero before the first pass
-	// Uncounted is the revision up to which an earlier release last trimmed, without counting losses.
+	// Uncounted is the revision up to which an earlier release, or a pass on a full store, last trimmed without storing losses.
 	Uncounted client.Revision
 }
 
