@@ -223,7 +223,7 @@ func TestChunks(t *testing.T) {
 			line, err = in.ReadString('\n')
 			require.NoError(t, err)
 		}
-		for i := range 5 {
+		for _, valueSize := range []int{4, 3000, 4, 100_000, 4, 4} { // some exceed net/http's buffers
 			var size int
 			line, err := in.ReadString('\n')
 			require.NoError(t, err)
@@ -234,7 +234,7 @@ func TestChunks(t *testing.T) {
 			require.NoError(t, err)
 			require.True(t, json.Valid(chunk[:size]), string(chunk))
 			require.Equal(t, "\n\r\n", string(chunk[size-1:]))
-			a.do("POST", "/v3/kv/put", fmt.Sprintf(`{"key":"YQ==","value":"%04d"}`, i))
+			a.do("POST", "/v3/kv/put", fmt.Sprintf(`{"key":"YQ==","value":%q}`, strings.Repeat("A", valueSize)))
 		}
 	})
 }

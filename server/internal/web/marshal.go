@@ -45,8 +45,23 @@ type statusMessage interface {
 	GetMessage() string
 }
 
-// Marshal implements runtime.Marshaler.
+// Delimiter implements runtime.Delimited. It is empty, because the runtime writes it separately: after a large document it
+// would be an HTTP chunk of its own, and clients such as etcd3gw parse each chunk as a document.
+func (*marshaler) Delimiter() []byte { return nil }
+
+// Marshal implements runtime.Marshaler. A document of a stream, which the runtime wraps in a map, ends with a newline.
 func (m *marshaler) Marshal(v any) ([]byte, error) {
+	document, err := m.encode(v)
+	if err != nil {
+		return nil, err
+	}
+	if _, unary := v.(proto.Message); unary {
+		return document, nil
+	}
+	return append(document, '\n'), nil
+}
+
+func (m *marshaler) encode(v any) ([]byte, error) {
 	chunk, _ := v.(map[string]proto.Message) // what the runtime makes of an error on a stream
 	if s, ok := chunk["error"].(statusMessage); ok {
 		code := runtime.HTTPStatusFromCode(codes.Code(s.GetCode()))
