@@ -298,6 +298,51 @@ func TestWatchIsNotDeniedWithoutAQuorum(t *testing.T) {
 	})
 }
 
+// clientv3 logs in for each stream that it opens, and a login needs a quorum.
+func TestWatchesOutlastLoginsWithoutAQuorum(t *testing.T) {
+	for name, endStream := range map[string]func(*streamRig, *clientv3.Client){
+		"new watch cannot be checked": func(r *streamRig, app *clientv3.Client) { go app.Watch(r.Context(), "forbidden") },
+		"connection is lost":          func(r *streamRig, _ *clientv3.Client) { r.cluster.Kill(0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) { watchThroughOutage(newStreamRig(t, interruption{withoutAuth: true}), endStream) })
+		})
+	}
+}
+
+func watchThroughOutage(r *streamRig, endStream func(*streamRig, *clientv3.Client)) {
+	for range 3 {
+		r.cluster.Add(false)
+		r.elapse(10 * time.Second)
+	}
+	r.must(r.root.EnableAuth(r.Context()))
+	app := r.etcdClient("app")
+	app.SetEndpoints(r.cluster.Endpoints()[0])
+	r.elapse(time.Second)
+	f := r.followEtcd(app)
+	needsLeader := app.Watch(clientv3.WithRequireLeader(r.Context()), watchedKey)
+	r.elapse(time.Second)
+	app.SetEndpoints(r.cluster.Endpoints()[:2]...)
+	r.cluster.Kill(2)
+	r.cluster.Kill(3)
+	endStream(r, app)
+	r.elapse(time.Minute)
+	r.must(f.err)
+	require.Len(r, needsLeader, 1)
+	last := <-needsLeader
+	require.ErrorIs(r, last.Err(), rpctypes.ErrNoLeader)
+
+	for i := range r.cluster.Endpoints() {
+		if r.cluster.Member(i) == nil {
+			r.cluster.Restart(i)
+		}
+	}
+	r.put(watchedKey, "after")
+	r.elapse(30 * time.Second)
+	r.must(f.err)
+	require.Equal(r, r.written, f.revisions)
+}
+
 // A client that cannot log in again is refused at its next attempt.
 func TestRevokedTokenDoesNotReconnectForever(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -59,7 +59,7 @@ func (s *Auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 	password := r.Password
 	r.Password = "" // whatever is made of the request from here on
 	if err := s.guard.backend.Confirm(ctx); err != nil {
-		return nil, wireError(err)
+		return nil, loginError(err)
 	}
 	for {
 		revision, err := s.comparePassword(ctx, r.Name, password)
@@ -72,7 +72,7 @@ func (s *Auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 		admission.ChargeLogin(ctx, r.Name)
 		resp, err := s.token(ctx, auth.Identity{User: r.Name, Revision: revision})
 		if !errors.Is(err, state.ErrAuthOldRevision) {
-			return resp, wireError(err)
+			return resp, loginError(err)
 		}
 	}
 }

@@ -19,6 +19,18 @@ func interrupted(reason error) error {
 	return status.Error(codes.Unavailable, "latchkey: stream interrupted, open it again: "+statusOf(wireError(reason)).Message())
 }
 
+// loginError is wireError for the steps of a login that need the cluster.
+//
+// etcd's Go client logs in to resume its watches, and keeps trying while the code is Unavailable. It drops the code
+// of an error that has one of etcd's exact texts. So the text only begins with etcd's, which is what Latchkey's client compares.
+func loginError(err error) error {
+	err = wireError(err)
+	if status.Code(err) != codes.Unavailable {
+		return err
+	}
+	return status.Error(codes.Unavailable, statusOf(err).Message()+": log in again")
+}
+
 // accessErrors are the refusals of a login or of its permissions.
 var accessErrors = []error{
 	rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCPermissionDenied,
