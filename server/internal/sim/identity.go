@@ -100,6 +100,7 @@ func (n *member) tick() {
 			n.connect(o)
 		}
 	}
+	n.connectUnknownLeader()
 	switch {
 	case !n.up:
 	case !n.cluster.verified:
@@ -109,6 +110,24 @@ func (n *member) tick() {
 	case !n.cluster.proposing:
 		n.foundAndPublish()
 	}
+}
+
+// connectUnknownLeader connects to a leader that was added while n was behind, if a known member lists it. Package
+// cluster does that for any unknown peer.
+func (n *member) connectUnknownLeader() {
+	if !n.up || n.lead == 0 || n.listsMember(n.lead) {
+		return
+	}
+	for _, m := range n.mach.Members() {
+		if known := n.s.nodes[m.ID-1]; n.sendsTo(known) && known.listsMember(n.lead) {
+			n.connect(n.s.nodes[n.lead-1])
+			return
+		}
+	}
+}
+
+func (n *member) listsMember(id uint64) bool {
+	return slices.ContainsFunc(n.mach.Members(), func(m state.Member) bool { return m.ID == id })
 }
 
 // connect opens a session, or reports the applied index on it. A session may outlast a partition.
