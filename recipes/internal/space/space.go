@@ -263,7 +263,7 @@ func (g *Guard) measure(ctx context.Context) {
 	switch {
 	case err != nil && ctx.Err() != nil:
 		age = 0 // the caller gave up, which says nothing about the server
-	case unreported(err):
+	case errors.Is(err, client.ErrPermissionDenied), errors.Is(err, client.ErrNotSupported):
 		age = unknownAge
 		g.advise(err.Error())
 	case err == nil && usage.Quota == 0:

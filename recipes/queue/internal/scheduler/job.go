@@ -54,11 +54,6 @@ func (j Job) BelongsElsewhere() bool {
 // Packed reports whether the job is part of a chunk.
 func (j Job) Packed() bool { return j.claim.item.Chunk > 0 }
 
-// RetryAddsKey reports whether a Retry takes one more key: an item for a packed job, or a parked journal in an ordered group.
-func (j Job) RetryAddsKey() bool {
-	return j.Packed() || j.claim.Group != "" && j.claim.shard.env.limits.ordered()
-}
-
 // JournalKey returns the key of the journal that lists the claim.
 func (j Job) JournalKey() string { return j.claim.shard.journal.key }
 

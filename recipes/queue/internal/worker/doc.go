@@ -26,7 +26,7 @@
 //     marked as resent.
 //  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member leaves
 //     the job to the other workers. If there are none, or it has hung in one of them too, the member keeps the claim and
-//     makes the next attempts in that slot, unless it is stopping. It does the same while a retry has no room for its key.
+//     makes the next attempts in that slot, unless it is stopping.
 //  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by its rates.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
 //  7. A member works for one incarnation of the queue, and ends with it. Only slots and acquittals outlive it.

@@ -26,8 +26,6 @@ type job struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	retryAddsKey bool // see scheduler.Job.RetryAddsKey
-
 	// The job's goroutine owns these.
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
 	slot     *attempt.Slot
@@ -42,7 +40,7 @@ type job struct {
 }
 
 func (m *member) newJob(claim scheduler.Job) *job {
-	j := &job{member: m, claim: claim, item: claim.Item(), retryAddsKey: claim.RetryAddsKey()}
+	j := &job{member: m, claim: claim, item: claim.Item()}
 	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)
 	return j
 }
@@ -140,7 +138,7 @@ func (j *job) beginSpan() (context.Context, report.Span) {
 	return reporter.Begin(j.ctx, conf.Client, hooks.Activity{Kind: hooks.Process, Name: conf.Store.Name, Messages: []hooks.Message{message}})
 }
 
-// run is the job's goroutine. It makes one attempt, and further ones while a call hangs in its slot or its retry lacks room.
+// run is the job's goroutine. It makes one attempt, and further ones while a call hangs in its slot.
 func (j *job) run(a *Attempt) {
 	m, first := j.member, a
 	for {
@@ -157,7 +155,7 @@ func (j *job) run(a *Attempt) {
 				m.wanted.Add(1)
 			}
 		}
-		if end == nil || end.Kind != scheduler.Retry || !j.slot.Hung() && !j.lacksRoom() {
+		if end == nil || end.Kind != scheduler.Retry || !j.slot.Hung() {
 			m.events <- func() {
 				ended()
 				j.finish(a, end, err)
@@ -272,42 +270,20 @@ func (j *job) call(ctx context.Context, a *Attempt) error {
 	return j.slot.Call(ctx, call)
 }
 
-// lacksRoom reports whether the job's retry needs a key that would take the space which the queue needs to drain. It is
-// false for a job that hangs, which has its own rule, and for a pulled one, whose caller waits until the retry is stored.
-func (j *job) lacksRoom() bool {
-	m := j.member
-	if !j.retryAddsKey || m.conf.Pull || j.slot.Hung() {
-		return false
-	}
-	err := m.reserve.Admit(j.ctx, j.item.Size())
-	if err != nil {
-		m.conf.Store.Subject().Blocked("no room to store retries; failed jobs keep their slots", err, "error", err)
-	}
-	return err != nil
-}
-
 // awaitRetry waits until the job's next attempt may start in its slot. It returns false if the job is to be retried
-// through the store instead: no call hangs and there is room, another worker should try it, this one is stopping, or the job is gone.
+// through the store instead: no call hangs any more, another worker should try it, this one is stopping, or the job is gone.
 func (j *job) awaitRetry(end *scheduler.End) bool {
 	m := j.member
-	var full, kept, ready bool
-	keep := func() bool {
-		return (full || j.slot.Hung() && !j.claim.BelongsElsewhere()) && !m.stopping && j.ctx.Err() == nil
-	}
+	keep := func() bool { return j.slot.Hung() && !m.stopping && j.ctx.Err() == nil && !j.claim.BelongsElsewhere() }
 	backoff := time.Until(time.UnixMilli(end.At))
-	due := time.Now().Add(backoff)
+	due, kept := time.Now().Add(backoff), false
 	defer time.AfterFunc(backoff, m.wake.send).Stop()
-	for !ready {
-		full = j.lacksRoom()
-		checked := time.Now()
-		m.await(func() bool {
-			kept = keep()
-			ready = !m.paused && !time.Now().Before(due)
-			return !kept || ready || full && time.Since(checked) >= upkeepInterval
-		})
-		if !kept {
-			return false
-		}
+	m.await(func() bool {
+		kept = keep()
+		return !kept || !m.paused && !time.Now().Before(due)
+	})
+	if !kept {
+		return false
 	}
 	// On a full store, Cancel deletes a job without notifying its worker.
 	res, err := m.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})

@@ -69,7 +69,6 @@ type Worker struct {
 	repeats *attempt.Repeats
 	gate    *attempt.Gate
 	space   *space.Guard
-	reserve *space.Reserve
 	host    string
 	// hung has the slots of ended jobs whose handlers have not returned, by job. It belongs to the current loop.
 	hung map[string]*attempt.Slot
@@ -111,7 +110,6 @@ func New(conf Config) *Worker {
 	w.host, _ = os.Hostname() // only for display
 	w.gate = attempt.GateOf(conf.Client)
 	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
-	w.reserve = space.NewReserve(w.space)
 	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
 	w.slots = attempt.NewPool(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
