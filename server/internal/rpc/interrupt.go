@@ -28,7 +28,7 @@ func loginError(err error) error {
 	if status.Code(err) != codes.Unavailable {
 		return err
 	}
-	return status.Error(codes.Unavailable, statusOf(err).Message()+": log in again")
+	return status.Error(codes.Unavailable, statusOf(err).Message()+": during a login")
 }
 
 // accessErrors are the refusals of a login or of its permissions.
