@@ -8,7 +8,8 @@
 //	                                                                      Budget.Run sweeps
 //
 // The decisions are pure functions in limits.go, rules.go and stall.go. Sizes below are for the defaults: Config.Bytes is
-// 1 GiB, and the largest message 2 MiB. A quoted error that begins with "..." follows "etcdserver: too many requests: ".
+// 1 GiB, and the largest message 2 MiB. Errors are quoted without the advice at their ends.
+// One that begins with "..." follows "etcdserver: too many requests: ".
 //
 // # Who pays
 //
