@@ -138,7 +138,9 @@ func (o *observer[T]) read(ctx context.Context) (*client.GetResult, error) {
 // update applies a read, or the events of one revision.
 func (o *observer[T]) update(ctx context.Context, u follow.Update) error {
 	if o.state == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
-		o.state, o.epoch, o.begun = &electionState{keys: o.election.keys}, u.Epoch, false
+		o.state = &electionState{keys: o.election.keys}
+		o.epoch = u.Epoch
+		o.begun = false
 	}
 	if u.Reset {
 		o.state.load(u.Revision, u.KVs)

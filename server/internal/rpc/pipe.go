@@ -100,7 +100,8 @@ func (s *Pipe) Carry(stream latchkeyv1.Pipe_CarryServer) error {
 		Pipe: s, stream: stream, ctx: stream.Context(), calls: make(map[uint64]*pipeCall),
 		wake: make(chan struct{}, 1), drained: make(chan struct{}, 1),
 	}
-	if p.call = admission.StreamOf(p.ctx); p.call == nil {
+	p.call = admission.StreamOf(p.ctx)
+	if p.call == nil {
 		return status.Error(codes.Unimplemented, "no pipe: an interceptor has replaced the stream's context")
 	}
 	p.md, _ = metadata.FromIncomingContext(p.ctx)
