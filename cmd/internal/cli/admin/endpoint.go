@@ -36,7 +36,7 @@ func newHashKVCommand(a *app) *cobra.Command {
 		Use:   "hashkv",
 		Short: "print a hash of the history of each endpoint",
 		Long: `Print a hash of all keys with their history up to a revision, for each of the endpoints. Members whose compact revision
-is the same have the same hash at the same revision. Latchkey and etcd do not.`,
+is the same have the same hash at the same revision.`,
 		Example: "  latchkey endpoint hashkv --cluster\n  latchkey endpoint hashkv --cluster --rev=4711",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
