@@ -3,8 +3,10 @@ package client
 import (
 	"context"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,6 +81,39 @@ func TestAnOutageIsReportedOnceWithItsReason(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestErrorsNameTheOutageWhileTheClientReconnects(t *testing.T) {
+	const dialTime = 100 * time.Millisecond
+	var dials atomic.Int32
+	slowDial := func(cfg *Config) {
+		dial := cfg.Dialer
+		cfg.Dialer = func(ctx context.Context, endpoint string) (net.Conn, error) {
+			dials.Add(1)
+			select {
+			case <-time.After(dialTime):
+				return dial(ctx, endpoint)
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		}
+	}
+	inBubble(t, 1, slowDial, func(ctx context.Context, fake *fakeCluster, c *Client) {
+		fake.members["a"].set(func(m *fakeMember) { m.noLeader = true })
+		pass(time.Second)
+		for range 50 {
+			limited, cancel := context.WithTimeout(ctx, dialTime/3)
+			_, putErr := c.Put(limited, "k", nil)
+			var watchErr error
+			for _, err := range c.Watch(limited, "k") {
+				watchErr = err
+			}
+			cancel()
+			require.ErrorContains(t, watchErr, "no leader")
+			require.ErrorContains(t, putErr, "no leader")
+		}
+		require.Greater(t, dials.Load(), int32(1), "the client has not reconnected")
+	})
 }
 
 // requireErrorsName wants the reason in the error of every kind of call, also of those that wait behind another.

@@ -78,10 +78,14 @@ func (p *Pool) Refusal() error { return p.monitor.denial.Load().error() }
 
 // Why returns why no member can serve a request now, or nil if no reason is known. The error matches nothing.
 func (p *Pool) Why() error {
-	if ep := p.Ready(false); ep == nil || ep.atLimit() != nil {
-		return p.failures()
+	ep := p.Ready(false)
+	if ep == nil || ep.atLimit() != nil {
+		if why := p.failures(); why != nil {
+			return why
+		}
 	}
-	if f := p.monitor.failure.Load(); f != nil {
+	// What a check found on a connection still holds while that connection is being replaced.
+	if f := p.monitor.failure.Load(); f != nil && (ep != nil || f.connected) {
 		return errors.New(f.err.Error()) // its kind and deadline are not the caller's
 	}
 	return nil

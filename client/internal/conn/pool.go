@@ -227,7 +227,7 @@ func (p *Pool) changes() <-chan struct{} {
 }
 
 // Pick returns the endpoint in use, or switches to another that is usable, or waits for one. If ctx ends first, the error
-// has its error and cause, and the reason for each endpoint.
+// has its error and cause, and the reason from [Pool.Why].
 func (p *Pool) Pick(ctx context.Context) (*Endpoint, error) {
 	if ep := p.Ready(false); ep != nil {
 		return ep, nil
@@ -244,7 +244,7 @@ func (p *Pool) Pick(ctx context.Context) (*Endpoint, error) {
 		case <-changed:
 		case <-ctx.Done():
 			p.monitor.callerFailed()
-			if why := p.failures(); why != nil {
+			if why := p.Why(); why != nil {
 				return nil, fmt.Errorf("%w (%w)", ContextError(ctx), why)
 			}
 			return nil, ContextError(ctx)
