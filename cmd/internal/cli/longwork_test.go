@@ -28,16 +28,23 @@ const longWork = 2 * time.Minute
 var longCommands = []string{"endpoint hashkv", "defrag", "compact 1 --physical", "snapshot save FILE"}
 
 // beforeCalls has a member call f before each RPC, with the last part of its name.
+// If the RPC's context ends meanwhile, the member does not serve it: the response would race with the caller's timeout.
 func beforeCalls(f func(ctx context.Context, method string)) servertest.Option {
 	return func(c *server.Config) {
 		c.Extensions.UnaryInterceptors = append(c.Extensions.UnaryInterceptors,
 			func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 				f(ctx, path.Base(info.FullMethod))
+				if err := ctx.Err(); err != nil {
+					return nil, err
+				}
 				return next(ctx, req)
 			})
 		c.Extensions.StreamInterceptors = append(c.Extensions.StreamInterceptors,
 			func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 				f(s.Context(), path.Base(info.FullMethod))
+				if err := s.Context().Err(); err != nil {
+					return err
+				}
 				return next(srv, s)
 			})
 	}
@@ -97,7 +104,9 @@ type slowStream struct {
 }
 
 func (s *slowStream) SendMsg(m any) error {
-	backoff.Sleep(s.Context(), s.pause(s.sent))
+	if !backoff.Sleep(s.Context(), s.pause(s.sent)) {
+		return s.Context().Err()
+	}
 	s.sent++
 	return s.ServerStream.SendMsg(m)
 }
