@@ -40,7 +40,22 @@ func TestReleasesShareQueuesAndTopics(t *testing.T) {
 	}
 }
 
+// shareQueuesAndTopics runs fleets until each release has handled each kind of stream of each release. One run is usually
+// enough, but partitions are assigned by hash beside 0.1.0, so a release can get almost none. Every run must pass.
 func shareQueuesAndTopics(t *testing.T, earlier []release.Release) {
+	const kinds, maxRuns = 5, 5
+	versions := len(earlier) + 1
+	want := kinds * versions * versions
+	pairs := make(map[string]bool)
+	for run := 1; run <= maxRuns && len(pairs) < want; run++ {
+		maps.Copy(pairs, runMixedFleet(t, earlier))
+		t.Logf("%d of %d pairs after run %d", len(pairs), want, run)
+	}
+	assert.Len(t, pairs, want, "each release has handled each kind of stream of each release")
+}
+
+// runMixedFleet runs a fleet on a new cluster, and returns the result of its check.
+func runMixedFleet(t *testing.T, earlier []release.Release) map[string]bool {
 	const kills = 24
 	f := newMixedFleet(t, earlier)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -66,7 +81,7 @@ func shareQueuesAndTopics(t *testing.T, earlier []release.Release) {
 	for _, p := range f.running {
 		p.kill()
 	}
-	f.check()
+	return f.check()
 }
 
 // mixedFleet runs testdata/mixedfleet.
@@ -158,10 +173,12 @@ func (f *mixedFleet) awaitEmpty() {
 	}
 }
 
-func (f *mixedFleet) check() {
+// check verifies what was handled. It returns the pairs that occurred: a release's kind of stream, and the handling release.
+func (f *mixedFleet) check() map[string]bool {
 	res, err := f.client.Get(interoptest.Context(f.t), "done/", client.Prefix())
 	require.NoError(f.t, err)
-	done, pairs := make(map[string]client.KV), make(map[string]int)
+	done := make(map[string]client.KV)
+	pairs := make(map[string]bool)
 	for _, kv := range res.KVs {
 		done[kv.Key] = kv
 		assert.EqualValues(f.t, 1, kv.Version, "%s was handled more than once", kv.Key)
@@ -178,9 +195,8 @@ func (f *mixedFleet) check() {
 				assert.Greater(f.t, kv.CreateRevision, previous[stream].CreateRevision, "%s overtook %s", key, previous[stream].Key)
 			}
 			previous[stream] = kv
-			pairs[fmt.Sprint(p.version, strings.TrimPrefix(path.Dir(stream), "done/"+p.name), " by ", handler)]++
+			pairs[fmt.Sprint(p.version, strings.TrimPrefix(path.Dir(stream), "done/"+p.name), " by ", handler)] = true
 		}
 	}
-	const kinds = 5
-	assert.Len(f.t, pairs, kinds*len(f.programs)*len(f.programs), "each release has handled each kind of stream of each release")
+	return pairs
 }
