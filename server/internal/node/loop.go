@@ -289,8 +289,8 @@ func (l *loop) confirmed(reads replica.Reads) {
 
 // work hands out all that the replica wants done. Messages leave before the
 // append is even written: a leader may replicate an entry while it syncs its
-// own copy (Ongaro's thesis, 10.2.1); what must wait for the sync, raft holds
-// back as the append's responses.
+// own copy (Ongaro's thesis, 10.2.1); what must wait for the sync, the replica
+// holds back as the append's responses.
 func (l *loop) work() {
 	for {
 		w, ok := l.r.Work()

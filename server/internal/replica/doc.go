@@ -14,8 +14,8 @@
 //  1. A batch counts only in an entry of its own term. Terms never fall along a log, so when an entry of a later term
 //     is handed out, the batches of earlier terms that were not handed out before it never will be.
 //  2. The leader appends the batches of one origin in increasing order of their sequence, each at most once, and
-//     refuses the others. A term has one leader and a leader's term of office lies within one start of its process, so
-//     the leader's memory is enough to keep this rule, and repeated or reordered messages do no harm.
+//     refuses the others. A term has one leader and a leader's term of office lies within one start of its process (see
+//     Durability), so the leader's memory is enough to keep this rule, and repeated or reordered messages do no harm.
 //  3. A follower whose batch was not resolved for an election timeout sends it again, unchanged. By rule 2 this is
 //     harmless if the first message was only slow. It ends with Config.ProposalTimeoutTicks: what nobody waits for any more does
 //     not go out when a member comes back that was cut off.
@@ -51,4 +51,16 @@
 // that, up to Config.MaxLogBytes for followers that are behind. A follower that is further behind is served from the
 // WAL through [Work.Loads] (see catchUp), and gets a checkpoint only if that does not reach back far enough.
 // [Replica.Needed] tells the owner how much of the WAL such followers still need.
+//
+// # Durability
+//
+// Invariant: no vote request, vote or acknowledgement leaves before the term, vote and log that it speaks of are durable.
+//
+// Raft holds back votes and acknowledgements until their Append is synced. It would send a vote request at once, so the
+// replica holds that back with them. A member that has asked for votes in a term therefore restarts in that term or a
+// later one, and never campaigns in it again. Otherwise it could lead one term in two starts, and write different entries
+// with the same index and term. It could also win with a late vote that was given for entries which the restart has lost;
+// waiting only for the candidate's own vote would not prevent that. The price is two syncs in a row for an election.
+//
+// Pre-vote requests leave at once, since they bind no member. So do a leader's entries: its own copy counts once it is synced.
 package replica

@@ -58,6 +58,12 @@ func grantsPreVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject()
 }
 
+// campaignsIn reports whether this member is a candidate in the term.
+func (r *Replica) campaignsIn(term uint64) bool {
+	now := r.look()
+	return now.role == Candidate && now.term == term
+}
+
 // SkipToTerm makes a leader step down into a later term and campaign at once, as the target of a transfer does. Raft lets
 // any member's term rise at any time.
 func (r *Replica) SkipToTerm(term uint64) {

@@ -257,19 +257,22 @@ func (r *Replica) Work() (Work, bool) {
 
 // take sorts one Ready into w. Raft's own fields other than Messages and ReadStates only repeat what the messages say.
 func (r *Replica) take(rd raft.Ready, now view, w *Work) {
+	var voteRequests []*raftpb.Message
 	for _, m := range rd.Messages {
-		switch m.GetTo() {
-		case raft.LocalAppendThread:
+		switch {
+		case m.GetTo() == raft.LocalAppendThread:
+			// Raft puts this message after those for other members. A campaign always has one, for its new term.
+			m.Responses = append(m.Responses, voteRequests...)
 			w.Append = r.newAppend(m, now)
 			r.superseded(m.GetSnapshot(), w)
-		case raft.LocalApplyThread:
+		case m.GetTo() == raft.LocalApplyThread:
 			w.Apply = r.newApply(m, w)
+		case m.GetType() == raftpb.MsgVote:
+			voteRequests = append(voteRequests, m)
+		case m.GetType() == raftpb.MsgSnap:
+			r.beginCatchUp(m)
 		default:
-			if m.GetType() == raftpb.MsgSnap {
-				r.beginCatchUp(m)
-			} else {
-				w.Send = append(w.Send, m)
-			}
+			w.Send = append(w.Send, m)
 		}
 	}
 	for _, rs := range rd.ReadStates {
@@ -323,9 +326,12 @@ func (r *Replica) Appended(a *Append) {
 	}
 	r.log.append(a.Entries)
 	for _, m := range a.responses {
-		if m.GetTo() == r.cfg.ID {
+		switch {
+		case m.GetTo() == r.cfg.ID:
 			_ = r.node.Step(m) // raft ignores what a change of term has overtaken
-		} else {
+		case m.GetType() == raftpb.MsgVote && !r.campaignsIn(m.GetTerm()):
+			// The election is over, and its winner may have replaced the log that the request speaks of.
+		default:
 			r.answer(m)
 		}
 	}

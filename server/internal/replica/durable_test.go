@@ -1,0 +1,147 @@
+package replica
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// record returns the messages of a type that are delivered from now on.
+func (c *cluster) record(typ raftpb.MessageType) *[]*raftpb.Message {
+	var seen []*raftpb.Message
+	c.lose = func(m *raftpb.Message) bool {
+		if m.GetType() == typ {
+			seen = append(seen, m)
+		}
+		return false
+	}
+	return &seen
+}
+
+// settleUntilSync is settle while the member's disk stalls at its next sync.
+func (c *cluster) settleUntilSync(m *member) {
+	m.holdLog = true
+	c.settle()
+	for len(m.appends) > 0 && !m.appends[0].Sync {
+		c.persist(m, 1)
+		c.settle()
+	}
+}
+
+// resumeLog completes the appends that holdLog has kept waiting.
+func (c *cluster) resumeLog(m *member) {
+	m.holdLog = false
+	c.persist(m, len(m.appends))
+	c.settle()
+}
+
+func TestVoteRequestsWaitForTheSync(t *testing.T) {
+	for name, tc := range map[string]struct {
+		candidate uint64
+		campaign  func(c *cluster)
+	}{
+		"lost leader": {2, func(c *cluster) {
+			c.at(3).ForgetLeader()
+			c.at(2).Campaign()
+		}},
+		"transfer":    {2, func(c *cluster) { c.at(1).TransferLeader(2) }},
+		"raised term": {1, func(c *cluster) { c.at(1).SkipToTerm(10) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, 3, Config{})
+			term := c.elect(1).Status().Term
+			requests := c.record(raftpb.MsgVote)
+			candidate := c.at(tc.candidate)
+			tc.campaign(c)
+			c.settleUntilSync(candidate)
+			require.Greater(t, candidate.Status().Term, term)
+			require.Empty(t, *requests)
+
+			c.resumeLog(candidate)
+			require.Len(t, *requests, 2)
+			require.Equal(t, Leader, candidate.Status().Role)
+		})
+	}
+}
+
+// The winner may have replaced the log that the request speaks of.
+func TestNoVoteRequestAfterALostElection(t *testing.T) {
+	c := newCluster(t, 3, Config{})
+	slow := c.at(3)
+	slow.holdLog = true
+	slow.Campaign()
+	c.settle()
+	term := slow.Status().Term
+	require.Equal(t, term, c.elect(1).Status().Term)
+
+	requests := c.record(raftpb.MsgVote)
+	c.resumeLog(slow)
+	require.Empty(t, *requests)
+}
+
+// A member that led one term in two starts would write different entries with the same index and term.
+func TestNoTermIsLedInTwoStarts(t *testing.T) {
+	c := newCluster(t, 3, Config{})
+	first, second := c.elect(1), c.at(2)
+	second.holdLog = true
+	c.lose = func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp && m.GetTo() == 3 }
+	first.TransferLeader(second.id)
+	c.work()
+	c.deliver()
+	c.propose(second, 0)
+	c.settle()
+
+	c.restart(second)
+	second.holdLog = false
+	c.lose = isolate(first.id)
+	c.elect(second.id)
+	write := c.propose(second, 0)
+	c.settle()
+	c.lose = nil
+	c.tick(30)
+	require.Equal(t, []int{write}, first.commands())
+	c.checkLogs()
+}
+
+// A vote that was given for an entry in the candidate's memory must not elect its next start, which lacks the entry.
+func TestLateVoteDoesNotElectAShorterLog(t *testing.T) {
+	c := newCluster(t, 5, Config{})
+	leader, candidate := c.elect(1), c.at(2)
+	candidate.holdLog = true
+	c.lose = isolate(5)
+	write := c.propose(leader, 0)
+	c.settle()
+	require.Equal(t, []int{write}, leader.commands())
+
+	// Member 3 has the write, and its responses arrive again after the candidate's restart.
+	var late []*raftpb.Message
+	c.crash(leader)
+	c.lose = func(m *raftpb.Message) bool {
+		if m.GetFrom() == 3 {
+			late = append(late, m)
+		}
+		return m.GetType() == raftpb.MsgVoteResp
+	}
+	for _, m := range c.members[1:] {
+		m.ForgetLeader()
+	}
+	candidate.Campaign()
+	c.settle()
+
+	c.restart(candidate)
+	candidate.holdLog = false
+	c.lose = isolate(3, 4)
+	candidate.Campaign()
+	c.settle()
+	require.NotEmpty(t, late)
+	for _, m := range late {
+		require.NoError(t, candidate.Step(m))
+		c.settle()
+	}
+	require.NotEqual(t, Leader, candidate.Status().Role)
+
+	c.lose = nil
+	c.tick(100)
+	require.Equal(t, []int{write}, candidate.commands())
+}
