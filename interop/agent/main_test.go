@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -57,6 +58,12 @@ func (s *site) agent(flags ...string) *harness.Agent {
 	require.NoError(s.t, err)
 	s.t.Cleanup(a.Kill)
 	return a
+}
+
+func (s *site) agentWithToken(token string) *harness.Agent {
+	file := filepath.Join(s.t.TempDir(), "token")
+	require.NoError(s.t, os.WriteFile(file, []byte(token), 0o600))
+	return s.agent(longTTL, "--token-file="+file)
 }
 
 // open makes a POST request. The caller closes the body.

@@ -22,7 +22,7 @@ TAKE_WAIT = 30.0  # seconds after which an idle worker asks again, and so learns
 
 
 class Agent:
-    """A client of "latchkey agent". Threads and forked processes may share it. All durations are in seconds.
+    """A client of "latchkey agent". Threads may share it, and it may be forked or pickled. All durations are in seconds.
 
     url is http://HOST:PORT or unix://PATH; the default is $LATCHKEY_AGENT_URL, or else http://127.0.0.1:2391. The default
     token is $LATCHKEY_AGENT_TOKEN. timeout limits an enqueue, a publish and a release, with their repetitions.

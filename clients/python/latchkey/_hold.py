@@ -8,7 +8,6 @@ import datetime
 import functools
 import json
 import math
-import os
 import threading
 import time
 import weakref
@@ -17,6 +16,7 @@ from typing import Any
 
 from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
+from ._process import current_process
 
 MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
 CATCH_UP_POLL = 0.01  # seconds between two looks at a thread that is reading old lines
@@ -45,15 +45,15 @@ class Holding:
         self._end = ""  # why it is no longer held
         self._finished = False
         self._closed = threading.Event()  # set when the response has ended
-        self._process = os.getpid()  # a forked child has no thread that reads, and must not end its parent's hold
+        self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
         self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
         self._extend(first)
         threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
 
     def check(self) -> None:
         """Raises Lost unless it is still held. Call it before each side effect."""
-        if os.getpid() != self._process:
-            raise Lost(f"{self._what} is held by process {self._process}, not by its forked child")
+        if current_process() is not self._process:
+            raise Lost(f"{self._what} is held by process {self._process.pid}, not by its forked child")
         self._catch_up()
         if self._end:
             raise Lost(f"{self._what} is no longer held: {self._end}")
@@ -105,7 +105,7 @@ class Holding:
 
     def _finish(self, route: str, params: dict[str, str | None] | None = None, body: bytes = b"") -> None:
         """Ends the hold, and returns once that is stored. It raises Lost if the hold had ended, or Uncertain."""
-        if os.getpid() != self._process:
+        if current_process() is not self._process:
             return
         request = Request(route, self._receipt, params or {}, body)
         self._catch_up()
@@ -189,7 +189,7 @@ class Hold:
 
 def check_reentry(transport: Transport, what: str) -> None:
     """Reports a wait for a hold whose with block this thread has entered, and raises Refused if the wait cannot succeed."""
-    caller = (os.getpid(), threading.get_ident(), transport.url, what)
+    caller = (current_process(), threading.get_ident(), transport.url, what)
     if caller not in [(h._process, thread, h._transport.url, h._what) for h, thread in _entered.copy().items()]:
         return
     import asyncio  # it is slow to load, and few programs get here
@@ -203,7 +203,7 @@ def check_reentry(transport: Transport, what: str) -> None:
 
 def _report_dropped(holding: Holding) -> None:
     """Does not release the hold, because a program may rely on it without a reference."""
-    if holding._process == os.getpid() and not holding.lost.is_set():
+    if holding._process is current_process() and not holding.lost.is_set():
         log.warning("latchkey: %s was dropped without a release, and stays held until this process exits; "
                     "use a with block, and with asyncio run the whole block in asyncio.to_thread", holding._what)
 
@@ -255,3 +255,9 @@ class Delivery(Item, Holding):
         """Counts from 1."""
         self.last_error: str | None = first.get("last_error")
         Holding.__init__(self, transport, response, first, f"{self.id} of {what}", timeout)
+
+    def __copy__(self) -> Delivery:
+        """A copy asks the original whether it is held, because the reading thread updates only that."""
+        copied = object.__new__(type(self))
+        vars(copied).update(vars(self), check=self.check)
+        return copied

@@ -17,6 +17,7 @@ import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
 from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
+from ._process import current_process
 from ._sockets import connect_tcp, connect_unix
 
 T = TypeVar("T")
@@ -89,6 +90,7 @@ class Transport:
 
     def __init__(self, url: str, token: str) -> None:
         self.url = url
+        self._token = token
         self._url = urllib.parse.urlsplit(url if "://" in url else "http://" + url)
         self._path = url.removeprefix("unix://") if self._url.scheme == "unix" else ""
         if not self._path and not (self._url.scheme == "http" and self._url.hostname):
@@ -101,6 +103,10 @@ class Transport:
         self._idle = Idle()
         self.local = self._address[0] in ("localhost", "127.0.0.1", "::1")  # so it has the same clock
         weakref.finalize(self, _close_all, self._idle)
+
+    def __reduce__(self) -> tuple[type[Transport], tuple[str, str]]:
+        """A copy has no connections. multiprocessing would pass their sockets to the other process."""
+        return Transport, (self.url, self._token)
 
     def open(self, request: Request, timeout: float | None, stopped: Callable[[], bool] = never) -> Response:
         """Returns a successful response, which the caller reads to its end or closes."""
@@ -122,6 +128,7 @@ class Transport:
         raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
 
     def _reuse(self) -> http.client.HTTPConnection | None:
+        current_process()  # closes inherited sockets
         while True:
             try:
                 connection = self._idle.pop()
@@ -152,6 +159,7 @@ class Transport:
 def _exchanging(close: Callable[[], None]) -> Iterator[None]:
     """Closes a connection after any exception, and raises its failure as Uncertain."""
     try:
+        current_process()  # closes inherited sockets
         yield
     except (OSError, http.client.HTTPException) as error:
         close()

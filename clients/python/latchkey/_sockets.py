@@ -1,15 +1,11 @@
-"""Sockets that a forked child does not keep. The agent takes an open connection for a caller that lives."""
+"""Connecting sockets that belong to the running process."""
 
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
-import threading
-import weakref
 
-_sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-_mutex = threading.RLock()  # held during a fork, so that _sockets has every socket; a signal handler may fork
+from ._process import current_process
 
 
 def connect_unix(path: str) -> socket.socket:
@@ -26,9 +22,7 @@ def connect_tcp(host: str, port: int, timeout: float) -> socket.socket:
 
 
 def _connect(family: int, address: str | tuple[object, ...], timeout: float | None) -> socket.socket:
-    with _mutex:
-        sock = socket.socket(family)
-        _sockets.add(sock)
+    sock = current_process().new_socket(family)
     try:
         sock.settimeout(timeout)
         sock.connect(address)
@@ -36,14 +30,3 @@ def _connect(family: int, address: str | tuple[object, ...], timeout: float | No
         sock.close()
         raise
     return sock
-
-
-def _close_in_child() -> None:
-    _mutex.release()
-    for sock in _sockets:
-        with contextlib.suppress(OSError):  # it was closed before
-            os.close(sock.detach())  # sock.close leaves it open for a response that reads from it
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_mutex.acquire, after_in_parent=_mutex.release, after_in_child=_close_in_child)

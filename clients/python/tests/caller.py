@@ -128,6 +128,10 @@ def forking():
     agent.enqueue(name + "/fork", 2, max_length=1)  # the first is completed
 
 
+def processes():
+    unittest.main("processes", argv=[scenario])
+
+
 def busy():
     with agent.lock(name):
         ctypes.PyDLL(None).sleep(10)  # keeps the GIL beyond the promise that was read

@@ -1,0 +1,184 @@
+"""The ways in which an Agent gets into another process. The scenario "processes" of caller.py runs them."""
+
+import contextlib
+import copy
+import ctypes
+import importlib
+import multiprocessing.reduction
+import os
+import pickle
+import signal
+import socket
+import stat
+import sys
+import threading
+import traceback
+import unittest
+from unittest import mock
+
+import latchkey
+
+
+def open_sockets():
+    """Returns the descriptor of each socket, by its inode."""
+    sockets = {}
+    for descriptor in range(100):
+        with contextlib.suppress(OSError):
+            status = os.fstat(descriptor)
+            if stat.S_ISSOCK(status.st_mode):
+                sockets[status.st_ino] = descriptor
+    return sockets
+
+
+def import_without_hooks():
+    """Returns a client to which os.fork is a fork in C. A real one can hang the interpreter if it has other threads."""
+    with mock.patch.dict(sys.modules), mock.patch("os.register_at_fork"):
+        for module in [module for module in sys.modules if module.startswith("latchkey")]:
+            del sys.modules[module]
+        return importlib.import_module("latchkey")
+
+
+class Case(unittest.TestCase):
+    client = latchkey
+
+    def setUp(self):
+        self.name = self.id()
+        self.agent = self.client.Agent(timeout=300)
+        self.unrelated = open_sockets()
+        self.agent.enqueue(self.name, 0)  # leaves an idle connection
+        self.addCleanup(self.join_readers)
+
+    def join_readers(self):
+        for thread in threading.enumerate():
+            if thread.name.startswith("latchkey"):
+                thread.join(60)
+
+    def connections(self):
+        return open_sockets().keys() - self.unrelated.keys()
+
+    def in_child(self, call, fork=os.fork):
+        pid = fork()
+        if pid == 0:
+            signal.alarm(60)  # ends a deadlock
+            try:
+                call()
+            except BaseException:
+                traceback.print_exc()
+                os._exit(1)
+            os._exit(0)
+        self.assertEqual(os.waitpid(pid, 0)[1], 0)
+
+    def use_own_connection(self):
+        inherited = self.connections()
+        self.agent.enqueue(self.name, 1)
+        self.assertFalse(self.connections() & inherited)
+
+
+class Copies(Case):
+    def test_fork_in_c(self):
+        before = self.connections()
+        self.in_child(self.use_own_connection, ctypes.PyDLL(None).fork)
+        self.agent.enqueue(self.name, 2)
+        self.assertEqual(self.connections(), before)
+
+    def expect_own_connection(self, other):
+        before = self.connections()
+        other.enqueue(self.name, 1)
+        self.assertEqual(len(self.connections() - before), 1)
+
+    def test_deepcopy(self):
+        self.expect_own_connection(copy.deepcopy(self.agent))
+
+    def test_pickle(self):
+        self.expect_own_connection(pickle.loads(pickle.dumps(self.agent)))
+
+    def test_pickler_that_passes_sockets(self):
+        self.expect_own_connection(pickle.loads(multiprocessing.reduction.ForkingPickler.dumps(self.agent)))
+
+    def test_hold_cannot_be_pickled(self):
+        with self.agent.lock(self.name) as held:
+            self.assertRaises(TypeError, multiprocessing.reduction.ForkingPickler.dumps, held)
+
+    def test_copy_of_a_job_ends_with_it(self):
+        copies = []
+        done = threading.Event()
+
+        def handle(job):
+            done.set()
+            copied = copy.copy(job)
+            copied.check()
+            copies.append(copied)
+
+        self.agent.work(self.name, handle, stop=done)
+        self.assertEqual(copies[0].value, 0)
+        self.assertRaises(latchkey.Lost, copies[0].check)
+
+
+class ForksWithoutHooks(Case):
+    client = import_without_hooks()
+
+    def test_grandchild(self):
+        def child():
+            self.in_child(self.use_own_connection)
+            self.use_own_connection()
+            self.in_child(self.use_own_connection)
+
+        self.in_child(child)
+
+    def test_hold_stays_with_the_parent(self):
+        def child():
+            self.assertRaises(self.client.Lost, held.check)
+            self.assertRaises(self.client.Lost, held.__enter__)
+            held.release()
+            self.assertFalse(self.connections())
+
+        with self.agent.lock(self.name) as held:
+            self.in_child(child)
+            self.assertRaises(self.client.Held, self.agent.lock, self.name, wait=0)
+
+    @unittest.skipUnless(sys.platform == "linux", "other systems have only the pid")
+    def test_same_pid(self):
+        with mock.patch("os.getpid", return_value=os.getpid()):
+            self.in_child(self.use_own_connection)
+            self.test_hold_stays_with_the_parent()
+
+    def test_subscription_continues_in_both(self):
+        def child():
+            self.assertEqual(next(messages).value, 2)
+            self.assertFalse(self.connections() & inherited)
+
+        with contextlib.closing(self.agent.subscribe(self.name, max_age=3600)) as messages:
+            self.agent.publish(self.name, 1)
+            next(messages)
+            self.agent.publish(self.name, 2)
+            inherited = self.connections()
+            self.in_child(child)
+            self.assertEqual(next(messages).value, 2)
+
+    def test_reused_descriptor_stays_open(self):
+        def child():
+            [inode] = self.connections()
+            descriptor = os.dup2(os.open(os.devnull, os.O_WRONLY), open_sockets()[inode])
+            self.agent.enqueue(self.name, 1)
+            self.assertTrue(os.path.samestat(os.fstat(descriptor), os.stat(os.devnull)))
+
+        self.in_child(child)
+
+    def test_fork_while_a_thread_connects(self):
+        connecting = threading.Event()
+        forked = threading.Event()
+        new_socket = socket.socket
+
+        def stall(family):
+            connecting.set()
+            forked.wait()
+            return new_socket(family)
+
+        other = self.client.Agent()
+        thread = threading.Thread(target=other.enqueue, args=(self.name, 1))
+        with mock.patch("socket.socket", stall):
+            thread.start()
+            connecting.wait()
+        self.addCleanup(thread.join)
+        self.addCleanup(forked.set)
+        self.in_child(lambda: other.enqueue(self.name, 2))
