@@ -142,7 +142,7 @@ class Holding:
 
 
 class Hold:
-    """A lock or leadership. Leaving its with block releases it."""
+    """A lock or leadership. It has at most one with block, and leaving that releases it."""
 
     token: int
     """The fencing token, which is larger than that of every earlier holder."""
@@ -156,6 +156,7 @@ class Hold:
         self._holding = Holding(transport, response, first, what, timeout)  # its thread does not keep this object alive
         self.lost = self._holding.lost
         self.stopping = self._holding.stopping
+        self._entry = threading.Lock()  # taken by the first with block, and never released
         weakref.finalize(self, _report_dropped, self._holding).atexit = False
 
     def check(self) -> None:
@@ -169,6 +170,11 @@ class Hold:
             self._holding._finish("release")
 
     def __enter__(self) -> Hold:
+        is_first = self._entry.acquire(blocking=False)
+        if not is_first:  # it must not release, even after a loss: the first block may still run
+            self.check()
+            raise Refused(f"{self._holding._what} is already in a with block, and a Hold can be entered only once; "
+                          "call agent.lock or agent.lead for each block")
         try:
             self.check()
         except Lost:

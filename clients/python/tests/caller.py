@@ -1,6 +1,7 @@
 """The Python side of the scenarios in interop/agent: caller.py SCENARIO NAME. clients/node/tests/caller.mjs is its twin."""
 
 import concurrent.futures
+import copy
 import ctypes
 import datetime
 import gc
@@ -96,6 +97,23 @@ def nested():
     with agent.lock(name), expect.assertLogs("latchkey") as logs:
         expect.assertRaises(latchkey.LatchkeyError, agent.lock, name, wait=0.01)
     expect.assertIn("not reentrant", logs.output[0])
+
+
+def entered():
+    for acquire in (agent.lock, agent.lead):
+        held = acquire(f"{name}-{acquire.__name__}")
+        copied = copy.copy(held)
+        with held:
+            for enter in (held.__enter__, copied.__enter__, lambda: together(held.__enter__)):
+                expect.assertRaisesRegex(latchkey.Refused, "for each block", enter)
+            held.check()
+        expect.assertRaises(latchkey.Lost, held.__enter__)
+
+
+def entered_after_loss():
+    held = agent.lock(name).__enter__()  # the block never ends
+    held.lost.wait()
+    expect.assertRaises(latchkey.Lost, held.__enter__)
 
 
 def hanging():
