@@ -141,13 +141,17 @@ func (a *Agent) logProblem(r *request, err error) {
 
 // serve does its own routing, because [http.ServeMux] redirects names that are not clean paths.
 func (a *Agent) serve(r *request) error {
-	if check, ok := probes[r.URL.Path]; ok {
+	pathErr := checkPath(r.Request)
+	if check, ok := probes[r.URL.Path]; ok && pathErr == nil {
 		return a.probe(r, check)
 	}
 	if err := a.authorize(r.Request); err != nil {
 		return err
 	}
 	r.sending = r.ContentLength != 0 && r.Header.Get("Expect") == ""
+	if pathErr != nil {
+		return pathErr
+	}
 	if r.URL.Path == "/v1/openapi.json" && r.Method == http.MethodGet {
 		return r.write(http.StatusOK, "application/json", openAPI)
 	}

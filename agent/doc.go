@@ -31,6 +31,7 @@
 //     unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller never read,
 //     counts nothing, unless it times out.
 //  5. A subscription that may have skipped messages says so.
+//  6. A request whose path differs from its header Latchkey-Path reaches no route.
 //
 // The agent stores nothing of its own, and works on etcd too. All callers act as the client's user, in its namespace.
 //

@@ -47,8 +47,10 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = {}
 
     def path(self) -> str:
-        query = urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
-        return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}?{query}"
+        return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}"
+
+    def query(self) -> str:
+        return urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
 
 
 class Response:
@@ -113,9 +115,11 @@ class Transport:
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
             method = "GET" if request.route == "subscribe" else "POST"
+            path = request.path()
+            headers = {**self._headers, **request.headers, "Latchkey-Path": path}  # the agent refuses a path that a proxy changed
             connection.sock.settimeout(timeout)
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
-                connection.request(method, self._prefix + request.path(), request.body, {**self._headers, **request.headers})
+                connection.request(method, f"{self._prefix}{path}?{request.query()}", request.body, headers)
             if stopped is not never:
                 _await_response(connection.sock, stopped)
             response = Response(connection, self._idle)

@@ -268,6 +268,25 @@ def values():
     expect.assertEqual(next(agent.subscribe(name, after=raised.exception.position)).uid, first.uid)
 
 
+def renamed():
+    calls = (
+        agent.lock,
+        agent.lead,
+        lambda sent: agent.enqueue(sent, b"x" * 900_000),
+        lambda sent: agent.publish(sent, 1, max_age=3600),
+        lambda sent: agent.work(sent, print, concurrency=2),
+        lambda sent: agent.consume(sent, "g", print, max_age=3600),
+        lambda sent: agent.subscribe(sent, max_age=3600),
+    )
+    for sent in (f"/{name}", "a//b", "a/", "a/./b", "a/../b", "..", "../enqueue/a", "../../healthz"):
+        for call in calls:
+            expect.assertRaisesRegex(latchkey.Refused, "forward the path unchanged", call, sent)
+
+
+def escaped():
+    agent.lock(name + "/%2F?#+;'\u00e4\U0001f511 ").release()
+
+
 def failures():
     def fail(job):
         raise [KeyError("to"), latchkey.Retry(0), latchkey.Discard("for good")][job.attempt - 1]
