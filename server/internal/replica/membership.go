@@ -155,7 +155,7 @@ func (r *Replica) stepSnapshot(m *raftpb.Message) error {
 	rd := r.node.Ready()
 	r.changes.early = &rd
 	for _, out := range rd.Messages {
-		if s := out.GetSnapshot(); s != nil && out.GetFrom() == r.cfg.ID {
+		if s := out.GetSnapshot(); s != nil && out.GetTo() == raft.LocalAppendThread {
 			r.changes.restored = max(r.changes.restored, s.GetMetadata().GetIndex())
 		}
 	}

@@ -261,3 +261,31 @@ func TestChangesUnderFaults(t *testing.T) {
 	t.Logf("%d changes", changed)
 	require.Greater(t, changed, 5*seeds)
 }
+
+// A snapshot that a leader wants to send says nothing about its own configuration, also when a stale one arrives just then.
+func TestLeaderSkipsNoChange(t *testing.T) {
+	c := newCluster(t, 5, Config{MaxLogBytes: 1})
+	c.lose = isolate(2)
+	leader := c.elect(1)
+	c.propose(leader, 0)
+	c.settle()
+	leader.holdMach = true
+	c.change(leader, remove, 5)
+	c.settle()
+	st := leader.Status()
+	remaining := []uint64{1, 2, 3, 4}
+	leader.Checkpointed(Snapshot{Index: st.Commit, Term: st.Term, ConfState: ConfState(remaining, nil)})
+
+	needsSnapshot := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(leader.id), Term: new(st.Term)}
+	stale := &raftpb.Message{
+		Type: raftpb.MsgSnap.Enum(), From: new(uint64(3)), To: new(leader.id), Term: new(st.Term - 1), Snapshot: leader.base.proto(),
+	}
+	require.NoError(t, leader.Step(needsSnapshot))
+	require.NoError(t, leader.Step(stale))
+	c.settle()
+	require.True(t, leader.Status().Peers[0].Snapshotting)
+
+	c.apply(leader, len(leader.applies))
+	voters, _ := leader.Configuration()
+	require.Equal(t, remaining, voters)
+}
