@@ -340,8 +340,8 @@ func (l *loop) apply(a *replica.Apply) {
 }
 
 // append hands a to the appender. What only tells the log how far it is
-// committed does not wake it: that need not be durable, since a member learns it
-// again from the leader, so it is written with the next entries. Acknowledging it
+// committed does not wake it, unless the replica asks for a sync: a member learns
+// that again from the leader, so it is written with the next batch. Acknowledging it
 // here keeps the order only while nothing is on its way.
 func (l *loop) append(a *replica.Append) {
 	if l.appending == 0 && !a.Sync && len(a.Entries) == 0 && a.Snapshot == nil {

@@ -159,6 +159,7 @@ func newReplica(c Config) (*replica.Replica, error) {
 		MaxLogBytes:          catchUpBytes,
 		ProposalTimeoutTicks: int(c.RequestTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
 		BusyAppends:          max(2, int(2*c.HeartbeatInterval/ticksPerHeartbeat/flushDelay)),
+		NeedsDurableCommit:   state.NeedsDurableCommit,
 		Applied:              c.Log.Snapshot.Index,
 		Logger:               newRaftLogger(c.Logger),
 	}

@@ -57,6 +57,10 @@ type Config struct {
 	// BusyAppends is how many appends in one tick make a leader busy: it then defers the messages that nobody waits for,
 	// until [Replica.Flush]. 0: it never is.
 	BusyAppends int
+
+	// NeedsDurableCommit reports whether a command is handed out only once its commit is durable here, as a change of
+	// members is. Nil: no other command waits.
+	NeedsDurableCommit func(command []byte) bool
 }
 
 // Recovered is what storage gave back at the start.

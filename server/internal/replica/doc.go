@@ -54,7 +54,7 @@
 //
 // # Durability
 //
-// Invariant: no vote request, vote or acknowledgement leaves before the term, vote and log that it speaks of are durable.
+// Invariant 1: no vote request, vote or acknowledgement leaves before the term, vote and log that it speaks of are durable.
 //
 // Raft holds back votes and acknowledgements until their Append is synced. It would send a vote request at once, so the
 // replica holds that back with them. A member that has asked for votes in a term therefore restarts in that term or a
@@ -63,4 +63,11 @@
 // waiting only for the candidate's own vote would not prevent that. The price is two syncs in a row for an election.
 //
 // Pre-vote requests leave at once, since they bind no member. So do a leader's entries: its own copy counts once it is synced.
+//
+// Invariant 2: a change of members, or a command that Config.NeedsDurableCommit names, is handed out only once a commit index
+// that covers it is durable.
+//
+// Otherwise the commit index is stored with later entries, and a restarted member applies its last entries again only when a
+// leader says that they are committed. That suffices for all that a member serves only with a leader. It does not for the
+// voters that are needed to elect one, nor for the permissions that a member enforces without one.
 package replica

@@ -145,3 +145,63 @@ func TestLateVoteDoesNotElectAShorterLog(t *testing.T) {
 	c.tick(100)
 	require.Equal(t, []int{write}, candidate.commands())
 }
+
+// longCommands is a Config.NeedsDurableCommit.
+func longCommands(command []byte) bool { return len(command) >= 100 }
+
+// commitWithStalledDisk commits what propose proposes. The member stores the entries, and stalls before it stores the commit.
+func (c *cluster) commitWithStalledDisk(m *member, propose func()) {
+	c.lose = byType(raftpb.MsgAppResp)
+	propose()
+	c.settle()
+	c.lose = nil
+	m.holdLog = true
+	c.tick(2)
+	require.Equal(c.t, m.Status().LastIndex, m.Status().Commit)
+}
+
+func TestApplyWaitsForADurableCommit(t *testing.T) {
+	for name, tc := range map[string]struct {
+		propose func(c *cluster)
+		waits   bool
+	}{
+		"change of members": {func(c *cluster) { c.change(c.at(1), remove, 3) }, true},
+		"named command":     {func(c *cluster) { c.propose(c.at(1), 100) }, true},
+		"other command":     {func(c *cluster) { c.propose(c.at(1), 0) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, id := range []uint64{1, 2} {
+				c := newCluster(t, 3, Config{NeedsDurableCommit: longCommands})
+				c.elect(1)
+				m := c.at(id)
+				c.commitWithStalledDisk(m, func() { tc.propose(c) })
+				c.settleUntilSync(m)
+				require.Equal(t, tc.waits, len(m.commands()) == 0)
+
+				c.resumeLog(m)
+				require.Len(t, m.commands(), 1)
+				require.Equal(t, m.Status().Commit, m.hs.GetCommit())
+			}
+		})
+	}
+}
+
+// The owner must get all earlier entries before the instruction to install a checkpoint.
+func TestCheckpointDoesNotOvertakeAWaitingApply(t *testing.T) {
+	c := newCluster(t, 3, Config{NeedsDurableCommit: longCommands})
+	leader, m := c.elect(1), c.at(2)
+	c.commitWithStalledDisk(m, func() { c.propose(leader, 100) })
+	c.lose = isolate(m.id)
+	c.propose(leader, 0)
+	c.settle()
+	leader.checkpoint()
+	snapshot := &raftpb.Message{
+		Type: raftpb.MsgSnap.Enum(), From: new(leader.id), To: new(m.id), Term: new(leader.Status().Term), Snapshot: leader.base.proto(),
+	}
+	require.ErrorIs(t, m.Step(snapshot), ErrRefused)
+
+	c.resumeLog(m)
+	require.NoError(t, m.Step(snapshot))
+	c.settle()
+	require.Equal(t, leader.base.Index, m.Status().Applied)
+}

@@ -26,8 +26,9 @@ const maxChanges = 64
 // a leader that appends the second has applied the first, and the message that carries the second carries a commit
 // index above the first, which is written together with it. A member does not campaign while it knows of a committed
 // change that it has not applied. Hence whoever campaigns or leads does it with the last configuration that is
-// committed anywhere or the one before it, and majorities of two such configurations have a member in common. This is
-// why a lost commit index does no harm here either: it is lost only together with the entries that came with it.
+// committed anywhere or the one before it, and majorities of two such configurations have a member in common. So a
+// commit index that is lost in a crash never costs safety. It can cost the quorum, since the member would count a removed
+// voter again; therefore a change is applied only once its commit is durable (see queueApply).
 type changes struct {
 	waiting []*Proposal
 
@@ -146,8 +147,8 @@ func (r *Replica) configure(entries []Entry) {
 // stepSnapshot gives raft the message of a received checkpoint, and looks at once whether it takes it: from then on its
 // configuration is the checkpoint's, and what is still to be applied of earlier entries must not change it any more.
 func (r *Replica) stepSnapshot(m *raftpb.Message) error {
-	if r.changes.early != nil {
-		return ErrRefused // the one before is not even handed out; the sender tries again
+	if r.changes.early != nil || len(r.toApply) > 0 {
+		return ErrRefused // it would overtake work that is not handed out yet; the sender tries again
 	}
 	if err := r.stepNow(m); err != nil || !r.node.HasReady() {
 		return err

@@ -47,6 +47,7 @@ type Replica struct {
 	applied  uint64 // the last index acknowledged by Applied
 	appends  handed
 	applies  handed
+	toApply  []*Apply // committed and not handed out yet, oldest first
 	hard     hardState
 	unsynced bool // an Append without Sync has changed more than the commit index
 }
@@ -244,6 +245,7 @@ func (r *Replica) Work() (Work, bool) {
 	case r.node.HasReady():
 		r.take(r.node.Ready(), now, &w)
 	}
+	w.Apply = r.nextApply()
 	if w.Changed || now.transferee != 0 {
 		r.lazy.stop()
 	}
@@ -266,7 +268,7 @@ func (r *Replica) take(rd raft.Ready, now view, w *Work) {
 			w.Append = r.newAppend(m, now)
 			r.superseded(m.GetSnapshot(), w)
 		case m.GetTo() == raft.LocalApplyThread:
-			w.Apply = r.newApply(m, w)
+			r.queueApply(r.newApply(m, w), now, w) // raft puts this message last
 		case m.GetType() == raftpb.MsgVote:
 			voteRequests = append(voteRequests, m)
 		case m.GetType() == raftpb.MsgSnap:
@@ -283,8 +285,8 @@ func (r *Replica) take(rd raft.Ready, now view, w *Work) {
 }
 
 // newAppend builds the instruction and decides whether it needs a sync: when answers wait for it and it, or an earlier
-// one that was not synced, changed anything but the commit index. A lost commit index does no harm, which spares a
-// follower one sync of two; a lost entry, term or vote that somebody was told of breaks raft.
+// one that was not synced, changed anything but the commit index. That spares a follower one sync of two; queueApply
+// adds it where the commit index matters. A lost entry, term or vote that another member was told of breaks raft.
 func (r *Replica) newAppend(m *raftpb.Message, now view) *Append {
 	r.appends.out++
 	a := &Append{Entries: m.GetEntries(), Snapshot: m.GetSnapshot(), number: r.appends.out, responses: m.GetResponses()}

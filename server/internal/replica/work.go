@@ -38,8 +38,9 @@ type Append struct {
 type Apply struct {
 	Entries []Entry
 
-	number   uint64
-	response *raftpb.Message
+	number      uint64
+	afterAppend uint64 // the number of the Append that it waits for; 0: none
+	response    *raftpb.Message
 }
 
 // Entry is one committed log entry.

@@ -45,19 +45,19 @@ func (c Caller) appendTo(b []byte) []byte {
 	return protowire.AppendString(b, c.User)
 }
 
-// cutCaller takes the Caller off a command's encoding.
-func cutCaller(b []byte) (c Caller, rest []byte, err error) {
+// cutCaller takes the fields of the Caller off a command's encoding. The user shares memory with b.
+func cutCaller(b []byte) (user []byte, authRevision uint64, rest []byte, err error) {
 	if len(b) == 0 || Kind(b[0]) != kindCalled {
-		return c, b, nil
+		return nil, 0, b, nil
 	}
-	revision, n := protowire.ConsumeVarint(b[1:])
+	authRevision, n := protowire.ConsumeVarint(b[1:])
 	if n < 0 {
-		return c, nil, fmt.Errorf("decode auth revision: %w", ErrCommand)
+		return nil, 0, nil, fmt.Errorf("decode auth revision: %w", ErrCommand)
 	}
 	b = b[1+n:]
-	user, n := protowire.ConsumeString(b)
+	user, n = protowire.ConsumeBytes(b)
 	if n < 0 {
-		return c, nil, fmt.Errorf("decode user: %w", ErrCommand)
+		return nil, 0, nil, fmt.Errorf("decode user: %w", ErrCommand)
 	}
-	return Caller{User: user, AuthRevision: revision}, b[n:], nil
+	return user, authRevision, b[n:], nil
 }

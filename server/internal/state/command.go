@@ -159,7 +159,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	b, reserve := bytes.CutPrefix(b, []byte{byte(kindReserve)})
 	b, prefixReserve := bytes.CutPrefix(b, []byte{byte(kindPrefixReserve)})
 	b, half := bytes.CutPrefix(b, []byte{byte(kindHalfReserve)})
-	caller, b, err := cutCaller(b)
+	user, authRevision, b, err := cutCaller(b)
+	caller := Caller{User: string(user), AuthRevision: authRevision}
 	if err != nil || len(b) == 0 {
 		return Command{}, fmt.Errorf("decode command of %q: %w", caller.User, cmp.Or(err, ErrCommand))
 	}
@@ -196,6 +197,30 @@ func DecodeCommand(b []byte) (Command, error) {
 		return Command{}, fmt.Errorf("decode command of kind %d: %w: %w", kind, ErrCommand, err)
 	}
 	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve, PrefixReserve: prefixReserve, HalfReserve: prefixReserve && half}, nil
+}
+
+// NeedsDurableCommit reports whether a member that has applied an encoded command must have it applied after a restart too,
+// before it hears from a leader. That holds for all that decides how it starts, finds a quorum, or what it refuses without
+// one: members, versions, permissions, alarms and compactions. Only the frequent commands are exempt, which decide none of that.
+func NeedsDurableCommit(encoded []byte) bool {
+	switch kindOf(encoded) {
+	case KindPut, KindDeleteRange, KindTxn, KindLeaseGrant, KindLeaseRevoke, KindExpireLeases, KindAuthenticate, KindFingerprint:
+		return false
+	default:
+		return true
+	}
+}
+
+// kindOf returns the kind of an encoded command without decoding its request, or 0 if it has none.
+func kindOf(b []byte) Kind {
+	for _, prefix := range []Kind{kindReserve, kindPrefixReserve, kindHalfReserve} {
+		b = bytes.TrimPrefix(b, []byte{byte(prefix)})
+	}
+	_, _, b, err := cutCaller(b)
+	if err != nil || len(b) == 0 {
+		return 0
+	}
+	return Kind(b[0])
 }
 
 // requestTypes makes an empty request for each kind that carries a message of the API; it is nil for the others.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -200,4 +201,19 @@ func TestNewCommandAllocations(t *testing.T) {
 		}
 	})
 	require.LessOrEqual(t, n, 4.0) // the race detector may add one
+}
+
+func TestNeedsDurableCommit(t *testing.T) {
+	frequent := []Kind{KindPut, KindDeleteRange, KindTxn, KindLeaseGrant, KindLeaseRevoke, KindExpireLeases, KindAuthenticate, KindFingerprint}
+	for _, plain := range oneOfEach() {
+		prefixed := Command{
+			Kind: plain.Kind, Request: plain.Request, Caller: Caller{User: "a user", AuthRevision: 300},
+			Reserve: true, PrefixReserve: true, HalfReserve: true,
+		}
+		for _, c := range []Command{plain, prefixed} {
+			encoded, err := c.Encode()
+			require.NoError(t, err)
+			require.Equal(t, !slices.Contains(frequent, c.Kind), NeedsDurableCommit(encoded), "kind %d", c.Kind)
+		}
+	}
 }
