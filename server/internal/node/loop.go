@@ -298,7 +298,9 @@ func (l *loop) work() {
 			return
 		}
 		if w.Changed {
-			l.leaderChanged(l.r.Status())
+			st := l.r.Status()
+			l.leaderChanged(st)
+			l.suspect.endInLaterTerm(st.Term)
 		}
 		if l.suspect.outranks(w.Send) {
 			l.suspect.campaign(l.r)

@@ -17,6 +17,7 @@ import (
 // again at the leader's next message.
 type failureDetector struct {
 	leader uint64   // suspected; 0 for none
+	term   uint64   // in which it led
 	ticks  int      // of suspicionTick since the connection broke
 	before []uint64 // the voters that campaign before this member
 	voters int
@@ -36,8 +37,18 @@ const (
 // connectionBroke starts the failure detector if the member is the leader.
 func (l *loop) connectionBroke(id uint64) {
 	if st := l.r.Status(); st.Leader == id && st.Role == replica.Follower {
-		l.suspect.leader, l.suspect.ticks = id, 0
+		l.suspect.leader = id
+		l.suspect.term = st.Term
+		l.suspect.ticks = 0
 		l.suspectTimer.start(min(l.tick, suspicionTick))
+	}
+}
+
+// endInLaterTerm ends the suspicion once another member's election has raised the term. That election takes two syncs, which
+// may last beyond this member's turn, and a further campaign would depose its winner.
+func (s *failureDetector) endInLaterTerm(term uint64) {
+	if term > s.term {
+		s.leader = 0
 	}
 }
 
