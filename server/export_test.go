@@ -60,6 +60,11 @@ func Probe(ctx context.Context, public *Server) error {
 // DuringApply runs f while the store is locked, as by a long apply.
 func DuringApply(s *Server, f func()) { s.control.(*server).store.With(func(*state.Machine) { f() }) }
 
+// PauseApplier keeps a member from applying entries for a while.
+func PauseApplier(s *Server, d time.Duration) {
+	s.control.(*server).node.BetweenBatches(func() { time.Sleep(d) })
+}
+
 // DuringLoad has a member call f before it opens its WAL.
 func DuringLoad(c *Config, f func()) { c.files = &loadingFS{FS: disk.OS(), f: sync.OnceFunc(f)} }
 

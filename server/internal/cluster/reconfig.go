@@ -135,7 +135,11 @@ func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, e
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, api.ErrTimeout)
 	defer cancel()
 	body := protowire.AppendVarint(nil, id)
-	return c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) }, c.membersNow)
+	members, err := c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) }, c.membersNow)
+	if err != nil {
+		return nil, err
+	}
+	return c.awaitStored(ctx, voterChange{id: id}, members)
 }
 
 // promoteBy asks until a leader responds. After a lost response, a
@@ -308,11 +312,23 @@ func (c *Cluster) AddMember(ctx context.Context, urls []string, learner bool) (*
 		ID: newMemberID(urls, time.Now()), PeerURLs: urls, Learner: learner, MaxLearners: c.cfg.MaxLearners,
 	}
 	members, err := c.changeMembers(ctx, state.KindMemberAdd, change)
+	if err == nil && !learner {
+		members, err = c.awaitStored(ctx, voterChange{id: change.ID}, members)
+	}
 	return &pb.Member{ID: change.ID, PeerURLs: urls, IsLearner: learner}, members, err
 }
 
 // RemoveMember implements rpc.Membership.
 func (c *Cluster) RemoveMember(ctx context.Context, id uint64) ([]*pb.Member, error) {
+	members, err := c.commitRemoval(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return c.awaitStored(ctx, voterChange{id: id, removal: true}, members)
+}
+
+// commitRemoval returns the remaining members once the removal is committed.
+func (c *Cluster) commitRemoval(ctx context.Context, id uint64) ([]*pb.Member, error) {
 	if err := c.mayRemove(id); err != nil {
 		return nil, err
 	}

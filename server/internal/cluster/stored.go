@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// voterChange is a committed removal of a member, or its becoming a voter.
+type voterChange struct {
+	id      uint64
+	removal bool
+}
+
+// appliedIn reports whether the member that has this view has applied the change.
+func (ch voterChange) appliedIn(v identity.View) bool {
+	votes := slices.ContainsFunc(v.Members, func(m state.Member) bool { return m.ID == ch.id && !m.Learner })
+	switch {
+	case slices.Contains(v.Removed, ch.id):
+		return true
+	case ch.removal:
+		return !v.Complete && !votes // releases before 0.3.0 do not list the removed members
+	default:
+		return votes
+	}
+}
+
+// awaitStored returns the members that a change has left, once it may be acknowledged.
+//
+// A member that crashes before it has applied a change restarts with the former voters. If the change leaves an even number
+// of voters, that does no harm: each majority of them includes a majority of the former ones. Otherwise a majority must have
+// applied the change, and so have stored its commit, so that each other majority has a member that counts the new voters.
+func (c *Cluster) awaitStored(ctx context.Context, change voterChange, members []*pb.Member) ([]*pb.Member, error) {
+	var urls []string
+	voting := 0
+	for _, m := range members {
+		if m.IsLearner {
+			continue
+		}
+		voting++
+		if m.ID != c.cfg.Identity.MemberID {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	if voting%2 == 0 {
+		return members, nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, api.ErrTimeout)
+	defer cancel()
+	for !c.majorityApplied(ctx, change, urls) {
+		if !backoff.Sleep(ctx, leaderRetry) {
+			c.log.Warn("a membership change is committed, but too few voters have confirmed it; check them with `latchkey status`",
+				"changed", hex(change.id))
+			return nil, context.Cause(ctx)
+		}
+	}
+	return members, nil
+}
+
+// majorityApplied asks the peers at urls once. Each responds when it has applied what is committed, or has no leader.
+func (c *Cluster) majorityApplied(ctx context.Context, change voterChange, urls []string) bool {
+	applied := make(map[uint64]bool)
+	completesMajority := func(v identity.View) bool {
+		if v.ClusterID != c.cfg.Identity.ClusterID || !change.appliedIn(v) {
+			return false
+		}
+		applied[v.MemberID] = true
+		voting, _ := voters(v.Members) // later changes may have removed some of those that were asked
+		needed := quorum(len(voting))
+		confirmed := slices.DeleteFunc(voting, func(m state.Member) bool { return !applied[m.ID] })
+		return len(confirmed) >= needed
+	}
+	if completesMajority(c.self(0).View) {
+		return true
+	}
+	for v, err := range askPeers(ctx, urls, c.cfg.Network, peer.Description{}) {
+		if err == nil && completesMajority(v) {
+			return true
+		}
+	}
+	return false
+}
