@@ -86,6 +86,7 @@ func TestCrashAfterAPromotionLeavesAQuorum(t *testing.T) {
 // The change is committed while the members in late do not apply it.
 func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
 	t.Parallel()
+	const pause = 500 * time.Millisecond
 	remove := func(ctx context.Context, m api, last uint64) error {
 		_, err := m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: last})
 		return err
@@ -102,14 +103,15 @@ func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
 		voters, learners, asked int
 		change                  func(ctx context.Context, m api, last uint64) error
 		late                    []int
-		waits                   bool
+		wait                    time.Duration
 	}{
-		"a member removes itself":     {voters: 2, asked: 1, change: remove, late: []int{0}, waits: true},
-		"two of three are late":       {voters: 4, change: remove, late: []int{1, 2}, waits: true},
-		"one of three is late":        {voters: 4, change: remove, late: []int{1}},
-		"the quorum stays the same":   {voters: 3, change: remove, late: []int{1}},
-		"a third voter is promoted":   {voters: 2, learners: 1, change: promote, late: []int{1, 2}, waits: true},
-		"a third voter is added":      {voters: 2, change: add, late: []int{1}, waits: true},
+		"a member removes itself":    {voters: 2, asked: 1, change: remove, late: []int{0}, wait: pause},
+		"two of three are late":      {voters: 4, change: remove, late: []int{1, 2}, wait: pause},
+		"one of three is late":       {voters: 4, change: remove, late: []int{1}, wait: 250 * time.Millisecond},
+		"none is late":               {voters: 4, change: remove},
+		"the quorum stays the same":  {voters: 3, change: remove, late: []int{1}},
+		"a third voter is promoted":  {voters: 2, learners: 1, change: promote, late: []int{1, 2}, wait: pause},
+		"a third voter is added":     {voters: 2, change: add, late: []int{1}, wait: pause},
 		"the second voter is not up": {voters: 1, change: add},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,13 +122,12 @@ func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
 					last = c.Add(true)
 				}
 				asked := dial(t, c.Endpoints()[tc.asked])
-				const pause = 500 * time.Millisecond
 				began := time.Now()
 				for _, i := range tc.late {
 					server.PauseApplier(c.Member(i), pause)
 				}
 				require.NoError(t, tc.change(ctx, asked, c.Member(last).ID()))
-				require.Equal(t, tc.waits, time.Since(began) >= pause)
+				require.WithinDuration(t, began.Add(tc.wait), time.Now(), pause/5)
 				time.Sleep(pause)
 				crashAndStart(t, c)
 			})

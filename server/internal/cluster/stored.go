@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -12,6 +13,10 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
+
+// lateVoterWait is how long a change that a majority has confirmed waits for the other voters. A member that removes itself
+// must respond within removalGrace.
+const lateVoterWait = removalGrace / 4
 
 // voterChange is a committed removal of a member, or its becoming a voter.
 type voterChange struct {
@@ -36,7 +41,8 @@ func (ch voterChange) appliedIn(v identity.View) bool {
 //
 // A member that crashes before it has applied a change restarts with the former voters. If the change leaves an even number
 // of voters, that does no harm: each majority of them includes a majority of the former ones. Otherwise a majority must have
-// applied the change, and so have stored its commit, so that each other majority has a member that counts the new voters.
+// applied the change, and so have stored its commit: these members can elect a leader among themselves. The others should
+// have it too, since one that lacks the commit and has a longer log can neither win with the new quorum nor vote for another.
 func (c *Cluster) awaitStored(ctx context.Context, change voterChange, members []*pb.Member) ([]*pb.Member, error) {
 	var urls []string
 	voting := 0
@@ -64,8 +70,11 @@ func (c *Cluster) awaitStored(ctx context.Context, change voterChange, members [
 	return members, nil
 }
 
-// majorityApplied asks the peers at urls once. Each responds when it has applied what is committed, or has no leader.
+// majorityApplied asks the peers at urls once, and reports whether a majority of the voters has applied the change. A peer
+// responds when it has applied all that is committed, or at once if it has no leader.
 func (c *Cluster) majorityApplied(ctx context.Context, change voterChange, urls []string) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	applied := make(map[uint64]bool)
 	completesMajority := func(v identity.View) bool {
 		if v.ClusterID != c.cfg.Identity.ClusterID || !change.appliedIn(v) {
@@ -77,13 +86,15 @@ func (c *Cluster) majorityApplied(ctx context.Context, change voterChange, urls 
 		confirmed := slices.DeleteFunc(voting, func(m state.Member) bool { return !applied[m.ID] })
 		return len(confirmed) >= needed
 	}
-	if completesMajority(c.self(0).View) {
+	if completesMajority(c.self(0).View) { // the only voter
 		return true
 	}
+	majority := false
 	for v, err := range askPeers(ctx, urls, c.cfg.Network, peer.Description{}) {
-		if err == nil && completesMajority(v) {
-			return true
+		if !majority && err == nil && completesMajority(v) {
+			majority = true
+			time.AfterFunc(lateVoterWait, cancel)
 		}
 	}
-	return false
+	return majority
 }
