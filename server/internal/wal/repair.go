@@ -117,6 +117,10 @@ func (o *opening) sealPrevious() error {
 	if p == nil || len(o.offsets) > 1 {
 		return nil
 	}
+	// A seal says that the next segment exists, and the last process may have died before it synced that name.
+	if err := o.config.FS.SyncDir(o.config.Dir); err != nil {
+		return fmt.Errorf("wal: sync directory before sealing a segment: %w", err)
+	}
 	file, err := o.config.FS.Open(o.config.path(segmentName(p.number)))
 	if err != nil {
 		return fmt.Errorf("wal: open segment to seal it: %w", err)
