@@ -60,6 +60,32 @@ func lockDataDir(l layout) (*dirLock, error) {
 	return &dirLock{file: f}, nil
 }
 
+// syncFound makes the checkpoint and the names in the directory durable. The last process may have died between a change
+// and its sync, and a power cut must not undo what this one relies on. wal.Open does the same for the WAL.
+func (l layout) syncFound(files disk.FS) error {
+	// The parent is not the member's: above a mount point, it may be on a file system that cannot sync.
+	_ = files.SyncDir(filepath.Join(l.root, ".."))
+	results := []error{syncFile(files, l.db())}
+	for _, dir := range []string{l.snap(), l.member(), l.root} {
+		results = append(results, files.SyncDir(dir))
+	}
+	for _, err := range results {
+		// Recovery reports a missing or inaccessible file if it needs that file.
+		if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrPermission) {
+			return fmt.Errorf("sync data directory: %w", err)
+		}
+	}
+	return nil
+}
+
+func syncFile(files disk.FS, path string) error {
+	f, err := files.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
 // Seed is what the directory of a new member is created from.
 type Seed struct {
 	Identity wal.Identity

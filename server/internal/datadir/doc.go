@@ -12,5 +12,6 @@
 //	member.etcdutl/         a directory of etcdutl that is being converted
 //
 // Every change is ordered so that after a crash at any point the next [Open] finds the old state or the new one.
+// Open syncs what it finds before it acts on it, so a later power cut cannot bring the old state back.
 // The package starts no goroutine and uses no network: the caller says who the members of a new cluster are.
 package datadir

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -20,7 +21,7 @@ import (
 // Config says which directory to open, and how.
 type Config struct {
 	Path string
-	// FS holds the WAL.
+	// FS holds the WAL, and syncs what Open finds.
 	FS disk.FS
 	// QuotaBytes is how large the data may grow; negative: without limit.
 	QuotaBytes int64
@@ -81,6 +82,9 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 	l := d.layout
 	for _, dir := range l.nested() {
 		c.Logger.Warn("the data directory contains another: "+nestedAdvice, "other", dir)
+	}
+	if err := l.syncFound(cmp.Or(c.FS, disk.OS())); err != nil {
+		return err
 	}
 	if err := convertEtcdutlRestore(l, c.Founders, c.Logger); err != nil {
 		return err
