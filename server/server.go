@@ -201,7 +201,7 @@ func (s *server) join() {
 		s.fail(err)
 		return
 	}
-	for {
+	for s.stopped.Err() == nil { // AwaitFounding also returns for a member that has ended, and that must not publish itself
 		_, err := s.Propose(s.stopped, state.Command{Kind: state.KindMember, Request: &me})
 		switch {
 		case err == nil:
