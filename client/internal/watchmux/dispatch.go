@@ -35,12 +35,7 @@ func (m *Mux[E]) dispatch(resp *pb.WatchResponse) error {
 	case w != nil:
 		w.progressed(rev) // the server's periodic notification, which every version sends in order
 	case resp.WatchId == noWatchID:
-		s.progress.overdue = false
-		if s.progress.reliable {
-			for _, w := range s.byID {
-				w.progressed(rev)
-			}
-		}
+		m.progressedLocked(rev)
 	}
 	return nil
 }
@@ -67,6 +62,7 @@ func (m *Mux[E]) createdLocked(resp *pb.WatchResponse) error {
 		return m.canceledLocked(w, resp)
 	}
 	w.state, w.id, w.canceled = attached, resp.WatchId, false
+	w.creation.revision = resp.GetHeader().GetRevision()
 	s.byID[w.id] = w
 	if w.next == 0 {
 		// The server may have started the watch earlier than this revision. The consumer is told this one, so older
@@ -186,6 +182,7 @@ func (m *Mux[E]) deliver(ids []int64, arrivals []arrival[E]) (woken []*Watch[E])
 		if w == nil {
 			continue
 		}
+		m.stream.progress.settleBefore(w.creation)
 		for _, a := range arrivals {
 			if a.namespace == w.req.Namespace && m.queueLocked(w, a) {
 				woken = append(woken, w)

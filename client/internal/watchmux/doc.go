@@ -17,7 +17,8 @@
 //     requested id, only one create request is outstanding: etcd's gRPC proxy assigns ids of its own and responds out
 //     of order.
 //  3. A response to a progress request advances watches only if the server is known to send it after the events that it
-//     covers; see reliableProgress. A server that assigns its own ids gets no progress requests.
+//     covers; see reliableProgress. It advances only those that the server is known to have had when it made the
+//     response; see coverage.go. A server that assigns its own ids gets no progress requests.
 //  4. Neither goroutine waits for a consumer. A watch whose queue is full is detached, and attached again once its
 //     consumer has emptied the queue.
 //  5. A watch ends with one error, which its consumer gets after everything that was queued.

@@ -16,6 +16,11 @@ type progressState struct {
 	reliable   bool   // responses follow the events that they cover
 	limitation string // see NoProgress
 	overdue    bool   // the last request has had no response
+
+	// See coverage.go.
+	requests  int64 // how many were sent
+	settled   int64 // that many of the first requests will get no further response
+	exhausted bool  // a watch would need more than repeatsMax requests to advance
 }
 
 type lookupState uint8

@@ -45,6 +45,7 @@ func (m *Mux[E]) adoptSpareLocked(w *Watch[E]) bool {
 	}
 	delete(m.spares, s.spareKey())
 	w.state, w.id, w.start, w.established = attached, s.id, s.start, true
+	w.creation = s.creation
 	m.stream.byID[w.id] = w
 	w.next = max(s.next, w.req.From)
 	w.push(Batch[E]{Revision: w.req.From - 1, Created: true})

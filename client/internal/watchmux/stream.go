@@ -136,7 +136,7 @@ func (m *Mux[E]) serve(ctx context.Context, member Member) error {
 	}()
 	for {
 		out := m.plan(m.cfg.Cluster.Seen())
-		if out.idle {
+		if out.idle || out.replace {
 			return nil
 		}
 		if out.proxied {
@@ -202,6 +202,7 @@ type plan struct {
 	checkVersion bool // start checkVersion
 	proxied      bool // the server has turned out to assign the ids
 	idle         bool // there is no watch and no spare
+	replace      bool // the watches need a new stream to get progress
 }
 
 // plan takes the requests that can be sent now. seen is the highest revision that is known to exist.
@@ -209,6 +210,9 @@ func (m *Mux[E]) plan(seen int64) plan {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := &m.stream
+	if s.progress.exhausted {
+		return plan{replace: true}
+	}
 	out := plan{proxied: s.ids == idsAssigned && s.progress.limitation == "", idle: len(m.all)+len(m.spares) == 0}
 	ask := false
 	if m.ask && s.ids == idsEchoed {
@@ -232,11 +236,13 @@ func (m *Mux[E]) plan(seen int64) plan {
 		}
 		m.lastID++
 		w.state, w.id, w.start = creating, m.lastID, min(w.next, latest)
+		w.creation = creation{requestsBefore: s.progress.requests}
 		s.creates = append(s.creates, create[E]{w.id, w})
 		out.requests = append(out.requests, w.createRequest())
 	}
 	if ask {
 		m.ask, s.progress.overdue = false, true
+		s.progress.requests++
 		req := &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}
 		out.requests = append(out.requests, &pb.WatchRequest{RequestUnion: req})
 	}

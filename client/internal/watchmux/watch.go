@@ -25,6 +25,7 @@ type Watch[E any] struct {
 	start       int64 // the first revision on this stream, at most next; 0 while unknown
 	next        int64 // the first revision that was not queued; 0 until a watch from now is confirmed
 	taken       int64 // the last revision that the consumer has taken, or did not ask for
+	creation    creation
 	queue       []Batch[E]
 	bytes       int   // of the queue
 	err         error // why it ended
