@@ -30,7 +30,10 @@
 // Every read and write is a call of the KV service with the caller's context, so the caller needs the rights that the
 // same requests of its own would need. A watch is only placed on keys that the caller was just allowed to read, and
 // what it finds is only handed out after another such read. A wait outlasts its token's expiry. It ends at once when the
-// token is revoked or the permission to read is lost, and the member removes the call's key with its own permissions.
+// token is revoked or the permission to read is lost.
+//
+// A failed call is undone with the caller's permissions too. If they do not suffice, the member uses its own for one thing:
+// to delete the key that the call made, if it is still attached to the call's lease. That lease is left to expire.
 //
 // # Failure handling
 //

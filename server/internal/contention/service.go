@@ -201,12 +201,13 @@ func (s *Service) renew(ctx context.Context, p *contender, expired error) error 
 	return nil
 }
 
-// leave removes what the call put into the store, after it failed. The caller may be gone, or have lost its token or
-// its permissions, so the member does it; that the caller wants to be refused without a leader is not meant for this.
+// leave removes what the call put into the store, after it failed. It does so with the caller's permissions, because
+// others may have attached keys to the lease. If that is refused, the member removes the call's key and nothing else.
+// The caller may be gone, and its wish to be refused without a leader does not apply.
 func (s *Service) leave(ctx context.Context, p *contender) {
 	md, _ := metadata.FromIncomingContext(ctx) // a copy
 	md.Delete(rpctypes.MetadataRequireLeaderKey)
-	ctx = metadata.NewIncomingContext(context.WithoutCancel(s.Access.AsMember(ctx)), md)
+	ctx = metadata.NewIncomingContext(context.WithoutCancel(ctx), md)
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
 	defer cancel()
 	var err error
@@ -217,14 +218,19 @@ func (s *Service) leave(ctx context.Context, p *contender) {
 			err = nil
 		}
 	case p.made:
-		_, err = s.KV.Txn(ctx, &pb.TxnRequest{
-			Compare: []*pb.Compare{createdAt(p.key, p.rev)},
-			Success: []*pb.RequestOp{deleteOp(p.key)},
-		})
+		err = s.deleteIf(ctx, p.key, createdAt(p.key, p.rev))
+	}
+	if p.made && denied(err) {
+		err = s.deleteIf(s.Access.AsMember(ctx), p.key, createdAt(p.key, p.rev), attachedTo(p.key, p.lease))
 	}
 	if err != nil {
 		s.Logger.Warn("cannot remove the key of a cancelled waiter; it expires with its lease", "lease", p.lease, "err", err)
 	}
+}
+
+func (s *Service) deleteIf(ctx context.Context, key []byte, conditions ...*pb.Compare) error {
+	_, err := s.KV.Txn(ctx, &pb.TxnRequest{Compare: conditions, Success: []*pb.RequestOp{deleteOp(key)}})
+	return err
 }
 
 func (s *Service) txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
@@ -264,6 +270,13 @@ func createdAt(key []byte, rev int64) *pb.Compare {
 	}
 }
 
+func attachedTo(key []byte, lease int64) *pb.Compare {
+	return &pb.Compare{
+		Key: key, Target: pb.Compare_LEASE, Result: pb.Compare_EQUAL,
+		TargetUnion: &pb.Compare_Lease{Lease: lease},
+	}
+}
+
 func putOp(r *pb.PutRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: r}}
 }
@@ -278,10 +291,14 @@ func deleteOp(key []byte) *pb.RequestOp {
 
 // Refusal is the error of a call of these services that is refused, for want of rights, before they are asked.
 func Refusal(err error) error {
-	switch status.Code(err) {
-	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument:
+	if denied(err) {
 		return plain(err)
-	default:
-		return err
 	}
+	return err
+}
+
+// denied reports whether err has a code with which etcd refuses a login or a permission.
+func denied(err error) bool {
+	code := status.Code(err)
+	return code == codes.PermissionDenied || code == codes.Unauthenticated || code == codes.InvalidArgument
 }
