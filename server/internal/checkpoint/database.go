@@ -3,33 +3,41 @@ package checkpoint
 import (
 	"errors"
 	"os"
+	"sync/atomic"
 
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
-// database is a bbolt database whose lock ends with Close.
+// database is a bbolt database whose lock ends with Close. Its transactions are in transaction.go.
 type database struct {
 	*bolt.DB
 	locked *os.File // owned by bbolt
 	mapped int64    // the least size of the mapping
+
+	committed atomic.Int64 // the id of the last transaction that is known to be in the file
+	stuck     atomic.Bool  // bbolt has panicked with a lock held
 }
 
 // openDB opens a database and calls prepare, under guard. After an error the database is closed.
-func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (*database, error) {
+func openDB(path string, o *bolt.Options, prepare func(*database) error) (*database, error) {
 	db := &database{mapped: int64(o.InitialMmapSize)}
 	withFile := *o
 	withFile.OpenFile = db.openFile
+	withFile.Logger = newCommitAborter()
 	err := guard(func() (err error) {
 		if db.DB, err = bolt.Open(path, fileMode, &withFile); err != nil {
 			return openError(err)
 		}
 		allowReadAhead(db.DB, db.mapped)
-		return prepare(db.DB)
+		return prepare(db)
 	})
-	if err != nil && db.DB != nil {
+	switch {
+	case err != nil && db.DB != nil:
 		err = errors.Join(err, db.Close())
+	case panicked(err):
+		err = errors.Join(err, disk.CloseLocked(db.locked))
 	}
 	return db, err
 }
@@ -45,6 +53,9 @@ func (db *database) openFile(name string, flag int, mode os.FileMode) (*os.File,
 
 // Close releases the lock and closes the database. bbolt itself unlocks only a writable one; see [disk.Unlock].
 func (db *database) Close() error {
+	if db.stuck.Load() { // bbolt's Close would wait forever, so the mapping stays
+		return disk.CloseLocked(db.locked)
+	}
 	var err error
 	if db.IsReadOnly() {
 		err = disk.Unlock(db.locked)

@@ -66,7 +66,16 @@
 //
 // Any error of Save is final and the process has to end (R26): after a failed sync the page cache may show a
 // transaction that the disk does not have. A file that is damaged, foreign or in use gives one error that says so and
-// wraps [ErrDamaged], [ErrForeign] or [ErrInUse]. bbolt panics on damaged pages, and reading a mapped page that the
-// disk cannot deliver is a fault; both become errors here. Corruption that a read finds in an open file is recorded: see
+// wraps [ErrDamaged], [ErrForeign] or [ErrInUse]. Corruption that a read finds in an open file is recorded: see
 // [Store.Damage].
+//
+// bbolt trusts its pages, and a file may be damaged while it is open. Three rules keep that from ending the process:
+//
+//  1. All pages are checked before bbolt opens a file for writing (pages.go).
+//  2. Every transaction runs under guard, which makes errors of panics, and of faults on pages that the disk cannot deliver.
+//  3. A failed transaction is rolled back without reading a page, and leaves no lock that Close waits for (transaction.go).
+//
+// The limit is damage to an open file that bbolt follows without a panic. In a page whose id and kind are intact, a wrong
+// length can exhaust the memory, and a wrong child can form a cycle. The loss of both meta pages blocks the transactions that
+// are running at that moment. Preventing these would take a second implementation of bbolt's tree, run before each access.
 package checkpoint

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math"
 
-	bolt "go.etcd.io/bbolt"
-
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -48,7 +46,7 @@ func (s *Source) Import(path string, c ImportConfig) (Imported, error) {
 		p.compact = p.revision
 	}
 	m := &importer{pos: p, leases: s.leases, dangling: make(map[string]state.Revision)}
-	if err := build(path, func(db *bolt.DB) error { return m.run(db, s, c) }); err != nil {
+	if err := build(path, func(db *database) error { return m.run(db, s, c) }); err != nil {
 		return Imported{}, fmt.Errorf("import %s: %w", s.path, err)
 	}
 	return Imported{Revision: p.revision, Compact: p.compact, Detached: len(m.dangling)}, nil
@@ -56,7 +54,7 @@ func (s *Source) Import(path string, c ImportConfig) (Imported, error) {
 
 // importer writes rows in transactions of a bounded size.
 type importer struct {
-	db       *bolt.DB
+	db       *database
 	writer   writer
 	arena    arena
 	pos      position
@@ -66,13 +64,13 @@ type importer struct {
 	bytes    int
 }
 
-func (m *importer) run(db *bolt.DB, s *Source, c ImportConfig) error {
+func (m *importer) run(db *database, s *Source, c ImportConfig) error {
 	m.db = db
 	if err := m.begin(); err != nil {
 		return err
 	}
 	w := &m.writer
-	defer func() { _ = w.tx.Rollback() }() // which does nothing after a commit
+	defer func() { _ = db.end(w.tx) }() // which does nothing after a commit
 	if w.initialize(c.Meta, c.Members); w.err != nil {
 		return w.err
 	}
@@ -90,7 +88,7 @@ func (m *importer) run(db *bolt.DB, s *Source, c ImportConfig) error {
 }
 
 func (m *importer) begin() error {
-	tx, err := m.db.Begin(true)
+	tx, err := m.db.begin(true)
 	if err != nil {
 		return err
 	}

@@ -37,9 +37,12 @@ func (s *Store) Install(temp string) error {
 		return doing(err)
 	}
 	s.at("received")
+	if err := verifyPages(temp); err != nil { // time has passed since CheckReceived
+		return doing(err)
+	}
 	var v verified
-	db, err := openDB(temp, s.options, func(db *bolt.DB) error { // it stays open through the rename
-		return db.Update(func(tx *bolt.Tx) (err error) {
+	db, err := openDB(temp, s.options, func(db *database) error { // it stays open through the rename
+		return db.update(func(tx *bolt.Tx) (err error) {
 			v, err = adoptReceived(tx, s.Meta())
 			return err
 		})

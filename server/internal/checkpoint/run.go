@@ -125,7 +125,7 @@ func (w *writer) dissolve(keys table, cursor *bolt.Cursor, k, row []byte, remove
 		rev, _, err := parseRevision(k)
 		gone := false
 		if removed, gone = passOver(removed, rev); gone || err != nil {
-			return err
+			return damaged(err)
 		}
 		return keys.insert(k, row)
 	}))

@@ -56,26 +56,24 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 		return s.failed
 	}
 	s.spillSnapshots()
-	db, p := s.file.db.DB, s.pos
+	db, p := s.file.db, s.pos
 	var size int64
-	err := guard(func() error {
-		defer s.arena.reset()
-		return db.Update(func(tx *bolt.Tx) error {
-			w := writer{tx: tx, pos: &p, arena: &s.arena, runs: s.runs, noRuns: s.unpacking > 0}
-			write(&w)
-			if conf != nil {
-				w.conf(conf)
-			}
-			w.finish()
-			size = tx.Size()
-			return w.err
-		})
+	err := db.update(func(tx *bolt.Tx) error {
+		w := writer{tx: tx, pos: &p, arena: &s.arena, runs: s.runs, noRuns: s.unpacking > 0}
+		write(&w)
+		if conf != nil {
+			w.conf(conf)
+		}
+		w.finish()
+		size = tx.Size()
+		return w.err
 	})
+	s.arena.reset()
 	if err != nil {
 		s.failed = fmt.Errorf("save checkpoint %s after index %d: %w", s.path, s.pos.index, err)
 		return s.failed
 	}
-	unmap(db, size)
+	unmap(db.DB, size)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pos = p

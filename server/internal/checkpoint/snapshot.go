@@ -69,9 +69,9 @@ func (s *Store) beginSnapshot() (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	tx, err := f.db.Begin(false)
+	tx, err := f.db.begin(false)
 	if err != nil {
-		return nil, errors.Join(err, s.release(f))
+		return nil, errors.Join(s.noteDamage(f, err), s.release(f))
 	}
 	snapshot := &Snapshot{store: s, file: f, tx: tx, size: tx.Size(), meta: s.meta, writtenBefore: f.db.written()}
 	head := headWriter(make([]byte, 0, 2*f.db.Info().PageSize))
@@ -165,7 +165,7 @@ func (s *Snapshot) release() (err error) {
 		s.store.mu.Lock()
 		s.file.snapshots = slices.DeleteFunc(s.file.snapshots, func(other *Snapshot) bool { return other == s })
 		s.store.mu.Unlock()
-		err = errors.Join(err, s.tx.Rollback(), s.store.release(s.file))
+		err = errors.Join(err, s.file.db.end(s.tx), s.store.release(s.file))
 	}
 	s.tx, s.pages, s.temp = nil, nil, ""
 	return err

@@ -82,8 +82,8 @@ type file struct {
 func Create(path string, m Meta, members []state.Member) error {
 	empty := state.New(state.Config{})
 	p := position{index: m.Index, term: m.Term, revision: empty.Revision(), compact: empty.CompactRevision()}
-	return build(path, func(db *bolt.DB) error {
-		return db.Update(func(tx *bolt.Tx) error {
+	return build(path, func(db *database) error {
+		return db.update(func(tx *bolt.Tx) error {
 			w := writer{tx: tx, pos: &p}
 			w.initialize(m, members)
 			w.finish()
@@ -93,7 +93,7 @@ func Create(path string, m Meta, members []state.Member) error {
 }
 
 // build makes a new file, which fill writes to.
-func build(path string, fill func(*bolt.DB) error) error {
+func build(path string, fill func(*database) error) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s: %w", path, cmp.Or(err, fs.ErrExist))
 	}
@@ -132,9 +132,10 @@ func openWith(path string, o *bolt.Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
-	db, err := openDB(path, o, func(db *bolt.DB) error {
+	db, err := openDB(path, o, func(db *database) error {
 		// Another process may have had it between the two.
-		return db.View(func(tx *bolt.Tx) error {
+		return db.view(func(tx *bolt.Tx) error {
+			db.committed.Store(int64(tx.ID()))
 			again, err := readRows(tx)
 			if err == nil && again.position != v.position {
 				err = fmt.Errorf("modified while it was verified: %w", ErrInUse)
@@ -280,9 +281,7 @@ func (s *Store) viewAll(fn func(pass) error) error {
 	if err != nil {
 		return err
 	}
-	err = guard(func() error {
-		return f.db.View(func(tx *bolt.Tx) error { return fn(pass{Tx: tx, file: f.db.locked}) })
-	})
+	err = f.db.view(func(tx *bolt.Tx) error { return fn(pass{Tx: tx, file: f.db.locked}) })
 	return errors.Join(s.noteDamage(f, err), s.release(f))
 }
 

@@ -32,7 +32,7 @@ func verify(path string) (verified, error) {
 		return verified{}, err
 	}
 	// bbolt's lock, shared, without having bbolt look at any page but the meta pages.
-	lock, err := openDB(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout}, func(*bolt.DB) error { return nil })
+	lock, err := openDB(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout}, func(*database) error { return nil })
 	if err != nil {
 		return verified{}, err
 	}
@@ -41,6 +41,21 @@ func verify(path string) (verified, error) {
 	}
 	v, err := verifyFile(f)
 	return v, errors.Join(err, lock.Close())
+}
+
+// verifyPages checks as much of a file as bbolt needs to open it for writing: its pages, but not what the rows say.
+func verifyPages(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	l, err := inspect(f)
+	if err != nil {
+		return err
+	}
+	_, err = walk(f, l, nil, func(_, _, _ []byte) error { return nil })
+	return err
 }
 
 // inspect looks at the meta pages before bbolt does, which makes a new database of an empty file, maps a truncated one
@@ -201,7 +216,11 @@ func describe(identityRow, stateRow, confRow []byte) (v verified, err error) {
 func guard(fn func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
-		if r := recover(); r != nil {
+		switch r := recover().(type) {
+		case nil:
+		case abortedCommit:
+			err = r.err
+		default:
 			err = &panicError{error: fmt.Errorf("%w: %v", ErrDamaged, r), stack: debug.Stack()}
 		}
 	}()
@@ -215,6 +234,11 @@ type panicError struct {
 }
 
 func (e *panicError) Unwrap() error { return e.error }
+
+func panicked(err error) bool {
+	_, ok := errors.AsType[*panicError](err)
+	return ok
+}
 
 // PanicStack returns the stack of the panic that has caused err, for the log. The attribute is empty, and so not logged,
 // for any other error.
