@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,7 +16,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 )
@@ -33,10 +31,9 @@ const shopKeyBytes = int64(len("shop/a/1") + 256)
 
 // aroundQuotas returns the last release that knows no quotas, and the current build.
 func aroundQuotas(t *testing.T) (released, current program) {
-	i := slices.IndexFunc(release.Earlier, func(r release.Release) bool { return r.Version == "0.4.0" })
 	path, err := harness.Build(t.Context(), harness.ToolLatchkey)
 	require.NoError(t, err)
-	return buildRelease(t, release.Earlier[i]), program(path)
+	return buildRelease(t, earlierRelease(t, "0.4.0")), program(path)
 }
 
 // clientOf returns a client of one member. The caller closes it.

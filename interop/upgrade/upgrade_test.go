@@ -31,6 +31,14 @@ func releases() []release.Release {
 	return slices.Clone(testrun.Size(release.Earlier[len(release.Earlier)-1:], release.Earlier))
 }
 
+// earlierRelease returns the release of a version, for a test of something that later releases do differently.
+func earlierRelease(t *testing.T, version string) release.Release {
+	t.Helper()
+	i := slices.IndexFunc(release.Earlier, func(r release.Release) bool { return r.Version == version })
+	require.NotEqual(t, -1, i, "%s is not an earlier release", version)
+	return release.Earlier[i]
+}
+
 // eachRelease runs a test for each of the releases, together with the current build.
 func eachRelease(t *testing.T, test func(t *testing.T, r release.Release, released, current program)) {
 	current, err := harness.Build(t.Context(), harness.ToolLatchkey)

@@ -22,13 +22,13 @@ type fleetTask struct {
 	N      int
 }
 
-// A member of the last release takes over a cursor that lists far more handled messages than its own window holds. It
-// commits the unfinished messages among them, and no other again.
-func TestLastReleaseTakesOverALongCursor(t *testing.T) {
+// A member of 0.4.0, the last release with a window of 256 messages, takes over a cursor that lists far more handled
+// ones. It commits the unfinished messages among them, and no other again.
+func TestReleaseWithASmallWindowTakesOverALongCursor(t *testing.T) {
 	t.Parallel()
 	const messages, postponedEvery = 4200, 1400
-	last := release.Earlier[len(release.Earlier)-1]
-	f := newMixedFleet(t, []release.Release{last})
+	old := earlierRelease(t, "0.4.0")
+	f := newMixedFleet(t, []release.Release{old})
 	ctx := interoptest.Context(t)
 	topic, err := pubsub.Open[fleetTask](ctx, f.client, "mixed", pubsub.WithPartitions(6), pubsub.MaxAge(time.Hour))
 	require.NoError(t, err)
@@ -61,7 +61,7 @@ func TestLastReleaseTakesOverALongCursor(t *testing.T) {
 
 	_, err = queue.Open[fleetTask](ctx, f.client, "mixed", queue.WithShards(6), queue.WithPriorities(2)) // for awaitEmpty
 	require.NoError(t, err)
-	require.NoError(t, f.start(last.Version).stdin.Close())
+	require.NoError(t, f.start(old.Version).stdin.Close())
 	f.awaitEmpty()
 	done, err := f.client.Get(interoptest.Context(t), "done/long/", client.Prefix())
 	require.NoError(t, err)

@@ -11,6 +11,8 @@ var releasedLinks = map[string][]string{
 	"docs/containers.md": {
 		"replace-a-member-with-compose", "grow-with-compose", "shrink-with-compose", "restore-with-compose",
 		"replace-a-member-on-kubernetes", "grow-on-kubernetes", "shrink-on-kubernetes", "restore-on-kubernetes",
+		// Since 0.5.0.
+		"use-tls-on-kubernetes", "change-settings-or-upgrade-on-kubernetes",
 	},
 	// The console's findings and the alert rules, since 0.4.0.
 	"docs/runbook.md": {
@@ -36,7 +38,13 @@ var releasedLinks = map[string][]string{
 		"store-full",
 		"work-dropped",
 		"work-stalled",
+		// Since 0.5.0.
+		"learner-not-promoted",
+		"partition-blocked",
+		"prefix-full",
 	},
+	// The packages' documentation, since 0.5.0.
+	"docs/recipes/README.md": {"core-and-extras"},
 }
 
 func TestReleasedLinksResolve(t *testing.T) {
