@@ -60,11 +60,13 @@ func TestSkipPatternNamesWholeCases(t *testing.T) {
 
 func TestProductIsThisTreeAndHelpersAreTheRelease(t *testing.T) {
 	for imported, want := range map[string]string{
-		"recipes/lock":         "recipes/lock",
-		"server/servertest":    "server/servertest",
-		"internal/cli/cmdutil": "cmd/internal/cli/cmdutil",
-		"client/clienttest":    "client/clienttest",
-		"internal/conformance": overlayDir + "/private/conformance",
+		"recipes/lock":            "recipes/lock",
+		"server/servertest":       "server/servertest",
+		"internal/cli/cmdutil":    "cmd/internal/cli/cmdutil",
+		"client/clienttest":       "client/clienttest",
+		"internal/testing/bubble": "internal/testing/bubble",
+		"internal/testing/memnet": "internal/testing/memnet",
+		"internal/conformance":    overlayDir + "/private/conformance",
 	} {
 		require.Equal(t, want, resolve(imported))
 	}

@@ -135,6 +135,8 @@ func resolve(dir string) string {
 		return commandPart.ReplaceAllString(dir, "cmd/$1")
 	case dir == "internal/release": // has the version that the command prints
 		return dir
+	case dir == "internal/testing/bubble", dir == "internal/testing/memnet": // have state that this tree's servertest uses
+		return dir
 	case isInternal(dir):
 		return relocate(dir)
 	}
