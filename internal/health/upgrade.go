@@ -24,9 +24,16 @@ func unfinishedUpgrade(statuses []client.Status) string {
 		slices.Sort(running)
 		return fmt.Sprintf("the members run the releases %s; latchkey version --cluster shows which", strings.Join(running, " and "))
 	}
-	if slices.Contains(running, release.Current.Version) && clusterVersion < release.Current.ClusterVersion {
+	if slices.ContainsFunc(running, supportsLatestClusterVersion) && clusterVersion < release.Current.ClusterVersion {
 		return fmt.Sprintf("the cluster version is %d; it rises to %d when all members run %s without --max-cluster-version",
-			clusterVersion, release.Current.ClusterVersion, release.Current.Version)
+			clusterVersion, release.Current.ClusterVersion, running[0])
 	}
 	return ""
+}
+
+// supportsLatestClusterVersion reports whether a release has the same highest cluster version as this one.
+func supportsLatestClusterVersion(version string) bool {
+	return version == release.Current.Version || slices.ContainsFunc(release.Earlier, func(r release.Release) bool {
+		return r.Version == version && r.ClusterVersion == release.Current.ClusterVersion
+	})
 }

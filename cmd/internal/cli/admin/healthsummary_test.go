@@ -49,4 +49,5 @@ func TestSummaryNamesAnUnfinishedUpgrade(t *testing.T) {
 	require.Empty(t, upgrade(current.ClusterVersion, current.Version, current.Version+"+29655fe00000"))
 	require.Contains(t, upgrade(3, current.Version, "0.3.0"), "0.3.0 and "+current.Version)
 	require.Contains(t, upgrade(3, current.Version, current.Version), "--max-cluster-version")
+	require.Contains(t, upgrade(4, "0.5.0", "0.5.0"), "run 0.5.0 without --max-cluster-version")
 }
