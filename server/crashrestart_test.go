@@ -22,7 +22,7 @@ import (
 func ledByFirst(t *testing.T, voters int) *servertest.Cluster {
 	t.Helper()
 	c := servertest.New(t, voters, servertest.WithConfig(loose))
-	time.Sleep(time.Second) // no later entry, such as the cluster version, is to store the commit index
+	server.Elapse(t, time.Second) // no later entry, such as the cluster version, is to store the commit index
 	_, err := dial(t, c.Endpoints()[c.Leader()]).MoveLeader(testContext(t), &pb.MoveLeaderRequest{TargetID: c.Member(0).ID()})
 	require.NoError(t, err)
 	return c
@@ -124,7 +124,7 @@ func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
 				asked := dial(t, c.Endpoints()[tc.asked])
 				began := time.Now()
 				for _, i := range tc.late {
-					server.PauseApplier(c.Member(i), pause)
+					server.PauseApplier(c.Member(i), time.After(pause))
 				}
 				require.NoError(t, tc.change(ctx, asked, c.Member(last).ID()))
 				require.WithinDuration(t, began.Add(tc.wait), time.Now(), pause/5)

@@ -60,9 +60,9 @@ func Probe(ctx context.Context, public *Server) error {
 // DuringApply runs f while the store is locked, as by a long apply.
 func DuringApply(s *Server, f func()) { s.control.(*server).store.With(func(*state.Machine) { f() }) }
 
-// PauseApplier keeps a member from applying entries for a while.
-func PauseApplier(s *Server, d time.Duration) {
-	s.control.(*server).node.BetweenBatches(func() { time.Sleep(d) })
+// PauseApplier keeps a member from applying entries until resume delivers.
+func PauseApplier(s *Server, resume <-chan time.Time) {
+	s.control.(*server).node.BetweenBatches(func() { <-resume })
 }
 
 // DuringLoad has a member call f before it opens its WAL.
