@@ -29,7 +29,8 @@ func (a *appender) write(b wal.Batch, sync bool) error {
 	a.times.began.Store(int64(began) + 1)
 	err := a.cfg.WAL.Append(b, sync)
 	a.times.began.Store(0)
-	if sync {
+	wrote := len(b.Entries) > 0 || b.HardState != nil || b.Reset != nil
+	if sync && wrote { // otherwise the WAL may have had nothing to sync, and the time says nothing about the disk
 		took := a.elapsed() - began
 		a.times.lastSync.Store(int64(took))
 		a.cfg.Hooks.SyncTook(took.Seconds())

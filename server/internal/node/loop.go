@@ -212,6 +212,7 @@ func (l *loop) onTick(r *replica.Replica) {
 		l.flushTimer.cancel() // a tick flushes
 		l.leadership.advance(l.tick)
 	}
+	l.prolongTransfers(now)
 	l.tickTimer.start(l.lastTick.Add(l.tick).Sub(now))
 }
 

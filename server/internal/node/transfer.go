@@ -102,6 +102,19 @@ func (l *loop) advanceTransfers() {
 	})
 }
 
+// transferSyncs is how many syncs a successor may need before it asks for votes: the one under way, one for the last
+// entries, one for its term, and one to spare.
+const transferSyncs = 4
+
+// prolongTransfers repeats at once an attempt that raft has just given up, if the successor may still be syncing. A proposal
+// that passed between the two would make it lose its election. This member's last sync is the estimate for the successor's.
+func (l *loop) prolongTransfers(now time.Time) {
+	needed := transferSyncs * time.Duration(l.appender.times.lastSync.Load())
+	if slices.ContainsFunc(l.transfers, func(t *transfer) bool { return now.Sub(t.began) < needed }) {
+		l.advanceTransfers()
+	}
+}
+
 // toAnyVoter starts the next attempt when raft has given up the last one, or its target is gone. It fails when no
 // member is left that could take over. A member that has stepped down stays for the election, which may need its vote.
 func (t *transfer) toAnyVoter(r *replica.Replica, st replica.Status, connected func(id uint64) bool) error {
