@@ -169,8 +169,8 @@ func knownAs(mine []string, views []identity.View, hosts *hostMatcher) []string 
 // joiner returns the seed for a decision to join.
 func joiner(d identity.Decision) datadir.Seed {
 	// The joiner may become the leader that founds a restored cluster. No view says whether the restore asked for a higher
-	// revision, and raising it is safe.
-	advance := d.Cluster.Blank() && d.Cluster.HasKeys
+	// revision, and another joiner's does not even show the restore. A cluster that was not restored ignores the record.
+	advance := d.Cluster.Blank()
 	return datadir.Seed{
 		Joining: true, Members: d.Cluster.Members, Identity: wal.Identity{ClusterID: d.Cluster.ClusterID, MemberID: d.As.ID},
 		Record: identity.Record{ID: d.Cluster.ID, Former: d.Cluster.Former, Advance: advance},

@@ -13,5 +13,5 @@ func TestJoinerOfAnUnfoundedRestoreRaisesTheRevision(t *testing.T) {
 	advances := func(v identity.View) bool { return joiner(identity.Decision{Cluster: v}).Record.Advance }
 	require.True(t, advances(identity.View{HasKeys: true}))
 	require.False(t, advances(identity.View{HasKeys: true, ID: 7}), "founded")
-	require.False(t, advances(identity.View{}), "not restored")
+	require.True(t, advances(identity.View{}), "the view of another joiner")
 }
