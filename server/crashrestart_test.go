@@ -109,7 +109,7 @@ func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
 		"two of three are late":      {voters: 4, change: remove, late: []int{1, 2}, wait: pause},
 		"one of three is late":       {voters: 4, change: remove, late: []int{1}, wait: 250 * time.Millisecond},
 		"none is late":               {voters: 4, change: remove},
-		"the quorum stays the same":  {voters: 3, change: remove, late: []int{1}},
+		"the quorum stays the same":  {voters: 3, change: remove, late: []int{1}, wait: 250 * time.Millisecond},
 		"a third voter is promoted":  {voters: 2, learners: 1, change: promote, late: []int{1, 2}, wait: pause},
 		"a third voter is added":     {voters: 2, change: add, late: []int{1}, wait: pause},
 		"the second voter is not up": {voters: 1, change: add},

@@ -14,7 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// lateVoterWait is how long a change that a majority has confirmed waits for the other voters. A member that removes itself
+// lateVoterWait is how long a change waits for voters whose confirmation it does not need. A member that removes itself
 // must respond within removalGrace.
 const lateVoterWait = removalGrace / 4
 
@@ -56,6 +56,10 @@ func (c *Cluster) awaitStored(ctx context.Context, change voterChange, members [
 		}
 	}
 	if voting%2 == 0 {
+		// The caller's next step may be a transfer or another change, which a voter refuses until it has applied this one.
+		brief, cancel := context.WithTimeout(ctx, lateVoterWait)
+		defer cancel()
+		c.majorityApplied(brief, change, urls)
 		return members, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, api.ErrTimeout)
