@@ -65,7 +65,10 @@ func lockDataDir(l layout) (*dirLock, error) {
 func (l layout) syncFound(files disk.FS) error {
 	// The parent is not the member's: above a mount point, it may be on a file system that cannot sync.
 	_ = files.SyncDir(filepath.Join(l.root, ".."))
-	results := []error{syncFile(files, l.db())}
+	var results []error
+	if info, err := os.Stat(l.db()); err == nil && info.Mode().IsRegular() {
+		results = append(results, syncFile(files, l.db()))
+	}
 	for _, dir := range []string{l.snap(), l.member(), l.root} {
 		results = append(results, files.SyncDir(dir))
 	}
