@@ -3,6 +3,7 @@ package server_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -367,4 +368,31 @@ func TestUserRenewsDuringLongApply(t *testing.T) {
 			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
 		}
 	})
+}
+
+// A member that has not yet applied an acknowledged AuthEnable serves no administration without a login.
+func TestAdministrationWaitsForAuthEnable(t *testing.T) {
+	t.Parallel()
+	for name, call := range map[string]func(context.Context, api) error{
+		"unary": func(ctx context.Context, m api) error {
+			_, err := m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: 1})
+			return err
+		},
+		"stream": func(ctx context.Context, m api) error {
+			snapshot, err := m.Snapshot(ctx, &pb.SnapshotRequest{})
+			if err == nil {
+				_, err = snapshot.Recv()
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := servertest.Three(t, servertest.WithConfig(cheap))
+				server.PauseApplier(c.Member(1), time.After(500*time.Millisecond))
+				s := secure(t, c)
+				require.ErrorIs(t, call(s.ctx, s.members[1]), rpctypes.ErrGRPCUserEmpty)
+			})
+		})
+	}
 }

@@ -20,6 +20,8 @@ type AuthBackend interface {
 	Auth() *state.Auth
 	// Confirm returns once this member has applied all that was committed before the call.
 	Confirm(ctx context.Context) error
+	// HasLeader reports whether this member knows a leader now.
+	HasLeader() bool
 	// AuthChanged returns a channel that is closed when users or roles change after the call.
 	AuthChanged() <-chan struct{}
 	state.Leases
@@ -65,6 +67,22 @@ func (g *Guard) check(a *state.Auth, id auth.Identity, row auth.Row, m proto.Mes
 // quorumPatience is how long administration that works without a quorum waits for one.
 const quorumPatience = time.Second
 
+// tryCatchUp waits for at most quorumPatience until this member has applied all that is committed.
+func (g *Guard) tryCatchUp(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
+	defer cancel()
+	_ = g.backend.Confirm(ctx) // without a quorum, what this member knows decides
+}
+
+// enabledFor is enabled for a request, which may be nil. The member catches up before administration, because another one
+// may have just acknowledged that users are needed.
+func (g *Guard) enabledFor(ctx context.Context, row auth.Row, m proto.Message) bool {
+	if !g.enabled() && m != nil && row.Administers(m) && g.backend.HasLeader() {
+		g.tryCatchUp(ctx)
+	}
+	return g.enabled()
+}
+
 // admit returns who makes the request, or why it is refused. The member catches up with the cluster before it refuses a
 // request, and before it admits administration: most of that is not checked again in the log.
 func (g *Guard) admit(ctx context.Context, row auth.Row, m proto.Message) (auth.Identity, error) {
@@ -73,9 +91,7 @@ func (g *Guard) admit(ctx context.Context, row auth.Row, m proto.Message) (auth.
 	case err == nil && !row.Administers(m):
 		return id, nil
 	case err == nil && row.WithoutQuorum:
-		limited, cancel := context.WithTimeout(ctx, quorumPatience)
-		defer cancel()
-		_ = g.backend.Confirm(limited) // without a quorum, what this member knows decides
+		g.tryCatchUp(ctx)
 	default:
 		if err := g.backend.Confirm(ctx); err != nil {
 			return id, err
@@ -183,12 +199,11 @@ func (g *Guard) readAs(id auth.Identity, a *state.Auth, m proto.Message) error {
 
 // Unary is the interceptor of unary methods.
 func (g *Guard) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if !g.enabled() {
-		return handler(ctx, req)
-	}
 	row, ok := auth.RowOf(info.FullMethod)
 	m, isMessage := req.(proto.Message)
 	switch {
+	case !g.enabledFor(ctx, row, m):
+		return handler(ctx, req)
 	case !ok || !isMessage:
 		return nil, wireError(state.ErrPermissionDenied)
 	case row.Open:

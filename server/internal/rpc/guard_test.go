@@ -26,6 +26,8 @@ type behind struct {
 	committed    []state.Command // and applied by Confirm
 }
 
+func (b *behind) HasLeader() bool { return true }
+
 func (b *behind) Confirm(context.Context) error {
 	for _, c := range b.committed {
 		b.apply(c)

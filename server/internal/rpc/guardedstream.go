@@ -64,10 +64,13 @@ func (s *guardedStream) Context() context.Context { return s.ctx }
 
 // RecvMsg implements grpc.ServerStream.
 func (s *guardedStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil || !s.guard.enabled() {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
 	request, ok := m.(proto.Message)
+	if !s.guard.enabledFor(s.ctx, s.row, request) {
+		return nil
+	}
 	if !ok {
 		return wireError(state.ErrPermissionDenied)
 	}
