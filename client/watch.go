@@ -116,6 +116,9 @@ func newWatchRequest(key string, opts []WatchOption) watchRequest {
 // starts at a future revision (the client handles that case after a second ignored request). Call it again if no
 // notification arrives. The client also requests progress every 30 s.
 //
+// While the store is idle, the first notification of a watch from a past revision can take one more round trip for each
+// earlier request that the server has ignored.
+//
 // Some servers cannot report progress on request; see [Client.ProgressErr].
 func (c *Client) AskProgress() {
 	for _, mux := range c.core.watches {

@@ -11,10 +11,6 @@ package watchmux
 //   - An event of a watch settles those from before its creation, whose responses were ahead of it in the queue.
 //   - So does a response with a revision above that of the watch's confirmation, because it was made later.
 
-// repeatsMax limits the progress requests that are sent to make up for dropped ones. Beyond it the stream is replaced:
-// a new one has no unsettled requests.
-const repeatsMax = 128
-
 // creation says when a watch was created on the current stream.
 type creation struct {
 	requestsBefore int64 // progress requests that were sent before its create request
@@ -43,12 +39,11 @@ func (m *Mux[E]) advanceCoveredLocked(rev int64) {
 		}
 	}
 	for _, w := range m.stream.byID {
-		unsettled := w.creation.requestsBefore - p.settled
+		covered := p.settled >= w.creation.requestsBefore
 		switch {
-		case unsettled <= 0, rev < w.next: // in the second case the watch has all events up to rev already
+		case covered, rev < w.next: // in the second case the watch has all events up to rev already
 			w.progressed(rev)
 		case !w.spare:
-			p.exhausted = p.exhausted || unsettled > repeatsMax
 			m.ask = true
 			notify(m.wake)
 		}

@@ -18,9 +18,8 @@ type progressState struct {
 	overdue    bool   // the last request has had no response
 
 	// See coverage.go.
-	requests  int64 // how many were sent
-	settled   int64 // that many of the first requests will get no further response
-	exhausted bool  // a watch would need more than repeatsMax requests to advance
+	requests int64 // how many were sent
+	settled  int64 // that many of the first requests will get no further response
 }
 
 type lookupState uint8

@@ -98,7 +98,7 @@ func TestOvertakenProgressSkipsNoEventOfAPausedWatch(t *testing.T) {
 
 // One call of AskProgress is enough, although the store is idle and the server has dropped earlier requests.
 func TestProgressArrivesAfterDroppedRequests(t *testing.T) {
-	const dropped = 3
+	const dropped = 300
 	f := asked(t, dropped)
 	w := f.attach(9)
 	f.askProgress()
@@ -106,20 +106,5 @@ func TestProgressArrivesAfterDroppedRequests(t *testing.T) {
 		require.Equal(t, "progress", f.respond(progress(noWatchID, 9)))
 	}
 	require.Empty(t, f.respond(progress(noWatchID, 9)))
-	require.EqualValues(t, 10, w.next)
-}
-
-func TestManyDroppedRequestsReplaceTheStream(t *testing.T) {
-	f := asked(t, 1000)
-	w := f.attach(9)
-	f.askProgress()
-	require.NoError(t, f.dispatch(progress(noWatchID, 9)))
-	require.True(t, f.plan(0).replace)
-
-	f.resetLocked()
-	f.stream.progress = progressState{lookup: lookupDone, reliable: true}
-	f.sent()
-	require.Contains(t, f.respond(created(3, 9), created(4, 9)), "progress")
-	f.respond(progress(noWatchID, 9))
 	require.EqualValues(t, 10, w.next)
 }

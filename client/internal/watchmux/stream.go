@@ -136,7 +136,7 @@ func (m *Mux[E]) serve(ctx context.Context, member Member) error {
 	}()
 	for {
 		out := m.plan(m.cfg.Cluster.Seen())
-		if out.idle || out.replace {
+		if out.idle {
 			return nil
 		}
 		if out.proxied {
@@ -202,7 +202,6 @@ type plan struct {
 	checkVersion bool // start checkVersion
 	proxied      bool // the server has turned out to assign the ids
 	idle         bool // there is no watch and no spare
-	replace      bool // the watches need a new stream to get progress
 }
 
 // plan takes the requests that can be sent now. seen is the highest revision that is known to exist.
@@ -210,9 +209,6 @@ func (m *Mux[E]) plan(seen int64) plan {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := &m.stream
-	if s.progress.exhausted {
-		return plan{replace: true}
-	}
 	out := plan{proxied: s.ids == idsAssigned && s.progress.limitation == "", idle: len(m.all)+len(m.spares) == 0}
 	ask := false
 	if m.ask && s.ids == idsEchoed {
