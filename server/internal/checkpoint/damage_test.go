@@ -255,3 +255,15 @@ func TestCloseAfterAPanicWithALockHeld(t *testing.T) {
 	require.NoError(t, s.Close())
 	requireUnlocked(t, s.path)
 }
+
+func TestTruncationBesideAnOpenSnapshot(t *testing.T) {
+	s := open(t, image(t, damageSample(t)))
+	m := reload(t, s, 0)
+	snapshot, err := s.Snapshot()
+	require.NoError(t, err)
+	require.NoError(t, os.Truncate(s.path, 0))
+	overwrite(m, 1)
+	require.ErrorIs(t, s.Save(m.TakeChanges(), nil), ErrDamaged)
+	require.ErrorIs(t, snapshot.Close(), ErrDamaged)
+	require.NoError(t, s.Close())
+}

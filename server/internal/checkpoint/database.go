@@ -13,8 +13,9 @@ import (
 // database is a bbolt database whose lock ends with Close. Its transactions are in transaction.go.
 type database struct {
 	*bolt.DB
-	locked *os.File // owned by bbolt
-	mapped int64    // the least size of the mapping
+	locked    *os.File // owned by bbolt
+	mapped    int64    // the least size of the mapping
+	pageBytes int      // Info reads from the mapping, so it may be called only under guard
 
 	committed atomic.Int64 // the id of the last transaction that is known to be in the file
 	stuck     atomic.Bool  // bbolt has panicked with a lock held
@@ -30,6 +31,7 @@ func openDB(path string, o *bolt.Options, prepare func(*database) error) (*datab
 		if db.DB, err = bolt.Open(path, fileMode, &withFile); err != nil {
 			return openError(err)
 		}
+		db.pageBytes = db.Info().PageSize
 		allowReadAhead(db.DB, db.mapped)
 		return prepare(db)
 	})

@@ -76,6 +76,7 @@
 //  3. A failed transaction is rolled back without reading a page, and leaves no lock that Close waits for (transaction.go).
 //
 // The limit is damage to an open file that bbolt follows without a panic. In a page whose id and kind are intact, a wrong
-// length can exhaust the memory, and a wrong child can form a cycle. The loss of both meta pages blocks the transactions that
-// are running at that moment. Preventing these would take a second implementation of bbolt's tree, run before each access.
+// length can exhaust the memory, and a wrong child can form a cycle. Preventing that would take a second implementation of
+// bbolt's tree, run before each access. Also, if a meta page is cut off or neither is valid, bbolt panics with a lock held,
+// and the transactions that run at that moment may never end.
 package checkpoint

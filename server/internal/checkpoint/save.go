@@ -69,11 +69,16 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 		return w.err
 	})
 	s.arena.reset()
+	if err == nil {
+		err = guard(func() error {
+			unmap(db.DB, size)
+			return nil
+		})
+	}
 	if err != nil {
 		s.failed = fmt.Errorf("save checkpoint %s after index %d: %w", s.path, s.pos.index, err)
 		return s.failed
 	}
-	unmap(db.DB, size)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pos = p

@@ -74,7 +74,7 @@ func (s *Store) beginSnapshot() (*Snapshot, error) {
 		return nil, errors.Join(s.noteDamage(f, err), s.release(f))
 	}
 	snapshot := &Snapshot{store: s, file: f, tx: tx, size: tx.Size(), meta: s.meta, writtenBefore: f.db.written()}
-	head := headWriter(make([]byte, 0, 2*f.db.Info().PageSize))
+	head := headWriter(make([]byte, 0, 2*f.db.pageBytes))
 	if _, err := tx.WriteTo(&head); len(head) < cap(head) {
 		return nil, errors.Join(err, snapshot.Close())
 	}

@@ -32,7 +32,7 @@ func (s *Store) spillSnapshots() {
 	}
 	db := s.file.db
 	size, _ := s.Size()
-	freed := int64(db.Stats().PendingPageN) * int64(db.Info().PageSize)
+	freed := int64(db.Stats().PendingPageN) * int64(db.pageBytes)
 	// A compaction may free most of the file, but no more could have been reused than was written.
 	pinned := min(freed, db.written()-snapshots[0].writtenBefore)
 	switch {
