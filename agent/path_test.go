@@ -22,6 +22,10 @@ func TestChangedPathChangesNothing(t *testing.T) {
 		s.refused(errInvalid, "POST enqueue/a", "", pathHeader, "/v1/lock/a")
 		s.refused(errInvalid, "POST enqueue/a", "", pathHeader, "/v1/enqueue/a", pathHeader, "/v1/enqueue/b")
 		require.Contains(t, s.refused(errInvalid, "POST lock/a", "", pathHeader, "/v1/lock/%zz").Detail, "percent-encoded")
+		for _, query := range []string{"", "?group=h", "?group=g&group=g"} {
+			refusal := s.refused(errInvalid, "POST enqueue/a"+query, "", pathHeader, "/v1/enqueue/a?group=g")
+			require.Contains(t, refusal.Detail, "forward the query unchanged")
+		}
 		keys, err := c.c.Get(t.Context(), "", client.Prefix())
 		require.NoError(t, err)
 		require.Empty(t, keys.KVs)
@@ -45,6 +49,7 @@ func TestPathMayBeEncodedDifferently(t *testing.T) {
 		s := c.sidecar(Config{})
 		for sent, received := range map[string]string{
 			"%2Fa%2Fb": "/a/b", "%C3%A4": "%c3%a4", "b%2Bc": "b+c", "c+d": "c%2Bd", "dog": "%64og", "e%252F%3F%23": "e%252F%3f%23",
+			"f?wait=1s": "f?release=close&wait=%31s",
 		} {
 			s.do(200, "POST lock/"+received, "", pathHeader, "/v1/lock/"+sent)
 		}

@@ -173,11 +173,11 @@ export class Transport {
     for (const [param, values] of Object.entries(params)) {
       for (const value of [values ?? []].flat()) query.append(param, String(value));
     }
-    const path = `/v1/${route}/${encodeURIComponent(name)}`;
+    const path = `/v1/${route}/${encodeURIComponent(name)}?${query}`;
     const request = http.request({
       ...this.#options,
       method: route === "subscribe" ? "GET" : "POST",
-      path: `${this.#prefix}${path}?${query}`,
+      path: this.#prefix + path,
       headers: { ...this.#options.headers, ...headers, "latchkey-path": path }, // the agent refuses a path that a proxy changed
     });
     let connected = false;

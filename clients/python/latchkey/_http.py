@@ -47,10 +47,8 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = {}
 
     def path(self) -> str:
-        return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}"
-
-    def query(self) -> str:
-        return urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
+        query = urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
+        return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}?{query}"
 
 
 class Response:
@@ -92,7 +90,6 @@ class Transport:
 
     def __init__(self, url: str, token: str) -> None:
         self.url = url
-        self._token = token
         self._url = urllib.parse.urlsplit(url if "://" in url else "http://" + url)
         self._path = url.removeprefix("unix://") if self._url.scheme == "unix" else ""
         if not self._path and not (self._url.scheme == "http" and self._url.hostname):
@@ -108,7 +105,8 @@ class Transport:
 
     def __reduce__(self) -> tuple[type[Transport], tuple[str, str]]:
         """A copy has no connections. multiprocessing would pass their sockets to the other process."""
-        return Transport, (self.url, self._token)
+        token = self._headers.get("Authorization", "").removeprefix("Bearer ")
+        return Transport, (self.url, token)
 
     def open(self, request: Request, timeout: float | None, stopped: Callable[[], bool] = never) -> Response:
         """Returns a successful response, which the caller reads to its end or closes."""
@@ -119,7 +117,7 @@ class Transport:
             headers = {**self._headers, **request.headers, "Latchkey-Path": path}  # the agent refuses a path that a proxy changed
             connection.sock.settimeout(timeout)
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
-                connection.request(method, f"{self._prefix}{path}?{request.query()}", request.body, headers)
+                connection.request(method, self._prefix + path, request.body, headers)
             if stopped is not never:
                 _await_response(connection.sock, stopped)
             response = Response(connection, self._idle)

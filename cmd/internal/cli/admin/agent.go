@@ -112,8 +112,9 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 	handler := agent.New(c, flags.conf)
 	requests := &activity{handler: handler}
 	web := &http.Server{
-		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ErrorLog: httpguard.ErrorLog(c.Logger(), slog.LevelWarn), ConnContext: unread.ConnContext,
+		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 128 << 10, // the clients repeat the path in a header
+		ErrorLog:       httpguard.ErrorLog(c.Logger(), slog.LevelWarn), ConnContext: unread.ConnContext,
 	}
 	failed := make(chan error, 1)
 	var serving sync.WaitGroup
