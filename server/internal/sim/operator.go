@@ -30,6 +30,8 @@ type operator struct {
 	// the manual allows two clusters.
 	acked   *link
 	mayFork bool
+	// replaced says that `member replace` has reached a leader. Its host serves only once it is emptied and switched on.
+	replaced bool
 }
 
 // directory is a copy of a member's data directory.
@@ -40,8 +42,8 @@ type directory struct {
 	index uint64 // the last of its WAL
 }
 
-// runWithMistakes replaces the phases of a run. Crashes and partitions happen as in any other.
-func (s *sim) runWithMistakes() {
+// bootHosts starts the founders on empty volumes.
+func (s *sim) bootHosts() *operator {
 	op := &operator{s: s, copies: make(map[uint64]directory), entries: make(map[entryKey]*link)}
 	s.net, s.oracle = newNetwork(s), newOracle(s)
 	s.operator, s.observer = op, op
@@ -57,6 +59,12 @@ func (s *sim) runWithMistakes() {
 		h.wipe()
 		h.member.restart()
 	}
+	return op
+}
+
+// runWithMistakes replaces the phases of a run. Crashes and partitions happen as in any other.
+func (s *sim) runWithMistakes() {
+	op := s.bootHosts()
 	s.every(s.Partitions, s.partition)
 	s.every(s.Crashes, func() { s.crash(s.pick(), s.Outage) })
 	s.every(s.Growth, op.grow)

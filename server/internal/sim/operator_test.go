@@ -32,3 +32,36 @@ func TestMistakes(t *testing.T) {
 		require.GreaterOrEqual(t, got, sum.Runs/10, name)
 	}
 }
+
+// The operator stops after `member replace` has added the learner. The manual's recovery completes the replacement.
+func TestUnfinishedReplacement(t *testing.T) {
+	for name, c := range map[string]struct {
+		founders int
+		unused   bool
+	}{
+		"the volume is not emptied":             {founders: 3},
+		"the host is off":                       {founders: 3, unused: true},
+		"the host is off, beside a lone member": {founders: 1, unused: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			require.Nil(t, scripted(t, c.founders, func(s *sim) {
+				s.Keys = 1
+				s.Outage = ms(100)
+				op := s.bootHosts()
+				require.True(t, s.await(patience, op.allServe))
+				leader := op.readyLeader()
+				h := op.hosts[int(leader.id)%c.founders]
+				if c.unused {
+					h = op.hosts[c.founders]
+				}
+				step := op.replacement(h, leader.files.record.ID)
+				require.True(t, s.await(patience, func() bool { return step() || leader.memberAt(h).Learner }))
+				require.False(t, s.await(10*electionTimeout, op.allServe))
+
+				op.finish()
+				require.True(t, s.await(patience, op.allServe))
+				require.True(t, h.serves())
+			}))
+		})
+	}
+}

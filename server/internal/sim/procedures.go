@@ -129,6 +129,7 @@ func (op *operator) replacement(h *host, cluster identity.ID) (step func() bool)
 			return false
 		}
 		leader := op.s.nodes[i]
+		op.replaced = true
 		switch m := leader.memberAt(h); {
 		case m.ID == 0:
 			leader.change(state.KindMemberAdd, &state.MemberChange{ID: id, PeerURLs: h.peerURLs(), Learner: true, MaxLearners: operatorHosts}, 0)
@@ -160,7 +161,7 @@ func (op *operator) finish() {
 		h.unresolved = false
 		h.otherCA = false
 	}
-	if !slices.ContainsFunc(s.nodes, func(n *member) bool { return n.tampered }) && s.counts.Forces == 0 {
+	if !slices.ContainsFunc(s.nodes, func(n *member) bool { return n.tampered }) && s.counts.Forces == 0 && !op.replaced {
 		if !s.await(patience, op.allServe) {
 			s.violate("liveness", "without a mistake, not all members serve: %s", s.describe())
 		}

@@ -14,22 +14,32 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// scenario runs a script on three members that have elected a leader, without clients or random faults. The oracles apply.
-func scenario(t *testing.T, script func(s *sim, leader, follower *member)) {
-	t.Helper()
+// scripted runs a script on a cluster that is not booted yet, without clients or random faults. The oracles apply.
+func scripted(t *testing.T, founders int, script func(s *sim)) *Violation {
 	cryptotest.SetGlobalRandom(t, 1)
 	s := &sim{rng: newRand(1), Options: Options{
-		Members: 3, Network: Network{Delay: time.Millisecond},
+		Members: founders, Network: Network{Delay: time.Millisecond},
 		Tuning: Tuning{Sync: time.Millisecond, Checkpoints: ms(200), SaveTime: ms(5), SegmentBytes: 1 << 16, HistoryBytes: 1 << 12},
 	}}
 	defer s.close()
-	if v := caught(func() {
-		s.boot()
-		require.True(t, s.await(10*electionTimeout, s.agreed))
-		script(s, s.leader(), s.nodes[s.leader().id%3])
-	}); v != nil {
-		t.Fatal(v)
-	}
+	return caught(func() { script(s) })
+}
+
+// elect boots the cluster and waits for its leader.
+func elect(t *testing.T, s *sim) (leader, follower *member) {
+	t.Helper()
+	s.boot()
+	require.True(t, s.await(10*electionTimeout, s.agreed))
+	return s.leader(), s.nodes[int(s.leader().id)%s.Members]
+}
+
+// scenario runs a script on three members that have elected a leader.
+func scenario(t *testing.T, script func(s *sim, leader, follower *member)) {
+	t.Helper()
+	require.Nil(t, scripted(t, 3, func(s *sim) {
+		leader, follower := elect(t, s)
+		script(s, leader, follower)
+	}))
 }
 
 // commit proposes a command and waits until the member has applied it.
