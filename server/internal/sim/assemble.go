@@ -84,13 +84,25 @@ func (n *member) leaderChanged(term uint64) {
 	st := n.rep.Status()
 	if st.Role == replica.Leader && (n.role != replica.Leader || n.term != st.Term) {
 		n.s.observer.elected(n, st)
+		n.passed(Elected)
+	}
+	if st.Role == replica.Candidate && st.Term > max(n.term, n.ledger.term, n.ledger.last.term) {
+		n.s.countIf(n.campaign.term == st.Term, CampaignRepeated)
+		n.campaign = campaign{st.Term, n.epoch}
+		n.passed(Campaigned)
 	}
 	n.term, n.role, n.lead = st.Term, st.Role, st.Leader
 	n.lessor.Lead(term)
 }
 
-// apply applies an entry under the oracle's observation.
+// apply is the node's Apply.
 func (n *member) apply(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
+	n.checkApply(e, commands)
+	return n.applyObserved(m, e, commands)
+}
+
+// applyObserved applies an entry under the oracle's observation.
+func (n *member) applyObserved(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
 	if e.Index != n.index()+1 {
 		n.s.violate("log", "member %d applies entry %d after %d", n.id, e.Index, n.index())
 	}
@@ -102,9 +114,14 @@ func (n *member) apply(m *state.Machine, e *replica.Entry, commands []state.Comm
 	results := apply(m, e, commands)
 	n.s.observer.applied(n, *e)
 	if e.ConfChange != nil {
+		if e.Index > n.everApplied {
+			n.passed(ChangeApplied)
+		}
+		n.s.countIf(n.leads() && n.removedAt == e.Index, LeaderRemovedItself)
 		n.reconfigured = true
-		n.s.Mutant.changedMembers(results)
+		n.s.Mutant.changedMembers(n, e, results)
 	}
+	n.everApplied = max(n.everApplied, e.Index)
 	switch _, removed := slices.BinarySearch(m.RemovedMembers(), n.id); {
 	case !removed:
 	case n.s.operator != nil:

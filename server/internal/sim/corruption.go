@@ -24,7 +24,7 @@ type corruption struct {
 // is lost on more than a minority can not be had back.
 func (s *sim) corrupt() {
 	n := s.pick()
-	if !n.up || s.counts.Corruptions > 0 || s.removalUnheard() {
+	if !n.up || s.counts.Corruptions > 0 || !s.mayLose(n) {
 		return
 	}
 	s.crash(n, s.Outage)
@@ -51,18 +51,18 @@ func (s *sim) corrupt() {
 	}
 }
 
-// removalUnheard reports whether some member still counts on a voter that was removed. To that member one more that is lost
-// is the second, which may be its quorum (docs/internals/decisions.md).
-func (s *sim) removalUnheard() bool {
-	members := s.current()
-	return slices.ContainsFunc(members, func(n *member) bool {
-		if !n.up {
-			return false
-		}
-		voters, _ := n.mach.Voters()
-		return slices.ContainsFunc(voters, func(id uint64) bool { return !slices.Contains(members, s.nodes[id-1]) })
+// mayLose reports whether the others keep a quorum if a member is lost for good: two voters stay, and no voter would
+// restart with fewer.
+func (s *sim) mayLose(n *member) bool {
+	stays := func(v *member) bool { return v != n && !v.unwanted }
+	now := s.oracle.configuration()
+	return now.count(stays) >= 2 && !slices.ContainsFunc(now.voters, func(v *member) bool {
+		return !s.oracle.configurationAt(v.storedCommit()).majority(stays)
 	})
 }
+
+// damaged reports whether the member is lost, or may turn out to be.
+func (n *member) damaged() bool { return n.lost || n.corruption != nil }
 
 // flip changes one bit in a sector that was written, and returns in which byte. It leaves no sector of zeros behind: that
 // is what an unwritten one looks like.

@@ -8,7 +8,7 @@ import (
 
 // corrupted is a member that was killed with a log of several batches, and the one file of its log.
 func corrupted(t *testing.T) (n *member, file string, content []byte) {
-	s := &sim{Options: Draw(1), load: true, rng: newRand(1)}
+	s := &sim{Options: drawTimed(1), load: true, rng: newRand(1)}
 	s.Faults, s.Network = Faults{}, Network{Delay: s.Delay}
 	s.boot()
 	t.Cleanup(s.close)

@@ -1,6 +1,9 @@
 package sim
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Counts say how much happened in one run or, added up, in many.
 type Counts struct {
@@ -10,7 +13,7 @@ type Counts struct {
 	Reads, LocalReads, OldReads              int
 	Deferrals                                int // times that a leader sent while it kept messages back
 	Elections                                int
-	Checkpoints, Snapshots, Loads, LogResets int
+	Checkpoints, Snapshots, Loads            int
 	Compactions, Renewals, Expiries          int
 	Locks, LocksLost, GuardedWrites, Watched int
 	WatchesMoved, WatchesCompacted           int
@@ -18,6 +21,8 @@ type Counts struct {
 	CheckCounts
 	FaultCounts
 	MistakeCounts
+	StrikesAfter [transitions]int
+	Reached      [rareStates]int
 }
 
 // QuotaCounts say how much the quotas of prefixes were used.
@@ -28,12 +33,12 @@ type QuotaCounts struct {
 }
 
 // CheckCounts say how much the oracles have compared.
-type CheckCounts struct{ Digests, Histories, HistoryOps, Undecided int }
+type CheckCounts struct{ Claims, Digests, Histories, HistoryOps, Undecided int }
 
 // FaultCounts say how many faults there were.
 type FaultCounts struct {
 	Crashes, PowerCuts, LeaderKills, Restarts int
-	TornWrites, VoteCrashes, SyncFailures     int
+	TornWrites, SyncFailures                  int
 	Corruptions, CorruptionsRefused           int
 	Partitions, Isolations, Rivals            int
 	Pauses, Stalls, SlowDisks, Transfers      int
@@ -75,7 +80,7 @@ type countField struct {
 }
 
 func (c *Counts) fields() []countField {
-	return append([]countField{
+	return slices.Concat([]countField{
 		{"runs", &c.Runs},
 		{"events", &c.Events},
 		{"entries", &c.Entries},
@@ -91,7 +96,6 @@ func (c *Counts) fields() []countField {
 		{"crashes", &c.Crashes},
 		{"power cuts", &c.PowerCuts},
 		{"leader crashes during writes", &c.LeaderKills},
-		{"crashes after a vote", &c.VoteCrashes},
 		{"crashes during a log write", &c.TornWrites},
 		{"damaged logs", &c.Corruptions},
 		{"damaged logs refused", &c.CorruptionsRefused},
@@ -126,7 +130,6 @@ func (c *Counts) fields() []countField {
 		{"checkpoints", &c.Checkpoints},
 		{"snapshots installed", &c.Snapshots},
 		{"loads from the WAL", &c.Loads},
-		{"logs restarted at recovery", &c.LogResets},
 		{"compactions", &c.Compactions},
 		{"renewals", &c.Renewals},
 		{"lease expiries", &c.Expiries},
@@ -136,11 +139,23 @@ func (c *Counts) fields() []countField {
 		{"events watched", &c.Watched},
 		{"watches moved", &c.WatchesMoved},
 		{"watches compacted", &c.WatchesCompacted},
+		{"messages checked against the disk", &c.Claims},
 		{"digests compared", &c.Digests},
 		{"histories checked", &c.Histories},
 		{"history operations", &c.HistoryOps},
 		{"histories undecided", &c.Undecided},
-	}, c.quotaFields()...)
+	}, c.quotaFields(), c.coverageFields())
+}
+
+// coverageFields are the counts that no long run may leave at 0.
+func (c *Counts) coverageFields() (fields []countField) {
+	for t := range transitions {
+		fields = append(fields, countField{"strikes after " + transitionTable[t].name, &c.StrikesAfter[t]})
+	}
+	for r := range rareStates {
+		fields = append(fields, countField{r.String(), &c.Reached[r]})
+	}
+	return fields
 }
 
 func (c *QuotaCounts) quotaFields() []countField {

@@ -1,5 +1,5 @@
-// Package sim runs whole clusters on one event queue and in virtual time, to find what goes wrong in none but the rarest
-// interleavings. It is test support: nothing else imports it.
+// Package sim runs whole clusters on one event queue and in virtual time, to find bugs that need a rare interleaving.
+// It is test support: nothing else imports it.
 //
 // # What is real
 //
@@ -9,7 +9,8 @@
 // event and ends at a later one.
 //
 // Simulated are the checkpoint (a sorted list of rows, replaced atomically) and the checkpointer, the network and the peer
-// handshake, the clients, and the RPC layer, which includes the forwarding of a renewal to the leader.
+// handshake, the clients, and the RPC layer, which includes the forwarding of a renewal to the leader and the
+// acknowledgement of a removal.
 //
 // # One seed, one run
 //
@@ -21,6 +22,19 @@
 //	go test ./server/internal/sim -run TestSeeds -seeds=2000 -first=1 -v
 //	go test ./server/internal/sim -run TestSeeds -seed=360 -v
 //
+// # Faults
+//
+// Each seed has its own subset of the faults, at its own rates (swarm testing; see [Draw]). It starts with one to five
+// voters, and half of the seeds shrink and grow the cluster step by step. Some seeds are almost idle, because load hides
+// what only the next write makes durable.
+//
+// [Faults] come at random times, and seldom hit a window that lasts for one sync. So others are aimed: after any
+// [Transition] of a member, any [Strike] may hit that member, all members, the others or some, and further strikes may
+// follow. No strike knows of a particular bug. A new transition needs a row of transitionTable and a call of passed.
+//
+// A run counts each [Rare] state that it reaches. TestSeeds with 2,000 seeds or more fails if one is never reached, or if
+// no strike has followed some transition.
+//
 // # Phases
 //
 // Under load and faults for Options.Active; then everything heals, and every member must serve a write and a read within
@@ -31,7 +45,11 @@
 //
 // A broken rule ends the run with a [Violation] that names the oracle. The rules are checked as early as they can be:
 //
-//   - leader: a term has one leader, and it has every entry that was applied anywhere.
+//   - durable: the term, vote, last entry or acknowledged entry that a message claims would survive a power cut of its
+//     sender (claims.go), by the syncs that its disk has seen (ledger.go). An applied entry is on the member's disk and on
+//     those of a quorum. Unless it only changes keys or leases, its commit index is on the member's disk too. Recovery
+//     finds all that was synced. When a removal is acknowledged, the remaining voters could elect a leader from their disks.
+//   - leader: a term has one election, and its leader has every entry that was applied anywhere.
 //   - log: members apply the same entries in order, each once a start; never an entry below the checkpoint on disk.
 //   - state: equal digests at equal applied index, the machine's own invariants, equal revisions after each entry.
 //   - ack: what was acknowledged was applied, once; what was reported as not applied never is.
@@ -50,16 +68,20 @@
 //   - election: in a trial, the healthy majority has a leader that commits. A leader that stops or whose disk stalls hands
 //     over, and a short stall deposes none.
 //
+// A healed cluster may lack a quorum in one case: a removed voter has ended, the removal was not acknowledged, and no
+// majority of the others has ever applied it (quorum.go). The run counts that as [Stranded], forces a survivor as an operator
+// would, and goes on under the same oracles.
+//
 // # Operators' mistakes
 //
 // In a run with [Mistakes] an operator empties founders' directories, puts old copies back, restores snapshots, and forces,
-// adds, removes and replaces members, in any order, between crashes, partitions and failures of the DNS. Package identity is
+// adds, removes and replaces members, in any order, between crashes, partitions, strikes and failures of the DNS. Package identity is
 // real there, with the decision to found or join. The operator keeps to the manual's limits of
 // detection: it rolls back only to copies that are older than the peers' records.
 //
 //	go test ./server/internal/sim -run TestMistakes -seeds=2000 -v
 //
-// Its oracles are:
+// Besides each member's own part of durable, its oracles are:
 //
 //   - lineage: no member applies an entry, or installs a checkpoint, of another history than its own.
 //   - survivor: a member whose directory was not tampered with is never told that it has lost data.
@@ -68,13 +90,16 @@
 //     every founder has lost it.
 //   - force: no member is forced beside a leader of its history.
 //   - removed: a member that was told of its removal acknowledges nothing.
-//   - liveness: without a mistake all members serve; after any, they do once the operator has forced a survivor, if there
+//   - liveness: without a mistake or a replacement all members serve; otherwise they do once the operator has forced a survivor, if there
 //     is no quorum, and has emptied and replaced the others.
 //
 // # Mutants
 //
 // [Mutants] lists planted bugs, at the injected boundaries. Each must be caught, and at full size by a tenth of its
-// seeds at least; a simulator that does not catch them proves nothing.
+// seeds at least; a simulator that does not catch them proves nothing. TestMutants makes the faults that a mutant needs
+// frequent, and sets Options.TrustClaims, so that the harm itself must show. The second command tells which ordinary
+// seeds find a mutant that way.
 //
 //	LATCHKEY_TEST_FULL=1 go test ./server/internal/sim -run TestMutants -v -hunt
+//	go test ./server/internal/sim -run TestSeeds -seeds=500 -mutant=EarlyVoteRequest -trust
 package sim

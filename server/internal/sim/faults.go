@@ -25,6 +25,7 @@ func (s *sim) startFaults() {
 	s.every(s.DiskStalls, s.stallDisk)
 	s.every(s.SyncFailures, func() { s.pick().failSync = true })
 	s.every(s.Reconfigs, s.reconfigure)
+	s.every(s.Resizes, s.resize)
 	s.every(s.LateApplies, func() {
 		n := s.pick()
 		n.late = time.Duration(100 + s.rng.IntN(3000))
@@ -59,7 +60,8 @@ func (n *member) transfer() {
 	if to := n.s.pick().id; n.s.chance(0.5) {
 		n.do(func(r *replica.Replica) { r.TransferLeader(to) })
 	} else {
-		n.driver.StartHandOver("a fault", node.Callback(func(proto.Message, error) {}))
+		n.handovers++
+		n.driver.StartHandOver("a fault", node.Callback(func(proto.Message, error) { n.handovers-- }))
 	}
 }
 
@@ -69,10 +71,14 @@ func (s *sim) stallDisk() {
 	if n == nil || s.chance(0.3) {
 		n = s.pick()
 	}
+	s.stallDiskOf(n, slowWrite/2+s.around(slowWrite))
+}
+
+func (s *sim) stallDiskOf(n *member, d time.Duration) {
 	if n.up {
 		s.counts.DiskStalls++
 		n.diskStall.closed = true
-		s.afterOn(n, slowWrite/2+s.around(slowWrite), func() {
+		s.afterOn(n, d, func() {
 			if s.faulty { // otherwise heal has ended this stall, and a closed gate is a trial's
 				n.open(&n.diskStall)
 			}
@@ -94,29 +100,33 @@ func (s *sim) every(mean time.Duration, fn func()) {
 
 // crash ends a process, with or without the power, and starts it again some time later.
 func (s *sim) crash(n *member, outage time.Duration) {
+	if s.chance(s.PowerCuts) {
+		s.crashBy(PowerCut, n, outage)
+	} else {
+		s.crashBy(ProcessCrash, n, outage)
+	}
+}
+
+// crashBy is crash by a PowerCut or a ProcessCrash. The former also takes what an ended process has left unsynced.
+func (s *sim) crashBy(kind Strike, n *member, outage time.Duration) {
 	if !n.up {
+		if kind == PowerCut && n.corruption == nil && len(n.ledger.dirty) > 0 {
+			s.counts.Reached[PowerCutWhileDown]++
+			n.disk.Crash()
+		}
 		return
 	}
 	s.counts.Crashes++
-	if s.chance(s.PowerCuts) {
+	n.tearWrite()
+	if kind == PowerCut {
 		n.powerCut()
 	} else {
 		n.kill()
 	}
 	s.note("crash", n.id)
-	s.after(s.around(outage), func() {
-		if !n.up {
-			n.restart()
-		}
-	})
-}
-
-// voted may crash a member right after it gave its vote, so that it is asked again in the same term.
-func (s *sim) voted(n *member, m *raftpb.Message) {
-	if s.faulty && m.GetType() == raftpb.MsgVoteResp && !m.GetReject() && s.chance(s.VoteCrashes) {
-		s.counts.VoteCrashes++
-		s.afterOn(n, 1, func() { s.crash(n, s.Delay) })
-	}
+	members := s.current()
+	s.countIf(len(members) > 1 && !slices.ContainsFunc(members, func(o *member) bool { return o.up }), AllDown)
+	s.after(s.around(outage), n.restartIfDown)
 }
 
 // killLeader crashes a leader at a time when it has writes under way: of its own clients, or of a follower's.
@@ -142,9 +152,13 @@ func (s *sim) pause() {
 	if s.chance(0.5) && s.leader() != nil {
 		n = s.leader()
 	}
+	s.pauseFor(n, s.around(3*s.Outage/2))
+}
+
+func (s *sim) pauseFor(n *member, d time.Duration) {
 	if n.up {
 		s.counts.Pauses++
-		n.pausedUntil = min(s.now+s.around(3*s.Outage/2), s.Active)
+		n.pausedUntil = min(s.now+d, s.Active)
 	}
 }
 
@@ -207,19 +221,14 @@ func (s *sim) cutOff(n *member, d time.Duration, but ...uint64) {
 // voters are asked twice in one term, and of three members one decides alone.
 func (s *sim) rivals() {
 	n := s.leader()
-	if n == nil {
+	others := slices.DeleteFunc(s.current(), func(other *member) bool { return other == n })
+	if n == nil || len(others) < 2 {
 		return
 	}
-	first := s.rng.IntN(len(s.nodes) - 1)
-	second := (first + 1 + s.rng.IntN(len(s.nodes)-2)) % (len(s.nodes) - 1)
+	first := s.rng.IntN(len(others))
+	second := (first + 1 + s.rng.IntN(len(others)-1)) % len(others)
 	n.kill()
 	n.restart()
-	var others []*member
-	for _, other := range s.nodes {
-		if other != n {
-			others = append(others, other)
-		}
-	}
 	if !others[first].up || !others[second].up {
 		return
 	}
@@ -251,34 +260,35 @@ func (s *sim) slowDisk() {
 // partition cuts links: around one member, between two halves, one way only, or so that who hears whom is not
 // transitive.
 func (s *sim) partition() {
-	s.counts.Partitions++
-	var links [][2]uint64
 	one := s.pick()
 	if l := s.leader(); l != nil && s.chance(0.4) {
 		one = l
 	}
 	kind := s.rng.IntN(5)
 	side := s.rng.Uint64()
+	s.cutLinks(2*s.Outage, func(a, b *member) bool {
+		switch kind {
+		case 0: // one alone
+			return a == one || b == one
+		case 1: // it receives nothing
+			return b == one
+		case 2: // its messages are lost
+			return a == one
+		case 3: // two sides
+			return side>>a.id&1 != side>>b.id&1
+		default: // a ring: each hears only its neighbours
+			return a.id != b.id+1 && b.id != a.id+1
+		}
+	})
+}
+
+// cutLinks cuts the chosen links for a time with the given mean.
+func (s *sim) cutLinks(mean time.Duration, cut func(from, to *member) bool) {
+	s.counts.Partitions++
+	var links [][2]uint64
 	for _, a := range s.nodes {
 		for _, b := range s.nodes {
-			if a == b {
-				continue
-			}
-			cut := false
-			switch kind {
-			case 0: // one alone
-				cut = a == one || b == one
-			case 1: // it hears nobody
-				cut = b == one
-			case 2: // nobody hears it
-				cut = a == one
-			case 3: // two sides
-				cut = side>>a.id&1 != side>>b.id&1
-			case 4: // a ring: each hears only its neighbours
-				d := int(a.id) - int(b.id)
-				cut = d != 1 && d != -1
-			}
-			if cut {
+			if a != b && cut(a, b) {
 				links = append(links, [2]uint64{a.id, b.id})
 			}
 		}
@@ -286,7 +296,7 @@ func (s *sim) partition() {
 	for _, l := range links {
 		s.net.cut(l[0], l[1])
 	}
-	s.after(s.around(2*s.Outage), func() {
+	s.after(s.around(mean), func() {
 		for _, l := range links {
 			if s.faulty {
 				s.net.join(l[0], l[1])

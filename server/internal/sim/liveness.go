@@ -47,6 +47,9 @@ func (s *sim) trial(t Trial) {
 		s.violate("election", "the healed members agree on no leader: %s", s.describe())
 	}
 	leader, members := s.leader(), s.members()
+	if len(members) == 1 {
+		return
+	}
 	victim := leader
 	if i := slices.Index(members, leader); t.Follower {
 		victim = members[(i+1+s.rng.IntN(len(members)-1))%len(members)]

@@ -31,6 +31,7 @@ type member struct {
 
 	// Survives everything.
 	disk       *disktest.Mem
+	ledger     ledger
 	store      *checkpoint
 	readID     []byte                 // of its last read index, for a mutant
 	received   map[uint64]*checkpoint // transferred and durable, not installed, by index
@@ -38,6 +39,9 @@ type member struct {
 	corruption *corruption // nil unless its log was damaged since it ended
 	lost       bool        // its log is damaged, so it never starts again
 	failure    error       // on which it last ended by itself
+	// For the oracles: the highest index that any start has applied, and the last campaign.
+	everApplied uint64
+	campaign    campaign
 	standing
 	files smallFiles
 	host  *host // nil in a run without Mistakes
@@ -51,6 +55,12 @@ type member struct {
 	late        time.Duration // factor on applies
 	failSync    bool          // the next sync fails
 	process
+}
+
+// campaign is a term that a member has campaigned for, and its epoch then.
+type campaign struct {
+	term  uint64
+	epoch int
 }
 
 // process is what is lost when it ends.
@@ -70,6 +80,11 @@ type process struct {
 	running *task // the coroutine that runs now
 	reader  *task
 	unread  []*raftpb.Message // for reader
+	control []*raftpb.Message // arrived on control connections, and not read yet
+	offers  map[offer]uint64  // the terms of entries that leaders have sent
+
+	handovers   int           // that faults have started, and that have not ended
+	struckUntil time.Duration // about when the last strike that was aimed at it ends
 
 	writing, diskStall, applyStall gate
 	batch                          *wal.Batch // that is being written
@@ -106,7 +121,7 @@ func (n *member) start() {
 	n.epoch++
 	n.up, n.pausedUntil, n.failSync = true, 0, false
 	last := n.process
-	n.process = process{}
+	n.process = process{offers: make(map[offer]uint64)}
 	rec, ok := n.recover()
 	if !ok {
 		s.note("refused", n.id)
@@ -125,6 +140,10 @@ func (n *member) start() {
 	s.observer.loaded(n)
 	n.assemble(rec)
 	n.saveLater()
+	if last.rep != nil {
+		n.countLosses(last.rep.Status())
+		n.passed(Restarted)
+	}
 }
 
 func (n *member) restart() {
@@ -161,28 +180,29 @@ func (n *member) kill() {
 	}
 }
 
-// powerCut ends the process and loses what was not synced, in the middle of a log write if one is under way.
-func (n *member) powerCut() {
-	if !n.up {
+// tearWrite carries out some of the disk operations of the log write that is under way, if there is one.
+func (n *member) tearWrite() {
+	s := n.s
+	if n.batch == nil || n.diskStall.closed || !s.chance(0.7) {
 		return
 	}
-	s := n.s
-	s.counts.PowerCuts++
-	if n.batch != nil && s.chance(0.7) {
-		s.counts.TornWrites++
-		left := s.rng.IntN(4)
-		n.disk.SetFault(func(op disktest.Op) error {
-			if op.Kind != disktest.OpWrite && op.Kind != disktest.OpSync {
-				return nil
-			}
-			if left--; left < 0 {
-				return errCrash
-			}
+	s.counts.TornWrites++
+	left := s.rng.IntN(4)
+	_ = n.appendWAL(*n.batch, true, func(op disktest.Op) error {
+		if op.Kind != disktest.OpWrite && op.Kind != disktest.OpSync {
 			return nil
-		})
-		_ = n.wal.Append(*n.batch, true)
-		n.disk.SetFault(nil)
-	}
+		}
+		left--
+		if left < 0 {
+			return errCrash
+		}
+		return nil
+	})
+}
+
+// powerCut ends the process without notice to its peers, and loses what was not synced.
+func (n *member) powerCut() {
+	n.s.counts.PowerCuts++
 	n.up, n.role = false, replica.Follower
 	n.epoch++
 	clear(n.received)

@@ -14,8 +14,8 @@ import (
 const (
 	// farewell is how long a member lives on, and is heard, after it was removed. The server has the same, but longer.
 	farewell = 100 * time.Millisecond
-	// The members vary between these numbers of voters; maxNodes bounds all that there ever are in a run.
-	leastVoters, mostVoters, mostLearners, maxNodes = 3, 5, 2, 14
+	// maxNodes bounds all members that there ever are in a run.
+	mostVoters, mostLearners, maxNodes = 5, 2, 24
 )
 
 // standing is where a node stands with the cluster.
@@ -24,6 +24,9 @@ type standing struct {
 	ending   bool            // it will be gone
 	unwanted bool            // its removal was asked for
 	extra    map[uint64]bool // members that a known member has vouched for
+
+	removedAt    uint64 // the index of its removal; 0 for none
+	removalAcked bool
 }
 
 // current returns the nodes that are members, by the newest entry that was applied anywhere.
@@ -33,7 +36,7 @@ func (s *sim) current() []*member {
 	})
 }
 
-// reconfigure proposes some change of members through some member.
+// reconfigure proposes some change of members through some member. Requests that will be refused are part of it.
 func (s *sim) reconfigure() {
 	n := s.pick()
 	if !n.up {
@@ -44,56 +47,85 @@ func (s *sim) reconfigure() {
 	case len(learners) > 0 && k < 4:
 		s.promote(learners[s.rng.IntN(len(learners))])
 	case k < 7 && len(s.nodes) < maxNodes && len(voters)+len(learners) < mostVoters+1:
-		change := &state.MemberChange{ID: uint64(len(s.nodes) + 1), Learner: s.chance(0.7), MaxLearners: mostLearners}
-		if !change.Learner && len(voters) >= mostVoters {
-			return
-		}
-		change.PeerURLs = []string{fmt.Sprint("u", change.ID)}
-		s.nodes = append(s.nodes, newMember(s, change.ID))
-		s.nodes[change.ID-1].gone = true // until it is a member
-		n.change(state.KindMemberAdd, change, 0)
+		s.add(n, s.chance(0.7) || len(voters) >= mostVoters)
 	default:
-		s.remove(n)
+		s.remove(n, slices.Clone(s.nodes))
 	}
 }
 
-// remove removes a member, unless too few voters would be left: of those that there are after the newest entry, without
-// any whose removal was asked for before and may still come. Requests that will be refused are part of it.
-func (s *sim) remove(n *member) {
-	var voters, learners []uint64
-	for _, m := range s.oracle.members {
-		switch {
-		case m.Learner:
-			learners = append(learners, m.ID)
-		case !s.nodes[m.ID-1].unwanted:
-			voters = append(voters, m.ID)
-		}
-	}
-	ids := learners
-	for i := range s.nodes {
-		if n := s.nodes[i]; n.gone || n.unwanted {
-			ids = append(ids, n.id)
-		}
-	}
-	if len(voters) > leastVoters {
-		ids = append(ids, voters...)
-		for _, id := range voters {
-			if s.nodes[id-1].lost {
-				ids = []uint64{id}
-			}
-		}
-	}
-	if len(ids) == 0 {
+// resize takes the cluster one step on its way down to LeastVoters, up to mostVoters, and down again.
+func (s *sim) resize() {
+	n, voters := s.pick(), s.oracle.configuration().voters
+	if !n.up || n.lead == 0 {
 		return
 	}
-	target := s.nodes[ids[s.rng.IntN(len(ids))]-1]
-	target.unwanted = true
+	s.growing = len(voters) <= s.LeastVoters || s.growing && len(voters) < mostVoters
+	switch _, learners := n.mach.Voters(); {
+	case !s.growing:
+		s.remove(n, slices.Clone(voters))
+	case len(learners) > 0:
+		s.promote(learners[s.rng.IntN(len(learners))])
+	case len(s.nodes) < maxNodes && len(s.oracle.members) < mostVoters:
+		s.add(n, s.chance(0.3))
+	}
+}
+
+// add adds a new member through n.
+func (s *sim) add(n *member, learner bool) {
+	added := newMember(s, uint64(len(s.nodes)+1))
+	added.gone = true // until it is a member
+	s.nodes = append(s.nodes, added)
+	urls := []string{fmt.Sprint("u", added.id)}
+	n.change(state.KindMemberAdd, &state.MemberChange{ID: added.id, PeerURLs: urls, Learner: learner, MaxLearners: mostLearners}, 0)
+}
+
+// remove removes one of the candidates through n, or first a member whose log is damaged. It leaves LeastVoters, not
+// counting those whose removal was asked for before and may still come.
+func (s *sim) remove(n *member, candidates []*member) {
+	now := s.oracle.configuration()
+	stays := func(v *member) bool { return !v.unwanted && slices.Contains(now.voters, v) }
+	if now.count(stays) <= s.LeastVoters {
+		candidates = slices.DeleteFunc(candidates, stays)
+	}
+	if damaged := slices.DeleteFunc(s.current(), func(v *member) bool { return !v.damaged() }); len(damaged) > 0 {
+		candidates = damaged
+	}
+	if len(candidates) == 0 {
+		return
+	}
+	target := candidates[s.rng.IntN(len(candidates))]
 	if s.leader() == target && s.chance(0.5) { // what the server does before it removes its leader
 		target.transfer()
 	}
-	if n.up {
-		n.change(state.KindMemberRemove, &state.MemberChange{ID: target.id}, 0)
+	n.removeMember(target)
+}
+
+// removeMember is `member remove`.
+func (n *member) removeMember(target *member) {
+	target.unwanted = true
+	n.propose(command(state.KindMemberRemove, &state.MemberChange{ID: target.id}), func(_ outcome, r *state.Result) {
+		if r != nil && r.Err == nil {
+			n.acknowledgeRemoval(target)
+		}
+	})
+}
+
+// acknowledgeRemoval stands in for package cluster: if an odd number of voters remains, it waits until a majority of
+// them has applied the removal. The server then gives the others a moment, on which nothing may rely.
+func (n *member) acknowledgeRemoval(target *member) {
+	s := n.s
+	if remaining := s.oracle.configurationAt(target.removedAt); len(remaining.voters)%2 == 1 && !target.removalSpread() {
+		s.afterOn(n, heartbeatInterval/8, func() { n.acknowledgeRemoval(target) })
+		return
 	}
+	target.removalAcked = true
+	s.checkMajorities(target)
+	n.passed(RemovalAcked)
+}
+
+// removalSpread reports whether a majority of the remaining voters has ever applied this member's removal.
+func (n *member) removalSpread() bool {
+	return n.s.oracle.configurationAt(n.removedAt).majority(func(v *member) bool { return v.everApplied >= n.removedAt })
 }
 
 // promote promotes a learner, as the leader does: in its term, and when the learner has most of its log.
@@ -142,10 +174,11 @@ func (s *sim) reconfigured(n *member) {
 	for _, m := range s.oracle.members {
 		old := s.nodes[m.ID-1]
 		if !slices.ContainsFunc(now, func(b state.Member) bool { return b.ID == m.ID }) {
+			old.removedAt = n.index()
 			s.after(s.around(s.Outage), old.leave) // it connects to some other member, and is told
 		}
 	}
-	s.oracle.members = now
+	s.oracle.configure(n.index(), now)
 }
 
 // join gives a new member its empty storage, and starts it some time later.
@@ -179,6 +212,7 @@ func (n *member) leave() {
 	}
 	n.ending = true
 	n.s.counts.Removed++
+	n.passed(Leaving)
 	n.s.after(farewell, func() {
 		n.s.note("gone", n.id)
 		n.kill()

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"slices"
@@ -23,48 +24,53 @@ type Mutant int
 
 // The mutants.
 const (
-	None               Mutant = iota
-	SkipSync                  // the log is written and acknowledged without a sync
-	EarlyAppended             // an append is acknowledged when it is begun
-	AckEarly                  // writes are acknowledged when they are proposed
-	UnconfirmedReads          // linearizable reads are answered from what is there
-	ReusedReadID              // the answer to an earlier read confirms the present one
-	ForgetTombstone           // the checkpoint does not record deletions
-	CheckpointAhead           // the checkpoint's index is ahead of its rows
-	ExpireUnfenced            // a leader's decision to end a lease outlives its term
-	ShortDeadlines            // a new leader counts the leases' time from the oldest grant
-	RenewUnconfirmed          // renewals are acknowledged without proof of leadership
-	DropVote                  // the vote is not written
-	StaleBatch                // a batch of an earlier term is applied
-	RepeatedBatch             // a batch that arrives twice is applied twice
-	LockUnchecked             // a waiter takes the lock without looking whether it still queues
-	WatchSkips                // a watcher that moves to another member loses an event
-	LearnerVouches            // a learner's question for a read index is taken for proof, as if it had a vote
-	MinorityVouches           // so is a voter's, however many voters there are
-	Amnesia                   // a member whose disk was lost comes back under its id
-	ForgetRemoved             // the checkpoint does not record who was removed
-	CarriedOut                // raft carries out a change of members that the machine refused
-	RenewWaitsForApply        // a renewal waits for the leader's applier, and so for its disk
-	TransferSkipped           // for a fifth of each election timeout, a leader takes no follower for active
-	TransferNotRetried        // a leader tells a follower to take over only once in a term
-	StallNotHandedOver        // the watchdog's handover does nothing
-	LoopWaitsForDisk          // the loop does not run during a WAL write
-	ReaderWaitsForDisk        // control connections are not read during a WAL write
-	IdentityIgnored           // members tell their histories apart by etcd's ids alone
-	TimelineIgnored           // members do not compare their timelines
-	LoadingIgnored            // a founder takes a peer that is loading for one that is down
-	ForceUnchecked            // force-new-cluster asks no peer
-	RemovalForgotten          // a member does not record that it was told of its removal
-	JoinIgnored               // row 1 of identity.Decide: a member that is expected waits
-	HasRunIgnored             // row 2: a member that has run looks like one that is expected
-	NotAddedIgnored           // row 3: a removed founder founds a cluster
-	DataIgnored               // row 4: a founder takes a peer with another cluster id for one that is down
-	UntrustedIgnored          // row 4: so it does one that it does not trust
-	MissingIgnored            // row 5: a majority suffices although all founders are required
-	NeverFounds               // row 6: founders wait
-	SeedKept                  // a founder's seed is final
-	MemberDiscarded           // a directory with votes or entries falls back to Empty
-	ForgetQuotaChange         // the checkpoint records the first quotas, and no later change
+	None                 Mutant = iota
+	SkipSync                    // the log is written and acknowledged without a sync
+	EarlyAppended               // an append is acknowledged when it is begun
+	AckEarly                    // writes are acknowledged when they are proposed
+	UnconfirmedReads            // linearizable reads are answered from what is there
+	ReusedReadID                // the answer to an earlier read confirms the present one
+	ForgetTombstone             // the checkpoint does not record deletions
+	CheckpointAhead             // the checkpoint's index is ahead of its rows
+	ExpireUnfenced              // a leader's decision to end a lease outlives its term
+	ShortDeadlines              // a new leader counts the leases' time from the oldest grant
+	RenewUnconfirmed            // renewals are acknowledged without proof of leadership
+	DropVote                    // the vote is not written
+	StaleBatch                  // a batch of an earlier term is applied
+	RepeatedBatch               // a batch that arrives twice is applied twice
+	LockUnchecked               // a waiter takes the lock without looking whether it still queues
+	WatchSkips                  // a watcher that moves to another member loses an event
+	LearnerVouches              // a learner's question for a read index is taken for proof, as if it had a vote
+	MinorityVouches             // so is a voter's, however many voters there are
+	Amnesia                     // a member whose disk was lost comes back under its id
+	ForgetRemoved               // the checkpoint does not record who was removed
+	CarriedOut                  // raft carries out a change of members that the machine refused
+	RenewWaitsForApply          // a renewal waits for the leader's applier, and so for its disk
+	TransferSkipped             // for a fifth of each election timeout, a leader takes no follower for active
+	TransferNotRetried          // a leader tells a follower to take over only once in a term
+	StallNotHandedOver          // the watchdog's handover does nothing
+	LoopWaitsForDisk            // the loop does not run during a WAL write
+	ReaderWaitsForDisk          // control connections are not read during a WAL write
+	IdentityIgnored             // members tell their histories apart by etcd's ids alone
+	TimelineIgnored             // members do not compare their timelines
+	LoadingIgnored              // a founder takes a peer that is loading for one that is down
+	ForceUnchecked              // force-new-cluster asks no peer
+	RemovalForgotten            // a member does not record that it was told of its removal
+	JoinIgnored                 // row 1 of identity.Decide: a member that is expected waits
+	HasRunIgnored               // row 2: a member that has run looks like one that is expected
+	NotAddedIgnored             // row 3: a removed founder founds a cluster
+	DataIgnored                 // row 4: a founder takes a peer with another cluster id for one that is down
+	UntrustedIgnored            // row 4: so it does one that it does not trust
+	MissingIgnored              // row 5: a majority suffices although all founders are required
+	NeverFounds                 // row 6: founders wait
+	SeedKept                    // a founder's seed is final
+	MemberDiscarded             // a directory with votes or entries falls back to Empty
+	ForgetQuotaChange           // the checkpoint records the first quotas, and no later change
+	EarlyVoteRequest            // a candidate asks for votes while its term is being written
+	VoteRequestBeforeLog        // it asks when its term is durable, while its last entries are being written
+	EarlyVote                   // a vote is sent while it is being written
+	LateChangeCommit            // the commit index of a membership change is written only with the next entries
+	ChangeSkipped               // a leader that sends a snapshot does not tell raft of a membership change
 	mutants
 )
 
@@ -86,7 +92,8 @@ func (m Mutant) String() string {
 		"CarriedOut", "RenewWaitsForApply", "TransferSkipped", "TransferNotRetried", "StallNotHandedOver", "LoopWaitsForDisk",
 		"ReaderWaitsForDisk", "IdentityIgnored", "TimelineIgnored", "LoadingIgnored", "ForceUnchecked", "RemovalForgotten",
 		"JoinIgnored", "HasRunIgnored", "NotAddedIgnored", "DataIgnored", "UntrustedIgnored", "MissingIgnored", "NeverFounds", "SeedKept",
-		"MemberDiscarded", "ForgetQuotaChange",
+		"MemberDiscarded", "ForgetQuotaChange", "EarlyVoteRequest", "VoteRequestBeforeLog", "EarlyVote", "LateChangeCommit",
+		"ChangeSkipped",
 	}[m]
 }
 
@@ -99,6 +106,8 @@ type mutantState struct {
 	promoted     uint64                  // the last term in which the lessor's clock was started
 	backdate     time.Duration           // subtracted from the time
 	transferTerm uint64                  // the last in which a follower was told to take over
+	takeOverTerm uint64                  // the last for which this member was told to campaign
+	unwritten    *raftpb.HardState       // goes with the next write
 }
 
 // write spoils a WAL write, and reports whether it has taken the write over.
@@ -107,12 +116,16 @@ func (m Mutant) write(n *member, b *wal.Batch, sync *bool, takes time.Duration) 
 	case m == DropVote && b.HardState != nil:
 		b.HardState = proto.Clone(b.HardState).(*raftpb.HardState)
 		b.HardState.Vote = new(uint64(0))
+	case m == EarlyVoteRequest, m == VoteRequestBeforeLog, m == EarlyVote:
+		m.voteEarly(n, *b)
+	case m == LateChangeCommit:
+		return n.withholdCommit(b)
 	case m == SkipSync:
 		*sync = false
 	case m == EarlyAppended:
 		n.lastWrite = max(n.lastWrite, n.s.now+takes)
 		n.s.afterOn(n, n.lastWrite-n.s.now, func() {
-			if err := n.wal.Append(*b, *sync); err != nil {
+			if err := n.appendWAL(*b, *sync, nil); err != nil {
 				n.fail(err)
 			}
 		})
@@ -120,10 +133,59 @@ func (m Mutant) write(n *member, b *wal.Batch, sync *bool, takes time.Duration) 
 	return m == EarlyAppended
 }
 
-// changedMembers hides from the node that the machine has refused a change of members.
-func (m Mutant) changedMembers(results []state.Result) {
-	if m == CarriedOut && len(results) > 0 {
+// voteEarly sends, as the write of a vote begins, the messages that wait for its end.
+func (m Mutant) voteEarly(n *member, b wal.Batch) {
+	was, next := n.ledger.walState, n.ledger.after(b)
+	if next.vote == 0 || next.term == was.term && next.vote == was.vote {
+		return
+	}
+	switch own := next.vote == n.id; {
+	case m == EarlyVote && !own:
+		n.s.net.send(n, &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: &n.id, To: &next.vote, Term: &next.term})
+	case m == EarlyVoteRequest && own:
+		n.requestVotes(next)
+	case m == VoteRequestBeforeLog && own:
+		vote := wal.Batch{HardState: &raftpb.HardState{Term: &next.term, Vote: &next.vote, Commit: &was.commit}}
+		if err := n.appendWAL(vote, true, nil); err != nil {
+			panic(err)
+		}
+		n.requestVotes(next)
+	}
+}
+
+// requestVotes sends the vote requests of a candidate in that state.
+func (n *member) requestVotes(w walState) {
+	var context []byte
+	if w.term == n.takeOverTerm {
+		context = []byte("CampaignTransfer") // raft's mark, for which a voter leaves a living leader
+	}
+	voters, _ := n.rep.Configuration()
+	for _, to := range slices.DeleteFunc(voters, func(id uint64) bool { return id == n.id }) {
+		n.s.net.send(n, &raftpb.Message{
+			Type: raftpb.MsgVote.Enum(), From: &n.id, To: &to, Term: &w.term, Index: &w.last.index, LogTerm: &w.last.term, Context: context,
+		})
+	}
+}
+
+// withholdCommit keeps a batch that has only a new commit index for the next write, and reports whether it did.
+func (n *member) withholdCommit(b *wal.Batch) bool {
+	b.HardState = cmp.Or(b.HardState, n.unwritten)
+	n.unwritten = nil
+	next := n.ledger.after(*b)
+	if len(b.Entries) > 0 || b.Reset != nil || next.term != n.ledger.term || next.vote != n.ledger.vote {
+		return false
+	}
+	n.unwritten = b.HardState
+	return true
+}
+
+// changedMembers spoils what the node tells raft of a membership change that the machine has applied or refused.
+func (m Mutant) changedMembers(n *member, e *replica.Entry, results []state.Result) {
+	switch {
+	case m == CarriedOut && len(results) > 0:
 		results[0].Err = nil
+	case m == ChangeSkipped && n.leads() && slices.ContainsFunc(n.rep.Status().Peers, func(p replica.Peer) bool { return p.Snapshotting }):
+		e.Refused = true
 	}
 }
 
@@ -209,6 +271,8 @@ func (m Mutant) save(n *member, ch *state.Changes) {
 // arrived spoils what is given to a replica.
 func (m Mutant) arrived(to *member, msg *raftpb.Message) *raftpb.Message {
 	switch {
+	case msg.GetType() == raftpb.MsgTimeoutNow:
+		to.takeOverTerm = msg.GetTerm() + 1
 	case m == ReusedReadID && msg.GetType() == raftpb.MsgReadIndexResp && to.readID != nil:
 		msg = proto.Clone(msg).(*raftpb.Message)
 		msg.Entries[0].Data = to.readID

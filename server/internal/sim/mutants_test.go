@@ -23,6 +23,7 @@ type hunt struct {
 // lost are the oracles that see a member forget what it had promised; raft itself panics when it sees that first.
 var lost = []string{"panic", "log", "leader", "ack", "state", "history", "read", "liveness"}
 
+// hunts find each mutant by the harm that it does, with Options.TrustClaims unless they name the oracle "durable".
 var hunts = map[Mutant]hunt{
 	SkipSync:         {first: 1, seeds: 20, oracles: lost, tune: func(o *Options) { o.Crashes, o.PowerCuts = ms(300), 1 }},
 	EarlyAppended:    {first: 1, seeds: 20, oracles: lost, tune: func(o *Options) { o.Crashes, o.PowerCuts, o.Sync = ms(300), 1, ms(10) }},
@@ -33,8 +34,9 @@ var hunts = map[Mutant]hunt{
 	}},
 	ForgetTombstone: {first: 1, seeds: 20, oracles: []string{"state", "watch", "read"}},
 	CheckpointAhead: {first: 1, seeds: 20, oracles: []string{"state", "log", "watch", "read"}},
-	ExpireUnfenced: {first: 8, seeds: 40, oracles: []string{"lease"}, tune: func(o *Options) {
+	ExpireUnfenced: {first: 1, seeds: 40, oracles: []string{"lease"}, tune: func(o *Options) {
 		o.Reconfigs, o.LateApplies = 0, 0
+		o.Active = ms(15000)
 		o.Lockers, o.TTL, o.LockerPauses, o.Campaigns, o.Transfers = 6, 1, 0.5, ms(150), ms(300)
 	}},
 	ShortDeadlines: {first: 1, seeds: 20, oracles: []string{"lease"}},
@@ -45,7 +47,8 @@ var hunts = map[Mutant]hunt{
 		o.Crashes, o.LeaderKills, o.Stalls, o.Transfers, o.Campaigns, o.Rivals = 0, 0, 0, 0, 0, 0
 	}},
 	DropVote: {first: 1, seeds: 40, oracles: []string{"leader", "log"}, tune: func(o *Options) {
-		o.Members, o.VoteCrashes, o.Rivals, o.Delay, o.Sync = 3, 0.7, ms(60), ms(10), us(200)
+		o.Members, o.Rivals, o.Delay, o.Sync = 3, ms(60), ms(10), us(200)
+		o.Aim = Aim{After: [transitions]float64{Voted: 0.9}, Strikes: []Strike{PowerCut, ProcessCrash}, Lasts: ms(3)}
 		o.Think, o.Lockers, o.Reconfigs, o.SyncFailures = ms(300), 1, 0, 0 // so that both rivals have the whole log
 		o.Crashes, o.LeaderKills, o.Partitions, o.Isolations, o.Stalls, o.Pauses, o.SlowDisks = 0, 0, 0, 0, 0, 0, 0
 	}},
@@ -75,14 +78,33 @@ var hunts = map[Mutant]hunt{
 		o.Crashes = ms(500)
 	}},
 
+	EarlyVoteRequest: {first: 1, seeds: 40, oracles: []string{"leader"}, tune: strikeElections},
+	EarlyVote: {first: 1, seeds: 40, oracles: []string{"leader"}, tune: func(o *Options) {
+		strikeElections(o)
+		o.Aim = Aim{After: [transitions]float64{Voted: 0.7}, Strikes: []Strike{PowerCut}, Lasts: ms(1)}
+		o.Delay = ms(10)
+	}},
+	VoteRequestBeforeLog: {first: 1, seeds: 20, oracles: []string{"durable"}, tune: func(o *Options) {
+		o.SlowSyncs = 0.3
+		o.Rivals = ms(200)
+	}},
+	LateChangeCommit: {first: 1, seeds: 20, oracles: []string{"liveness"}, tune: func(o *Options) {
+		idle(o)
+		o.Members = 2
+		o.LeastVoters = 1
+		o.Resizes = ms(100)
+		o.Aim = Aim{After: [transitions]float64{RemovalAcked: 1}, Strikes: []Strike{ProcessCrash}, Spread: 1, Lasts: ms(200)}
+	}},
+	ChangeSkipped: {first: 1, seeds: 20, oracles: []string{"members"}, tune: func(o *Options) { o.Reconfigs = ms(100) }},
+
 	RenewWaitsForApply: {first: 1, seeds: 20, oracles: []string{"renewal"}, tune: only(Trial{Failure: StalledApply})},
-	TransferSkipped:    {first: 1, seeds: 40, oracles: []string{"election"}, tune: only(Trial{Failure: Stop})},
+	TransferSkipped:    {first: 1, seeds: 40, oracles: []string{"election"}, tune: only(slices.Repeat([]Trial{{Failure: Stop}}, 4)...)},
 	TransferNotRetried: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: Stop, LoseTransfer: true})},
 	StallNotHandedOver: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
 	LoopWaitsForDisk:   {first: 1, seeds: 20, oracles: []string{"election", "liveness"}, tune: only(Trial{Failure: StalledDisk})},
 	ReaderWaitsForDisk: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
 
-	IdentityIgnored:  {first: 6, seeds: 10, oracles: mixed, tune: mistakes(400, 3000, Mistakes{Emptying: ms(2000)})},
+	IdentityIgnored:  {first: 1, seeds: 30, oracles: append([]string{"founding"}, mixed...), tune: mistakes(400, 3000, Mistakes{Emptying: ms(2000)})},
 	TimelineIgnored:  {first: 1, seeds: 40, oracles: mixed, tune: mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)})},
 	LoadingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(20, 0, Mistakes{Emptying: ms(1000), Loading: ms(300)})},
 	ForceUnchecked:   {first: 1, seeds: 20, oracles: []string{"force"}, tune: mistakes(400, 3000, Mistakes{Forcing: ms(1500)})},
@@ -99,6 +121,23 @@ var hunts = map[Mutant]hunt{
 	MemberDiscarded:  {first: 1, seeds: 10, oracles: []string{"liveness"}, tune: mistakes(200, 3000, Mistakes{})},
 }
 
+// idle leaves little load, and no fault that comes at a random time.
+func idle(o *Options) {
+	o.Faults = Faults{Outage: ms(50)}
+	o.Network = Network{Delay: o.Delay}
+	o.lighten()
+}
+
+// strikeElections makes a run one of many elections on erratic disks, with power cuts after them.
+func strikeElections(o *Options) {
+	idle(o)
+	o.Members = 3
+	o.Rivals = ms(60)
+	o.SlowSyncs = 0.4
+	o.Active = ms(20000)
+	o.Aim = Aim{After: [transitions]float64{Elected: 0.7}, Strikes: []Strike{PowerCut}, Spread: 1, Lasts: ms(10)}
+}
+
 // mixed are the oracles that see two histories in one directory; raft itself panics when it sees that first.
 var mixed = []string{"lineage", "survivor", "log", "panic"}
 
@@ -111,9 +150,9 @@ func mistakes(outage, faults int, m Mistakes) func(*Options) {
 	}
 }
 
-// only shortens the load, and adds a trial.
-func only(t Trial) func(*Options) {
-	return func(o *Options) { o.Active, o.Trials = ms(300), []Trial{t} }
+// only shortens the load, and adds trials.
+func only(trials ...Trial) func(*Options) {
+	return func(o *Options) { o.Active, o.Trials = ms(300), trials }
 }
 
 // leastCaught is the share of a mutant's seeds that must catch it, so that no hunt lives on luck.
@@ -159,9 +198,23 @@ func TestMutants(t *testing.T) {
 	}
 }
 
+// TestClaimsExposeMutants needs no fault: a broken rule of durability shows as soon as a member acts on it.
+func TestClaimsExposeMutants(t *testing.T) {
+	h := hunt{oracles: []string{"durable"}, tune: func(o *Options) {
+		idle(o)
+		o.Resizes = ms(100)
+		o.Compactions = 0
+	}}
+	for _, m := range []Mutant{SkipSync, EarlyAppended, DropVote, EarlyVoteRequest, EarlyVote, LateChangeCommit} {
+		t.Run(m.String(), func(t *testing.T) { requireViolation(t, "durable", h.run(t, m, 1)) })
+	}
+	require.Nil(t, h.run(t, None, 1))
+}
+
 // run runs one seed with the bug and returns what it broke, or nil.
 func (h hunt) run(t *testing.T, m Mutant, seed uint64) *Violation {
-	o := Draw(seed)
+	o := drawTimed(seed)
+	o.TrustClaims = !slices.Contains(h.oracles, "durable")
 	o.Mutant, o.Trials = m, nil
 	o.QuotaChanges = 0
 	if h.tune != nil {

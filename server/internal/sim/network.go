@@ -99,6 +99,7 @@ func (w *network) reportBroken(n, other *member) {
 // send carries a raft message.
 func (w *network) send(from *member, m *raftpb.Message) {
 	s := w.s
+	from.checkMessage(m)
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgHeartbeat {
 		s.observer.leads(m.GetTerm(), from)
 	}
@@ -106,7 +107,7 @@ func (w *network) send(from *member, m *raftpb.Message) {
 		w.sendSnapshot(from, m)
 		return
 	}
-	s.voted(from, m)
+	from.sending(m)
 	if s.Mutant.drops(from, m) {
 		return
 	}
@@ -149,7 +150,9 @@ func (w *network) deliver(from uint64, to *member, m *raftpb.Message) {
 			return
 		}
 		m := s.Mutant.arrived(to, m)
+		s.countIf(grantsVote(m) && m.GetTerm() == to.campaign.term && to.epoch != to.campaign.epoch, VoteOutlivedStart)
 		if stream == 0 {
+			to.noteOffer(m)
 			to.unread = append(to.unread, m)
 			to.reader.run()
 		} else {
@@ -163,7 +166,21 @@ func (n *member) step(m *raftpb.Message) {
 	if waits := n.s.Mutant.is(ReaderWaitsForDisk) || n.s.Mutant.is(LoopWaitsForDisk); waits && n.writing.holds(func() { n.step(m) }) {
 		return
 	}
-	n.driver.Step([]*raftpb.Message{m}, false)
+	n.control = append(n.control, m)
+	if s := n.s; s.faulty && s.chance(s.Coalesce) {
+		s.afterOn(n, s.around(s.Delay), n.readControl)
+	} else {
+		n.readControl()
+	}
+}
+
+// readControl gives the node all control messages that have arrived, for one iteration of its loop.
+func (n *member) readControl() {
+	messages := n.control
+	n.control = nil
+	if len(messages) > 0 {
+		n.driver.Step(messages, false)
+	}
 }
 
 // sendSnapshot streams the sender's durable checkpoint, which may be newer than the one that raft named.
@@ -184,6 +201,7 @@ func (w *network) sendSnapshot(from *member, m *raftpb.Message) {
 		if to.up && !cut && w.open(from.id, to.id) && known && to.accepts(from, toEpoch, m) {
 			s.note("snapshot", from.id, to.id, ck.index, ck.term)
 			to.received[ck.index] = ck // durable, but not installed
+			to.passed(SnapshotReceived)
 			to.step(m)
 		}
 		s.arriveAt(from, s.now+w.delay(), func() {

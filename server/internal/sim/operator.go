@@ -6,14 +6,12 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
-	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 // operatorHosts is how many hosts a run with Mistakes has: the founders, and others to add.
@@ -202,18 +200,12 @@ func (op *operator) rollBack() {
 	clear(op.copies)
 }
 
-// replayAll gives a member that is down the state after its whole WAL, and returns that WAL.
+// replayAll is replayWith under the operator's oracles.
 func (n *member) replayAll() replica.Recovered {
-	n.process = process{history: n.store.history}
-	rec, _ := n.recover()
-	n.mach, _ = n.store.load(n.machineConfig())
-	for _, raw := range rec.Entries {
-		if e, _ := replica.Decode(raw); e.Index > n.index() {
-			n.s.operator.applying(n, e, nil)
-			node.Apply(n.mach, &e, decodeCommands(e))
-		}
-	}
-	return rec
+	return n.replayWith(func(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
+		n.s.operator.applying(n, *e, nil)
+		return node.Apply(m, e, commands)
+	})
 }
 
 // force restarts a member with force-new-cluster, whatever the others do, as datadir and cluster.ForceConfig do it.
@@ -240,27 +232,9 @@ func (op *operator) force(n *member) bool {
 	s.counts.Forces++
 	op.mayFork = true
 	n.files.record, n.files.marker, n.told = replaced.Forced(self.Members), identity.Same, false
-	index, term := n.mach.Applied()
-	index, term = index+1, max(term, rec.HardState.GetTerm())
-	n.mach.Apply(index, term, []state.Command{command(state.KindMemberReset, &state.MemberChange{ID: n.id})})
-	n.store = n.store.save(n.mach.TakeChanges())
-	n.store.history = &link{before: n.history, index: index}
-	reset := wal.Batch{Reset: &wal.Base{Index: index, Term: term}, HardState: &raftpb.HardState{Term: &term, Commit: &index}}
-	if err := n.wal.Append(reset, true); err != nil {
-		panic(err)
-	}
+	reset := n.resetMembers(rec, node.Apply)
+	n.store.history = &link{before: n.history, index: reset.index}
 	return true
-}
-
-func decodeCommands(e replica.Entry) (commands []state.Command) {
-	for _, data := range e.Commands {
-		c, err := state.DecodeCommand(data)
-		if err != nil {
-			panic(err)
-		}
-		commands = append(commands, c)
-	}
-	return commands
 }
 
 func (s *sim) anyPut() *pb.PutRequest {

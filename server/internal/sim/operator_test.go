@@ -3,6 +3,7 @@ package sim
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -16,7 +17,7 @@ func TestMistakes(t *testing.T) {
 		sum.Add(r.Counts)
 		check(t, seed, o, r)
 		if seed%100 == 1 {
-			require.Equal(t, r.Trace, run(t, seed, o).Trace, "seed %d", seed)
+			assert.Equal(t, r.Trace, run(t, seed, o).Trace, "seed %d", seed)
 		}
 	}
 	t.Logf("%v", sum)

@@ -12,6 +12,7 @@ const (
 	requestTimeout    = 2 * time.Second
 	slowWrite         = time.Second
 	stallTimeout      = 6 * time.Second
+	maxHandover       = 5 * time.Second // more than the node's timeout on the slowest clock
 )
 
 // Options are everything that a seed decides besides the draws during the run.
@@ -19,12 +20,16 @@ type Options struct {
 	Load
 	Network
 	Faults
+	Aim
 	Tuning
 	Mistakes
-	Members     int
+	Members     int     // at the start
+	LeastVoters int     // that removals leave
 	ClockSpread float64 // clocks run at 1 +- this, each at its own rate
 	Trials      []Trial // after the faults have healed
 	Mutant      Mutant
+	// TrustClaims turns off the comparison of messages and applied entries with the disks, so that only the harm shows.
+	TrustClaims bool
 }
 
 // Load is what clients do.
@@ -51,7 +56,8 @@ type Network struct {
 	TailChance      float64       // of a delay by Tail more
 	Tail            time.Duration
 	Loss, Duplicate float64
-	Reorder         bool // messages overtake each other on one link
+	Reorder         bool    // messages overtake each other on one link
+	Coalesce        float64 // share of control messages that are read together with the next
 }
 
 // Faults are mean times between faults; 0 turns one off.
@@ -60,7 +66,7 @@ type Faults struct {
 	Partitions   time.Duration
 	Crashes      time.Duration // of any member
 	LeaderKills  time.Duration // crashes of a leader with writes under way
-	VoteCrashes  float64       // share of votes after which the voter crashes for a moment
+	SlowSyncs    float64       // share of syncs that take far longer than the others
 	PowerCuts    float64       // share of crashes that lose what was not synced
 	Pauses       time.Duration
 	Stalls       time.Duration // of a leader, with its connections
@@ -73,6 +79,7 @@ type Faults struct {
 	Transfers    time.Duration
 	Campaigns    time.Duration
 	Reconfigs    time.Duration // changes of members, of which some are refused
+	Resizes      time.Duration // changes of members that take the cluster through all its sizes
 	LateApplies  time.Duration // of a member that applies far behind its log
 }
 
@@ -110,8 +117,90 @@ type Tuning struct {
 
 // Draw makes the options of a seed. Each seed has a subset of the faults, at rates of its own.
 func Draw(seed uint64) Options {
+	o, rng := drawTimed(seed), rand.New(rand.NewPCG(seed, 0x0b712))
+	o.Members = []int{1, 2, 3, 3, 3, 4, 5, 5}[rng.IntN(8)]
+	o.LeastVoters = []int{1, 1, 2, 3}[rng.IntN(4)]
+	o.Aim = drawAim(rng)
+	o.Coalesce = [...]float64{0, 0.8}[rng.IntN(2)] * rng.Float64()
+	if rng.IntN(2) == 0 {
+		o.Resizes = ms(50 + rng.IntN(400))
+	}
+	switch rng.IntN(4) {
+	case 0:
+		o.narrow(rng)
+	case 1:
+		o.churn(rng)
+	}
+	if rng.IntN(8) == 0 {
+		o.lighten()
+	}
+	return o
+}
+
+// outages returns the mean times between the faults that take a member out for long.
+func (o *Options) outages() []*time.Duration {
+	return []*time.Duration{
+		&o.Partitions, &o.Crashes, &o.LeaderKills, &o.Pauses, &o.Stalls, &o.Isolations, &o.SlowDisks, &o.DiskStalls, &o.SyncFailures,
+	}
+}
+
+// narrow leaves few kinds of outage, so that they do not hide each other, and makes those frequent.
+func (o *Options) narrow(rng *rand.Rand) {
+	for _, mean := range o.outages() {
+		*mean /= 4
+		if rng.IntN(3) > 0 {
+			*mean = 0
+		}
+	}
+}
+
+// churn gets the cluster through many transitions: leaders change often, the only outages are short strikes, and the
+// members finish their writes in any order.
+func (o *Options) churn(rng *rand.Rand) {
+	for _, mean := range o.outages() {
+		*mean = 0
+	}
+	o.Transfers = ms(30 + rng.IntN(200))
+	o.Rivals /= 15
+	o.Outage = ms(100)
+	o.Lasts = ms(2 << rng.IntN(5))
+	o.SlowSyncs = 0.1 + 0.4*rng.Float64()
+	o.Loss /= 10
+	o.Distance = 0
+	if rng.IntN(2) == 0 {
+		o.lighten()
+	}
+}
+
+// lighten makes the cluster almost idle: logs are equal, and no next write stores what the last one has left out.
+func (o *Options) lighten() {
+	o.Think = ms(400)
+	o.Burst = ms(3000)
+	o.Lockers = 1
+}
+
+// drawAim draws a subset of the transitions, each with its chance, and a subset of the strikes, with weights.
+func drawAim(rng *rand.Rand) Aim {
+	a := Aim{Spread: 0.3 + 0.7*rng.Float64(), Repeat: 0.5 * rng.Float64(), Cascade: rng.Float64(), Lasts: ms(5 << rng.IntN(7))}
+	share := [...]float64{0, 0.3, 0.6, 0.6, 1}[rng.IntN(5)]
+	for t := range transitions {
+		if rng.Float64() < share {
+			a.After[t] = transitionTable[t].maxChance * (0.25 + 0.75*rng.Float64())
+		}
+	}
+	if rng.IntN(2) == 0 {
+		a.Strikes = []Strike{PowerCut}
+	}
+	for range 1 + rng.IntN(3) {
+		a.Strikes = append(a.Strikes, Strike(rng.IntN(int(strikes))))
+	}
+	return a
+}
+
+// drawTimed draws the load, the network and the faults that come at random times, for three or five members.
+func drawTimed(seed uint64) Options {
 	rng := rand.New(rand.NewPCG(seed, 0x0b710))
-	o := Options{Members: 3}
+	o := Options{Members: 3, LeastVoters: 3}
 	o.Load = Load{
 		Active: 6 * time.Second, Clients: 3 + rng.IntN(4), Lockers: 2 + rng.IntN(2), Watchers: 2,
 		Think: ms(5 + rng.IntN(20)), Keys: 3 + rng.IntN(5), HistoryPerKey: 20 + rng.IntN(80),
@@ -144,7 +233,7 @@ func Draw(seed uint64) Options {
 	o.Loss = [...]float64{0, 0.05, 0.3}[rng.IntN(3)] * rng.Float64()
 	o.Duplicate = [...]float64{0, 0.1}[rng.IntN(2)] * rng.Float64()
 	o.ClockSpread = [...]float64{0, 0.2}[rng.IntN(2)] * rng.Float64()
-	o.VoteCrashes = [...]float64{0, 0.3}[rng.IntN(2)] * rng.Float64()
+	o.SlowSyncs = [...]float64{0, 0.05}[rng.IntN(2)] * rng.Float64()
 	o.LockerPauses = [...]float64{0, 0.3}[rng.IntN(2)]
 	o.Reorder = rng.IntN(2) == 0
 	if rng.IntN(2) == 0 {
@@ -170,15 +259,18 @@ func Draw(seed uint64) Options {
 	return o
 }
 
-// DrawMistakes makes the options of a seed for a run with Mistakes. A fifth of the seeds has only crashes and partitions,
+// DrawMistakes makes the options of a seed for a run with Mistakes. A fifth of the seeds has only faults, which come
 // early enough to disturb the founding.
 func DrawMistakes(seed uint64) Options {
-	o, rng := Draw(seed), rand.New(rand.NewPCG(seed, 0x0b711))
+	o, rng := drawTimed(seed), rand.New(rand.NewPCG(seed, 0x0b711))
 	o.Members, o.Active, o.Loss = []int{1, 3, 3, 3}[rng.IntN(4)], 10*time.Second, o.Loss/3
 	o.Crashes, o.Partitions = ms(1500), ms(1500)
 	o.Mistakes = Mistakes{Growth: ms(700), Copies: ms(1000), Recreation: ms(1500), Loading: ms(5 + rng.IntN(300)), WaitForAll: rng.IntN(2) == 0}
 	o.OtherCA = 0.2
 	o.QuotaChanges = 0
+	if seed%2 == 0 {
+		o.Aim = drawAim(rng)
+	}
 	if seed%5 == 0 {
 		o.Active, o.Crashes, o.Partitions, o.Outage, o.Loading = 2*time.Second, ms(150), ms(150), ms(100), ms(5)
 		return o

@@ -26,6 +26,8 @@ type oracle struct {
 	digests map[uint64][32]byte
 	quotas  *quotaOracle
 
+	configurations []configuration // by index
+
 	members  []state.Member // after the last entry
 	revision int64
 	events   []state.Event               // in revision order
@@ -83,7 +85,11 @@ func (t *oracle) leads(term uint64, n *member) {
 }
 
 func (t *oracle) elected(n *member, st replica.Status) {
+	if t.leaders[st.Term] == n.id {
+		t.s.violate("leader", "member %d is elected twice in term %d", n.id, st.Term)
+	}
 	t.leads(st.Term, n)
+	t.s.countIf(st.Applied < t.configuration().index, ElectedBehindChange)
 	t.s.counts.Elections++
 	t.s.note("elected", n.id, st.Term, st.LastIndex)
 	// Votes may come so late that a later term has begun already; its entries are not this leader's to have.

@@ -29,7 +29,7 @@ func caught(fn func()) (v *Violation) {
 // bench is a quiet cluster that was just started, and an oracle with one key: "k" was "a" at revision 2, "b" at 3, gone
 // at 4.
 func bench(t *testing.T) (*sim, *member) {
-	s := &sim{Options: Draw(1), load: true}
+	s := &sim{Options: drawTimed(1), load: true}
 	s.rng = newRand(1)
 	s.boot()
 	t.Cleanup(s.close)
@@ -55,6 +55,12 @@ func TestOracles(t *testing.T) {
 		"two leaders": {"leader",
 			func(s *sim, n *member) { s.oracle.leads(2, n); s.oracle.leads(2, n); s.oracle.leads(3, s.nodes[1]) },
 			func(s *sim, n *member) { s.oracle.leads(2, n); s.oracle.leads(2, s.nodes[1]) }},
+		"elected twice": {"leader",
+			func(s *sim, n *member) { s.oracle.elected(n, replica.Status{Term: 5, LastIndex: 4}) },
+			func(s *sim, n *member) {
+				s.oracle.elected(n, replica.Status{Term: 5, LastIndex: 4})
+				s.oracle.elected(n, replica.Status{Term: 5, LastIndex: 4})
+			}},
 		"incomplete leader": {"leader",
 			func(s *sim, n *member) { s.oracle.elected(n, replica.Status{Term: 4, LastIndex: 3}) },
 			func(s *sim, n *member) { s.oracle.elected(n, replica.Status{Term: 5, LastIndex: 3}) }},

@@ -77,6 +77,7 @@ func (n *member) read(serve func(*state.View)) {
 		if err == nil {
 			n.s.oracle.read(n, n.index(), floor)
 			n.s.counts.Reads++
+			n.countRead()
 			serve(n.applied.View())
 		}
 	})

@@ -49,6 +49,7 @@ type sim struct {
 	load     bool // clients start operations
 	faulty   bool // faults happen
 	isolated bool // a leader is, for now
+	growing  bool // resize adds voters
 	clients  []*kvClient
 	lockers  []*locker
 	watchers []*watcher
@@ -125,8 +126,8 @@ func (s *sim) boot() {
 	}
 	for _, n := range s.nodes {
 		n.create()
-		s.oracle.members = n.store.members
 	}
+	s.oracle.configure(bootIndex, s.nodes[0].store.members)
 	for _, n := range s.nodes {
 		n.start()
 	}
@@ -232,8 +233,26 @@ func (s *sim) heal() {
 	}
 }
 
-// checkLiveness requires a write and a read through every member in time.
+// checkLiveness requires a write and a read through every member in time. Only a stranded cluster gets the operator's help.
 func (s *sim) checkLiveness() {
+	// A handover is a fault that healing does not end. Between distant members each of its attempts may cost an election.
+	handsOver := func(n *member) bool { return n.up && n.handovers > 0 }
+	if !s.await(maxHandover, func() bool { return !slices.ContainsFunc(s.nodes, handsOver) }) {
+		s.violate("liveness", "a handover has not ended after %v: %s", maxHandover, s.describe())
+	}
+	err := s.probe()
+	if survivor := s.stranded(); survivor != nil {
+		s.counts.Reached[Stranded]++
+		s.forceAlone(survivor)
+		err = s.probe()
+	}
+	if err != nil {
+		s.violate("liveness", "10 election timeouts after everything was healed, %v; %s", err, s.describe())
+	}
+}
+
+// probe writes and reads through every member for ten election timeouts, and reports one that has not served both.
+func (s *sim) probe() error {
 	slowest := electionTimeout
 	members := s.members()
 	for _, n := range members {
@@ -246,7 +265,7 @@ func (s *sim) checkLiveness() {
 			if !wrote[i] {
 				s.put(n, "probe/"+fmt.Sprint(i), s.value(), func(o outcome, _ int64) { wrote[i] = wrote[i] || o == applied })
 			}
-			if !read[i] {
+			if !read[i] && n.up {
 				n.read(func(*state.View) { read[i] = true })
 			}
 			if !wrote[i] || !read[i] {
@@ -261,10 +280,10 @@ func (s *sim) checkLiveness() {
 			continue // it was removed
 		}
 		if !wrote[i] || !read[i] {
-			s.violate("liveness", "10 election timeouts after everything was healed, member %d: wrote %v, read %v; %s",
-				n.id, wrote[i], read[i], n.describe())
+			return fmt.Errorf("member %d: wrote %v, read %v", n.id, wrote[i], read[i])
 		}
 	}
+	return nil
 }
 
 // drain lets the leases run out after the load has ended.
@@ -303,6 +322,7 @@ func (s *sim) finish() {
 	}
 	s.oracle.finish()
 	s.checkHistory()
+	s.countSizes()
 }
 
 // value returns a value that is written once in a run.

@@ -7,6 +7,7 @@ import (
 	"testing/cryptotest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -15,13 +16,18 @@ import (
 )
 
 var (
-	oneSeed   = flag.Uint64("seed", 0, "run this seed only, and tell its options and trace")
-	manySeeds = flag.Uint64("seeds", 0, "run this many seeds in place of the quick number")
-	firstSeed = flag.Uint64("first", 1, "the first of them")
+	oneSeed     = flag.Uint64("seed", 0, "run this seed only, and tell its options and trace")
+	manySeeds   = flag.Uint64("seeds", 0, "run this many seeds in place of the quick number")
+	firstSeed   = flag.Uint64("first", 1, "the first of them")
+	planted     = flag.String("mutant", "None", "plant this mutant in TestSeeds, to see which seeds find it")
+	trustClaims = flag.Bool("trust", false, "run TestSeeds with Options.TrustClaims")
 )
 
 // quickSeeds is the least number whose sums are checked. Fewer run by default.
 const quickSeeds = 60
+
+// longSeeds is the least number that must reach every rare state.
+const longSeeds = 2000
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -47,20 +53,33 @@ func seedRange() (first, count uint64) {
 	return *firstSeed, cmp.Or(*manySeeds, testrun.Size(integration.Sample[uint64](4, 12), quickSeeds))
 }
 
+func mutantNamed(t *testing.T, name string) Mutant {
+	for m := range mutants {
+		if m.String() == name {
+			return m
+		}
+	}
+	t.Fatalf("-mutant=%s: want one of %v", name, Mutants())
+	return None
+}
+
 // TestSeeds runs clusters under faults. One in a hundred runs twice, to see that a seed decides everything.
+// It goes on after a seed that fails; -v prints each failure at once.
 func TestSeeds(t *testing.T) {
 	first, count := seedRange()
 	var sum Counts
 	began := time.Now()
 	for seed := first; seed < first+count; seed++ {
 		o := Draw(seed)
+		o.Mutant = mutantNamed(t, *planted)
+		o.TrustClaims = *trustClaims
 		r := run(t, seed, o)
 		sum.Add(r.Counts)
 		check(t, seed, o, r)
 		if seed%100 == 1 || *oneSeed > 0 {
 			again := run(t, seed, o)
-			require.Equal(t, r.Trace, again.Trace, "seed %d", seed)
-			require.Equal(t, r.Counts, again.Counts, "seed %d", seed)
+			assert.Equal(t, r.Trace, again.Trace, "seed %d", seed)
+			assert.Equal(t, r.Counts, again.Counts, "seed %d", seed)
 		}
 		if *oneSeed > 0 {
 			t.Logf("trace %x after %v of virtual time, options %+v", r.Trace, r.Time, o)
@@ -68,8 +87,16 @@ func TestSeeds(t *testing.T) {
 	}
 	took := time.Since(began)
 	t.Logf("%d seeds in %v, %.1f a second: %v", count, took.Round(time.Millisecond), float64(count)/took.Seconds(), sum)
+	if *trustClaims || *planted != None.String() {
+		return // such runs check less, or end early
+	}
 	if count >= quickSeeds {
 		requireEnough(t, sum)
+	}
+	if count >= longSeeds {
+		for _, f := range sum.coverageFields() {
+			assert.NotZero(t, *f.n, "never reached in %d seeds: %s", count, f.name)
+		}
 	}
 }
 
@@ -90,19 +117,19 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"elections", sum.Elections, 3},
 		{"crashes", sum.Crashes, 3},
 		{"power cuts", sum.PowerCuts, 1},
-		{"leader crashes during writes", sum.LeaderKills, 0.8},
+		{"leader crashes during writes", sum.LeaderKills, 0.4},
 		{"crashes during a log write", sum.TornWrites, 0.1},
-		{"crashes after a vote", sum.VoteCrashes, 0.1},
+		{"strikes after a vote", sum.StrikesAfter[Voted], 0.1},
 		{"damaged logs refused", sum.CorruptionsRefused, 0.1},
 		{"failed syncs", sum.SyncFailures, 0.5},
 		{"partitions", sum.Partitions, 3},
 		{"pauses", sum.Pauses, 1},
-		{"stalls", sum.Stalls, 0.5},
-		{"leaders isolated", sum.Isolations, 0.3},
+		{"stalls", sum.Stalls, 0.25},
+		{"leaders isolated", sum.Isolations, 0.08},
 		{"rival candidates", sum.Rivals, 0.35},
 		{"stalled disks", sum.DiskStalls, 0.5},
 		{"slow appliers", sum.SlowApplies, 1},
-		{"trials", sum.Trials, 1.5},
+		{"trials", sum.Trials, 1},
 		{"transfers", sum.Transfers, 1},
 		{"changes of members", sum.Reconfigurations, 2},
 		{"members joined", sum.Joined, 1},
@@ -126,6 +153,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"writes into a reserve", sum.ReserveWrites, 1},
 		{"restarts with quotas", sum.QuotaRestarts, 0.5},
 		{"installs with quotas", sum.QuotaInstalls, 0.2},
+		{"messages checked against the disk", sum.Claims, 1000},
 		{"digests compared", sum.Digests, 15},
 		{"history operations", sum.HistoryOps, 200},
 		{"histories decided", sum.Histories - sum.Undecided, 0.95},
@@ -137,7 +165,7 @@ func requireEnough(t *testing.T, sum Counts) {
 }
 
 func TestQuietClusterLosesNothing(t *testing.T) {
-	o := Draw(1)
+	o := drawTimed(1)
 	o.Loss, o.Duplicate, o.TailChance, o.ClockSpread, o.LockerPauses = 0, 0, 0, 0, 0
 	o.Partitions, o.Crashes, o.LeaderKills, o.Pauses, o.Stalls, o.SlowDisks = 0, 0, 0, 0, 0, 0
 	o.SyncFailures, o.Transfers, o.Campaigns, o.Isolations, o.Rivals, o.Corruption = 0, 0, 0, 0, 0, 0

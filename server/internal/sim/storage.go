@@ -200,14 +200,15 @@ func (n *member) recover() (replica.Recovered, bool) {
 		n.s.violate("log", "member %d: recovery refuses a log that nobody damaged: %v", n.id, err)
 	}
 	n.wal = log
+	n.openLedger(rec)
 	out := replica.Recovered{
 		Snapshot:  replica.Snapshot{Index: n.store.index, Term: n.store.term, ConfState: n.store.conf},
 		BaseIndex: rec.Base.Index, BaseTerm: rec.Base.Term, Entries: rec.Entries, HardState: rec.HardState,
 	}
 	if !out.Continues() { // a crash between the installation of a checkpoint and the log's restart behind it
-		n.s.counts.LogResets++
+		n.s.counts.Reached[InstallInterrupted]++
 		base := wal.Base{Index: n.store.index, Term: n.store.term}
-		if err := n.wal.Append(wal.Batch{Reset: &base, HardState: rec.HardState}, true); err != nil {
+		if err := n.appendWAL(wal.Batch{Reset: &base, HardState: rec.HardState}, true, nil); err != nil {
 			panic(err)
 		}
 		out.BaseIndex, out.BaseTerm, out.Entries = base.Index, base.Term, nil
@@ -225,6 +226,10 @@ func (w memberWAL) Append(b wal.Batch, sync bool) error {
 	if sync {
 		takes = min(n.slow*(s.Sync/4+s.around(s.Sync)), maxSync)
 	}
+	if sync && s.faulty && s.chance(s.SlowSyncs) {
+		takes = min(20*takes, maxSync)
+	}
+	n.appending(b)
 	if s.Mutant.write(n, &b, &sync, takes) {
 		return nil
 	}
@@ -239,17 +244,13 @@ func (w memberWAL) Append(b wal.Batch, sync bool) error {
 		return err
 	}
 	n.batch = nil
-	if n.failSync {
-		defer n.disk.SetFault(nil)
-		n.disk.SetFault(func(op disktest.Op) error {
-			if op.Kind == disktest.OpSync {
-				s.counts.SyncFailures++
-				return errSync
-			}
-			return nil
-		})
-	}
-	return n.wal.Append(b, sync)
+	return n.appendWAL(b, sync, func(op disktest.Op) error {
+		if n.failSync && op.Kind == disktest.OpSync {
+			s.counts.SyncFailures++
+			return errSync
+		}
+		return nil
+	})
 }
 
 // retainedPerSegment is how many bytes that a node retains stand for one simulated segment. A small store thus retains
@@ -308,6 +309,7 @@ func (n *member) save() {
 		n.mach.Archived(ch.Revision)
 		n.driver.Checkpointed(replica.Snapshot{Index: ch.Index, Term: ch.Term, ConfState: n.store.conf}, 0)
 		n.reconfigured = true
+		n.passed(Checkpointed)
 	})
 }
 
@@ -327,6 +329,7 @@ func (n *member) install(snapshot *raftpb.Snapshot) error {
 			n.s.observer.loaded(n)
 			n.driver.Adopt(n.mach)
 			n.reconfigured = true
+			n.passed(SnapshotInstalled)
 			n.s.afterOn(n, n.s.around(n.s.Sync), done)
 		})
 	})
