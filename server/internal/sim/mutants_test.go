@@ -17,6 +17,7 @@ import (
 type hunt struct {
 	first, seeds uint64
 	oracles      []string
+	incidental   []string // oracles that may see other harm of the mutant first; such a seed does not count
 	tune         func(*Options)
 }
 
@@ -104,7 +105,10 @@ var hunts = map[Mutant]hunt{
 	LoopWaitsForDisk:   {first: 1, seeds: 20, oracles: []string{"election", "liveness"}, tune: only(Trial{Failure: StalledDisk})},
 	ReaderWaitsForDisk: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
 
-	IdentityIgnored:  {first: 1, seeds: 30, oracles: append([]string{"founding"}, mixed...), tune: mistakes(400, 3000, Mistakes{Emptying: ms(2000)})},
+	IdentityIgnored: {
+		first: 1, seeds: 30, oracles: mixed, incidental: []string{"founding", "liveness"},
+		tune: mistakes(400, 3000, Mistakes{Emptying: ms(2000)}),
+	},
 	TimelineIgnored:  {first: 1, seeds: 40, oracles: mixed, tune: mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)})},
 	LoadingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(20, 0, Mistakes{Emptying: ms(1000), Loading: ms(300)})},
 	ForceUnchecked:   {first: 1, seeds: 20, oracles: []string{"force"}, tune: mistakes(400, 3000, Mistakes{Forcing: ms(1500)})},
@@ -180,6 +184,10 @@ func TestMutants(t *testing.T) {
 				ran++
 				v := h.run(t, m, seed)
 				if v == nil {
+					continue
+				}
+				if slices.Contains(h.incidental, v.Oracle) {
+					require.Nil(t, h.run(t, None, seed), "seed %d without the mutant", seed)
 					continue
 				}
 				if len(caught) == 0 || !slices.Contains(h.oracles, v.Oracle) {
