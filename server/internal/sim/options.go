@@ -163,12 +163,15 @@ func (o *Options) churn(rng *rand.Rand) {
 	o.Transfers = ms(30 + rng.IntN(200))
 	o.Rivals /= 15
 	o.Outage = ms(100)
+	o.After = drawChances(rng, 0.8)
+	o.Strikes = append(o.Strikes, PowerCut, PowerCut)
 	o.Lasts = ms(2 << rng.IntN(5))
 	o.SlowSyncs = 0.1 + 0.4*rng.Float64()
 	o.Loss /= 10
 	o.Distance = 0
-	if rng.IntN(2) == 0 {
+	if rng.IntN(3) > 0 {
 		o.lighten()
+		o.Active *= 2 // at about the same cost
 	}
 }
 
@@ -182,12 +185,7 @@ func (o *Options) lighten() {
 // drawAim draws a subset of the transitions, each with its chance, and a subset of the strikes, with weights.
 func drawAim(rng *rand.Rand) Aim {
 	a := Aim{Spread: 0.3 + 0.7*rng.Float64(), Repeat: 0.5 * rng.Float64(), Cascade: rng.Float64(), Lasts: ms(5 << rng.IntN(7))}
-	share := [...]float64{0, 0.3, 0.6, 0.6, 1}[rng.IntN(5)]
-	for t := range transitions {
-		if rng.Float64() < share {
-			a.After[t] = transitionTable[t].maxChance * (0.25 + 0.75*rng.Float64())
-		}
-	}
+	a.After = drawChances(rng, [...]float64{0, 0.3, 0.6, 0.6, 1}[rng.IntN(5)])
 	if rng.IntN(2) == 0 {
 		a.Strikes = []Strike{PowerCut}
 	}
@@ -195,6 +193,16 @@ func drawAim(rng *rand.Rand) Aim {
 		a.Strikes = append(a.Strikes, Strike(rng.IntN(int(strikes))))
 	}
 	return a
+}
+
+// drawChances draws the chance of a strike for about this share of the transitions.
+func drawChances(rng *rand.Rand, share float64) (after [transitions]float64) {
+	for t := range transitions {
+		if rng.Float64() < share {
+			after[t] = transitionTable[t].maxChance * (0.25 + 0.75*rng.Float64())
+		}
+	}
+	return after
 }
 
 // drawTimed draws the load, the network and the faults that come at random times, for three or five members.
