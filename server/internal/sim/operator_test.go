@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // TestMistakes runs clusters whose operator empties, rolls back, restores, forces, adds, removes and replaces members. It takes TestSeeds' flags.
@@ -65,4 +67,21 @@ func TestUnfinishedReplacement(t *testing.T) {
 			}))
 		})
 	}
+}
+
+func TestRemovedHostIsAddedWithItsDirectory(t *testing.T) {
+	require.Nil(t, scripted(t, 3, func(s *sim) {
+		s.Keys = 1
+		s.Outage = ms(100)
+		op := s.bootHosts()
+		require.True(t, s.await(patience, op.allServe))
+		leader := op.readyLeader()
+		h := op.hosts[leader.id%3]
+		commit(t, leader, state.KindMemberRemove, &state.MemberChange{ID: h.member.id})
+		op.add(leader, h)
+		require.True(t, s.await(patience, func() bool { return leader.memberAt(h).ID != 0 }))
+
+		op.finish()
+		require.True(t, h.serves())
+	}))
 }

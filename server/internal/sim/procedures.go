@@ -75,6 +75,15 @@ func (op *operator) grow() {
 	if leader == nil || len(leader.mach.Members()) >= 4 || leader.memberAt(h).ID != 0 || !h.empty && h.member.files.marker != identity.Same || !op.hasSpareIDs() {
 		return
 	}
+	op.add(leader, h)
+}
+
+// add adds a voter at a host.
+func (op *operator) add(leader *member, h *host) {
+	s := op.s
+	if !h.empty && slices.Contains(leader.mach.RemovedMembers(), h.member.id) { // it has not heard of that yet
+		op.replaced = true
+	}
 	if h.off {
 		h.listed = append(s.hostsOf(leader.mach.Members()), h)
 		h.existing = s.chance(0.5)
