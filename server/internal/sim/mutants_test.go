@@ -107,9 +107,9 @@ var hunts = map[Mutant]hunt{
 
 	IdentityIgnored: {
 		first: 1, seeds: 30, oracles: mixed, incidental: []string{"founding", "liveness"},
-		tune: mistakes(400, 3000, Mistakes{Emptying: ms(2000)}),
+		tune: longer(mistakes(400, 3000, Mistakes{Emptying: ms(2000)})),
 	},
-	TimelineIgnored:  {first: 1, seeds: 40, oracles: mixed, tune: mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)})},
+	TimelineIgnored:  {first: 1, seeds: 40, oracles: mixed, tune: longer(mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)}))},
 	LoadingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(20, 0, Mistakes{Emptying: ms(1000), Loading: ms(300)})},
 	ForceUnchecked:   {first: 1, seeds: 20, oracles: []string{"force"}, tune: mistakes(400, 3000, Mistakes{Forcing: ms(1500)})},
 	RemovalForgotten: {first: 1, seeds: 20, oracles: []string{"removed"}, tune: mistakes(300, 1000, Mistakes{Forcing: ms(1000)})},
@@ -151,6 +151,14 @@ func mistakes(outage, faults int, m Mistakes) func(*Options) {
 		m.Recreation = ms(1000)
 		o.Mistakes, o.Members, o.Active, o.Loss = m, 3, ms(15000), 0
 		o.Outage, o.Crashes, o.Partitions = ms(outage), ms(faults), ms(faults)
+	}
+}
+
+// longer gives a rare accident more time.
+func longer(tune func(*Options)) func(*Options) {
+	return func(o *Options) {
+		tune(o)
+		o.Active *= 4
 	}
 }
 
