@@ -396,3 +396,19 @@ func TestAdministrationWaitsForAuthEnable(t *testing.T) {
 		})
 	}
 }
+
+func TestSlowLeaderHandsOverAtOnceWithoutUsers(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := ledByFirst(t, 3)
+		leader := dial(t, c.Endpoints()[0])
+		const pause = 500 * time.Millisecond
+		began := time.Now()
+		server.PauseApplier(c.Member(0), time.After(pause))
+		putOn(t, c.Member(1), "k")
+		_, err := leader.MoveLeader(testContext(t), &pb.MoveLeaderRequest{TargetID: c.Member(1).ID()})
+		require.NoError(t, err)
+		require.Less(t, time.Since(began), pause)
+		time.Sleep(pause)
+	})
+}

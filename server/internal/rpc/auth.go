@@ -74,10 +74,16 @@ func (g *Guard) tryCatchUp(ctx context.Context) {
 	_ = g.backend.Confirm(ctx) // without a quorum, what this member knows decides
 }
 
-// enabledFor is enabled for a request, which may be nil. The member catches up before administration, because another one
-// may have just acknowledged that users are needed.
+// enabledFor is enabled for a request, which may be nil. Another member may have just acknowledged that users are needed,
+// so this one catches up before a snapshot, and before administration that needs a quorum anyway. The other local
+// administration, such as moving the leadership, must not wait for a slow disk.
 func (g *Guard) enabledFor(ctx context.Context, row auth.Row, m proto.Message) bool {
-	if !g.enabled() && m != nil && row.Administers(m) && g.backend.HasLeader() {
+	if g.enabled() {
+		return true
+	}
+	_, snapshot := m.(*pb.SnapshotRequest)
+	needsQuorum := m != nil && row.Administers(m) && !row.WithoutQuorum
+	if (snapshot || needsQuorum) && g.backend.HasLeader() {
 		g.tryCatchUp(ctx)
 	}
 	return g.enabled()
