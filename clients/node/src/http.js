@@ -174,11 +174,13 @@ export class Transport {
       for (const value of [values ?? []].flat()) query.append(param, String(value));
     }
     const path = `/v1/${route}/${encodeURIComponent(name)}?${query}`;
+    // The agent compares this with the path that arrives. A long query could exceed a limit on headers if it were sent twice.
+    const repeated = path.length <= 2048 ? path : path.split("?")[0];
     const request = http.request({
       ...this.#options,
       method: route === "subscribe" ? "GET" : "POST",
       path: this.#prefix + path,
-      headers: { ...this.#options.headers, ...headers, "latchkey-path": path }, // the agent refuses a path that a proxy changed
+      headers: { ...this.#options.headers, ...headers, "latchkey-path": repeated },
     });
     let connected = false;
     request.on("socket", (socket) => (socket.connecting ? socket.once("connect", () => (connected = true)) : (connected = true)));

@@ -114,7 +114,7 @@ class Transport:
         with _exchanging(connection.close):
             method = "GET" if request.route == "subscribe" else "POST"
             path = request.path()
-            headers = {**self._headers, **request.headers, "Latchkey-Path": path}  # the agent refuses a path that a proxy changed
+            headers = {**self._headers, **request.headers, "Latchkey-Path": _repeated(path)}
             connection.sock.settimeout(timeout)
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
                 connection.request(method, self._prefix + path, request.body, headers)
@@ -155,6 +155,11 @@ class Transport:
             connection.close()
             raise Unavailable(f"connect to the agent at {self._path or '%s:%d' % self._address}: {error}") from error
         return connection
+
+
+def _repeated(path: str) -> str:
+    """What the agent compares with the path that arrives. A long query could exceed a limit on headers if it were sent twice."""
+    return path if len(path) <= 2048 else path.partition("?")[0]
 
 
 @contextlib.contextmanager
