@@ -33,7 +33,8 @@
 // follow. No strike knows of a particular bug. A new transition needs a row of transitionTable and a call of passed.
 //
 // A run counts each [Rare] state that it reaches. TestSeeds with 2,000 seeds or more fails if one is never reached, or if
-// no strike has followed some transition.
+// no strike has followed some transition. A snapshot that arrives while a membership change waits for its sync or for the
+// applier is not among these states; package replica has scripted tests for it.
 //
 // # Phases
 //
@@ -90,8 +91,8 @@
 //     every founder has lost it.
 //   - force: no member is forced beside a leader of its history.
 //   - removed: a member that was told of its removal acknowledges nothing.
-//   - liveness: without a mistake or a replacement all members serve; otherwise they do once the operator has forced a survivor, if there
-//     is no quorum, and has emptied and replaced the others.
+//   - liveness: without a mistake or an unfinished replacement all members serve; otherwise they do once the operator has
+//     forced a survivor, if there is no quorum, and has emptied and replaced the others.
 //
 // # Mutants
 //

@@ -27,6 +27,10 @@ type host struct {
 	off        bool // the operator has stopped it, or has never started it
 	unresolved bool // its name is not in the DNS
 	otherCA    bool // its certificates are of another CA than the first
+
+	// replacing says that a `member replace` for this host is unfinished, or that it was added again with a removed member's
+	// directory. It then serves only after the manual's recovery.
+	replacing bool
 }
 
 func (h *host) peerURLs() []string { return []string{fmt.Sprintf("http://m%d:2380", h.address)} }

@@ -28,9 +28,6 @@ type operator struct {
 	// the manual allows two clusters.
 	acked   *link
 	mayFork bool
-	// replaced says that `member replace` has reached a leader, or that a removed member's host was added again. Such a
-	// host serves only once it is emptied and switched on.
-	replaced bool
 }
 
 // directory is a copy of a member's data directory.

@@ -82,7 +82,7 @@ func (op *operator) grow() {
 func (op *operator) add(leader *member, h *host) {
 	s := op.s
 	if !h.empty && slices.Contains(leader.mach.RemovedMembers(), h.member.id) { // it has not heard of that yet
-		op.replaced = true
+		h.replacing = true
 	}
 	if h.off {
 		h.listed = append(s.hostsOf(leader.mach.Members()), h)
@@ -138,7 +138,7 @@ func (op *operator) replacement(h *host, cluster identity.ID) (step func() bool)
 			return false
 		}
 		leader := op.s.nodes[i]
-		op.replaced = true
+		h.replacing = true
 		switch m := leader.memberAt(h); {
 		case m.ID == 0:
 			leader.change(state.KindMemberAdd, &state.MemberChange{ID: id, PeerURLs: h.peerURLs(), Learner: true, MaxLearners: operatorHosts}, 0)
@@ -147,6 +147,7 @@ func (op *operator) replacement(h *host, cluster identity.ID) (step func() bool)
 				leader.change(state.KindMemberRemove, &state.MemberChange{ID: m.ID}, 0)
 			}
 		case !m.Learner:
+			h.replacing = false
 			return true
 		case identity.HasRun(m):
 			leader.change(state.KindMemberPromote, &state.MemberChange{ID: id}, 0)
@@ -170,7 +171,9 @@ func (op *operator) finish() {
 		h.unresolved = false
 		h.otherCA = false
 	}
-	if !slices.ContainsFunc(s.nodes, func(n *member) bool { return n.tampered }) && s.counts.Forces == 0 && !op.replaced {
+	tampered := slices.ContainsFunc(s.nodes, func(n *member) bool { return n.tampered })
+	replacing := slices.ContainsFunc(op.hosts, func(h *host) bool { return h.replacing })
+	if !tampered && !replacing && s.counts.Forces == 0 {
 		if !s.await(patience, op.allServe) {
 			s.violate("liveness", "without a mistake, not all members serve: %s", s.describe())
 		}
