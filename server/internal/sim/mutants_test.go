@@ -109,7 +109,10 @@ var hunts = map[Mutant]hunt{
 		first: 1, seeds: 30, oracles: mixed, incidental: []string{"founding", "liveness"},
 		tune: longer(mistakes(400, 3000, Mistakes{Emptying: ms(2000)})),
 	},
-	TimelineIgnored:  {first: 1, seeds: 40, oracles: mixed, tune: longer(mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)}))},
+	TimelineIgnored: {
+		first: 1, seeds: 40, oracles: mixed, incidental: []string{"liveness"},
+		tune: longer(mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)})),
+	},
 	LoadingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(20, 0, Mistakes{Emptying: ms(1000), Loading: ms(300)})},
 	ForceUnchecked:   {first: 1, seeds: 20, oracles: []string{"force"}, tune: mistakes(400, 3000, Mistakes{Forcing: ms(1500)})},
 	RemovalForgotten: {first: 1, seeds: 20, oracles: []string{"removed"}, tune: mistakes(300, 1000, Mistakes{Forcing: ms(1000)})},
@@ -195,6 +198,7 @@ func TestMutants(t *testing.T) {
 					continue
 				}
 				if slices.Contains(h.incidental, v.Oracle) {
+					t.Logf("seed %d does not count: %.160s", seed, v.Error())
 					require.Nil(t, h.run(t, None, seed), "seed %d without the mutant", seed)
 					continue
 				}

@@ -146,6 +146,9 @@ func (s *sim) arriveAt(n *member, at time.Duration, fn func()) {
 	s.push(event{at: at, node: n, any: true, run: fn})
 }
 
+// maxEvents ends a run in which messages multiply without bound. An average run has 15,000.
+const maxEvents = 2_000_000
+
 // runUntil lets virtual time pass.
 func (s *sim) runUntil(end time.Duration) {
 	for {
@@ -165,6 +168,9 @@ func (s *sim) runUntil(end time.Duration) {
 			}
 		}
 		s.counts.Events++
+		if s.counts.Events > maxEvents {
+			s.violate("liveness", "the run has more than %d events: %s", maxEvents, s.describe())
+		}
 		e.run()
 	}
 	s.now = end
