@@ -148,12 +148,12 @@ func (c *Counts) fields() []countField {
 }
 
 // coverageFields are the counts that no long run may leave at 0.
-func (c *Counts) coverageFields() (fields []countField) {
+func (sum *Counts) coverageFields() (fields []countField) {
 	for t := range transitions {
-		fields = append(fields, countField{"strikes after " + transitionTable[t].name, &c.StrikesAfter[t]})
+		fields = append(fields, countField{"strikes after " + transitionTable[t].name, &sum.StrikesAfter[t]})
 	}
 	for r := range rareStates {
-		fields = append(fields, countField{r.String(), &c.Reached[r]})
+		fields = append(fields, countField{r.String(), &sum.Reached[r]})
 	}
 	return fields
 }
