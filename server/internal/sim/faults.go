@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 )
@@ -60,9 +61,17 @@ func (n *member) transfer() {
 	if to := n.s.pick().id; n.s.chance(0.5) {
 		n.do(func(r *replica.Replica) { r.TransferLeader(to) })
 	} else {
-		n.handovers++
-		n.driver.StartHandOver("a fault", node.Callback(func(proto.Message, error) { n.handovers-- }))
+		n.handOver("a fault", node.Callback(func(proto.Message, error) {}))
 	}
+}
+
+// handOver starts a handover that a fault has caused, directly or through the watchdog.
+func (n *member) handOver(reason string, done api.Completion) {
+	n.handovers++
+	n.driver.StartHandOver(reason, node.Callback(func(response proto.Message, err error) {
+		n.handovers--
+		done.Done(response, err)
+	}))
 }
 
 // stallDisk holds up a member's WAL writes, often for long enough that its watchdog acts.

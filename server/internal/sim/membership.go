@@ -232,7 +232,11 @@ func (n *member) welcome(from uint64) bool {
 	if n.extra[from] || slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == from }) {
 		return true
 	}
-	if !slices.ContainsFunc(members, func(m state.Member) bool { return m.ID != n.id && !n.s.nodes[m.ID-1].gone }) {
+	mayRespond := func(m state.Member) bool {
+		other := n.s.nodes[m.ID-1]
+		return other != n && !other.gone && !other.lost
+	}
+	if !slices.ContainsFunc(members, mayRespond) {
 		members = n.s.oracle.members // it has outlived all that it knew, says so, and its operator names the present ones
 	}
 	if len(members) > 0 {

@@ -243,7 +243,7 @@ func (m Mutant) handOver(n *member) func(string, api.Completion) {
 	if m == StallNotHandedOver {
 		return func(string, api.Completion) {}
 	}
-	return n.driver.StartHandOver
+	return n.handOver
 }
 
 // save spoils what goes to the checkpoint.
