@@ -26,10 +26,11 @@ func (l *link) continues(earlier *link) bool {
 	return l == earlier
 }
 
-// entryKey names an entry. No command is proposed in two histories.
+// entryKey names an entry. Only a membership change can be proposed in two histories, and its batch tells the two apart.
 type entryKey struct {
 	index    uint64
 	commands string
+	batch    string // of a membership change: it names the start that proposed it
 }
 
 func (op *operator) leads(uint64, *member) {}
@@ -41,7 +42,7 @@ func (op *operator) applying(n *member, e replica.Entry, _ []state.Command) {
 	if len(e.Commands) == 0 {
 		return
 	}
-	key := entryKey{e.Index, string(bytes.Join(e.Commands, nil))}
+	key := entryKey{index: e.Index, commands: string(bytes.Join(e.Commands, nil)), batch: string(e.ConfChange.GetContext())}
 	l := op.entries[key]
 	if l == nil {
 		l = &link{before: n.history, index: e.Index}
