@@ -27,8 +27,8 @@ const closeTimeout = time.Second
 //  4. It revokes the leases, and ends watches and pending calls with [ErrClosed].
 //
 // Close waits for a handle for at most the stop time of its session, and then revokes the lease. It waits for a function for
-// at most the TTL, and then leaves that lease to expire. A function that calls Close itself thus waits for one TTL: it should
-// cancel a context instead. Each wait for the cluster takes at most a second.
+// at most the TTL, and then leaves that lease to expire. Both are logged. A function that calls Close itself thus waits for one
+// TTL: it should cancel a context instead. Each wait for the cluster takes at most a second.
 //
 // Close returns when all of the client's goroutines have exited. Later calls wait for the first.
 func (c *Client) Close() error {
@@ -55,24 +55,29 @@ func (c *Client) close() {
 	c.warnOfOtherNamespaces(sessions)
 	// Sessions end first for this process, so that nothing relies on keys that the revocation is about to delete.
 	for i, s := range sessions {
-		s.end(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-leases[i].SinceRenewal())}, leases[i].StopTime())
+		l := leases[i]
+		s.end(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-l.SinceRenewal())}, l.StopTime(), l.TTL())
 		s.announce()
 	}
 	var stuck []LeaseID
-	began := time.Now()
 	for i, s := range sessions {
 		s.awaitHolders(co.ctx)
-		ttl := leases[i].TTL()
-		if s.functions.wait(s.leaseCtx, ttl-time.Since(began)) || s.leaseCtx.Err() != nil {
+		if s.awaitFunctions() || s.leaseCtx.Err() != nil { // a lease that was lost is revoked in any case
 			continue
 		}
-		co.log.Warn("a function has not returned one TTL after Close; its lease is left to expire", "lease", s.id.String(), "ttl", ttl)
+		s.overrun.Do(func() {
+			co.log.Warn("a function has not returned one TTL after Close; its lease is left to expire",
+				"lease", s.id.String(), "ttl", leases[i].TTL(), "advice", "return when the context ends, or raise SessionTTL")
+		})
 		stuck = append(stuck, s.id)
 	}
 	// With a stuck function the cleanups have had a TTL, and some wait for that function.
 	if len(stuck) == 0 && !co.cleanups.wait(co.ctx, closeTimeout) {
 		co.log.Warn("Close has timed out on pending writes; finished jobs and messages may run again, and holds may count as crashed",
 			"timeout", closeTimeout)
+	}
+	for _, s := range sessions {
+		s.warnOfHolders()
 	}
 	co.revokeSessions(stuck)
 	co.stop()
@@ -112,6 +117,7 @@ func (s *Session) revoke(ctx context.Context) error {
 		s.revokeLater(0)
 		return fmt.Errorf("%w: the lease is revoked when its holders have stopped: %w", ErrUncertain, conn.ContextError(ctx))
 	}
+	s.warnOfHolders()
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
 	err := co.revoke(ctx, s.id)
@@ -131,7 +137,10 @@ func (co *core) revokeSessions(except []LeaseID) {
 	}
 	for _, s := range co.unrevokedSessions() {
 		s.awaitHolders(co.ctx)
-		ids = append(ids, s.id)
+		s.warnOfHolders()
+		if !slices.Contains(ids, s.id) {
+			ids = append(ids, s.id)
+		}
 	}
 	ctx, cancel := context.WithTimeout(co.ctx, closeTimeout)
 	defer cancel()
@@ -195,7 +204,7 @@ func (co *core) heldKeys(ctx context.Context, sessions []*Session) (keys []strin
 }
 
 // LeaseContext is for recipes, which use it to give up the session's keys. It ends with [Session.Context], except in
-// [Client.Close], where it lasts as long as the lease is renewed.
+// [Client.Close], where it lasts until the revocation or the trust deadline.
 func (s *Session) LeaseContext() context.Context { return s.leaseCtx }
 
 // Cleanup is for recipes, which call it before they give up keys. [Client.Close] then waits for done, which must be called
@@ -230,6 +239,12 @@ func (p *pending) done() {
 		close(p.idle)
 		p.idle = nil
 	}
+}
+
+func (p *pending) count() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.n
 }
 
 // wait reports whether the count has reached zero before the timeout and the end of ctx.

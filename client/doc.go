@@ -83,7 +83,7 @@
 // TTL/1000 allows for clock drift, and the stop time is explained under "Stopping". With the default TTL of 10 s, the
 // deadline is 7.99 s after t0. At the deadline, or when the server reports that the lease is gone, the session is
 // [Lost] for good, and its context ends with a [*SessionError]. From t0 + TTL on, the client revokes the lease as soon
-// as it reaches the cluster, so that the keys do not block other clients.
+// as it reaches the cluster and the session's functions have stopped, so that the keys do not block other clients.
 //
 // Renewals are sent every TTL/6, or up to 10 % sooner. One that is not acknowledged within TTL/8 (200 ms to 1 s) is sent
 // to another member, so the failure of one member does not make a session [Suspect].
@@ -162,6 +162,10 @@
 // that needs longer sets Config.SessionStopTime or [SessionStopTime], and raises the TTL with it: a session survives an
 // outage of about five sixths of its TTL less the stop time.
 //
+// After the trust deadline, the client keeps trying to renew the lease until the functions and handlers that recipes are
+// running have returned, at most for a TTL. If it reconnects before the lease expires, the next holder thus waits for them.
+// The session stays lost. A wait for a holder that runs out is logged.
+//
 // The rule holds for every end that the process causes or can foresee: the trust deadline, a Close, a drain, a timeout, a
 // preemption or a failed health check. It cannot hold when an operator breaks a lock or revokes a lease, or while the
 // process is paused. Only a guarded transaction or a fencing token protects against those.
@@ -176,7 +180,8 @@
 //
 // These names are exported only because the recipes are other packages. They stay compatible like all others, but a
 // program needs them only to write a recipe of its own:
-//   - Shutdown: [Session.Hold], [Session.Enter], [Session.LeaseContext], [Client.Closing], [Client.Cleanup], [Client.Go].
+//   - Shutdown: [Session.Hold], [Session.Enter], [Session.LeaseContext], [Session.RenewalContext], [Session.LeaseRemaining],
+//     [Client.Closing], [Client.Cleanup], [Client.Go].
 //   - State that calls share: [Local], [TxLocal].
 //   - Transactions shared with a caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In], [Compare.AsHold],
 //     [Tx.StageLate], [LateWrite], [Tx.CheckReads], [Tx.Drains].

@@ -64,13 +64,18 @@ type Session struct {
 	cancel context.CancelCauseFunc
 	lease  *renew.Lease
 
-	leaseCtx context.Context // done when the lease is no longer renewed; never before ctx
-	endLease context.CancelCauseFunc
+	// The three contexts end in this order: ctx, leaseCtx, renewalCtx.
+	leaseCtx   context.Context // see LeaseContext
+	endLease   context.CancelCauseFunc
+	renewalCtx context.Context // see RenewalContext
+	endRenewal context.CancelCauseFunc
 
 	holders   pending // handles and functions; see Hold
 	functions pending // see Enter
 	ending    sync.Once
-	stopBy    time.Time // when the stop time is over; set by ending
+	stopBy    time.Time // when the stop time is over; set before ctx ends
+	returnBy  time.Time // when the wait for functions is over; set before ctx ends
+	overrun   sync.Once // logs that a wait for holders has run out
 
 	revoked sync.Once   // Close has begun to revoke
 	doubted atomic.Bool // Doubt was called, and Client.Session has not asked the server since
@@ -105,9 +110,11 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 	s := &Session{core: c.core, id: g.id, changed: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.leaseCtx, s.endLease = context.WithCancelCause(context.Background())
+	s.renewalCtx, s.endRenewal = context.WithCancelCause(context.Background())
 	if s.lease, err = c.core.renewer.Add(int64(g.id), g.Deadline, sessionOwner{s}); err != nil {
 		s.cancel(err)
 		s.endLease(err)
+		s.endRenewal(err)
 		if !errors.Is(err, renew.ErrLimit) {
 			return nil, &Error{Op: "new session", Kind: ErrClosed}
 		}
@@ -123,7 +130,9 @@ type sessionOwner struct{ s *Session }
 
 func (o sessionOwner) StateChanged() { o.s.announce() }
 
-func (o sessionOwner) Ended(end renew.End) {
+func (o sessionOwner) Ended() { o.s.endRenewal(o.s.Err()) }
+
+func (o sessionOwner) Lost(end renew.End) (keep bool) {
 	s, co := o.s, o.s.core
 	err := &SessionError{ID: s.id, Reason: end.Reason, Renewed: time.Now().Add(-end.Elapsed - end.Suspended), cause: end.Cause}
 	switch {
@@ -132,19 +141,24 @@ func (o sessionOwner) Ended(end renew.End) {
 	case errors.Is(end.Reason, renew.ErrExpired):
 		err.Reason, err.cause = ErrSessionExpired, co.whyExpired(end)
 	}
-	s.end(err, end.StopTime)
+	s.end(err, end.StopTime, end.TTL)
 	s.endLease(err)
 	s.announce()
 	if !err.lost() {
-		return
+		return false
 	}
 	co.start(func() { // the renewer's mutex is held, so a blocked log would keep the other sessions from expiring
 		co.log.Warn("session lost", "lease", s.id.String(), "reason", err.Reason, "cause", err.cause, "since_renewal", end.Elapsed+end.Suspended)
 	})
-	if !errors.Is(err.Reason, ErrSessionRevoked) {
-		// A program's own keys have the rest of the TTL. Only monotonic time counts: the wall clock may have been set.
-		s.revokeLater(end.TTL - end.Elapsed)
+	if errors.Is(err.Reason, ErrSessionRevoked) {
+		return false
 	}
+	// A program's own keys have the rest of the TTL. Only monotonic time counts: the wall clock may have been set.
+	s.revokeLater(end.TTL - end.Elapsed)
+	if s.functions.count() == 0 {
+		return false
+	}
+	return co.start(s.renewForFunctions)
 }
 
 // whyExpired returns why no renewal was acknowledged in time, or nil if that is not known.

@@ -10,7 +10,11 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client/internal/renew"
+	"github.com/latchkey-go/latchkey/internal/overrun"
 )
+
+// releaseTime is how long a function that has outlasted the stop time has to release its handle after it has returned.
+const releaseTime = 250 * time.Millisecond
 
 // SessionStopTime is the session's stop time, instead of Config.SessionStopTime. Zero selects the default for its TTL.
 func SessionStopTime(d time.Duration) SessionOption {
@@ -47,8 +51,9 @@ func (s *Session) Hold() (release func(), err error) {
 	return func() { once.Do(s.holders.done) }, nil
 }
 
-// Enter is [Session.Hold] for a user's function, for which [Client.Close] waits up to a TTL. leave must be called once.
-// If the session has ended, Enter returns its error, and the function must not be called.
+// Enter is [Session.Hold] for a user's function. After [Client.Close] or the trust deadline, the client goes on renewing the
+// lease until leave is called, at most for a TTL. leave must be called once. If the session has ended, Enter returns its
+// error, and the function must not be called.
 func (s *Session) Enter() (leave func(), err error) {
 	s.functions.add()
 	release, err := s.Hold()
@@ -62,11 +67,57 @@ func (s *Session) Enter() (leave func(), err error) {
 	}, nil
 }
 
-// end ends the session's context, which starts the stop time. Only the first call has an effect.
-func (s *Session) end(cause error, stopTime time.Duration) {
+// RenewalContext is for recipes. It ends when the client no longer tries to renew the lease, which can be later than the
+// end of the session; see [Session.Enter]. It does not say that renewals succeed: [Session.LeaseRemaining] does.
+func (s *Session) RenewalContext() context.Context { return s.renewalCtx }
+
+// LeaseRemaining is for recipes that can stop a function by force. Between [Session.Enter] and leave, it returns how long
+// the lease lasts if no further renewal succeeds. Unlike [Session.Remaining], it includes the stop time, and follows the
+// renewals after a loss. It is zero once [Session.RenewalContext] has ended. It is a cheap, local call.
+func (s *Session) LeaseRemaining() time.Duration {
+	remaining := s.lease.UntilExpiry()
+	switch {
+	case s.renewalCtx.Err() != nil:
+		return 0
+	case s.ctx.Err() != nil:
+		return max(0, min(remaining, time.Until(s.returnBy)))
+	}
+	return remaining
+}
+
+// end ends the session's context, which starts the waits for its holders. Only the first call has an effect.
+func (s *Session) end(cause error, stopTime, ttl time.Duration) {
 	s.ending.Do(func() {
+		now := time.Now()
+		s.stopBy = now.Add(stopTime)
+		s.returnBy = now.Add(ttl)
 		s.cancel(cause)
-		s.stopBy = time.Now().Add(stopTime)
+	})
+}
+
+// awaitFunctions waits until the functions have returned, and reports whether they have. It gives up one TTL after the
+// session's end, or when the lease is no longer renewed. end must have returned.
+func (s *Session) awaitFunctions() bool {
+	return s.functions.wait(s.renewalCtx, time.Until(s.returnBy))
+}
+
+// renewForFunctions ends the renewals of a lost session after its functions.
+func (s *Session) renewForFunctions() {
+	returned := s.awaitFunctions()
+	if returned && time.Now().After(s.stopBy) {
+		s.holders.wait(s.renewalCtx, releaseTime)
+	}
+	s.lease.End(ErrSessionExpired)
+}
+
+// warnOfHolders logs, once, if the lease is being given up although holders have not finished.
+func (s *Session) warnOfHolders() {
+	unfinished := s.holders.count()
+	if unfinished == 0 || errors.Is(s.Err(), ErrSessionRevoked) {
+		return
+	}
+	s.overrun.Do(func() {
+		s.core.log.Warn(overrun.Message, "lease", s.id.String(), "holders", unfinished, "stop_time", s.StopTime(), "ttl", s.TTL())
 	})
 }
 
@@ -79,15 +130,17 @@ func (s *Session) awaitHolders(ctx context.Context) bool {
 	return s.holders.wait(ctx, time.Until(s.stopBy)) || ctx.Err() == nil
 }
 
-// revokeLater revokes the lease of a session that has ended in the background, after delay and after its holders. If the client
-// is closed first, Close does that.
+// revokeLater revokes the lease of a session that has ended in the background: after delay, the last renewal and its
+// holders. If the client is closed first, Close does that.
 func (s *Session) revokeLater(delay time.Duration) {
 	co := s.core
 	due := time.Now().Add(delay)
 	done := s.beginRevocation()
 	co.start(func() {
 		defer done()
+		<-s.renewalCtx.Done()
 		if s.awaitHolders(co.ctx) {
+			s.warnOfHolders()
 			co.retryRevoke(s.id, time.Until(due))
 		}
 	})

@@ -59,11 +59,14 @@ type Stream interface {
 type Owner interface {
 	// StateChanged reports a change between Active and Suspect.
 	StateChanged()
-	// Ended reports that the lease is Lost and no longer renewed.
-	Ended(End)
+	// Lost reports that the lease can no longer be relied on. If the reason is ErrExpired and it returns true, the lease is
+	// still renewed, until it is ended or the server no longer has it.
+	Lost(End) (keep bool)
+	// Ended reports, after Lost, that the lease is no longer renewed.
+	Ended()
 }
 
-// End describes why a lease is no longer renewed.
+// End describes why a lease is Lost.
 type End struct {
 	// Reason is ErrExpired, ErrRevoked, or what was passed to End, EndAll or Close.
 	Reason error

@@ -91,6 +91,11 @@ func (d Deadline) suspended(now Instant) time.Duration {
 
 // remaining is the time until the deadline, or 0.
 func (d Deadline) remaining(now Instant) time.Duration {
+	return max(0, d.untilExpiry(now)-d.stopTime())
+}
+
+// untilExpiry is the time until the lease can expire on the server, or 0.
+func (d Deadline) untilExpiry(now Instant) time.Duration {
 	elapsed, jump := now.since(d.SentAt)
-	return max(0, d.lifetime()-elapsed-jump)
+	return max(0, d.lifetime()+d.stopTime()-elapsed-jump)
 }

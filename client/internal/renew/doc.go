@@ -17,7 +17,8 @@
 //     So a late response is never taken for that of a newer renewal.
 //  3. The goroutine that keeps the time never waits for a connection, and for a send at most AckTimeoutMin, or until the
 //     next local deadline.
-//  4. Lost is final. Once [Lease.State] has returned it, the [Owner] has been told, exactly once.
+//  4. Lost is final. Once [Lease.State] has returned it, the [Owner] has been told, exactly once. A renewal that
+//     succeeds afterwards changes only [Lease.UntilExpiry].
 //  5. Time counts if either the monotonic or the wall clock has seen it pass. The monotonic clock, and with it every timer,
 //     stops while the machine is suspended, so both are read every ClockInterval.
 //  6. No method of [Cluster], [Member] or [Stream] but Member.Leave is called with the mutex held.

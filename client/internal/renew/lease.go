@@ -11,9 +11,10 @@ type Lease struct {
 	id       int64
 	owner    Owner
 	deadline atomic.Pointer[Deadline] // never nil; written with Renewer.mu held
-	ended    atomic.Bool              // set with Renewer.mu held, after the owner was told
+	lost     atomic.Bool              // set with Renewer.mu held, after the owner was told
 
 	// Protected by Renewer.mu.
+	ended       bool          // it is no longer renewed
 	reported    State         // to the owner
 	dueAt       time.Duration // monotonic: when the next renewal is sent
 	outstanding bool          // a renewal has had no response
@@ -34,10 +35,15 @@ func (l *Lease) SinceRenewal() time.Duration {
 	return l.renewer.cfg.Now().Mono - l.deadline.Load().SentAt.Mono
 }
 
+// UntilExpiry returns the time until the lease can expire on the server, or 0.
+func (l *Lease) UntilExpiry() time.Duration {
+	return l.deadline.Load().untilExpiry(l.renewer.cfg.Now())
+}
+
 // State returns the lease's state and the time until its local deadline. It reads the clocks, so it is right even
 // before the Renewer has run again after a pause.
 func (l *Lease) State() (State, time.Duration) {
-	if l.ended.Load() {
+	if l.lost.Load() {
 		return Lost, 0
 	}
 	r := l.renewer
@@ -49,7 +55,8 @@ func (l *Lease) State() (State, time.Duration) {
 	defer r.mu.Unlock()
 	r.wakeUp()
 	now = r.cfg.Now()
-	if r.updateLocked(l, now); l.ended.Load() {
+	r.updateLocked(l, now)
+	if l.lost.Load() {
 		return Lost, 0
 	}
 	return l.reported, l.deadline.Load().remaining(now)

@@ -75,11 +75,18 @@ type fixture struct {
 	*Renewer
 	now   Instant
 	lease *Lease
+	keep  bool // the result of Lost
 	ends  []End
+	ended int
 }
 
-func (*fixture) StateChanged()   {}
-func (f *fixture) Ended(end End) { f.ends = append(f.ends, end) }
+func (*fixture) StateChanged() {}
+func (f *fixture) Ended()      { f.ended++ }
+
+func (f *fixture) Lost(end End) bool {
+	f.ends = append(f.ends, end)
+	return f.keep
+}
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{}
@@ -116,6 +123,32 @@ func TestLostIsFinal(t *testing.T) {
 	})
 }
 
+func TestKeptLeaseIsRenewedAndStaysLost(t *testing.T) {
+	f := newFixture(t)
+	f.keep = true
+	f.now = Instant{lostAfter, lostAfter}
+	f.acknowledge(f.attempt, renewed)
+	state, remaining := f.lease.State()
+	require.Equal(t, Lost, state)
+	require.Zero(t, remaining)
+	require.Zero(t, f.AnyID())
+	require.Equal(t, 6*time.Second, f.lease.UntilExpiry())
+
+	f.now = Instant{time.Minute, time.Minute}
+	p, _ := f.plan(f.now)
+	require.Equal(t, []int64{1}, p.due, "a restarted server may still have the lease")
+	require.Positive(t, p.wait)
+	require.Positive(t, p.sendLimit)
+	require.Zero(t, f.ended)
+
+	f.acknowledge(f.attempt, &pb.LeaseKeepAliveResponse{ID: 1})
+	f.lease.End(ErrClosed)
+	require.Equal(t, 1, f.ended)
+	require.Len(t, f.ends, 1)
+	_, running := f.plan(f.now)
+	require.False(t, running)
+}
+
 // TestResponseOnAnOldStream cannot be told from that of a newer renewal, so it does not count.
 func TestResponseOnAnOldStream(t *testing.T) {
 	f := newFixture(t)
@@ -135,5 +168,14 @@ func TestLeasesAreBounded(t *testing.T) {
 		require.NoError(t, err)
 	}
 	_, err := f.Add(LeasesMax+1, Deadline{TTL: time.Minute}, f)
+	require.ErrorIs(t, err, ErrLimit)
+
+	f.keep = true
+	f.now = Instant{lostAfter, lostAfter}
+	f.plan(f.now)
+	_, err = f.Add(LeasesMax+1, Deadline{TTL: time.Minute}, f)
+	require.NoError(t, err, "a lease that is Lost can be replaced")
+	f.lease.End(ErrClosed)
+	_, err = f.Add(LeasesMax+2, Deadline{TTL: time.Minute}, f)
 	require.ErrorIs(t, err, ErrLimit)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// LeasesMax limits the leases of one Renewer.
+	// LeasesMax limits the leases of one Renewer that are not Lost.
 	LeasesMax = 1000
 	// ClockInterval is how soon a suspension is noticed after the machine wakes.
 	ClockInterval = 250 * time.Millisecond
@@ -36,6 +36,7 @@ type Renewer struct {
 
 	mu       sync.Mutex // protects what follows, and the renewal state of each lease
 	leases   map[int64]*Lease
+	lost     int // how many of them are Lost
 	running  bool
 	closed   bool
 	attempt  *attempt      // nil between two
@@ -63,7 +64,7 @@ func (r *Renewer) Add(id int64, d Deadline, owner Owner) (*Lease, error) {
 	switch {
 	case r.closed:
 		return nil, ErrClosed
-	case len(r.leases) >= LeasesMax:
+	case len(r.leases)-r.lost >= LeasesMax:
 		return nil, ErrLimit
 	case !r.running && !r.cfg.Go(r.run):
 		return nil, ErrClosed
@@ -82,7 +83,7 @@ func (r *Renewer) AnyID() int64 {
 	defer r.mu.Unlock()
 	now := r.cfg.Now()
 	for id, l := range r.leases {
-		if l.deadline.Load().State(now) != Lost {
+		if !l.lost.Load() && l.deadline.Load().State(now) != Lost {
 			return id
 		}
 	}
@@ -126,27 +127,44 @@ func (r *Renewer) Close(reason error) []int64 {
 	return ids
 }
 
+// endLocked stops renewing the lease. reason and cause apply unless it is Lost already.
 func (r *Renewer) endLocked(l *Lease, reason, cause error) {
-	if l.ended.Load() {
+	if l.ended {
 		return
 	}
+	if !l.lost.Load() {
+		r.loseLocked(l, reason, cause)
+	}
+	l.ended = true
 	delete(r.leases, l.id)
-	d, now := l.deadline.Load(), r.cfg.Now()
-	elapsed, _ := now.since(d.SentAt)
-	l.owner.Ended(End{Reason: reason, Cause: cause, TTL: d.TTL, Elapsed: elapsed, Suspended: d.suspended(now), StopTime: d.stopTime()})
-	l.ended.Store(true)
+	r.lost--
+	l.owner.Ended()
 	r.wakeUp()
 }
 
-// updateLocked reports a change of the lease's state, and ends it if it is Lost.
+// loseLocked makes the lease Lost, and returns whether its owner wants to keep it.
+func (r *Renewer) loseLocked(l *Lease, reason, cause error) (keep bool) {
+	d, now := l.deadline.Load(), r.cfg.Now()
+	elapsed, _ := now.since(d.SentAt)
+	keep = l.owner.Lost(End{Reason: reason, Cause: cause, TTL: d.TTL, Elapsed: elapsed, Suspended: d.suspended(now), StopTime: d.stopTime()})
+	l.lost.Store(true)
+	r.lost++
+	return keep
+}
+
+// updateLocked reports a change of the lease's state. It ends a lease that becomes Lost, unless the owner keeps it.
 func (r *Renewer) updateLocked(l *Lease, now Instant) {
 	d := l.deadline.Load()
 	if d.suspended(now) > 0 && !l.outstanding {
 		l.dueAt = now.Mono // only a new renewal tells what has happened meanwhile
 	}
 	switch state := d.State(now); {
+	case l.lost.Load(): // invariant 4
 	case state == Lost:
-		r.endLocked(l, ErrExpired, r.failure)
+		keep := r.loseLocked(l, ErrExpired, r.failure)
+		if !keep {
+			r.endLocked(l, ErrExpired, r.failure)
+		}
 	case state != l.reported:
 		l.reported = state
 		l.owner.StateChanged()
@@ -212,7 +230,9 @@ func (r *Renewer) plan(now Instant) (plan, bool) {
 func (r *Renewer) sendLimitLocked(now Instant) time.Duration {
 	limit := AckTimeoutMin
 	for _, l := range r.leases {
-		limit = min(limit, l.deadline.Load().remaining(now))
+		if !l.lost.Load() {
+			limit = min(limit, l.deadline.Load().remaining(now))
+		}
 	}
 	return limit
 }
@@ -249,7 +269,9 @@ func (r *Renewer) waitLocked(now Instant) time.Duration {
 	}
 	for _, l := range r.leases {
 		d := l.deadline.Load()
-		wait = min(wait, d.remaining(now))
+		if !l.lost.Load() {
+			wait = min(wait, d.remaining(now))
+		}
 		if untilSuspect := d.suspectAfter() - (now.Mono - d.SentAt.Mono); untilSuspect > 0 {
 			wait = min(wait, untilSuspect)
 		}
@@ -272,7 +294,8 @@ func (r *Renewer) acknowledge(a *attempt, resp *pb.LeaseKeepAliveResponse) {
 		return
 	}
 	now := r.cfg.Now()
-	if r.updateLocked(l, now); l.ended.Load() {
+	r.updateLocked(l, now)
+	if l.ended {
 		return
 	}
 	l.outstanding = false
