@@ -2,6 +2,7 @@ package election
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +73,8 @@ func (e *Election[T]) Name() string { return e.name }
 // their calls. It is a wait.
 //
 // ctx applies only to the wait: the leadership then lasts until Resign or a loss. A Campaign that gives up leaves no
-// candidate; a request still in flight is undone in the background.
+// candidate; a request still in flight is undone in the background. If an outage ends the client's default session, and is
+// over before that session's lease could expire, the candidate joins again with the next session.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
 // codec's error, the client's errors that waiting cannot resolve, and [ErrWouldDeadlock].
@@ -91,7 +93,7 @@ func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], erro
 			reporter.Hold(l.ctx, e.client, e.name)
 			return l, nil
 		}
-		if ctx.Err() == nil && (errors.Is(err, errPassed) || errors.Is(err, ErrUnhealthy)) {
+		if errors.Is(err, errRejoin) || ctx.Err() == nil && (errors.Is(err, errPassed) || errors.Is(err, ErrUnhealthy)) {
 			err = nil // stand again: at the tail of the line, when healthy
 		}
 	}
@@ -107,8 +109,11 @@ func (e *Election[T]) encode(val T) ([]byte, error) {
 	return bytes.Clone(b), err // it may be the caller's buffer, and is kept for later campaigns
 }
 
-// stand is one candidacy. It ends with errPassed when the turn came and was
-// passed to another, and with ErrUnhealthy when its health check failed.
+// errRejoin means that a short outage has ended the default session of a waiting candidate.
+var errRejoin = errors.New("session was replaced")
+
+// stand is one candidacy. It ends with errPassed when the turn came and was passed to another, with ErrUnhealthy when its
+// health check failed, and with errRejoin.
 func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T], error) {
 	if err := e.health.Await(ctx); err != nil {
 		return nil, err
@@ -117,10 +122,21 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 	if err != nil {
 		return nil, err
 	}
+	l, err := e.standIn(ctx, s, proposal)
+	if err == nil || e.session != nil {
+		return l, err
+	}
+	return nil, cmp.Or(lifecycle.Rejoin(ctx, e.client, s, err), errRejoin)
+}
+
+// standIn is stand in a live session.
+func (e *Election[T]) standIn(ctx context.Context, s *client.Session, proposal []byte) (*Leadership[T], error) {
 	l := newLeadership(e)
-	if l.claim, err = leasedkey.Take(ctx, l.spec(s, proposal)); err != nil {
+	claim, err := leasedkey.Take(ctx, l.spec(s, proposal))
+	if err != nil {
 		return nil, err
 	}
+	l.claim = claim
 	standing, cancel := context.WithCancelCause(ctx)
 	var checker sync.WaitGroup
 	defer checker.Wait()

@@ -115,8 +115,7 @@ func (t *target) foreignMark(ctx context.Context, found []client.OpResult) (*cli
 	return nil, nil
 }
 
-// leaveMark puts the marks; the locks are ours already. From then on they are
-// renewed until the hold has ended.
+// leaveMark puts the marks; the locks are ours already. From then on they are renewed.
 func (h *hold) leaveMark(ctx context.Context) error {
 	ctx = client.WithReserve(ctx)
 	session := h.claim.Session()
@@ -134,7 +133,7 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	}
 	h.mark.lease = granted.ID
 	h.mark.left.Store(true)
-	h.claim.Go(h.renewMark)
+	_ = session.Client().Go(func(context.Context) { h.renewMark() }) // fails only after Close, which has ended the hold
 	m := markRecord{Token: fence.Token(h.claim.Token()), Lease: session.ID()}
 	if h.target.opts.named {
 		m.Owner = h.target.opts.owner
@@ -177,18 +176,22 @@ func (h *hold) revokeMark(ctx context.Context) {
 	_ = h.target.client.Revoke(ctx, h.mark.lease)
 }
 
-// renewMark renews the marks' lease until the hold ends with ctx. Client.Close keeps the keys longer, and so the marks.
-func (h *hold) renewMark(ctx context.Context) {
-	c, session := h.target.client, h.claim.Session()
-	every := session.TTL() / markRenewals
-	once := func(ctx context.Context) error {
-		_, err := c.KeepAliveOnce(ctx, h.mark.lease)
+// renewMark renews the marks' lease until the hold ends. If the session has ended it, the marks are renewed with the session's
+// lease until the holder releases the lock.
+func (h *hold) renewMark() {
+	session := h.claim.Session()
+	ctx, cancel := context.WithCancel(session.RenewalContext())
+	defer cancel()
+	defer context.AfterFunc(h.claim.Released(), cancel)()
+	defer context.AfterFunc(h.claim.Context(), func() {
+		if session.Err() == nil {
+			cancel()
+		}
+	})()
+	renew(ctx, session.TTL()/markRenewals, func(ctx context.Context) error {
+		_, err := h.target.client.KeepAliveOnce(ctx, h.mark.lease)
 		return err
-	}
-	renew(ctx, every, once)
-	if h.endedByClose() {
-		_ = session.Client().Go(func(context.Context) { renew(session.LeaseContext(), every, once) }) // fails if Close is through
-	}
+	})
 }
 
 // endedByClose reports whether Client.Close has ended the hold.
@@ -196,7 +199,7 @@ func (h *hold) endedByClose() bool {
 	return errors.Is(context.Cause(h.claim.Context()), client.ErrClosed)
 }
 
-// revokeMarkAtClose makes a release count as clean although Client.Close has ended the hold first. Close deletes the keys.
+// revokeMarkAtClose makes a release count as clean although Client.Close has ended the hold first.
 func (h *hold) revokeMarkAtClose(ctx context.Context) {
 	lease := h.claim.Session().LeaseContext()
 	if !h.mark.left.Load() || !h.endedByClose() || lease.Err() != nil {

@@ -51,6 +51,7 @@ func (h *hold) spec(s *client.Session, keys ...leasedkey.Key) leasedkey.Spec {
 	}
 	if h.target.opts.delay > 0 {
 		spec.OnRelease, spec.Removed = h.onRelease, h.revokeMark
+		spec.Delayed = true
 	}
 	return spec
 }
@@ -66,7 +67,7 @@ func (h *hold) run(ctx context.Context, c *leasedkey.Claim, enter func(*queue, c
 		return h.leaveMark(ctx)
 	})
 	if err != nil {
-		return nil, h.target.wrap(err)
+		return nil, err
 	}
 	return h, nil
 }

@@ -162,21 +162,21 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 
 // enter acquires the lock in the mode m; if wait is false, only if that need not wait.
 func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
-	h, err := l.target.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) { return l.claim(ctx, m, wait) })
+	h, err := l.target.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) {
+		h, err := l.target.inSession(ctx, wait, func(s *client.Session) (*hold, error) { return l.claim(ctx, s, m, wait) })
+		return h, l.target.wrap(err)
+	})
 	if err != nil {
 		return nil, err
 	}
 	return &Held{h.handle(ctx, l.target)}, nil
 }
 
-func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
-	s, err := l.target.open(ctx)
-	if err != nil {
-		return nil, l.target.wrap(err)
-	}
+func (l *RWLock) claim(ctx context.Context, s *client.Session, m Mode, wait bool) (*hold, error) {
 	if h := l.reenter(ctx, s, m); h != nil {
 		return h, nil
 	}
+	var err error
 	for err == nil {
 		h := newHold(l.target)
 		h.mode = &holdMode{mode: m}
@@ -204,7 +204,7 @@ func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 			err = nil // join the queue again, with another key
 		}
 	}
-	return nil, l.target.wrap(err)
+	return nil, err
 }
 
 // reenter returns the hold that ctx carries and that a call for the mode m can share, with one more handle counted, or nil.

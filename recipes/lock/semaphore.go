@@ -87,7 +87,9 @@ func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context
 }
 
 func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, error) {
-	h, err := s.target.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) { return s.claim(ctx, n, wait) })
+	h, err := s.target.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) {
+		return s.target.inSession(ctx, wait, func(session *client.Session) (*hold, error) { return s.claim(ctx, session, n, wait) })
+	})
 	if err != nil {
 		return nil, fmt.Errorf("acquire %d permits of semaphore %q: %w", n, s.Name(), err)
 	}
@@ -102,11 +104,7 @@ type semCall struct {
 	storedLimit int64
 }
 
-func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error) {
-	session, err := s.target.open(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (s *Semaphore) claim(ctx context.Context, session *client.Session, n int64, wait bool) (*hold, error) {
 	if n < 1 || n > limitMax {
 		return nil, fmt.Errorf("%w: must be at least 1 and at most the limit", ErrPermits)
 	}

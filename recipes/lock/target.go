@@ -91,26 +91,44 @@ func (t *target) keys(s *client.Session) []leasedkey.Key {
 	return keys
 }
 
-// acquire waits for the locks.
-func (t *target) acquire(ctx context.Context) (*hold, error) {
-	s, err := t.open(ctx)
-	if err != nil {
-		return nil, t.wrap(err)
-	}
-	for _, name := range t.names {
-		if _, fenced := fence.FromContext(ctx, name); fenced && leasedkey.Leads(ctx, t.client, name) { // only Leads allocates
-			return nil, t.wrap(fmt.Errorf("%w: it leads the election %q, which has the same keys; use another name", ErrWouldDeadlock, name))
+// inSession calls claim with the session to use. If claim waits on the default session, it is called again after a short
+// outage has ended that; see [lifecycle.Rejoin].
+func (t *target) inSession(ctx context.Context, waits bool, claim func(*client.Session) (*hold, error)) (*hold, error) {
+	for {
+		s, err := t.open(ctx)
+		if err != nil {
+			return nil, err
+		}
+		h, err := claim(s)
+		if err == nil || !waits || t.opts.session != nil {
+			return h, err
+		}
+		if err := lifecycle.Rejoin(ctx, t.client, s, err); err != nil {
+			return nil, err
 		}
 	}
-	if h, err := t.reenter(ctx, s); err != nil {
-		return nil, t.wrap(err)
-	} else if h != nil {
-		return h, nil
+}
+
+// acquire waits for the locks.
+func (t *target) acquire(ctx context.Context) (*hold, error) {
+	h, err := t.inSession(ctx, true, func(s *client.Session) (*hold, error) { return t.await(ctx, s) })
+	return h, t.wrap(err)
+}
+
+// await waits for the locks in one session.
+func (t *target) await(ctx context.Context, s *client.Session) (*hold, error) {
+	for _, name := range t.names {
+		if _, fenced := fence.FromContext(ctx, name); fenced && leasedkey.Leads(ctx, t.client, name) { // only Leads allocates
+			return nil, fmt.Errorf("%w: it leads the election %q, which has the same keys; use another name", ErrWouldDeadlock, name)
+		}
+	}
+	if h, err := t.reenter(ctx, s); err != nil || h != nil {
+		return h, err
 	}
 	h := newHold(t)
 	c, err := leasedkey.Take(ctx, h.spec(s, t.keys(s)...))
 	if err != nil {
-		return nil, t.wrap(err)
+		return nil, err
 	}
 	return h.run(ctx, c, (*queue).wait)
 }
@@ -132,11 +150,15 @@ func (t *target) try(ctx context.Context) (*hold, error) {
 	if c == nil {
 		return nil, t.heldHere(ctx)
 	}
-	return h.run(ctx, c, (*queue).seize)
+	h, err = h.run(ctx, c, (*queue).seize)
+	return h, t.wrap(err)
 }
 
-// wrap makes an error of the package of what a claim returned.
+// wrap makes an error of the package of what a claim returned, unless that is nil.
 func (t *target) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
 	var foreign *leasedkey.ForeignError
 	if errors.As(err, &foreign) {
 		i := strings.LastIndexByte(foreign.Key, '/')

@@ -9,7 +9,7 @@
 // Invariants:
 //
 //  1. Client.Close does not revoke the lease between the start of the function and the end of its release, except after
-//     its time limits.
+//     its time limits. After a loss by the local deadline, the lease is kept for the function likewise.
 //  2. A function does not start once its session has ended.
 //  3. The release follows the function, also after a panic or runtime.Goexit.
 package holder

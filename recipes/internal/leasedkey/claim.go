@@ -39,6 +39,9 @@ type Spec struct {
 	Keys []Key
 	// Set says that each of several keys is a lock, which still excludes others when another key is lost.
 	Set bool
+	// Delayed says that another key excludes others for longer than the lease after a crash, and that they check the lease
+	// when these keys are deleted. The keys of a holder that counts as crashed then stay until the lease ends.
+	Delayed bool
 	// Lost returns the recipe's error for a loss.
 	Lost func(Loss) error
 	// Released is the cause of the claim's context after a release.
@@ -75,16 +78,21 @@ type Claim struct {
 	end  context.CancelCauseFunc // protected by mu
 	stop func() bool             // stops following the session
 
+	released    context.Context // see Released
+	setReleased context.CancelFunc
+
 	token   atomic.Int64 // the keys' create revision; zero until it is known, then immutable
 	watch   *time.Timer  // starts guard; set before token is
 	granted atomic.Bool  // Run may have returned nil
 
 	workers   sync.WaitGroup // the goroutines of Go
 	uncertain bool           // a failed create may have been applied; owned by Run's goroutine while token is zero
+	// interrupted says that the session ended during a create, which may have been applied. It has the owner of uncertain.
+	interrupted bool
 
 	mu   sync.Mutex // protects end, and the fields of this block
 	lost error      // the cause of ctx, if that is a loss
-	gone bool       // the loss has deleted all keys, or is about to
+	gone bool       // the loss has deleted all keys, or has ended their session
 	// finished reports that the holder needs no more time to stop: to the session, and after Abort to the removal. It may be
 	// called repeatedly.
 	finished func()
@@ -167,6 +175,7 @@ func newClaim(ctx context.Context, spec Spec, t *turn) *Claim {
 	c.writing <- struct{}{}
 	c.removal = sync.OnceValue(func() *lifecycle.Task { return spec.Scope.Start(c.remove) })
 	c.ctx, c.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	c.released, c.setReleased = context.WithCancel(context.Background())
 	c.stop = context.AfterFunc(spec.Session.Context(), func() { c.lose(spec.Session.Err(), true) })
 	return c
 }
@@ -188,6 +197,9 @@ func (c *Claim) Session() *client.Session { return c.spec.Session }
 // recipe made: by spec.Lost, or spec.Released. It has the values of the context
 // that the claim was taken with, but not its end.
 func (c *Claim) Context() context.Context { return c.ctx }
+
+// Released returns a context that ends when Release or Discard is called, also after a loss.
+func (c *Claim) Released() context.Context { return c.released }
 
 // Go runs f on a goroutine that the claim owns, unless the claim has ended. f must
 // return when ctx, the claim's context, ends: the removal waits for it.
@@ -285,7 +297,7 @@ func (c *Claim) Abort(reason error) {
 }
 
 // lose ends the claim as lost, and starts the removal. Before the keys are known to exist, Run does that instead. gone says
-// that they no longer exist, or are about to end with their lease.
+// that they no longer exist, or that their session has ended.
 func (c *Claim) lose(reason error, gone bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -337,6 +349,7 @@ func (c *Claim) release() {
 	defer c.mu.Unlock()
 	c.end(c.spec.Released) // no effect on a claim that was lost
 	c.finished()
+	c.setReleased()
 }
 
 // Run calls acquire, which must create the keys and wait until they are granted, and returns its error. It returns at once

@@ -101,10 +101,12 @@ func (c *Claim) attempt(ctx context.Context, request func() error) error {
 		if ctx.Err() != nil {
 			return retry.Why(ctx)
 		}
+		live := c.spec.Session.Err() == nil // otherwise the keys may be those of a holder that is stopping
 		err := request()
 		switch {
 		case err == nil:
 		case c.spec.Session.Err() != nil: // that has ended the request, possibly before it has ended the claim
+			c.interrupted = c.interrupted || live
 			c.lose(c.spec.Session.Err(), true)
 		case errors.Is(err, client.ErrNoSpace):
 			c.uncertain = true // etcd applies the write that crosses its quota, and then refuses it

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -17,7 +19,7 @@ func (c *Claim) remove(context.Context) {
 	c.stop()
 	gone, lost := c.loss()
 	if c.stopping != nil { // immutable since the claim has ended
-		<-c.stopping.Done()
+		c.awaitHolder()
 	}
 	left := false // keys may remain
 	switch {
@@ -32,19 +34,61 @@ func (c *Claim) remove(context.Context) {
 		if left {
 			c.turn.suspect()
 		}
+	case c.interrupted:
+		c.deleteFinished()
 	}
 	if lost != nil {
 		c.outcome = lost
 	}
-	inUse := lost != nil && c.granted.Load() // a holder has the rest of its TTL to stop
-	if left && !inUse && errors.Is(c.spec.Session.Err(), client.ErrSessionExpired) {
-		c.spec.Scope.Abandon(func(life context.Context) { _ = c.deleteByLease(life) }) // or the lease's revocation does
+	if left {
+		c.deleteLater(lost != nil && c.granted.Load())
 	}
 	c.spec.give(c.turn)
 	c.workers.Wait()
 	if c.outcome == nil && c.spec.Removed != nil {
 		c.spec.spawn(func() { c.spec.Removed(c.spec.Session.LeaseContext()) })
 	}
+}
+
+// awaitHolder waits until the holder of an aborted claim has released it, or has had the stop time.
+func (c *Claim) awaitHolder() {
+	<-c.stopping.Done()
+	if errors.Is(c.stopping.Err(), context.DeadlineExceeded) {
+		c.spec.Client.Logger().Warn(overrun.Message, "key", c.Key(0), "stop_time", c.spec.Session.StopTime())
+	}
+}
+
+// deleteLater deletes keys that remain because their session has ended. inUse says that their holder has lost them, and may
+// still be running.
+func (c *Claim) deleteLater(inUse bool) {
+	session := c.spec.Session
+	switch {
+	case !inUse && errors.Is(session.Err(), client.ErrSessionExpired):
+		c.spec.Scope.Abandon(func(life context.Context) { _ = c.deleteByLease(life) }) // or the lease's revocation does
+	case inUse && c.spec.Delayed && !lifecycle.Closing(session): // they end with the lease
+	case session.Err() != nil:
+		context.AfterFunc(c.released, c.deleteFinished)
+	}
+}
+
+// deleteFinished deletes the keys in the background. Without a token, it identifies them by their lease.
+func (c *Claim) deleteFinished() {
+	ours := c.Guard()
+	if c.Token() == 0 {
+		for i := range ours {
+			ours[i] = client.Lease(c.Key(i)).Equal(c.spec.Session.ID())
+		}
+	}
+	lifecycle.DeleteFinished(c.spec.Client, c.spec.Session, c.deleteEach(ours)...)
+}
+
+// deleteEach returns operations that delete the i-th key if the i-th condition holds.
+func (c *Claim) deleteEach(conditions []client.Compare) []client.Op {
+	ops := make([]client.Op, len(conditions))
+	for i, ours := range conditions {
+		ops[i] = client.OpTxn([]client.Compare{ours}, []client.Op{client.OpDelete(c.Key(i))}, nil)
+	}
+	return ops
 }
 
 // give frees the slots of a turn, and starts the sweeps that they need.
@@ -112,11 +156,10 @@ func (c *Claim) delete(clean bool) error {
 func (c *Claim) deleteOnce(ctx context.Context, clean bool) (bool, error) {
 	txn := c.spec.Client.Txn()
 	for i, ours := range c.Guard() {
-		del := client.OpDelete(c.Key(i))
-		txn.If(ours).Then(del)
-		if len(c.spec.Keys) > 1 {
-			txn.Else(client.OpTxn([]client.Compare{ours}, []client.Op{del}, nil))
-		}
+		txn.If(ours).Then(client.OpDelete(c.Key(i)))
+	}
+	if len(c.spec.Keys) > 1 {
+		txn.Else(c.deleteEach(c.Guard())...)
 	}
 	if clean && c.spec.OnRelease != nil {
 		txn.Then(c.spec.OnRelease(c)...)
