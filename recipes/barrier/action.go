@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/overrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
@@ -164,6 +165,9 @@ func (m *member) awaitAction(returned <-chan struct{}, kind exitKind) {
 	select {
 	case <-returned:
 	case <-time.After(limit):
+		if kind == failed { // holder.Call logs an action that outlasts the TTL
+			reporter.For(m.watch.client, m.watch.name).Log.Warn(overrun.Message, "stop_time", limit)
+		}
 	case <-session.LeaseContext().Done():
 	}
 }

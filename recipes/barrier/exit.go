@@ -276,7 +276,7 @@ func (m *member) withdraw() bool {
 	v, _ := sw.current()
 	rec, rev := v.rec, v.rev
 	started := false
-	_ = retry.Always(ctx, nil, func() error { // fails only with the session, whose lease takes the key along
+	err := retry.Always(ctx, nil, func() error { // fails only with the session
 		for {
 			started = rec != nil && rec.inside() && rec.Trip != nil && m.index(rec.Trip) >= 0
 			if started {
@@ -292,6 +292,9 @@ func (m *member) withdraw() bool {
 			}
 		}
 	})
+	if err != nil {
+		m.deleteFinished()
+	}
 	if !started {
 		m.detach()
 	}
@@ -299,16 +302,35 @@ func (m *member) withdraw() bool {
 }
 
 // remove deletes the member's keys and increments the counters. The other members would wait for it forever, so it is
-// repeated after any error until the session ends and the lease takes the keys along.
+// repeated after any error until the session ends.
 func (m *member) remove(counters ...string) {
 	defer m.detach()
 	if m.snapshot().created == 0 {
 		return
 	}
 	ctx := m.watch.session.LeaseContext()
-	_ = retry.Always(ctx, nil, func() error { // fails only with the session
+	err := retry.Always(ctx, nil, func() error { // fails only with the session
 		_, err := m.watch.txn().If(m.keyExists()).Then(m.removal(counters)...).Commit(ctx)
 		return err
+	})
+	if err != nil {
+		m.deleteFinished()
+	}
+}
+
+// deleteFinished deletes the leased keys of a member whose session has ended, once its action has returned. The other members
+// see a loss.
+func (m *member) deleteFinished() {
+	sw := m.watch
+	_ = sw.client.Go(func(life context.Context) { // fails only after Close
+		if returned := m.runningAction(); returned != nil {
+			select {
+			case <-returned:
+			case <-life.Done():
+				return
+			}
+		}
+		lifecycle.DeleteFinished(sw.client, sw.session, client.OpDelete(m.key), client.OpDelete(m.arrivalKey))
 	})
 }
 

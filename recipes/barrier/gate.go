@@ -109,6 +109,9 @@ func (g *Gate) Open(ctx context.Context) error {
 		return refuseInPanic(g.client, g.name)
 	}
 	holds, name := g.holds()
+	if g.session != nil && errors.Is(g.session.Err(), client.ErrSessionLost) {
+		holds.removeOwn(name, g.session) // the holder has finished, although the outage may delay its request
+	}
 	var err error
 	switch {
 	case ctx.Err() == nil:

@@ -9,7 +9,7 @@ import (
 )
 
 // gateHolds has the gates that a client holds with a session. Each counts as a holder of that session until the client opens
-// it, or the session's stop time is over. Any Gate value may open it, so the state belongs to the client and the name.
+// it. Any Gate value may open it, so the state belongs to the client and the name.
 type gateHolds struct {
 	mu     sync.Mutex          // protects byName
 	byName map[string]gateHold // with the namespace
@@ -30,8 +30,8 @@ func (h *gateHolds) add(name string, session *client.Session) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.removeLocked(name)
-	stop := context.AfterFunc(session.Context(), func() {
-		time.AfterFunc(session.StopTime(), func() { h.removeOwn(name, session) })
+	stop := context.AfterFunc(session.RenewalContext(), func() {
+		time.AfterFunc(session.StopTime(), func() { h.forget(name, session) })
 	})
 	if h.byName == nil {
 		h.byName = make(map[string]gateHold)
@@ -53,6 +53,15 @@ func (h *gateHolds) removeOwn(name string, session *client.Session) {
 	defer h.mu.Unlock()
 	if h.byName[name].session == session {
 		h.removeLocked(name)
+	}
+}
+
+// forget drops the hold of a session that no longer waits for it. The hold is not released, because it has not finished.
+func (h *gateHolds) forget(name string, session *client.Session) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.byName[name].session == session {
+		delete(h.byName, name)
 	}
 }
 

@@ -265,8 +265,9 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 	}
 	inUse := &worker.InUseError{Since: time.Now(), Finished: finished}
 	cause := context.Cause(ctx)
-	closingInLoop := errors.Is(cause, client.ErrClosed) && p.enough == nil // Close waits for the body, as for a handler
-	if closingInLoop || errors.Is(cause, ErrTimeout) && d.inProgress() {
+	leaseIsKept := errors.Is(cause, client.ErrClosed) || errors.Is(cause, client.ErrSessionExpired)
+	stoppingInLoop := leaseIsKept && p.enough == nil // the client waits for the body, as for a handler
+	if stoppingInLoop || errors.Is(cause, ErrTimeout) && d.inProgress() {
 		select { // as long as the caller hangs, so does this call
 		case <-d.released:
 		case <-p.drain.Done():

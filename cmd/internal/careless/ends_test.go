@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/overrun"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
@@ -92,12 +93,17 @@ func failHealthCheck(s *stage) func() {
 	return func() { failing.Store(true) }
 }
 
-func TestHolderHasItsStopTimeAtEveryEnd(t *testing.T) {
+// holdsAndHandles returns every way to hold.
+func holdsAndHandles() []hold {
 	all := slices.Clone(holds)
 	for _, w := range handles {
 		all = append(all, w.hold())
 	}
-	for i, h := range all {
+	return all
+}
+
+func TestHolderHasItsStopTimeAtEveryEnd(t *testing.T) {
+	for i, h := range holdsAndHandles() {
 		possible := slices.DeleteFunc(slices.Clone(ends), func(e end) bool { return e.applies != nil && !e.applies(h) })
 		for _, e := range sample(i, possible) {
 			t.Run(h.name+"/"+e.name, func(t *testing.T) {
@@ -137,6 +143,7 @@ func endHold(s *stage, e end) {
 	} else {
 		s.requireRivalSoon()
 	}
+	require.NotContains(s, s.logged(), overrun.Message)
 }
 
 // awaitRival checks that the rival gets its turn after the holder's lease and lock delay.

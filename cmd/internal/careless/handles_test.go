@@ -23,6 +23,7 @@ type handle struct {
 type handleWay struct {
 	name   string
 	covers []string // the exported functions that it stands for
+	traits holdTrait
 	take   func(context.Context, *party) (handle, error)
 	rival  runner
 	feed   func(*party)
@@ -32,13 +33,13 @@ type handleWay struct {
 var handles = []handleWay{
 	{name: "Lock.Acquire", covers: []string{"lock.Lock.Acquire", "lock.Lock.TryAcquire"}, take: acquire()},
 	{name: "Acquire WithReentrant", take: acquire(lock.WithReentrant())},
-	{name: "AcquireAll", covers: []string{"lock.AcquireAll", "lock.TryAcquireAll"}, take: acquireAll},
+	{name: "AcquireAll", covers: []string{"lock.AcquireAll", "lock.TryAcquireAll"}, traits: delays, take: acquireAll},
 	{name: "RWLock.Lock", covers: []string{"lock.RWLock.Lock", "lock.RWLock.TryLock"}, take: writeLock},
 	{name: "RWLock.RLock", covers: []string{"lock.RWLock.RLock", "lock.RWLock.TryRLock"}, take: readLock, rival: doWrite},
 	{name: "Upgrade", covers: []string{"lock.RWLock.ULock", "lock.RWLock.TryULock", "lock.UpgradeableHeld.Upgrade"}, take: upgrade},
 	{name: "Downgrade", covers: []string{"lock.WriteHeld.Downgrade"}, take: downgrade},
 	{name: "Semaphore.Acquire", covers: []string{"lock.Semaphore.Acquire", "lock.Semaphore.TryAcquire"}, take: permit},
-	{name: "Campaign", covers: []string{"election.Election.Campaign"}, take: campaign},
+	{name: "Campaign", covers: []string{"election.Election.Campaign"}, traits: rejoins, take: campaign},
 	{name: "Double.Enter", covers: []string{"barrier.Double.Enter"}, take: enter, waits: true},
 	{name: "Cyclic.Join", covers: []string{"barrier.Cyclic.Join"}, take: join},
 	{name: "Gate.Hold", take: holdGate},
@@ -58,7 +59,7 @@ func (w handleWay) hold() hold {
 		err = fn(work, nil)
 		return errors.Join(err, h.giveUp(work))
 	}
-	return hold{name: w.name, run: run, rival: w.rival, feed: w.feed}
+	return hold{name: w.name, traits: w.traits, run: run, rival: w.rival, feed: w.feed}
 }
 
 type lockHandle interface {

@@ -32,6 +32,8 @@ const (
 	endures                       // it goes on after any error
 	nests                         // a nested call could only wait for itself
 	leads                         // it steps down on request
+	delays                        // after a crash, the next holder waits for the lock delay
+	rejoins                       // its waiter joins the queue again after a short outage, and fails in a long one
 )
 
 // hold is a way to run a function in one process at a time.
@@ -45,15 +47,15 @@ type hold struct {
 }
 
 var holds = []hold{
-	{name: "Lock.Do", covers: []string{"lock.Lock.Do"}, traits: guards | nests, run: doLock(0)},
-	{name: "WithDelay", traits: guards | nests, run: doLock(0, lock.WithDelay(2*time.Minute))},
-	{name: "WithReentrant", traits: guards, run: doLock(0, lock.WithReentrant())},
+	{name: "Lock.Do", covers: []string{"lock.Lock.Do"}, traits: guards | nests | rejoins, run: doLock(0)},
+	{name: "WithDelay", traits: guards | nests | delays | rejoins, run: doLock(0, lock.WithDelay(2*time.Minute))},
+	{name: "WithReentrant", traits: guards | rejoins, run: doLock(0, lock.WithReentrant())},
 	{name: "OncePer", traits: guards, run: doLock(time.Second)},
-	{name: "DoAll", covers: []string{"lock.DoAll"}, traits: guards | nests, run: doAll},
-	{name: "RWLock.Do", covers: []string{"lock.RWLock.Do"}, traits: guards | nests, run: doWrite},
-	{name: "RWLock.RDo", covers: []string{"lock.RWLock.RDo"}, traits: guards, run: doRead, rival: doWrite},
-	{name: "Semaphore.Do", covers: []string{"lock.Semaphore.Do"}, traits: guards | nests, run: doPermit()},
-	{name: "WithBarging", traits: guards | nests, run: doPermit(lock.WithBarging())},
+	{name: "DoAll", covers: []string{"lock.DoAll"}, traits: guards | nests | delays | rejoins, run: doAll},
+	{name: "RWLock.Do", covers: []string{"lock.RWLock.Do"}, traits: guards | nests | rejoins, run: doWrite},
+	{name: "RWLock.RDo", covers: []string{"lock.RWLock.RDo"}, traits: guards | rejoins, run: doRead, rival: doWrite},
+	{name: "Semaphore.Do", covers: []string{"lock.Semaphore.Do"}, traits: guards | nests | rejoins, run: doPermit()},
+	{name: "WithBarging", traits: guards | nests | rejoins, run: doPermit(lock.WithBarging())},
 	{name: "Election.Run", covers: []string{"election.Election.Run"}, traits: guards | repeats | nests | leads, run: lead},
 	{name: "Partitioner.Run", covers: []string{"membership.Partitioner.Run"}, traits: guards | repeats, run: share()},
 	{name: "WithRetry", traits: guards | repeats | endures, run: share(membership.WithRetry())},

@@ -61,7 +61,7 @@ func newStage(t *testing.T, h hold, embedded bool) *stage {
 	})
 	// Of these two ids, the first gets the partitioner's item.
 	s.holder, s.rival = &party{T: t, id: "a"}, &party{T: t, id: "b"}
-	s.rival.client, _ = s.member.ClientWith(conf)
+	s.rival.client, s.rival.cut = s.member.ClientWith(conf)
 	if embedded {
 		s.holder.client = s.member.Server.Client()
 	} else {

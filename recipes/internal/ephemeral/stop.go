@@ -23,28 +23,30 @@ func (k *Key) hold(s *client.Session) (stopped <-chan struct{}) {
 		close(done)
 		return done
 	}
-	finish := func() {
-		release()
-		close(done)
-	}
 	err = k.cfg.Client.Go(func(life context.Context) {
-		defer finish()
-		k.awaitOwner(life, s)
+		defer close(done)
+		finished := k.awaitOwner(life, s)
+		// The session logs a holder that is not released. Client.Close is an orderly way to remove a Key.
+		if finished || lifecycle.Closing(s) {
+			release()
+		}
 	})
 	if err != nil {
-		finish()
+		release()
+		close(done)
 	}
 	return done
 }
 
-// awaitOwner waits until the Key or s ends. If s ends the Key, it then waits for Remove, at most for the stop time.
-func (k *Key) awaitOwner(life context.Context, s *client.Session) {
+// awaitOwner waits until the Key or s ends. If s ends the Key, it then waits for Remove. It returns false if the stop time
+// is over first.
+func (k *Key) awaitOwner(life context.Context, s *client.Session) (finished bool) {
 	select {
 	case <-s.Context().Done():
 	case <-k.ctx.Done():
 	}
 	if s.Err() == nil || !k.endsWith(s) {
-		return
+		return true
 	}
 	if lifecycle.Closing(s) {
 		k.removal() // Client.Close waits for it; a revocation would delete the key without its last value
@@ -54,7 +56,9 @@ func (k *Key) awaitOwner(life context.Context, s *client.Session) {
 	defer cancel()
 	select {
 	case <-k.givenUp:
+		return true
 	case <-stopping.Done():
+		return false
 	}
 }
 

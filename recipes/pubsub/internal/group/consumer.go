@@ -113,6 +113,7 @@ func (c *consumer) run() error {
 	switch {
 	case errors.Is(err, store.ErrLost):
 		c.released = true
+		lifecycle.DeleteFinished(c.member.topic.Client, c.member.session, c.member.deleteClaim(c.partition))
 	case c.token != 0 && !errors.Is(err, store.ErrMoved): // after a Seek the next consumer continues with the claim
 		err = c.leave(err)
 	}

@@ -185,9 +185,15 @@ func (m *member) leave(join *presence.Join) {
 	}
 	ops := []client.Op{client.OpDelete(join.Key)} // so that no member claims a partition for this one afterwards
 	for p := range m.topic.Partitions {
-		mine := client.Value(m.keys.Owner(p)).Equal([]byte(m.id))
-		ops = append(ops, client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(m.keys.Owner(p))}, nil))
+		ops = append(ops, m.deleteClaim(p))
 	}
 	<-join.CleanUp(m.topic.Client, ops...)
 	<-withdrawn
+}
+
+// deleteClaim returns an operation that deletes the claim on a partition if it is this member's.
+func (m *member) deleteClaim(partition int) client.Op {
+	key := m.keys.Owner(partition)
+	mine := client.Value(key).Equal([]byte(m.id))
+	return client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(key)}, nil)
 }

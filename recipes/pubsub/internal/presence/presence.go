@@ -105,7 +105,7 @@ func CleanUp(c *client.Client, s *client.Session, ops ...client.Op) <-chan struc
 }
 
 // CleanUp is the function of that name for a peer's keys, which keep work from other peers. Unless the peer has never
-// joined, it also retries after a refusal, such as a revoked permission, but closes the channel first.
+// joined, it also retries after a refusal, such as a revoked permission, and after the session, but closes the channel first.
 func (j *Join) CleanUp(c *client.Client, ops ...client.Op) <-chan struct{} {
 	return cleanUp(c, j.Session, j.created || j.uncertain, ops)
 }
@@ -118,8 +118,12 @@ func cleanUp(c *client.Client, s *client.Session, afterRefusal bool, ops []clien
 	}
 	go func() {
 		err := retry.Loop(s.LeaseContext(), nil, commit)
-		if done(); err != nil && afterRefusal {
-			_ = retry.Always(s.LeaseContext(), nil, commit) // what is left ends with the session
+		done()
+		if err == nil || !afterRefusal {
+			return
+		}
+		if err := retry.Always(s.LeaseContext(), nil, commit); err != nil {
+			lifecycle.DeleteFinished(c, s, ops...)
 		}
 	}()
 	return waiting.Done()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/overrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
@@ -26,15 +27,31 @@ func (*InUseError) Unwrap() error { return ErrReturned }
 // deliver makes the call of a pulling worker. It waits for the caller outside the handler, because a delivery is a handle:
 // one that is left unfinished does not hang, and delays Client.Close only for the stop time.
 func (j *job) deliver(ctx context.Context, call attempt.Call) error {
-	if release, err := call.Session.Hold(); err == nil { // otherwise the handler is not called
-		defer release()
+	release, err := call.Session.Hold()
+	if err != nil {
+		return j.slot.Call(ctx, call) // which does not call the handler
 	}
-	err := j.slot.Call(ctx, call)
-	if inUse, ok := errors.AsType[*InUseError](err); ok {
-		select {
-		case <-inUse.Finished:
-		case <-time.After(call.Session.StopTime() - time.Since(inUse.Since)):
+	err = j.slot.Call(ctx, call)
+	if inUse, ok := errors.AsType[*InUseError](err); ok && !inUse.await(call.Session.StopTime()) {
+		if call.Session.Err() != nil {
+			return err // the session logs the holders that are not released
 		}
+		j.member.conf.Store.Subject().Log.Warn(overrun.Message, "id", call.ID, "stop_time", call.Session.StopTime())
 	}
+	release()
 	return err
+}
+
+// await reports whether the caller finishes within the stop time.
+func (e *InUseError) await(stopTime time.Duration) bool {
+	select {
+	case <-e.Finished:
+	case <-time.After(stopTime - time.Since(e.Since)):
+	}
+	select { // both may have happened
+	case <-e.Finished:
+		return true
+	default:
+		return false
+	}
 }

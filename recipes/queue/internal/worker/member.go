@@ -94,9 +94,11 @@ func (w *Worker) runMember(ctx context.Context) error {
 	if err := w.acquit(reserve, queue); err != nil {
 		return err
 	}
+	w.deleteLastMember() // after the acquittals, so that the workers that adopt its jobs find them
 	delayed, release := holdDelayed(w.conf.Store.Client, queue)
 	defer release()
 	m := w.newMember(ctx, session, queue, delayed)
+	w.deleteLastMember = sync.OnceFunc(m.deleteFinished)
 	defer lifecycle.Outlast(session)()
 	defer m.leave() // also after an error, so that others adopt its claims although the session lives on
 	defer m.tasks.Wait()

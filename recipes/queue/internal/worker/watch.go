@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -110,6 +111,13 @@ func (m *member) leave() {
 		case <-done:
 		case <-time.After(m.session.Client().RequestTimeout()):
 		}
+	}
+}
+
+// deleteFinished deletes the key of a member that has ended, if the end of its session has kept leave from that.
+func (m *member) deleteFinished() {
+	if m.session.LeaseContext().Err() != nil {
+		lifecycle.DeleteFinished(m.conf.Store.Client, m.session, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id)))
 	}
 }
 

@@ -1,0 +1,276 @@
+package careless
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+)
+
+// runStage runs a test on a new stage, as a parallel subtest.
+func runStage(t *testing.T, name string, h hold, test func(*stage)) {
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		bubble.Test(t, func(t *testing.T) { test(newStage(t, h, false)) })
+	})
+}
+
+func (p *party) session() *client.Session {
+	session, err := p.client.Session(p.Context())
+	require.NoError(p, err)
+	return session
+}
+
+// loseSession cuts the party off until just after its session is lost, and returns at the loss.
+func (p *party) loseSession() {
+	session := p.session()
+	p.cut(session.Remaining() + time.Millisecond)
+	<-session.Context().Done()
+}
+
+// sessionEnd is a way to end a party's session after which the client waits for its holders.
+type sessionEnd struct {
+	name    string
+	crashes bool
+	cause   func(*stage, *party)
+}
+
+var sessionEnds = []sessionEnd{
+	{name: "Client.Close", cause: func(s *stage, p *party) { s.async(p.client.Close) }},
+	{name: "Session.Close", crashes: true, cause: func(s *stage, p *party) {
+		session := p.session()
+		s.async(func() error { return session.Close(context.Background()) })
+	}},
+	{name: "loss", crashes: true, cause: func(_ *stage, p *party) { p.loseSession() }},
+}
+
+// stopsIn returns a function whose first call needs d to stop.
+func (s *stage) stopsIn(d time.Duration) (fn function, stopped func() bool) {
+	var done atomic.Bool
+	return func(ctx context.Context, _ func() *client.GuardedTxn) error {
+		if done.Load() {
+			return nil
+		}
+		<-ctx.Done()
+		s.member.Elapse(d)
+		done.Store(true)
+		return ctx.Err()
+	}, done.Load
+}
+
+func TestReconnectedClientKeepsTheHoldOfARunningFunction(t *testing.T) {
+	for _, h := range holds {
+		runStage(t, h.name, h, func(s *stage) {
+			s.holder.retries = true
+			s.rival.retries = true
+			fn, stopped := s.stopsIn(ttl - time.Second)
+			s.startHolder(fn)
+			s.startRival()
+			s.holder.loseSession()
+			s.await("the holder to stop", stopped)
+			s.holder.cancel()
+			s.feed(0)
+			if h.traits&delays != 0 {
+				s.member.Elapse(2 * time.Minute)
+				require.Zero(s, s.rivalCalls.Load(), "the delay counts from the function's end")
+				s.awaitRival()
+			}
+			s.requireRivalSoon()
+			require.NotContains(s, s.logged(), overrun.Message)
+		})
+	}
+}
+
+// keepLease makes the party's client wait for a function until the test ends. It returns a check that it still does.
+func (s *stage) keepLease(p *party) (requireKept func()) {
+	session := p.session()
+	leave, err := session.Enter()
+	require.NoError(s, err)
+	context.AfterFunc(s.Context(), leave)
+	observer, _ := s.member.ClientWith(client.Config{})
+	return func() {
+		_, err := observer.TimeToLive(s.Context(), session.ID())
+		require.NoError(s, err, "the keys have lasted as long as the lease")
+	}
+}
+
+func TestFinishedHolderDoesNotWaitForTheOthersOfItsSession(t *testing.T) {
+	for i, h := range holdsAndHandles() {
+		possible := slices.DeleteFunc(slices.Clone(sessionEnds), func(e sessionEnd) bool { return e.crashes && h.traits&delays != 0 })
+		for _, e := range sample(i, possible) {
+			runStage(t, h.name+"/"+e.name, h, func(s *stage) {
+				s.holder.retries = e.crashes
+				s.rival.retries = e.crashes
+				fn, stopped := s.stopsIn(retryPause)
+				s.startHolder(fn)
+				s.startRival()
+				requireKept := s.keepLease(s.holder)
+				e.cause(s, s.holder)
+				s.await("the holder to stop", stopped)
+				s.holder.cancel()
+				s.feed(0)
+				s.awaitRival()
+				requireKept()
+			})
+		}
+	}
+}
+
+// queued returns the holds whose waiters stand in a queue.
+func queued() []hold {
+	return slices.DeleteFunc(holdsAndHandles(), func(h hold) bool { return h.traits&rejoins == 0 })
+}
+
+// startWaiter makes the rival wait for the hold, in a single call.
+func (s *stage) startWaiter() {
+	run := s.hold.run
+	if s.hold.rival != nil {
+		run = s.hold.rival
+	}
+	fn := s.counted(&s.rivalCalls, func(context.Context, func() *client.GuardedTxn) error { return nil })
+	s.rival.start(func(ctx context.Context) error { return run(ctx, s.rival, fn) })
+	s.member.Elapse(time.Second)
+}
+
+func TestFinishedWaiterDoesNotWaitForTheHoldersOfItsSession(t *testing.T) {
+	for i, h := range queued() {
+		for _, e := range sample(i, sessionEnds) {
+			runStage(t, h.name+"/"+e.name, h, func(s *stage) {
+				s.startHolder(obedient)
+				s.startWaiter()
+				lease := s.rival.session().ID()
+				s.keepLease(s.rival)
+				e.cause(s, s.rival)
+				s.member.Elapse(time.Second)
+				info, err := s.holder.client.TimeToLive(s.Context(), lease)
+				require.NoError(s, err)
+				require.Empty(s, info.Keys)
+			})
+		}
+	}
+}
+
+func TestLateReleaseOfALostHandleSparesTheNextHolderOfItsSession(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, holds[0], false)
+		first, err := lock.New(s.holder.client, name).Acquire(t.Context())
+		require.NoError(t, err)
+		_, err = s.rival.client.Delete(t.Context(), first.Key())
+		require.NoError(t, err)
+		fn, _ := s.stopsIn(ttl / 2)
+		s.startHolder(fn)
+		s.startRival()
+		s.holder.loseSession()
+		require.ErrorIs(t, first.Release(t.Context()), lock.ErrLost)
+		s.awaitRival()
+	})
+}
+
+func TestWaiterOutlastsAnOutageThatItsLeaseWould(t *testing.T) {
+	for _, h := range queued() {
+		runStage(t, h.name, h, func(s *stage) {
+			s.startHolder(obedient)
+			s.startWaiter()
+			for range 2 {
+				s.rival.cut(s.rival.session().LeaseRemaining() - 400*time.Millisecond)
+				s.member.Elapse(2 * ttl)
+			}
+			s.holder.cancel()
+			<-s.rival.done
+			require.NoError(s, s.rival.err)
+			require.EqualValues(s, 1, s.rivalCalls.Load())
+		})
+	}
+}
+
+func TestWaiterFailsInALongerOutage(t *testing.T) {
+	for _, h := range queued() {
+		runStage(t, h.name, h, func(s *stage) {
+			s.startHolder(obedient)
+			s.startWaiter()
+			began := time.Now()
+			s.rival.cut(ttl + time.Second)
+			<-s.rival.done
+			require.ErrorIs(s, s.rival.err, client.ErrSessionExpired)
+			require.NotErrorIs(s, s.rival.err, context.DeadlineExceeded)
+			require.LessOrEqual(s, time.Since(began), ttl)
+		})
+	}
+}
+
+func TestWaiterEndsWithTheSessionThatItWasGiven(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, holds[0], false)
+		s.startHolder(obedient)
+		wait := doLock(0, lock.WithSession(s.rival.session()))
+		s.rival.start(func(ctx context.Context) error { return wait(ctx, s.rival, obedient) })
+		s.member.Elapse(time.Second)
+		s.rival.loseSession()
+		lost := time.Now()
+		<-s.rival.done
+		require.ErrorIs(t, s.rival.err, lock.ErrLost)
+		require.Zero(t, time.Since(lost))
+	})
+}
+
+func TestWaitForAHandleThatRunsOutIsLoggedOnce(t *testing.T) {
+	for i, w := range handles {
+		for _, e := range sample(i, sessionEnds) {
+			runStage(t, w.name+"/"+e.name, w.hold(), func(s *stage) {
+				s.take(w)
+				e.cause(s, s.holder)
+				s.member.Elapse(2 * ttl)
+				require.NoError(s, s.holder.client.Close())
+				require.Equal(s, 1, strings.Count(s.logged(), overrun.Message), s.logged())
+			})
+		}
+	}
+}
+
+func TestWaitThatRunsOutInALiveSessionIsLogged(t *testing.T) {
+	for name, end := range map[string]func(*stage){
+		"one lock of a set is deleted": func(s *stage) {
+			s.take(handleWay{take: acquireAll})
+			_, err := s.rival.client.Delete(s.Context(), "zone/", client.Prefix())
+			require.NoError(s, err)
+		},
+		"a loop ends with an unfinished delivery": func(s *stage) {
+			feedQueue(s.rival)
+			for range s.holder.queue().Jobs(s.Context()) {
+				break
+			}
+		},
+	} {
+		runStage(t, name, hold{}, func(s *stage) {
+			end(s)
+			s.member.Elapse(ttl)
+			require.NoError(s, s.holder.client.Close())
+			require.Equal(s, 1, strings.Count(s.logged(), overrun.Message), s.logged())
+		})
+	}
+}
+
+func TestCloseRemovesARegistrationWithoutAWarningOrDelayingALeader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, hold{run: lead}, false)
+		_, err := discovery.Register(t.Context(), s.holder.client, discovery.Instance[int]{Service: "mail", Addr: "a.example:80"})
+		require.NoError(t, err)
+		s.startHolder(obedient)
+		s.startRival()
+		closed := s.async(s.holder.client.Close)
+		s.member.Elapse(retryPause)
+		require.Positive(t, s.rivalCalls.Load())
+		s.await("Close", closed)
+		require.NotContains(t, s.logged(), overrun.Message)
+	})
+}
