@@ -4,14 +4,21 @@ package cli
 
 import (
 	"bufio"
+	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // The program behind the wrapper ignores SIGTERM and has an hour's grace, so only the end of its lease can stop it.
@@ -89,6 +96,31 @@ func TestCutOffCommandsGetTheirGrace(t *testing.T) {
 	}
 }
 
+// The cluster is back when the commands get SIGTERM. They need 5 s to stop, and would have 3 s without further renewals.
+func TestReconnectedCommandsGetTheirWholeGrace(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"lock l", "elect e v", "barrier enter b --count=1", "queue work q --drain=0", "topic work t g --drain=0"} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			cluster := servertest.One(t)
+			sh := &shell{t, strings.Join(cluster.Endpoints(), ",")}
+			sh.must("job", "queue", "push", "q")
+			sh.must("message\n", "topic", "pub", "t", "--unlimited")
+			sh.must("", "topic", "seek", "t", "g", "--earliest")
+			script := `mkdir "$0" || exit 0; trap 'echo told; sleep 5; touch "$0/clean"; exit' TERM; echo running; sleep 100 & wait`
+			dir := filepath.Join(t.TempDir(), "first")
+			lines, stop := sh.begin(append(strings.Fields(command), "--ttl=9s", "--grace=1m", "--", "/bin/sh", "-c", script, dir)...)
+			defer stop()
+			awaitText(t, lines, "running")
+			cluster.Kill(0)
+			awaitText(t, lines, "told")
+			cluster.Restart(0)
+			awaitText(t, lines, "the lease was not renewed in time")
+			require.FileExists(t, filepath.Join(dir, "clean"))
+		})
+	}
+}
+
 // A job that has timed out is not tried again while its command uses its grace, which is longer than a queue waits for a
 // handler.
 func TestTimedOutJobWaitsForItsCommand(t *testing.T) {
@@ -102,4 +134,33 @@ func TestTimedOutJobWaitsForItsCommand(t *testing.T) {
 	require.Equal(t, "clean", lines.Text())
 	require.True(t, lines.Scan())
 	require.Contains(t, lines.Text(), "timed out after 3s")
+}
+
+// The outage lasts until a running command of the same flags is stopped, and a second longer.
+func TestIdlePartiesOutlastAnOutageThatStopsACommand(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.One(t)
+	sh := &shell{t, strings.Join(cluster.Endpoints(), ",")}
+	c := fixture.NewClient(t, cluster.Endpoints(), client.Config{SessionTTL: time.Minute})
+	var parties sync.WaitGroup
+	t.Cleanup(parties.Wait)
+	for _, name := range []string{"waiting", "finished"} {
+		parties.Go(func() {
+			code, _, notes := sh.run("", "barrier", "enter", name, "--count=2", "--ttl=15s", "--", "true")
+			assert.Zero(t, code, notes)
+		})
+	}
+	other, err := barrier.NewDouble(c, "finished", 2).Enter(t.Context())
+	require.NoError(t, err)
+	script := `trap 'sleep 1; echo stopped; exit' TERM; sleep 0.5; echo running; sleep 100 & wait`
+	lines, stop := sh.begin("lock", "l", "--ttl=15s", "--", "/bin/sh", "-c", script)
+	defer stop()
+	awaitText(t, lines, "running")
+	cluster.Kill(0)
+	awaitText(t, lines, "stopped")
+	cluster.Restart(0)
+
+	require.NoError(t, other.Leave(t.Context()))
+	sh.must("", "barrier", "enter", "waiting", "--count=2", "--wait=30s", "--", "true")
+	parties.Wait()
 }

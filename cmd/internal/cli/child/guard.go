@@ -39,7 +39,7 @@ const outputWaitMin = time.Second
 type Lease interface {
 	// Remaining returns the time until SIGKILL if no further renewal succeeds.
 	Remaining() time.Duration
-	// Expiring reports whether renewals have failed for so long that no more are tried.
+	// Expiring reports whether renewals have failed for so long that the command must stop.
 	Expiring() bool
 }
 

@@ -188,7 +188,7 @@ func newBarrierEnter(a *app) *cobra.Command {
 // runInside runs a command inside a barrier. It returns an ExitCode for all but success.
 func (a *app) runInside(ctx context.Context, name string, argv []string, o enterOptions) (err error) {
 	stopping := newStopTime(o.ttl, o.grace)
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total(), Logger: a.Outages()})
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.kill, Logger: a.Outages()})
 	if err != nil {
 		return err
 	}
@@ -216,7 +216,7 @@ func (a *app) runInside(ctx context.Context, name string, argv []string, o enter
 	g.Grace = o.grace
 	g.Lost = errBarrier
 	g.Supervisor = &supervisor
-	code, err := runLeased(ctx, in.Context(), c, stopping, g)
+	code, err := runWithOwnGrace(ctx, in.Context(), c, stopping, g)
 	if child.IsExpiry(err) {
 		// Leaving would tell the others that the command has finished. The end of the lease reports a loss.
 		return cmdutil.ExitCode{Code: code, Err: err}

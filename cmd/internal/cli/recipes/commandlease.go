@@ -3,11 +3,13 @@ package recipes
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -18,6 +20,8 @@ const (
 	// SIGKILL has a twentieth of the TTL to take effect, at most 250 ms.
 	killPart = 20
 	killMax  = 250 * time.Millisecond
+	// remainingPoll is how often a session's remaining time is read, which renewals and suspensions change.
+	remainingPoll = 50 * time.Millisecond
 )
 
 // stopTime is the stop time of a session under which commands run.
@@ -35,58 +39,86 @@ func newStopTime(ttl, grace time.Duration) stopTime {
 // total returns the value for client.Config.SessionStopTime.
 func (s stopTime) total() time.Duration { return s.grace + s.kill }
 
-// runLeased runs a command while held lasts, and kills it before the lease of the client's session can expire.
+// runLeased runs a command while held lasts, and kills it before the lease of its session can expire. After a loss by the
+// local deadline, the client keeps that lease for the command.
 func runLeased(ctx, held context.Context, c *client.Client, stop stopTime, g *child.Command) (int, error) {
 	session, err := c.Session(held)
 	if err != nil {
 		return cmdutil.ExitFailed, err
 	}
-	g.Lease = &sessionLease{session: session, grace: stop.grace}
+	leave, err := session.Enter()
+	if err != nil {
+		return cmdutil.ExitFailed, err
+	}
+	defer leave()
+	g.Lease = &sessionLease{session: session, kill: stop.kill}
 	return g.Run(ctx, held)
+}
+
+// runWithOwnGrace is runLeased for a session whose stop time is only stop.kill, so that it survives longer outages while no
+// command runs. It stops the command when the session has only the grace left, and does not start it during that time.
+func runWithOwnGrace(ctx, held context.Context, c *client.Client, stop stopTime, g *child.Command) (int, error) {
+	session, err := c.Session(held)
+	if err != nil {
+		return cmdutil.ExitFailed, err
+	}
+	for session.Remaining() <= stop.grace && held.Err() == nil {
+		backoff.Sleep(held, remainingPoll)
+	}
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	working, cancel := context.WithCancelCause(held)
+	defer cancel(nil)
+	watcher.Go(func() {
+		for session.Remaining() > stop.grace && working.Err() == nil {
+			backoff.Sleep(working, min(remainingPoll, session.Remaining()-stop.grace))
+		}
+		if session.Err() == nil { // otherwise held ends with the reason
+			cancel(child.ErrExpiring)
+		}
+	})
+	return runLeased(ctx, working, c, stop, g)
 }
 
 // leaseSession is the part of a *client.Session that limits a command.
 type leaseSession interface {
-	Remaining() time.Duration
+	LeaseRemaining() time.Duration
 	Err() error
 }
 
-// sessionLease lasts for the grace beyond a session's local deadline. It ends at once with a session that is revoked.
+// sessionLease ends so long before a session's lease that SIGKILL can take effect.
 type sessionLease struct {
 	session leaseSession
-	grace   time.Duration
-	end     time.Time // as of the last call that found the session alive
+	kill    time.Duration
 }
 
 // Remaining implements child.Lease.
-func (l *sessionLease) Remaining() time.Duration {
-	now := time.Now()
-	if remaining := l.session.Remaining(); remaining > 0 {
-		l.end = now.Add(remaining + l.grace)
-	} else if !l.Expiring() {
-		return 0
-	}
-	byWallClock := time.Until(l.end.Round(0)) // only that clock counts while the machine is suspended
-	return max(0, min(time.Until(l.end), byWallClock))
-}
+func (l *sessionLease) Remaining() time.Duration { return max(0, l.session.LeaseRemaining()-l.kill) }
 
 // Expiring implements child.Lease.
 func (l *sessionLease) Expiring() bool { return errors.Is(l.session.Err(), client.ErrSessionExpired) }
 
-// handlerLease also ends one grace after a handler's context, because its job or message then goes to another worker.
+// handlerLease also ends one grace after a handler's context, if its job or message then goes to another worker.
 type handlerLease struct {
 	sessionLease
+	grace    time.Duration
 	handler  context.Context
-	handover time.Time // zero until the end of handler is noticed
+	handover time.Time // zero until handsOver is noticed
 }
 
 // Remaining implements child.Lease.
 func (l *handlerLease) Remaining() time.Duration {
-	if l.handler.Err() == nil || errors.Is(context.Cause(l.handler), queue.ErrCancelled) { // which no worker runs again
-		return l.sessionLease.Remaining()
-	}
 	if l.handover.IsZero() {
+		if !l.handsOver() {
+			return l.sessionLease.Remaining()
+		}
 		l.handover = time.Now().Add(l.grace)
 	}
 	return min(l.sessionLease.Remaining(), time.Until(l.handover))
+}
+
+// handsOver reports whether the work goes to another worker after the stop time. No worker runs a canceled job again, and
+// that of an expiring session stays with the lease.
+func (l *handlerLease) handsOver() bool {
+	return l.handler.Err() != nil && !errors.Is(context.Cause(l.handler), queue.ErrCancelled) && !l.Expiring()
 }

@@ -31,41 +31,47 @@ func TestGraceFitsInsideTheLease(t *testing.T) {
 	}
 }
 
-// endingSession is lost at a time, for a reason.
+// endingSession has a lease that ends at a time.
 type endingSession struct {
 	end    time.Time
 	reason error
 }
 
-func (s endingSession) Remaining() time.Duration { return max(0, time.Until(s.end)) }
+func (s *endingSession) LeaseRemaining() time.Duration { return max(0, time.Until(s.end)) }
 
-func (s endingSession) Err() error { return s.reason }
+func (s *endingSession) Err() error { return s.reason }
 
-func TestOnlyAnExpiredSessionLeavesTheGrace(t *testing.T) {
+func TestCommandIsKilledBeforeItsLeaseEnds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		for reason, want := range map[error]time.Duration{
-			client.ErrSessionExpired: 2 * time.Second,
-			client.ErrSessionRevoked: 0,
-			client.ErrClusterChanged: 0,
-		} {
-			l := sessionLease{session: endingSession{time.Now().Add(5 * time.Second), reason}, grace: 3 * time.Second}
-			require.Equal(t, 8*time.Second, l.Remaining())
-			time.Sleep(6 * time.Second)
-			require.Equal(t, want, l.Remaining(), reason)
-		}
+		session := &endingSession{time.Now().Add(3 * time.Second), client.ErrSessionExpired}
+		l := sessionLease{session: session, kill: time.Second}
+		require.Equal(t, 2*time.Second, l.Remaining())
+		session.end = time.Now().Add(9 * time.Second)
+		require.Equal(t, 8*time.Second, l.Remaining(), "after a renewal")
+		session.end = time.Now()
+		require.Zero(t, l.Remaining(), "after a revocation")
 	})
 }
 
 func TestCommandHasTheGraceAfterItsHandlersContext(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		for cause, want := range map[error]time.Duration{queue.ErrTimeout: 3 * time.Second, queue.ErrCancelled: 8 * time.Second} {
+		for _, tt := range []struct {
+			cause, session error
+			want           time.Duration
+		}{
+			{queue.ErrTimeout, nil, 3 * time.Second},
+			{queue.ErrClaimLost, nil, 3 * time.Second},
+			{queue.ErrCancelled, nil, 8 * time.Second},
+			{queue.ErrClaimLost, client.ErrSessionExpired, 8 * time.Second},
+		} {
 			handler, cancel := context.WithCancelCause(t.Context())
-			session := endingSession{end: time.Now().Add(5 * time.Second)}
-			l := handlerLease{sessionLease: sessionLease{session: session, grace: 3 * time.Second}, handler: handler}
-			cancel(cause)
-			require.Equal(t, want, l.Remaining(), cause)
+			session := &endingSession{time.Now().Add(8 * time.Second), tt.session}
+			l := handlerLease{sessionLease: sessionLease{session: session}, grace: 3 * time.Second, handler: handler}
+			cancel(tt.cause)
+			require.Equal(t, tt.want, l.Remaining(), tt)
 			time.Sleep(time.Second)
-			require.Equal(t, want-time.Second, l.Remaining(), cause)
+			session.reason = client.ErrSessionExpired
+			require.Equal(t, tt.want-time.Second, l.Remaining(), "a later loss extends no grace: %v", tt)
 		}
 	})
 }

@@ -265,7 +265,7 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 	if err != nil {
 		return "", err
 	}
-	lease := &handlerLease{sessionLease: sessionLease{session: session, grace: w.stopping.grace}, handler: handler}
+	lease := &handlerLease{sessionLease: sessionLease{session: session, kill: w.stopping.kill}, grace: w.stopping.grace, handler: handler}
 	var result error
 	command := func(out *cmdutil.RelayPipe) { stderr, result = w.command.run(ctx, lease, t, out) }
 	if err := w.output.run(ctx, joined, t, command); err != nil {
