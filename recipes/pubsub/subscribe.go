@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/gapless"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/subscribe"
@@ -69,7 +70,11 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 	return func(yield func(*Msg[T], error) bool) {
 		t.handle.Client.Hooks().Announce(hooks.Activity{Kind: hooks.Process, Recipe: hooks.Topic, Name: t.Name()})
 		log := store.Recipe.For(t.handle.Client, t.Name()).Log
-		err := t.source.Run(ctx, start(), conf.Options, func(m *store.Message, missed uint64, durable *subscribe.Delivery) bool {
+		options := conf.Options
+		if gapless.Requested(ctx) {
+			options.Progress = func(o store.Offset) bool { return yield(&Msg[T]{Offset: Offset(o)}, nil) }
+		}
+		err := t.source.Run(ctx, start(), options, func(m *store.Message, missed uint64, durable *subscribe.Delivery) bool {
 			msg, err := t.msg(m)
 			msg.Missed = missed
 			if durable != nil {

@@ -104,6 +104,22 @@ func (t *Topic) Resolve(ctx context.Context, s Start) (Place, error) {
 	return place, err
 }
 
+// Resume finds the place after an offset. Unlike Resolve it does not skip what is trimmed: a read from there finds that in
+// the store's history, or sets Batch.Skipped.
+func (t *Topic) Resume(ctx context.Context, after Offset) (Place, error) {
+	state, err := t.State(ctx)
+	if err != nil {
+		return Place{}, err
+	}
+	place, err := t.locate(ctx, &state, Start{Kind: After, Offset: after})
+	complete := after.Revision
+	if after != EndOf(complete) {
+		complete-- // the offset's own commit may continue after it
+	}
+	place.Position.Revision = min(place.Position.Revision, max(complete, t.Created))
+	return place, err
+}
+
 // locate finds the place that a start means in a state.
 func (t *Topic) locate(ctx context.Context, state *State, s Start) (Place, error) {
 	h := &state.History

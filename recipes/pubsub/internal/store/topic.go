@@ -88,6 +88,7 @@ type Batch struct {
 	Messages []*Message
 	Position sequence.Position // after the messages
 	Live     bool              // everything that existed when the read began has been yielded
+	Skipped  client.Revision   // the read may have left out trimmed messages up to it; only for AllPartitions
 }
 
 // Read yields the messages of partition p after a position, and then waits for more. It outlasts outages and
@@ -100,14 +101,15 @@ func (t *Topic) Read(ctx context.Context, p int, from sequence.Position) iter.Se
 				return
 			}
 		}
-		for b, err := range t.own(sequence.NewReader(t.Client, t.checked(p)).Read(ctx, from)) {
+		log, skipped := t.checked(p)
+		for b, err := range t.own(sequence.NewReader(t.Client, log).Read(ctx, from)) {
 			messages := DecodeBatch(b.Entries)
 			if p != AllPartitions {
 				for _, m := range messages {
 					m.Partition = p
 				}
 			}
-			if !yield(Batch{Messages: messages, Position: b.Position, Live: b.Live}, err) {
+			if !yield(Batch{Messages: messages, Position: b.Position, Live: b.Live, Skipped: *skipped}, err) {
 				return
 			}
 		}
@@ -166,7 +168,8 @@ func (t *Topic) Scan(ctx context.Context, from Start, each func(*Message) bool) 
 	if err != nil {
 		return err
 	}
-	for b, err := range t.own(sequence.NewReader(t.Client, t.checked(AllPartitions)).Scan(ctx, at)) {
+	log, _ := t.checked(AllPartitions)
+	for b, err := range t.own(sequence.NewReader(t.Client, log).Scan(ctx, at)) {
 		if err != nil {
 			return err
 		}

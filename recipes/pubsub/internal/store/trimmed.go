@@ -34,23 +34,36 @@ func (t *Topic) warnIfTrimmed(from Start, trimmed Segment) {
 
 // CheckTrimmed logs if trimming has passed a reader that has read up to a revision. It is for sequence.Log.BeforeScan.
 func (t *Topic) CheckTrimmed(ctx context.Context, after client.Revision) error {
-	state, err := t.State(ctx)
-	if errors.Is(err, ErrNoTopic) { // the reader finds that out by itself
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	t.warnIfTrimmed(Start{Kind: After, Offset: EndOf(after)}, state.History.Trimmed)
-	return nil
+	_, err := t.trimmedBeyond(ctx, after)
+	return err
 }
 
-// checked returns the log of a partition for a reader of messages. Only groups read single partitions, and their losses
-// are counted by the process that trims.
-func (t *Topic) checked(p int) sequence.Log {
-	l := t.log(p)
-	if p == AllPartitions {
-		l.BeforeScan = t.CheckTrimmed
+// trimmedBeyond logs and returns the revision up to which the topic is trimmed, if that is after a reader's. Otherwise it
+// returns zero.
+func (t *Topic) trimmedBeyond(ctx context.Context, after client.Revision) (client.Revision, error) {
+	state, err := t.State(ctx)
+	if errors.Is(err, ErrNoTopic) { // the reader finds that out by itself
+		return 0, nil
 	}
-	return l
+	trimmed := state.History.Trimmed
+	if err != nil || trimmed.Until <= after {
+		return 0, err
+	}
+	t.warnIfTrimmed(Start{Kind: After, Offset: EndOf(after)}, trimmed)
+	return trimmed.Until, nil
+}
+
+// checked returns the log of a partition for a reader of messages, and where that reader keeps Batch.Skipped. Only groups
+// read single partitions, and their losses are counted by the process that trims.
+func (t *Topic) checked(p int) (_ sequence.Log, skipped *client.Revision) {
+	l := t.log(p)
+	skipped = new(client.Revision)
+	if p == AllPartitions {
+		l.BeforeScan = func(ctx context.Context, after client.Revision) error {
+			until, err := t.trimmedBeyond(ctx, after)
+			*skipped = max(*skipped, until)
+			return err
+		}
+	}
+	return l, skipped
 }

@@ -11,4 +11,5 @@
 //  2. A feed belongs to one incarnation of the topic, and runs only while it has subscribers.
 //  3. A durable cursor passes a message only after the loop has asked for the next one, called Done or committed a Tx.
 //     It is stored within durablePause, also if no message follows.
+//  4. A gapless subscription yields no message and no progress beyond a message that it may have skipped.
 package subscribe

@@ -34,6 +34,8 @@ type feed struct {
 	peak    Size   // the most that they have held
 	total   uint64 // messages read so far
 	changed chan struct{}
+	reached sequence.Position // after the last batch, which may have had no messages
+	skipped client.Revision   // see store.Batch
 }
 
 // feedRun is the goroutine of a feed, and how it ended.
@@ -67,6 +69,8 @@ func (f *feed) join(at sequence.Position) (index, bool) {
 	defer f.mu.Unlock()
 	if f.run == nil {
 		f.slabs, f.base, f.held = nil, at.Revision, Size{}
+		f.reached = at
+		f.skipped = 0
 		ctx, cancel := context.WithCancel(context.Background())
 		f.run = &feedRun{cancel: cancel, done: make(chan struct{})}
 		go f.read(ctx, f.run, at)
@@ -154,9 +158,9 @@ func (f *feed) push(run *feedRun, b store.Batch) bool {
 		f.held.Bytes -= s.bytes
 	}
 	f.peak = Size{max(f.peak.Messages, f.held.Messages), max(f.peak.Bytes, f.held.Bytes)}
-	if len(b.Messages) > 0 {
-		f.wakeLocked()
-	}
+	f.reached = b.Position
+	f.skipped = b.Skipped
+	f.wakeLocked()
 	return true
 }
 
@@ -174,12 +178,14 @@ type view struct {
 	changed chan struct{} // closed when there is more
 	done    chan struct{} // closed when the feed has ended
 	run     *feedRun
+	reached sequence.Position
+	skipped client.Revision
 }
 
 func (f *feed) look(s index) view {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	v := view{oldest: f.first, changed: f.changed, run: f.run, done: f.run.done}
+	v := view{oldest: f.first, changed: f.changed, run: f.run, done: f.run.done, reached: f.reached, skipped: f.skipped}
 	i := int(s.next) - int(f.first)
 	switch {
 	case i < 0:

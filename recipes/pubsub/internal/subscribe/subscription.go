@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -57,6 +58,9 @@ type Options struct {
 	Drop, Fail bool
 	Lag        int
 	Filter     func(*store.Message) bool
+	// Progress makes the subscription gapless; see package gapless. It gets the offsets up to which every message has been
+	// yielded, and returns false to end the loop.
+	Progress func(store.Offset) bool
 }
 
 // Yield is the body of a loop. missed counts the messages that were dropped before m. durable is nil unless the
@@ -80,6 +84,9 @@ type subscription struct {
 	durable *Cursor // nil without a durable name
 	at      store.Place
 	missed  uint64
+	// expireDue defers Config.Expire until reading has begun. Expiry would otherwise delete the records which show that a
+	// gapless subscription has missed nothing.
+	expireDue bool
 }
 
 // Run yields messages until yield returns false, which is no error.
@@ -96,16 +103,21 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 	} else if named {
 		from = *from.First
 	}
-	if s.from.Kind != store.Latest {
+	resumes := s.gapless() && from.Kind == store.After
+	s.expireDue = resumes
+	if s.from.Kind != store.Latest && !resumes {
 		s.source.conf.Expire(s.ctx, t)
 	}
-	if named {
+	switch {
+	case named:
 		s.mark = store.NewBookmark(from) // the cursor decides what is repeated
 		if s.durable, err = takeOver(s.ctx, t, s.from.Name, from); err == nil {
 			s.at = store.Place{Position: s.durable.cur.Position(), After: s.durable.cur.After}
 			err = t.SkipTrimmed(s.ctx, &s.at.Position)
 		}
-	} else {
+	case resumes:
+		s.at, err = t.Resume(s.ctx, from.Offset)
+	default:
 		s.at, err = t.Resolve(s.ctx, from)
 	}
 	if err != nil {
@@ -187,6 +199,12 @@ func (s *subscription) catchUp() error {
 		if err != nil {
 			return err
 		}
+		if s.expireDue && !b.Live && b.Position.Revision == s.at.Position.Revision {
+			continue // the watch has only been created, and may yet find the history compacted
+		}
+		if err := s.beforeBatch(b.Skipped); err != nil {
+			return err
+		}
 		if err := s.deliver(b.Messages, b.Position); err != nil {
 			return err
 		}
@@ -202,6 +220,9 @@ func (s *subscription) follow(at index) error {
 	defer s.feed.leave()
 	for {
 		v := s.feed.look(at)
+		if err := s.beforeBatch(v.skipped); err != nil {
+			return err
+		}
 		if v.lost {
 			if !s.opts.Drop && !s.opts.Fail {
 				return errBehind
@@ -213,6 +234,9 @@ func (s *subscription) follow(at index) error {
 			continue
 		}
 		if v.slab == nil {
+			if err := s.progress(v.reached); err != nil {
+				return err
+			}
 			select {
 			case <-v.changed:
 			case <-v.done:
@@ -275,6 +299,34 @@ func (s *subscription) deliver(messages []*store.Message, at sequence.Position) 
 		if s.durable != nil {
 			s.durable.reached(at)
 		}
+	}
+	return s.progress(at)
+}
+
+func (s *subscription) gapless() bool { return s.opts.Progress != nil }
+
+// beforeBatch runs a deferred expiry, and ends a gapless subscription that has not reached a revision up to which its
+// reader has skipped (invariant 4).
+func (s *subscription) beforeBatch(skipped client.Revision) error {
+	if s.expireDue {
+		s.expireDue = false
+		s.source.conf.Expire(s.ctx, s.feed.topic)
+	}
+	if s.gapless() && skipped > 0 && s.at.After.Compare(store.EndOf(skipped)) < 0 {
+		return store.ErrSlow
+	}
+	return nil
+}
+
+// progress moves a gapless subscription to a position up to which it has every message, and tells the loop.
+func (s *subscription) progress(at sequence.Position) error {
+	end := store.EndOf(at.Revision)
+	if !s.gapless() || end.Compare(s.at.After) < 0 {
+		return nil
+	}
+	s.at.After = end
+	if !s.opts.Progress(end) {
+		return errStopped
 	}
 	return nil
 }
