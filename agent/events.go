@@ -17,18 +17,32 @@ type events struct {
 	// interrupted is set whenever the cluster is found unreachable.
 	interrupted atomic.Bool
 
-	mu       sync.Mutex // protects response
+	mu       sync.Mutex // protects what follows
 	response *response
+	unsentID string // the position that the stream has reached since the last id, if any
 }
 
+// advance sets the id that the next comment or error carries.
+func (e *events) advance(id string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.unsentID = id
+}
+
+// write writes a block of lines, preceded by the unsent id.
 func (e *events) write(text []byte) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.unsentID != "" {
+		text = fmt.Appendf(nil, "id: %s\n%s", e.unsentID, text)
+		e.unsentID = ""
+	}
 	return e.response.stream("text/event-stream", text)
 }
 
 // send writes an event. data is one line, with its line break.
 func (e *events) send(event, id string, data []byte) error {
+	e.advance("") // the event has a later id
 	return e.write(fmt.Appendf(nil, "event: %s\nid: %s\ndata: %s\n", event, id, data))
 }
 

@@ -12,12 +12,16 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
-// expect reads events, each given as "name data", and returns the last id.
+// expect reads events, each given as "name data", and returns the last id. It skips an id without an event, unless
+// it expects "".
 func (r *reply) expect(events ...string) (id string) {
 	r.t.Helper()
 	for _, want := range events {
 		var f fields
 		f, id = r.event()
+		for want != "" && f.Event == "" {
+			f, id = r.event()
+		}
 		require.Equal(r.t, want, strings.TrimSpace(f.Event+" "+f.Data+string(f.Base64)), f.Cause+f.Detail)
 	}
 	return id

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/gapless"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -39,10 +40,15 @@ type span struct {
 	epoch       uint64 // of the client
 }
 
+// foreign reports whether p belongs to another topic or cluster than the span.
+func (s span) foreign(p position) bool {
+	return p.topic != s.first.topic || p.after.Compare(s.last.after) > 0
+}
+
 // gap returns why messages after p may be missing from the span, or "".
 func (s span) gap(p position) string {
 	switch {
-	case p.topic != s.first.topic || p.after.Compare(s.last.after) > 0:
+	case s.foreign(p):
 		return "the topic or its cluster was created again or restored"
 	case p.after.Compare(s.first.after) < 0:
 		return "the topic was trimmed beyond the last event"
@@ -70,6 +76,11 @@ func (a *Agent) subscribe(r *request) (err error) {
 	defer cancel()
 	err = a.withTopic(ctx, r, func(t *pubsub.Topic[[]byte]) error {
 		s.topic = t
+		if id == "" && r.is("from", "earliest") {
+			if err := s.expire(ctx); err != nil {
+				return err
+			}
+		}
 		return s.readSpan(ctx)
 	})
 	switch {
@@ -84,6 +95,17 @@ func (a *Agent) subscribe(r *request) (err error) {
 	// The first id lets a caller resume that has not had a message yet.
 	a.serveEvents(ctx, r, "id: "+s.at.String()+"\n", s.follow)
 	return nil
+}
+
+// expire deletes the messages that have expired while the topic was idle, which the recipe does when a subscription starts.
+// A new subscriber has not missed those, so its first position must follow them.
+func (s *subscription) expire(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, s.client.RequestTimeout())
+	defer cancel()
+	for range s.topic.Subscribe(gapless.Request(ctx), pubsub.Earliest()) {
+		break // readSpan reports an error that lasts
+	}
+	return ctx.Err()
 }
 
 func (s *subscription) readSpan(ctx context.Context) error {
@@ -119,44 +141,77 @@ func (s *subscription) check(ctx context.Context) error {
 	}
 }
 
-// follow sends the messages after s.at, and an event before those that may follow a gap (invariant 5).
-func (s *subscription) follow(ctx context.Context, out *events) (err error) {
-	for err == nil {
+// follow sends the messages after s.at, and an event before those that may follow a gap (invariant 5). A position that is
+// trimmed is no gap by itself, because the trimmed revisions after it may have had no messages.
+func (s *subscription) follow(ctx context.Context, out *events) error {
+	for {
+		if !s.span.foreign(s.at) {
+			if err := s.forward(ctx, out); err != nil {
+				return err
+			}
+		}
 		if why := s.span.gap(s.at); why != "" {
 			s.at = s.span.first
-			err = out.send("gap", s.at.String(), encode(map[string]string{"cause": why}))
-		} else {
-			err = s.forward(ctx, out)
+			if err := s.sendGap(out, why); err != nil {
+				return err
+			}
 		}
 	}
-	return err
 }
 
-// forward sends messages until it finds a gap. The recipe skips what is trimmed while the caller is slow or the cluster
-// unreachable, so forward reads the span after either.
+func (s *subscription) sendGap(out *events, why string) error {
+	return out.send("gap", s.at.String(), encode(map[string]string{"cause": why}))
+}
+
+// forward sends messages and progress until the cluster changes, the recipe may have skipped a message, or the next one is
+// trimmed. It reads the span before the first stored message, and after the caller was slow or the cluster unreachable.
 func (s *subscription) forward(ctx context.Context, out *events) error {
 	var writing time.Duration
-	for m, err := range s.topic.Subscribe(ctx, pubsub.After(s.at.after)) {
+	epoch := s.span.epoch
+	unchecked := s.span.last.after // the recipe's start may trim up to here
+	for m, err := range s.topic.Subscribe(gapless.Request(ctx), pubsub.After(s.at.after)) {
+		if errors.Is(err, pubsub.ErrSlow) {
+			return s.check(ctx)
+		}
 		if _, damaged := errors.AsType[*pubsub.DecodeError](err); err != nil && !damaged {
 			return err
 		}
-		if out.interrupted.Swap(false) || s.client.Epoch() != s.span.epoch {
-			return s.check(ctx)
+		interrupted := out.interrupted.Swap(false)
+		progress := m.Offset.Index == gapless.ProgressIndex
+		mayHaveExpired := !progress && m.Offset.Compare(unchecked) <= 0
+		if mayHaveExpired || interrupted || writing > slowWrites || s.client.Epoch() != epoch {
+			if err := s.check(ctx); err != nil || s.span.epoch != epoch || s.span.foreign(s.at) {
+				return err
+			}
+			unchecked = pubsub.Offset{}
+			writing = 0
+		}
+		if progress {
+			s.advance(out, m.Offset)
+			continue
+		}
+		if m.Offset.Compare(s.span.first.after) <= 0 {
+			return nil
 		}
 		began := time.Now()
-		if s.at.after = m.Offset; err != nil {
-			err = out.send("gap", s.at.String(), encode(map[string]string{"cause": err.Error()}))
+		s.at.after = m.Offset
+		if err != nil {
+			err = s.sendGap(out, err.Error())
 		} else {
 			err = out.send("message", s.at.String(), encode(messageItem(m)))
-		}
-		if writing += time.Since(began); err == nil && writing > slowWrites {
-			if writing, err = 0, s.check(ctx); err == nil && s.span.gap(s.at) != "" {
-				return nil
-			}
 		}
 		if err != nil {
 			return err
 		}
+		writing += time.Since(began)
 	}
 	return nil
+}
+
+// advance moves the position past revisions without messages, so that trimming those is no gap.
+func (s *subscription) advance(out *events, to pubsub.Offset) {
+	if to.Compare(s.at.after) > 0 {
+		s.at.after = to
+		out.advance(s.at.String())
+	}
 }

@@ -45,6 +45,7 @@ export async function* follow(transport, request, start, signal) {
       after ??= await start;
       const { response } = await connect(transport, request, after, signal);
       for await (const { event, id, data } of readEvents(response, signal)) {
+        after = id ?? after; // the position also advances without a message
         if (event === "error") {
           const problem = JSON.parse(data);
           // After a 404 the next request creates the topic and finds the gap, or is refused.
@@ -52,7 +53,6 @@ export async function* follow(transport, request, start, signal) {
         }
         if (event === "gap") throw new Gap(JSON.parse(data).cause, id);
         if (event !== "message") continue;
-        after = id;
         yield Object.assign(item(JSON.parse(data)), { position: id });
       }
     } catch (error) {
