@@ -58,13 +58,22 @@ type caller struct {
 	lines    *bufio.Scanner
 }
 
-func (p *programs) start(url, scenario string) *caller {
-	clients, err := filepath.Abs(filepath.Join("..", "..", "clients"))
+// inClients returns the absolute form of a path in the directory clients.
+func (p *programs) inClients(path string) string {
+	absolute, err := filepath.Abs(filepath.Join("..", "..", "clients", path))
 	require.NoError(p.t, err)
+	return absolute
+}
+
+func (p *programs) start(url, scenario string) *caller {
+	return p.startScript(url, p.inClients(languages[p.language].script), scenario)
+}
+
+func (p *programs) startScript(url, script, scenario string) *caller {
 	language := languages[p.language]
 	cmd := exec.CommandContext(p.ctx, language.program, language.flags...)
-	cmd.Args = append(cmd.Args, filepath.Join(clients, language.script), scenario, p.name)
-	cmd.Env = append(os.Environ(), "LATCHKEY_AGENT_URL="+url, "PYTHONPATH="+filepath.Join(clients, "python"))
+	cmd.Args = append(cmd.Args, script, scenario, p.name)
+	cmd.Env = append(os.Environ(), "LATCHKEY_AGENT_URL="+url, "PYTHONPATH="+p.inClients("python"))
 	cmd.Env = append(cmd.Env, p.env...)
 	cmd.Dir = p.dir
 	cmd.Stderr = p.t.Output()

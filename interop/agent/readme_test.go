@@ -1,0 +1,139 @@
+package agent
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+// ticks defines tick for the scheduler of each README. It appends to the file "ticks", and throws the error that the
+// scenario names, if any.
+var ticks = map[string]struct{ fence, extension, source string }{
+	"python": {"python", "example.py", `
+import sys, latchkey
+agent = latchkey.Agent()
+def tick():
+    with open(sys.argv[2] + ".ticks", "a") as f:
+        print("tick", file=f)
+    if sys.argv[1]:
+        raise getattr(latchkey, sys.argv[1])("from tick")
+`},
+	"node": {"js", "example.mjs", `
+import { appendFileSync } from "node:fs";
+import * as latchkey from "latchkey";
+function tick() {
+  appendFileSync(process.argv[3] + ".ticks", "tick\n");
+  if (process.argv[2]) throw new latchkey[process.argv[2]]("from tick");
+}
+`},
+}
+
+// startScheduler runs the first example of the client's README, without its paragraph about a lock.
+func (p *programs) startScheduler(url, failure string) *caller {
+	tick := ticks[p.language]
+	readme, err := os.ReadFile(p.inClients(p.language + "/README.md"))
+	require.NoError(p.t, err)
+	_, example, _ := strings.Cut(string(readme), "```"+tick.fence+"\n")
+	example, _, _ = strings.Cut(example, "```")
+	require.Contains(p.t, example, `"scheduler"`)
+	paragraphs := slices.DeleteFunc(strings.Split(example, "\n\n"), func(s string) bool { return strings.Contains(s, `"nightly"`) })
+	names := strings.NewReplacer(`"scheduler"`, strconv.Quote(p.name), `"latchkey"`, strconv.Quote(p.inClients("node/src/index.js")))
+	source := names.Replace(tick.source + strings.Join(paragraphs, "\n\n"))
+	require.NoError(p.t, os.WriteFile(p.path(tick.extension), []byte(source), 0o600))
+	return p.startScript(url, p.path(tick.extension), failure)
+}
+
+// awaitTicks waits for two more ticks, because one may be left from a term that has ended.
+func (p *programs) awaitTicks() {
+	before := len(p.read("ticks"))
+	p.await("the scheduler does not tick", func() bool { return len(p.read("ticks")) >= before+2 })
+}
+
+func TestReadmeSchedulersCampaignAgainAfterARestart(t *testing.T) {
+	s := newParallelSite(t, 1)
+	eachLanguage(s, func(p *programs) {
+		a := s.agent("--ttl=4s")
+		scheduler := p.startScheduler(a.URL, "")
+		p.awaitTicks()
+		for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+			require.NoError(p.t, a.Signal(signal))
+			_ = a.Wait()
+			require.NoError(p.t, a.Start(s.ctx))
+			p.awaitTicks()
+		}
+		a.Kill()
+		scheduler.terminate()
+	})
+}
+
+func TestReadmeSchedulersEndAtSIGTERM(t *testing.T) {
+	s := newParallelSite(t, 1)
+	g, _ := threeLanguages(s)
+	first, second := s.agent(longTTL), s.agent(longTTL)
+	eachLanguage(s, func(p *programs) {
+		candidates := func() int {
+			keys, err := g.client.Get(s.ctx, p.name+"/", client.Prefix())
+			require.NoError(p.t, err)
+			return len(keys.KVs)
+		}
+		leader := p.startScheduler(first.URL, "")
+		p.awaitTicks()
+		waiter := p.startScheduler(second.URL, "")
+		p.await("the second does not wait", func() bool { return candidates() == 2 })
+		waiter.terminate()
+		p.await("the second still waits", func() bool { return candidates() == 1 })
+		leader.terminate()
+		require.Zero(p.t, candidates())
+	})
+}
+
+func TestReadmeSchedulersEndAtSIGTERMInAnOutage(t *testing.T) {
+	t.Parallel()
+	eachLanguage(&site{t: t, ctx: t.Context()}, func(p *programs) {
+		var requests atomic.Int64
+		server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			requests.Add(1)
+			panic(http.ErrAbortHandler)
+		}))
+		defer server.Close()
+		scheduler := p.startScheduler(server.URL, "")
+		p.await("the scheduler does not repeat its request", func() bool { return requests.Load() > 2 })
+		scheduler.terminate()
+	})
+}
+
+func TestReadmeSchedulersOutlastAnUncertainRelease(t *testing.T) {
+	t.Parallel()
+	eachLanguage(&site{t: t, ctx: t.Context()}, func(p *programs) {
+		var releases atomic.Int64
+		url := p.scriptedAgent(time.Minute, "the agent is shutting down", func(w http.ResponseWriter, _ *http.Request) {
+			releases.Add(1)
+			w.WriteHeader(http.StatusGatewayTimeout)
+		})
+		scheduler := p.startScheduler(url, "")
+		p.await("the scheduler does not release", func() bool { return releases.Load() > 0 })
+		scheduler.terminate()
+	})
+}
+
+func TestReadmeSchedulersEndAtTheirOwnErrors(t *testing.T) {
+	s := newParallelSite(t, 1)
+	a := s.agent(longTTL)
+	eachLanguage(s, func(p *programs) {
+		for i, failure := range []string{"Discard", "Lost", "Uncertain", "Unavailable"} {
+			require.EqualError(p.t, p.startScheduler(a.URL, failure).cmd.Wait(), "exit status 1", failure)
+			require.Len(p.t, p.read("ticks"), i+1, failure)
+		}
+	})
+}
