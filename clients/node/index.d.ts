@@ -17,8 +17,13 @@ export interface Holding {
   readonly signal: AbortSignal;
   /** Aborts when the hold will end soon: the agent is stopping, or the leader was asked to step down. */
   readonly stopping: AbortSignal;
-  /** Throws Lost unless it is still held. Call it before each side effect. */
+  /**
+   * Throws Lost unless it is known to be held. Call it before each side effect. If the event loop was blocked beyond the
+   * agent's promise, it gives the hold up, as reading `signal.aborted` does: await `confirm` first.
+   */
   readonly check: () => void;
+  /** Is `check` for code that may have blocked the event loop: it first reads what the agent has sent. It rejects with Lost. */
+  readonly confirm: () => Promise<void>;
 }
 
 /** A lock or leadership. */

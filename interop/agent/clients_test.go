@@ -84,10 +84,30 @@ func TestBusyClientReadsItsLinesBeforeItReleases(t *testing.T) {
 func TestHandlerThatBlocksItsRuntimeCompletesItsJob(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
+	const block = "BLOCK_SECONDS=76" // the lines pause after 64 s, and the last one promises 10 s
+	node := newPrograms(s.ctx, t, "node")
+	node.name = "confirming"
+	node.env = []string{block, "CONFIRM=1"}
+	confirming := node.start(a.URL, "blocking")
 	eachLanguage(s, func(p *programs) {
-		p.env = []string{"BLOCK_SECONDS=76"} // the lines pause after 64 s, and the last one promises 10 s
+		p.env = []string{block}
 		p.start(a.URL, "blocking").succeed()
 	})
+	confirming.succeed()
+}
+
+func TestBlockedNodeKeepsItsHoldsUnlessItWasToldToStop(t *testing.T) {
+	s := newParallelSite(t, 1)
+	a := s.agent(longTTL)
+	var callers []*caller
+	for _, scenario := range []string{"confirming", "halfway", "aborting"} {
+		p := newPrograms(s.ctx, t, "node")
+		p.name = scenario
+		callers = append(callers, p.start(a.URL, scenario))
+	}
+	for _, c := range callers {
+		c.succeed()
+	}
 }
 
 func TestClientsReportALossWhileTheHandlerHangs(t *testing.T) {

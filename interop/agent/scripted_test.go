@@ -56,3 +56,10 @@ func TestClientsNameTheDrainThatEndsAHold(t *testing.T) {
 		p.start(url, "drained").succeed()
 	})
 }
+
+func TestNodeConfirmsNothingWhileTheAgentIsSilent(t *testing.T) {
+	t.Parallel()
+	p := newPrograms(t.Context(), t, "node")
+	url := p.scriptedAgent(3*time.Second, "", func(http.ResponseWriter, *http.Request) {})
+	p.start(url, "unconfirmed").succeed()
+}

@@ -24,7 +24,7 @@ const TIMEOUT_MAX = 300_000;
 
 /**
  * The holds whose callbacks have started the running code.
- * @type {AsyncLocalStorage<{what: string, signal: AbortSignal}[]>}
+ * @type {AsyncLocalStorage<Holding[]>}
  */
 const enclosing = new AsyncLocalStorage();
 
@@ -113,7 +113,7 @@ export class Agent {
 
   /** @template R @param {Request} request @param {string} what @param {HoldOptions} options @param {Holder<R>} holder */
   async #hold(request, what, options, holder) {
-    const outer = (enclosing.getStore() ?? []).filter(({ signal }) => !signal.aborted);
+    const outer = (enclosing.getStore() ?? []).filter((held) => !held.ended);
     if (options.wait !== 0 && outer.some((held) => held.what === what)) {
       // It is not refused, because the callback may not await this call.
       this.#transport.onError(new LatchkeyError(`a call waits for ${what} inside its own callback; it is not reentrant`));
@@ -126,9 +126,9 @@ export class Agent {
     try {
       if (options.signal?.aborted) throw options.signal.reason;
       hold.check();
-      result = await enclosing.run([...outer, { what, signal: hold.signal }], () => holder(hold));
+      result = await enclosing.run([...outer, holding], () => holder(hold));
     } catch (error) {
-      const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.lost;
+      const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.ended;
       await holding.finish("release").catch((failure) => {
         if (causedByLoss) throw failure;
         this.#transport.onError(failure); // the callback's own exception wins

@@ -10,7 +10,7 @@ const MARGIN = 200;
 const VERDICT_ATTEMPTS = 100;
 const VERDICT_PAUSE = 250;
 const UNCONFIRMED = "the agent has not confirmed it in time, or the event loop was blocked; after a long block, " +
-  'let the loop run before using "check" or "signal", as with "await sleep(1000)", or raise the agent\'s --ttl for promises of up to 10 s';
+  'let the loop run with "await confirm()" before using "check" or "signal", or raise the agent\'s --ttl for promises of up to 10 s';
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
 
 /**
@@ -66,7 +66,15 @@ export class Holding {
     void this.#read();
   }
 
-  /** Whether it has ended before it was finished. */
+  /** Whether it is known to have ended. Unlike lost, reading it never ends the hold. */
+  get ended() {
+    return this.#end !== undefined;
+  }
+
+  /**
+   * Whether it has ended before it was finished. A hold that is behind counts as lost. That is final even if the agent
+   * still keeps it, because the code that asked may stop halfway, and its return must not complete the work.
+   */
   get lost() {
     if (this.#behind) this.#lose(this.#stopCause ?? UNCONFIRMED);
     return this.#lost;
@@ -86,8 +94,15 @@ export class Holding {
     const check = () => {
       if (this.lost || this.#end) throw this.#end;
     };
+    const confirm = async () => {
+      // Unread lines may extend a promise that is about to end. Input is read between two immediates, not always before the first.
+      await readInput();
+      await readInput();
+      await this.#catchUp();
+      check();
+    };
     Object.defineProperties(signal, { aborted: { get: aborted }, throwIfAborted: { value: throwIfAborted } });
-    return { signal, stopping: this.#stopper.signal, check };
+    return { signal, stopping: this.#stopper.signal, check, confirm };
   }
 
   /**

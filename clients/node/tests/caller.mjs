@@ -16,6 +16,7 @@ process.on("SIGTERM", () => stopper.abort());
 
 const say = (text) => writeSync(1, `${text}\n`);
 const append = (file, ...words) => appendFileSync(`${name}.${file}`, `${words.join(" ")}\n`);
+const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 async function writeWhileHeld(acquire) {
   try {
@@ -91,11 +92,45 @@ const scenarios = {
   },
 
   // It blocks the event loop beyond the promise that was read.
-  busy: () => agent.lock(name, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_000)),
+  busy: () => agent.lock(name, () => block(10_000)),
+
+  async confirming() {
+    await agent.enqueue(name, 1);
+    await take(name, 1, (job) => agent.lead(`${name}-leader`, "address", (term) => agent.lock(name, async (lock) => {
+      block(10_000);
+      await Promise.all([job.confirm(), term.confirm(), lock.confirm(), agent.lock(`${name}-inner`, () => {})]);
+      for (const { signal } of [job, term, lock]) signal.throwIfAborted();
+    })));
+    await agent.enqueue(name, 2, { maxLength: 1 }); // the first is completed
+  },
+
+  unconfirmed: () => assert.rejects(agent.lock(name, async ({ confirm }) => {
+    block(3000);
+    await confirm();
+    assert.fail("confirmed without a promise");
+  }), Lost),
+
+  async halfway() {
+    await agent.enqueue(name, 1);
+    await take(name, 1, async ({ signal, confirm }) => {
+      block(10_000);
+      assert(signal.aborted);
+      await confirm().catch(() => {});
+    });
+    assert.match((await take(name, 1))[0].lastError, /await confirm/);
+  },
+
+  aborting: () => assert.rejects(agent.lock(name, () => {
+    block(10_000);
+    AbortSignal.abort().throwIfAborted();
+  }), { name: "AbortError" }),
 
   async blocking() {
     await agent.enqueue(name, 1);
-    await take(name, 1, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * process.env.BLOCK_SECONDS));
+    await take(name, 1, (job) => {
+      block(1000 * process.env.BLOCK_SECONDS);
+      return process.env.CONFIRM && job.confirm();
+    });
     await agent.enqueue(name, 2, { maxLength: 1 }); // the first is completed
   },
 
