@@ -167,8 +167,8 @@ func (a *Agent) serve(r *request) error {
 	case name == "":
 		return errInvalid.errorf("the path %q must end with a name", r.URL.Path)
 	}
-	r.isLock = verb == "lock"
-	if err := a.admit(route.class, r.isLock); err != nil {
+	r.handlerMayNeed = verb == "lock" && r.mayBeHandler()
+	if err := a.admit(route.class, r.handlerMayNeed); err != nil {
 		return err
 	}
 	defer a.dismiss(route.class)
@@ -198,12 +198,12 @@ func (a *Agent) authorize(r *http.Request) error {
 }
 
 // admit counts a request against the limit of its class. dismiss must follow.
-func (a *Agent) admit(c class, isLock bool) error {
+func (a *Agent) admit(c class, handlerMayNeed bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	handlerMayNeed := isLock && a.handlers.running > 0
+	servedInDrain := handlerMayNeed && a.handlers.running > 0
 	switch {
-	case c == lasting && a.draining.Err() != nil && !handlerMayNeed:
+	case c == lasting && a.draining.Err() != nil && !servedInDrain:
 		return errStopping
 	case a.open[c] >= a.conf.MaxRequests:
 		return errBusy.errorf("%d requests of this kind are open, which is the agent's limit", a.open[c])
@@ -228,7 +228,7 @@ func (a *Agent) waiting(r *request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	stopping := func() { cancel(errStopping) }
 	draining := func() {
-		if r.isLock {
+		if r.handlerMayNeed {
 			a.awaitHandlers(ctx)
 		}
 		stopping()

@@ -28,10 +28,11 @@ type request struct {
 	*response
 	server context.Context // ends when the http.Server shuts down
 
-	name   string
-	isLock bool
-	query  url.Values
-	body   []byte
+	name  string
+	query url.Values
+	body  []byte
+	// handlerMayNeed is set for a request that a drain serves while a handler runs.
+	handlerMayNeed bool
 	// sending is set while an authorized caller may be sending its body without looking for a response.
 	sending bool
 }
@@ -151,6 +152,12 @@ func (r *request) explicit() bool { return r.is("release", "explicit") }
 // up to 0.4.0 refuse an unknown parameter.
 func (r *request) mayBlock() bool {
 	return strings.EqualFold(r.Header.Get("Latchkey-May-Block"), "true")
+}
+
+// mayBeHandler reports whether the caller may work for the handler of a job or message, which it may unless it denies it.
+// That is a header, because older agents refuse an unknown parameter.
+func (r *request) mayBeHandler() bool {
+	return !strings.EqualFold(r.Header.Get("Latchkey-Handler"), "false")
 }
 
 // errImmediate refuses wait=0 where only waiting can tell what is available.

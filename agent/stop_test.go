@@ -160,3 +160,27 @@ func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 		h.agent.do(204, "POST release/"+granted.Receipt, "")
 	})
 }
+
+func TestDrainGrantsNoLockToACallerThatIsNoHandler(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		const header = "Latchkey-Handler"
+		s := c.sidecar(Config{})
+		s.do(201, "POST enqueue/q", "")
+		job := s.do(200, "POST take/q", "").next()
+		busy := s.do(200, "POST lock/busy", "", header, "false").next()
+		other := s.start(t.Context(), "POST lock/busy", "", header, "false")
+		synctest.Wait()
+		handler := s.start(t.Context(), "POST lock/busy", "", header, "true")
+		synctest.Wait()
+		var exiting sync.WaitGroup
+		defer exiting.Wait()
+		exiting.Go(func() { s.exit(5 * time.Second) })
+
+		await(t, other, 503)
+		s.refused(errUnavailable, "POST lock/free", "", header, "false")
+		s.refused(errUnavailable, "POST lock/free?wait=0", "", header, "false")
+		s.do(204, "POST release/"+busy.Receipt, "")
+		await(t, handler, 200).close()
+		s.do(204, "POST complete/"+job.Receipt, "")
+	})
+}

@@ -216,6 +216,27 @@ func TestClientsOutliveTheLeaderAndReleaseAfterSIGTERM(t *testing.T) {
 	require.NoError(t, c.failing.Wait())
 }
 
+func TestDrainServesHandlersAndLeavesOthersToTheNextAgent(t *testing.T) {
+	s := newParallelSite(t, 1)
+	eachLanguage(s, func(p *programs) {
+		a := s.agent(longTTL, "--drain=10m")
+		unrelated := p.start(a.URL, "unrelated").expect("idle")
+		holder := p.start(a.URL, "nesting").expect("held") // of a lock that the handler needs
+		worker := p.start(a.URL, "delegating").expect("held")
+		require.NoError(p.t, a.Signal(syscall.SIGTERM))
+		worker.expect("served")
+		holder.succeed()
+
+		require.NoError(p.t, unrelated.in.Close())
+		unrelated.expect("refused")
+		require.NoError(p.t, worker.in.Close())
+		worker.succeed()
+		require.NoError(p.t, a.Wait())
+		require.NoError(p.t, a.Start(s.ctx))
+		unrelated.succeed()
+	})
+}
+
 // catchUp returns when the files have everything that is in the file "added" now.
 func (p *programs) catchUp(files ...string) {
 	added := p.progress("added")

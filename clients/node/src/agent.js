@@ -4,6 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 
+import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
 import { GRACE, SILENCE, Transport, duration } from "./http.js";
@@ -148,7 +149,8 @@ export class Agent {
     const attempt = async () => {
       const left = wait && Math.max(deadline - performance.now(), 1);
       const params = { wait: duration("wait", left), release: "explicit" };
-      const response = await this.#transport.open({ ...request, params }, (left ?? Infinity) + SILENCE, signal);
+      const headers = request.route === "lock" ? lockHeaders() : {}; // a handler may have begun since the last attempt
+      const response = await this.#transport.open({ ...request, params, headers }, (left ?? Infinity) + SILENCE, signal);
       return Holding.start(this.#transport, response, what);
     };
     try {

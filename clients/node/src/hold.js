@@ -22,6 +22,17 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
  *   paused?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
  */
 
+/**
+ * The holds of every Agent that have not ended.
+ * @type {Set<Holding>}
+ */
+const held = new Set();
+
+/** Reports whether this thread has a job, message, lock or leadership. */
+export function holdsAnything() {
+  return held.size > 0;
+}
+
 /** Something that is held. It reads its connection in the background, whatever the program keeps a reference to. */
 export class Holding {
   #transport;
@@ -63,6 +74,7 @@ export class Holding {
     this.first = first;
     this.what = first.id ? `${first.id} of ${what}` : what;
     this.#extend(first);
+    held.add(this);
     void this.#read();
   }
 
@@ -125,6 +137,7 @@ export class Holding {
         throw this.#end;
       }
       this.#end = new Lost(`${this.what} is no longer held: it was released`);
+      held.delete(this);
       this.#aborter.abort(this.#end); // stops what the callback has left running
       await this.#send({ route, name: this.first.receipt, params, body });
     } catch (cause) {
@@ -191,6 +204,7 @@ export class Holding {
     if (this.#end) return;
     this.#end = new Lost(`${this.what} is no longer held: ${cause}`);
     this.#lost = true;
+    held.delete(this);
     this.#aborter.abort(this.#end);
   }
 

@@ -2,6 +2,7 @@
 import { setMaxListeners } from "node:events";
 import { inspect } from "node:util";
 
+import { markChildren } from "./drain.js";
 import { Discard, LatchkeyError, Lost, Retry, Uncertain, refuseUnknown } from "./errors.js";
 import { Holding, item } from "./hold.js";
 import { SILENCE, duration } from "./http.js";
@@ -51,6 +52,7 @@ export async function work(transport, request, what, { concurrency = 1, signal, 
   }
 
   if (signal?.aborted) return;
+  markChildren();
   setMaxListeners(0, stopper.signal);
   signal?.addEventListener("abort", stop);
   await Promise.all(Array.from({ length: concurrency }, loop));

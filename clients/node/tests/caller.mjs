@@ -1,9 +1,11 @@
 // The Node side of the scenarios in interop/agent: caller.mjs SCENARIO NAME. clients/python/tests/caller.py is its twin.
 import assert from "node:assert/strict";
+import { execFileSync, fork } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, readFileSync, readSync, symlinkSync, writeFileSync, writeSync } from "node:fs";
 import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
 
 import { Agent, Discard, Full, Gap, Held, Lost, Refused, Retry, Unavailable, Uncertain } from "../src/index.js";
 
@@ -16,6 +18,7 @@ process.on("SIGTERM", () => stopper.abort());
 
 const say = (text) => writeSync(1, `${text}\n`);
 const append = (file, ...words) => appendFileSync(`${name}.${file}`, `${words.join(" ")}\n`);
+const endOfInput = () => once(process.stdin.resume(), "end");
 const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 async function writeWhileHeld(acquire) {
@@ -137,6 +140,46 @@ const scenarios = {
   completing: () => take(name, 1),
 
   drained: () => assert.rejects(agent.lock(name, ({ signal }) => signal.aborted || once(signal, "abort")), /shutting down/),
+
+  helper: () => new Agent().lock(`${name}-helper`, { wait: 30_000 }, () => {}),
+
+  async delegating() {
+    const script = process.argv[1];
+    const argv = ["helper", name];
+    const env = { ...process.env }; // as in a pool that is older than the worker
+    const asked = new AbortController();
+    const outsideContext = once(asked.signal, "abort").then(scenarios.helper);
+    await agent.enqueue(name, 1);
+    await take(name, 1, async ({ stopping }) => {
+      say("held");
+      await once(stopping, "abort");
+      await scenarios.helper();
+      asked.abort();
+      await outsideContext;
+      assert.deepEqual(await once(new Worker(script, { argv, env, execArgv: [] }), "exit"), [0]);
+      assert.deepEqual(await once(fork(script, argv, { env }), "exit"), [0, null]);
+      execFileSync(process.execPath, [script, ...argv]);
+      await agent.lock(`${name}-outer`, { wait: 30_000 }, () => {});
+      say("served");
+      await endOfInput();
+    });
+  },
+
+  nesting: () => agent.lock(`${name}-outer`, async ({ stopping }) => {
+    say("held");
+    await once(stopping, "abort");
+    await scenarios.helper();
+  }),
+
+  async unrelated() {
+    await agent.enqueue(`${name}-earlier`, 1);
+    await take(`${name}-earlier`, 1, scenarios.helper);
+    say("idle");
+    await endOfInput();
+    await assert.rejects(agent.lock(name, { wait: 0 }, assert.fail), Unavailable);
+    say("refused");
+    await agent.lock(name, ({ stopping }) => assert(!stopping.aborted));
+  },
 
   async early() {
     const socket = `${name}-early.sock`;

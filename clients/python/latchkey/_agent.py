@@ -11,6 +11,7 @@ import time
 import uuid
 from typing import Callable, Generator, Mapping
 
+from ._drain import lock_headers, mark_children
 from ._errors import Gap, LatchkeyError, Unavailable, Uncertain, from_problem, seconds
 from ._hold import Delivery, Hold, Message, check_reentry
 from ._http import GRACE, Request, Response, Stopped, Transport, duration, never, persist
@@ -112,7 +113,9 @@ class Agent:
         def attempt() -> Hold:
             left = wait and max(deadline - time.monotonic(), 0.001)
             timeout = None if left is None else left + SILENCE
-            response = self._transport.open(request._replace(params={"wait": duration(left), "release": "explicit"}), timeout)
+            params = {"wait": duration(left), "release": "explicit"}
+            headers = lock_headers() if request.route == "lock" else {}  # a handler may have begun since the last attempt
+            response = self._transport.open(request._replace(params=params, headers=headers), timeout)
             return Hold(self._transport, response, json.loads(response.line(SILENCE)), what, self._timeout)
 
         try:
@@ -163,6 +166,7 @@ class Agent:
                 delivery.lost.wait(0.1)  # the line is old, or the clocks differ; the next ones say whether it still holds
             return delivery
 
+        mark_children()
         work(lambda stopped: persist(what, lambda: take(stopped), stopped=stopped), handler, concurrency, stop)
 
     def _subscribe(self, request: Request, stopped: Callable[[], bool]) -> tuple[Response, str]:

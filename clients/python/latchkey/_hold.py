@@ -24,6 +24,7 @@ VERDICT_ATTEMPTS = 100  # while the agent keeps the hold
 VERDICT_PAUSE = 0.25  # seconds between two of them
 
 _entered: dict[Holding, int] = {}  # the thread that has entered each open with block; other threads may leave it
+_held: set[Holding] = set()  # those of every Agent that have not ended
 
 
 class Holding:
@@ -48,6 +49,7 @@ class Holding:
         self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
         self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
         self._extend(first)
+        _held.add(self)
         threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
 
     def check(self) -> None:
@@ -80,6 +82,7 @@ class Holding:
         with self._mutex:
             held = not self._end
             self._end = self._end or cause
+            _held.discard(self)
             self.lost.set()
         return held
 
@@ -191,6 +194,11 @@ class Hold:
                 raise
             if not isinstance(error, Lost):  # the block's own exception wins
                 log.warning("latchkey: %s", failure)
+
+
+def holds_anything() -> bool:
+    """Returns whether this process has a job, message, lock or leadership."""
+    return bool(_held)
 
 
 def check_reentry(transport: Transport, what: str) -> None:

@@ -7,10 +7,12 @@ import datetime
 import gc
 import itertools
 import logging
+import multiprocessing
 import os
 import pathlib
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -172,6 +174,49 @@ def completing():
 def drained():
     with expect.assertRaisesRegex(latchkey.Lost, "shutting down"), agent.lock(name) as held:
         held.lost.wait()
+
+
+def helper():
+    latchkey.Agent().lock(name + "-helper", wait=30).release()
+
+
+def delegating():
+    def handle(job):
+        say("held")
+        job.stopping.wait()
+        helper()
+        together(helper)
+        for pool in pools:
+            pool.apply(helper)
+        subprocess.run([sys.executable, "-B", __file__, "helper", name], check=True)
+        agent.lock(name + "-outer", wait=30).release()
+        say("served")
+        sys.stdin.read()
+
+    pools = [multiprocessing.get_context(method).Pool(1) for method in ("fork", "spawn")]
+    agent.enqueue(name, 1)
+    take(name, 1, handle)
+    for pool in pools:
+        pool.close()
+        pool.join()
+
+
+def nesting():
+    with agent.lock(name + "-outer") as held:
+        say("held")
+        held.stopping.wait()
+        helper()
+
+
+def unrelated():
+    agent.enqueue(name + "-earlier", 1)
+    take(name + "-earlier", 1, lambda job: helper())
+    say("idle")
+    sys.stdin.read()
+    expect.assertRaises(latchkey.Unavailable, agent.lock, name, wait=0)
+    say("refused")
+    with agent.lock(name) as held:
+        expect.assertFalse(held.stopping.is_set())
 
 
 def blocked():
@@ -343,4 +388,5 @@ def throughput():
     together(lambda: agent.work(name, lambda job: next(handled) == jobs and stop.set(), concurrency=16, stop=stop), *[add] * 16)
 
 
-globals()[scenario]()
+if __name__ == "__main__":
+    globals()[scenario]()
