@@ -134,6 +134,32 @@ func TestSubscriberWithMaxAgeGetsAGapAfterItsTopicIsDeleted(t *testing.T) {
 	})
 }
 
+func TestSubscriberGetsNoGapAfterItsLastMessageIsTrimmed(t *testing.T) {
+	for language := range languages {
+		t.Run(language, func(t *testing.T) {
+			s := newParallelSite(t, 1)
+			a := s.agent(longTTL)
+			g, _ := threeLanguages(s)
+			p := newPrograms(s.ctx, t, language)
+			topic, err := pubsub.Open[int](s.ctx, g.client, p.name, pubsub.Unlimited())
+			require.NoError(t, err)
+			subscriber := p.start(a.URL, "trimmed").expect("subscribed")
+			require.NoError(t, a.Signal(syscall.SIGTERM))
+			require.NoError(t, a.Wait())
+
+			_, err = topic.Publish(s.ctx, 2)
+			require.NoError(t, err)
+			require.NoError(t, topic.SetRetention(s.ctx, pubsub.Retention{Messages: 1}))
+			trimmed, err := topic.Trim(s.ctx)
+			require.NoError(t, err)
+			require.Greater(t, trimmed.Before.Revision, client.Revision(1))
+			require.NoError(t, g.client.Compact(s.ctx, g.client.Seen()))
+			require.NoError(t, a.Start(s.ctx))
+			subscriber.succeed()
+		})
+	}
+}
+
 // contest is a holder at one agent and a waiter at another, for a lock and a leadership in each language.
 type contest struct {
 	*site

@@ -249,6 +249,14 @@ const scenarios = {
     }
   },
 
+  async trimmed() {
+    const messages = agent.subscribe(name);
+    await agent.publish(name, 1);
+    await messages.next();
+    say("subscribed");
+    assert.equal((await first(messages)).value, 2);
+  },
+
   async deleted() {
     const messages = agent.subscribe(name, { maxAge });
     await agent.publish(name, 1);

@@ -269,6 +269,14 @@ def subscribe():
         append("events", "python", message.value["key"], message.value["n"])
 
 
+def trimmed():
+    messages = agent.subscribe(name)
+    agent.publish(name, 1)
+    next(messages)
+    say("subscribed")
+    expect.assertEqual(next(messages).value, 2)
+
+
 def deleted():
     messages = agent.subscribe(name, max_age=3600)
     agent.publish(name, 1)
