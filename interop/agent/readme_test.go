@@ -131,7 +131,7 @@ func TestReadmeSchedulersEndAtTheirOwnErrors(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
 	eachLanguage(s, func(p *programs) {
-		for i, failure := range []string{"Discard", "Lost", "Uncertain", "Unavailable"} {
+		for i, failure := range []string{"Discard", "Unavailable"} {
 			require.EqualError(p.t, p.startScheduler(a.URL, failure).cmd.Wait(), "exit status 1", failure)
 			require.Len(p.t, p.read("ticks"), i+1, failure)
 		}

@@ -1,4 +1,5 @@
 // What a caller holds or receives.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { Discard, Lost, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
@@ -22,15 +23,12 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
  *   paused?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
  */
 
-/**
- * The holds of every Agent that have not ended.
- * @type {Set<Holding>}
- */
-const held = new Set();
+/** @type {AsyncLocalStorage<Holding[]>} */
+const enclosing = new AsyncLocalStorage();
 
-/** Reports whether this thread has a job, message, lock or leadership. */
-export function holdsAnything() {
-  return held.size > 0;
+/** Returns the holds whose callbacks have started the running code, unless they have ended. */
+export function enclosingHolds() {
+  return (enclosing.getStore() ?? []).filter((holding) => !holding.ended);
 }
 
 /** Something that is held. It reads its connection in the background, whatever the program keeps a reference to. */
@@ -74,7 +72,6 @@ export class Holding {
     this.first = first;
     this.what = first.id ? `${first.id} of ${what}` : what;
     this.#extend(first);
-    held.add(this);
     void this.#read();
   }
 
@@ -118,6 +115,14 @@ export class Holding {
   }
 
   /**
+   * Calls the callback, with this hold among its enclosing ones.
+   * @template R @param {() => R} callback
+   */
+  run(callback) {
+    return enclosing.run([...enclosingHolds(), this], callback);
+  }
+
+  /**
    * Aborts the callback's signal, and keeps the hold.
    * @param {unknown} reason
    */
@@ -137,7 +142,6 @@ export class Holding {
         throw this.#end;
       }
       this.#end = new Lost(`${this.what} is no longer held: it was released`);
-      held.delete(this);
       this.#aborter.abort(this.#end); // stops what the callback has left running
       await this.#send({ route, name: this.first.receipt, params, body });
     } catch (cause) {
@@ -204,7 +208,6 @@ export class Holding {
     if (this.#end) return;
     this.#end = new Lost(`${this.what} is no longer held: ${cause}`);
     this.#lost = true;
-    held.delete(this);
     this.#aborter.abort(this.#end);
   }
 
