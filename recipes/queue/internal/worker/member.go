@@ -91,14 +91,16 @@ func (w *Worker) runMember(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := w.acquit(reserve, queue); err != nil {
+	written, err := w.acquit(reserve, queue, w.acquittals)
+	w.acquittals = w.acquittals[written:]
+	if err != nil {
 		return err
 	}
 	w.deleteLastMember() // after the acquittals, so that the workers that adopt its jobs find them
 	delayed, release := holdDelayed(w.conf.Store.Client, queue)
 	defer release()
 	m := w.newMember(ctx, session, queue, delayed)
-	w.deleteLastMember = sync.OnceFunc(m.deleteFinished)
+	w.last = m
 	defer lifecycle.Outlast(session)()
 	defer m.leave() // also after an error, so that others adopt its claims although the session lives on
 	defer m.tasks.Wait()
@@ -114,7 +116,6 @@ func (w *Worker) runMember(ctx context.Context) error {
 	})()
 	if err = m.join(reserve); err == nil {
 		err = m.loop(working)
-		w.acquittals = m.scheduler.Acquittals()
 	}
 	if err != nil && session.Err() != nil || lifecycle.Closing(session) {
 		// Also if it was closed on purpose: the request for the next session tells whether the cause is permanent.
@@ -189,6 +190,14 @@ func (m *member) pollWaiters() {
 	m.waiters = slices.DeleteFunc(m.waiters, func(done func() bool) bool { return done() })
 }
 
+// end waits for the jobs that are left, and leaves the acquittals that it has not written to the next member.
+func (m *member) end() {
+	stop := m.acquitEarly()
+	m.loseJobs()
+	written := stop()
+	m.acquittals = slices.DeleteFunc(m.scheduler.Acquittals(), func(key string) bool { return slices.Contains(written, key) })
+}
+
 // loop runs the member until it has drained or was aborted.
 func (m *member) loop(ctx context.Context) error {
 	m.tasks.Go(func() { m.abort(m.completer.run(m.ctx)) })
@@ -196,7 +205,7 @@ func (m *member) loop(ctx context.Context) error {
 	defer upkeep.Stop()
 	defer alarm.Stop()
 	defer m.reportExpired()
-	defer m.loseJobs()
+	defer m.end()
 	stop, enough := ctx.Done(), m.conf.Enough
 	var drainTimeout <-chan time.Time
 	var endDrain <-chan struct{}

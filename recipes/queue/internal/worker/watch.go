@@ -17,31 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-const (
-	// acquittalTTL is how long other workers have to take a crash back.
-	acquittalTTL     = 10 * time.Minute
-	acquittalsPerTxn = 100
-)
-
-// acquit tells the fleet that the process has survived the last member, so that its jobs do not count a crash.
-func (w *Worker) acquit(ctx context.Context, queue *store.Queue) error {
-	for len(w.acquittals) > 0 {
-		lease, err := w.conf.Store.Leases.Get(ctx, acquittalTTL)
-		if err != nil {
-			return err
-		}
-		var puts []client.Op
-		for _, key := range w.acquittals[:min(len(w.acquittals), acquittalsPerTxn)] {
-			puts = append(puts, client.OpPut(key, nil, client.WithLease(lease)))
-		}
-		if _, err := queue.Write(ctx, puts...); err != nil {
-			return err
-		}
-		w.acquittals = w.acquittals[len(puts):]
-	}
-	return nil
-}
-
 // join creates the member's key, keeps its value up to date, and watches the keys that all workers share.
 func (m *member) join(ctx context.Context) error {
 	info := store.WorkerInfo{
@@ -114,9 +89,11 @@ func (m *member) leave() {
 	}
 }
 
-// deleteFinished deletes the key of a member that has ended, if the end of its session has kept leave from that.
-func (m *member) deleteFinished() {
-	if m.session.LeaseContext().Err() != nil {
+// deleteLastMember deletes the keys of the member that has ended, if the end of its session has kept leave from that.
+func (w *Worker) deleteLastMember() {
+	m := w.last
+	w.last = nil
+	if m != nil && m.session.LeaseContext().Err() != nil {
 		lifecycle.DeleteFinished(m.conf.Store.Client, m.session, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id)))
 	}
 }

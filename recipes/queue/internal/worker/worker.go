@@ -74,11 +74,11 @@ type Worker struct {
 	hung map[string]*attempt.Slot
 	// acquittals are the keys that the last member has left for the next one to write.
 	acquittals []string
-	// deleteLastMember calls deleteFinished of the member that has ended last, once.
-	deleteLastMember func()
-	attempts         int64        // that have started; it belongs to the current loop
-	buried           bool         // it has made a dead letter; it belongs to the current loop
-	wanted           atomic.Int64 // jobs that Want has asked for and that have not started
+	// last is the latest member, until deleteLastMember.
+	last     *member
+	attempts int64        // that have started; it belongs to the current loop
+	buried   bool         // it has made a dead letter; it belongs to the current loop
+	wanted   atomic.Int64 // jobs that Want has asked for and that have not started
 
 	wake             signal // of the loop
 	abandonedChanged signal
@@ -110,7 +110,6 @@ func (s signal) wait(ctx context.Context) bool {
 func New(conf Config) *Worker {
 	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: newSignal(), abandonedChanged: newSignal()}
 	w.host, _ = os.Hostname() // only for display
-	w.deleteLastMember = func() {}
 	w.gate = attempt.GateOf(conf.Client)
 	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
 	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
@@ -140,7 +139,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		defer w.trimOnce(ctx)
 	}
 	defer w.conf.Store.Tally.Start(ctx)()
-	defer func() { w.deleteLastMember() }()
+	defer w.deleteLastMember()
 	var lost error // of a session that cannot be replaced
 	err := retry.Loop(ctx, w.trouble, func() error {
 		err := w.runMember(ctx)
