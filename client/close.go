@@ -27,8 +27,8 @@ const closeTimeout = time.Second
 //  4. It revokes the leases, and ends watches and pending calls with [ErrClosed].
 //
 // Close waits for a handle for at most the stop time of its session, and then revokes the lease. It waits for a function for
-// at most the TTL, and then leaves that lease to expire. Both are logged. A function that calls Close itself thus waits for one
-// TTL: it should cancel a context instead. Each wait for the cluster takes at most a second.
+// at most the TTL, and then leaves that lease to expire, unless its session was lost. Both are logged. A function that calls
+// Close itself thus waits for one TTL: it should cancel a context instead. Each wait for the cluster takes at most a second.
 //
 // Close returns when all of the client's goroutines have exited. Later calls wait for the first.
 func (c *Client) Close() error {

@@ -85,6 +85,17 @@ func (s *Session) LeaseRemaining() time.Duration {
 	return remaining
 }
 
+// AwaitStopped is for recipes. It waits until the session has ended and the client has stopped waiting for its holders, and
+// reports whether all of them have finished. It returns false if ctx ends first. It is a wait.
+func (s *Session) AwaitStopped(ctx context.Context) bool {
+	select {
+	case <-s.renewalCtx.Done():
+		return s.awaitHolders(ctx) && s.holders.count() == 0
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // end ends the session's context, which starts the waits for its holders. Only the first call has an effect.
 func (s *Session) end(cause error, stopTime, ttl time.Duration) {
 	s.ending.Do(func() {
@@ -103,6 +114,12 @@ func (s *Session) awaitFunctions() bool {
 
 // renewForFunctions ends the renewals of a lost session after its functions.
 func (s *Session) renewForFunctions() {
+	for !s.functions.wait(s.renewalCtx, s.LeaseRemaining()) && s.renewalCtx.Err() == nil {
+		if s.LeaseRemaining() == 0 {
+			s.warnOfHolders() // the lease can end now, although a restarted cluster would still renew it
+			break
+		}
+	}
 	returned := s.awaitFunctions()
 	if returned && time.Now().After(s.stopBy) {
 		s.holders.wait(s.renewalCtx, releaseTime)
@@ -110,7 +127,7 @@ func (s *Session) renewForFunctions() {
 	s.lease.End(ErrSessionExpired)
 }
 
-// warnOfHolders logs, once, if the lease is being given up although holders have not finished.
+// warnOfHolders logs, once, if the lease can end although holders have not finished.
 func (s *Session) warnOfHolders() {
 	unfinished := s.holders.count()
 	if unfinished == 0 || errors.Is(s.Err(), ErrSessionRevoked) {

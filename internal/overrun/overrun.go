@@ -3,4 +3,4 @@ package overrun
 
 // Message is the warning's text.
 const Message = "a holder has not finished within its stop time, so the next one can run beside it; " +
-	"return and release handles as soon as their context ends, or raise SessionStopTime and SessionTTL"
+	"return, release handles and finish deliveries as soon as their context ends, or raise SessionStopTime and SessionTTL"

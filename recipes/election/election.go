@@ -2,7 +2,6 @@ package election
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,11 +73,16 @@ func (e *Election[T]) Name() string { return e.name }
 //
 // ctx applies only to the wait: the leadership then lasts until Resign or a loss. A Campaign that gives up leaves no
 // candidate; a request still in flight is undone in the background. If an outage ends the client's default session, and is
-// over before that session's lease could expire, the candidate joins again with the next session.
+// over before that session's lease could expire, the candidate joins again, provided that the session's holders finish.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
 // codec's error, the client's errors that waiting cannot resolve, and [ErrWouldDeadlock].
 func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], error) {
+	return e.campaign(ctx, val, e.session == nil)
+}
+
+// campaign is Campaign. rejoins says whether it outlasts a short outage; see [lifecycle.Rejoin].
+func (e *Election[T]) campaign(ctx context.Context, val T, rejoins bool) (*Leadership[T], error) {
 	e.last.campaigned.Store(true)
 	wait := reporter.Wait(ctx, e.client, e.name)
 	proposal, err := e.encode(val)
@@ -87,7 +91,7 @@ func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], erro
 	}
 	for err == nil {
 		var l *Leadership[T]
-		l, err = e.stand(ctx, proposal)
+		l, err = e.stand(ctx, proposal, rejoins)
 		if err == nil {
 			wait.End(nil)
 			reporter.Hold(l.ctx, e.client, e.name)
@@ -114,7 +118,7 @@ var errRejoin = errors.New("session was replaced")
 
 // stand is one candidacy. It ends with errPassed when the turn came and was passed to another, with ErrUnhealthy when its
 // health check failed, and with errRejoin.
-func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T], error) {
+func (e *Election[T]) stand(ctx context.Context, proposal []byte, rejoins bool) (*Leadership[T], error) {
 	if err := e.health.Await(ctx); err != nil {
 		return nil, err
 	}
@@ -123,10 +127,13 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 		return nil, err
 	}
 	l, err := e.standIn(ctx, s, proposal)
-	if err == nil || e.session != nil {
+	if err == nil || !rejoins {
 		return l, err
 	}
-	return nil, cmp.Or(lifecycle.Rejoin(ctx, e.client, s, err), errRejoin)
+	if err := lifecycle.Rejoin(ctx, e.client, s, err); err != nil {
+		return nil, err
+	}
+	return nil, errRejoin
 }
 
 // standIn is stand in a live session.

@@ -208,6 +208,59 @@ func TestWaiterFailsInALongerOutage(t *testing.T) {
 	}
 }
 
+func TestWaiterJoinsAgainOnlyIfTheHoldersOfItsSessionFinish(t *testing.T) {
+	for name, tt := range map[string]struct {
+		hold func(*stage)
+		want error
+	}{
+		"its caller keeps a first lock": {want: lock.ErrLost, hold: func(s *stage) {
+			_, err := lock.New(s.rival.client, "first").Acquire(s.Context())
+			require.NoError(s, err)
+		}},
+		"another function stops slowly": {hold: func(s *stage) {
+			fn, _ := s.stopsIn(ttl / 2)
+			s.background(func(ctx context.Context) {
+				_ = lock.New(s.rival.client, "other").Do(ctx, func(ctx context.Context, _ *lock.Held) error { return fn(ctx, nil) })
+			})
+		}},
+	} {
+		runStage(t, name, holds[0], func(s *stage) {
+			s.startHolder(obedient)
+			tt.hold(s)
+			s.startWaiter()
+			s.rival.loseSession()
+			s.holder.cancel()
+			<-s.rival.done
+			require.ErrorIs(s, s.rival.err, tt.want)
+		})
+	}
+}
+
+func TestSlowHandlerOfAReconnectedWorkerCountsNoCrash(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, hold{run: handleJobs, feed: feedQueue}, false)
+		fn, _ := s.stopsIn(ttl / 2)
+		s.startHolder(fn)
+		s.startRival()
+		s.holder.loseSession()
+		s.await("the job's next run", func() bool { return s.holderCalls.Load()+s.rivalCalls.Load() > 1 })
+		require.NotContains(t, s.logged(), "worker has died")
+	})
+}
+
+func TestFunctionThatOutlastsItsLeaseIsLoggedOnce(t *testing.T) {
+	for _, h := range sample(0, holds) {
+		runStage(t, h.name, h, func(s *stage) {
+			fn, stopped := s.stopsIn(ttl / 2)
+			s.startHolder(fn)
+			s.holder.cut(time.Hour)
+			s.await("the holder to stop", stopped)
+			require.NoError(s, s.holder.client.Close())
+			require.Equal(s, 1, strings.Count(s.logged(), overrun.Message), s.logged())
+		})
+	}
+}
+
 func TestWaiterEndsWithTheSessionThatItWasGiven(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newStage(t, holds[0], false)

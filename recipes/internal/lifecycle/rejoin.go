@@ -3,29 +3,41 @@ package lifecycle
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // Rejoin is for a waiter whose wait on the client's default session s has failed with err. A session is lost one stop time
 // before its lease can expire, but a waiter has nothing to stop. Rejoin therefore tries to get the next session until that
 // expiry. It returns nil if the waiter is to join the queue again, and otherwise the error of the wait.
+//
+// The caller may hold something else in s, such as the first of two locks, and rely on the error to learn of that loss. So it
+// joins again only after all holders of s have finished.
 func Rejoin(ctx context.Context, c *client.Client, s *client.Session, err error) error {
 	lost, ok := errors.AsType[*client.SessionError](err)
 	if !ok || lost.ID != s.ID() || !errors.Is(lost, client.ErrSessionExpired) || ctx.Err() != nil {
 		return err
 	}
-	limited, cancel := context.WithDeadline(ctx, lost.Renewed.Add(s.TTL()))
-	defer cancel()
-	if limited.Err() != nil {
-		return err
-	}
-	_, failure := Session(limited, c, nil)
+	waiting, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(c.Closing(), stop)()
 	switch {
-	case failure == nil:
+	case hasSessionBy(waiting, c, lost.Renewed.Add(s.TTL())) && s.AwaitStopped(waiting):
 		return nil
-	case ctx.Err() != nil, errors.Is(failure, client.ErrClosed):
-		return errors.Join(err, failure)
+	case ctx.Err() != nil:
+		return errors.Join(err, retry.Why(ctx))
+	case c.Closed():
+		return errors.Join(err, client.ErrClosed)
 	}
 	return err
+}
+
+// hasSessionBy reports whether the client gets a default session before a deadline.
+func hasSessionBy(ctx context.Context, c *client.Client, deadline time.Time) bool {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	_, err := Session(ctx, c, nil)
+	return err == nil && ctx.Err() == nil
 }
