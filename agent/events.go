@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"sync"
-	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -14,9 +13,6 @@ import (
 
 // events is a response of Server-Sent Events. It is safe for concurrent use.
 type events struct {
-	// interrupted is set whenever the cluster is found unreachable.
-	interrupted atomic.Bool
-
 	mu       sync.Mutex // protects what follows
 	response *response
 	unsentID string // the position that the stream has reached since the last id, if any
@@ -59,8 +55,9 @@ func (a *Agent) serveEvents(ctx context.Context, r *request, preamble string, fo
 	comments.Go(func() {
 		for backoff.Sleep(ctx, lineInterval) {
 			if a.client.Trouble() != nil {
-				e.interrupted.Store(true)
-			} else if err := e.write([]byte(":\n\n")); err != nil {
+				continue
+			}
+			if err := e.write([]byte(":\n\n")); err != nil {
 				cancel(err)
 			}
 		}

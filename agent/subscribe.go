@@ -77,9 +77,7 @@ func (a *Agent) subscribe(r *request) (err error) {
 	err = a.withTopic(ctx, r, func(t *pubsub.Topic[[]byte]) error {
 		s.topic = t
 		if id == "" && r.is("from", "earliest") {
-			if err := s.expire(ctx); err != nil {
-				return err
-			}
+			s.expire(ctx)
 		}
 		return s.readSpan(ctx)
 	})
@@ -98,14 +96,13 @@ func (a *Agent) subscribe(r *request) (err error) {
 }
 
 // expire deletes the messages that have expired while the topic was idle, which the recipe does when a subscription starts.
-// A new subscriber has not missed those, so its first position must follow them.
-func (s *subscription) expire(ctx context.Context) error {
+// A new subscriber has not missed those, so its first position must follow them. What is left at the timeout is a gap.
+func (s *subscription) expire(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.client.RequestTimeout())
 	defer cancel()
 	for range s.topic.Subscribe(gapless.Request(ctx), pubsub.Earliest()) {
 		break // readSpan reports an error that lasts
 	}
-	return ctx.Err()
 }
 
 func (s *subscription) readSpan(ctx context.Context) error {
@@ -164,11 +161,10 @@ func (s *subscription) sendGap(out *events, why string) error {
 }
 
 // forward sends messages and progress until the cluster changes, the recipe may have skipped a message, or the next one is
-// trimmed. It reads the span before the first stored message, and after the caller was slow or the cluster unreachable.
+// trimmed. It reads the span after the caller was slow.
 func (s *subscription) forward(ctx context.Context, out *events) error {
 	var writing time.Duration
 	epoch := s.span.epoch
-	unchecked := s.span.last.after // the recipe's start may trim up to here
 	for m, err := range s.topic.Subscribe(gapless.Request(ctx), pubsub.After(s.at.after)) {
 		if errors.Is(err, pubsub.ErrSlow) {
 			return s.check(ctx)
@@ -176,14 +172,11 @@ func (s *subscription) forward(ctx context.Context, out *events) error {
 		if _, damaged := errors.AsType[*pubsub.DecodeError](err); err != nil && !damaged {
 			return err
 		}
-		interrupted := out.interrupted.Swap(false)
 		progress := m.Offset.Index == gapless.ProgressIndex
-		mayHaveExpired := !progress && m.Offset.Compare(unchecked) <= 0
-		if mayHaveExpired || interrupted || writing > slowWrites || s.client.Epoch() != epoch {
+		if writing > slowWrites || s.client.Epoch() != epoch {
 			if err := s.check(ctx); err != nil || s.span.epoch != epoch || s.span.foreign(s.at) {
 				return err
 			}
-			unchecked = pubsub.Offset{}
 			writing = 0
 		}
 		if progress {

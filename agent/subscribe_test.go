@@ -125,7 +125,7 @@ func TestSubscriptionToAnExpiredTopic(t *testing.T) {
 					live = s.resume(afterB)
 				case "incomplete":
 					live = s.resume(afterA)
-					live.expect("gap")
+					live.expect("message b") // it is read before it is deleted
 				}
 				live.idle(2*time.Second, "")
 				c.publishTogether("c")
