@@ -248,6 +248,24 @@ func TestSlowHandlerOfAReconnectedWorkerCountsNoCrash(t *testing.T) {
 	})
 }
 
+func TestHandlerThatStopsWithItsLeaseIsNotAbandoned(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, hold{run: handleJobs, feed: feedQueue}, false)
+		session := s.holder.session()
+		s.startHolder(func(context.Context, func() *client.GuardedTxn) error {
+			<-session.RenewalContext().Done()
+			s.member.Elapse(retryPause)
+			return nil
+		})
+		s.holder.loseSession()
+		s.member.Elapse(ttl / 2)
+		require.NoError(t, s.rival.client.Revoke(t.Context(), session.ID()))
+		s.member.Elapse(ttl)
+		require.EqualValues(t, 2, s.holderCalls.Load())
+		require.NotContains(t, s.logged(), "abandoned")
+	})
+}
+
 func TestFunctionThatOutlastsItsLeaseIsLoggedOnce(t *testing.T) {
 	for _, h := range sample(0, holds) {
 		runStage(t, h.name, h, func(s *stage) {

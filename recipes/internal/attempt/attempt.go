@@ -19,7 +19,7 @@
 //  1. A slot is free only when it was released and all its calls have returned.
 //  2. At most two calls of a slot run at once, and at least one of those was abandoned.
 //  3. After its context has ended, Call waits for the handler for the session's stop time, and at least for [Grace]. It
-//     also waits while the client keeps the lease of a session that has ended.
+//     also waits while the client keeps the lease of a session that has ended, and after a loss for another Grace.
 //  4. Only a call whose context has ended is abandoned. A slow handler is not a hung one.
 //  5. An attempt whose transaction was refused is never Done, unless the handler skips it; see [Refusal.Skip].
 //  6. A repeat that counts no attempt, and that the handler has not asked for, backs off and goes to [Repeats].
@@ -217,13 +217,21 @@ func (c *Call) await(ctx context.Context, result <-chan error) (returned bool, e
 		return true, err
 	case <-time.After(c.grace()):
 	}
-	if c.Session == nil || c.Session.Err() == nil {
+	if c.Session == nil || c.Session.Err() == nil || c.Session.RenewalContext().Err() != nil {
 		return false, nil
 	}
 	select {
 	case err := <-result:
 		return true, err
 	case <-c.Session.RenewalContext().Done():
+	}
+	if c.closing() {
+		return false, nil
+	}
+	select { // a handler that runs a command kills it only now
+	case err := <-result:
+		return true, err
+	case <-time.After(Grace):
 		return false, nil
 	}
 }

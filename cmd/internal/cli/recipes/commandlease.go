@@ -62,9 +62,12 @@ func runWithOwnGrace(ctx, held context.Context, c *client.Client, stop stopTime,
 	if err != nil {
 		return cmdutil.ExitFailed, err
 	}
-	for session.Remaining() <= stop.grace && held.Err() == nil {
-		backoff.Sleep(held, remainingPoll)
+	awaitRenewal := func() {
+		for session.Remaining() <= stop.grace && held.Err() == nil {
+			backoff.Sleep(held, remainingPoll)
+		}
 	}
+	awaitRenewal()
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	working, cancel := context.WithCancelCause(held)
@@ -77,7 +80,11 @@ func runWithOwnGrace(ctx, held context.Context, c *client.Client, stop stopTime,
 			cancel(child.ErrExpiring)
 		}
 	})
-	return runLeased(ctx, working, c, stop, g)
+	code, err := runLeased(ctx, working, c, stop, g)
+	if child.IsExpiry(err) {
+		awaitRenewal() // so that Close can revoke the lease, which a restarted cluster would extend
+	}
+	return code, err
 }
 
 // leaseSession is the part of a *client.Session that limits a command.
