@@ -46,6 +46,7 @@ func (m *member) acquitEarly() (stop func() []string) {
 		keys = m.scheduler.Acquittals()
 	}
 	ctx, cancel := context.WithCancel(client.WithReserve(context.Background()))
+	epoch := m.conf.Client.Epoch()
 	written := 0
 	var writer sync.WaitGroup
 	writer.Go(func() {
@@ -58,6 +59,9 @@ func (m *member) acquitEarly() (stop func() []string) {
 	return func() []string {
 		cancel()
 		writer.Wait()
+		if m.conf.Client.Epoch() != epoch { // a restored cluster does not have them
+			return nil
+		}
 		return keys[:written]
 	}
 }
