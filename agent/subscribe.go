@@ -100,8 +100,8 @@ func (a *Agent) subscribe(r *request) (err error) {
 func (s *subscription) expire(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.client.RequestTimeout())
 	defer cancel()
-	for range s.topic.Subscribe(gapless.Request(ctx), pubsub.Earliest()) {
-		break // readSpan reports an error that lasts
+	for range s.topic.Subscribe(gapless.Request(ctx), pubsub.Earliest()) { //nolint:errcheck // readSpan reports an error that lasts
+		break
 	}
 }
 

@@ -85,15 +85,10 @@ func (s *Session) LeaseRemaining() time.Duration {
 	return remaining
 }
 
-// AwaitStopped is for recipes. It waits until the session has ended and the client has stopped waiting for its holders, and
-// reports whether all of them have finished. It returns false if ctx ends first. It is a wait.
-func (s *Session) AwaitStopped(ctx context.Context) bool {
-	select {
-	case <-s.renewalCtx.Done():
-		return s.awaitHolders(ctx) && s.holders.count() == 0
-	case <-ctx.Done():
-		return false
-	}
+// HoldersFinishWithin is for recipes. It waits until the session has no holders, and reports whether that has happened within d
+// and before the end of ctx. It is a wait.
+func (s *Session) HoldersFinishWithin(ctx context.Context, d time.Duration) bool {
+	return s.holders.wait(ctx, d)
 }
 
 // end ends the session's context, which starts the waits for its holders. Only the first call has an effect.

@@ -73,16 +73,12 @@ func (e *Election[T]) Name() string { return e.name }
 //
 // ctx applies only to the wait: the leadership then lasts until Resign or a loss. A Campaign that gives up leaves no
 // candidate; a request still in flight is undone in the background. If an outage ends the client's default session, and is
-// over before that session's lease could expire, the candidate joins again, provided that the session's holders finish.
+// over before that session's lease could expire, the candidate joins again, provided that the session's holders finish
+// within a quarter of the stop time.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
 // codec's error, the client's errors that waiting cannot resolve, and [ErrWouldDeadlock].
 func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], error) {
-	return e.campaign(ctx, val, e.session == nil)
-}
-
-// campaign is Campaign. rejoins says whether it outlasts a short outage; see [lifecycle.Rejoin].
-func (e *Election[T]) campaign(ctx context.Context, val T, rejoins bool) (*Leadership[T], error) {
 	e.last.campaigned.Store(true)
 	wait := reporter.Wait(ctx, e.client, e.name)
 	proposal, err := e.encode(val)
@@ -91,7 +87,7 @@ func (e *Election[T]) campaign(ctx context.Context, val T, rejoins bool) (*Leade
 	}
 	for err == nil {
 		var l *Leadership[T]
-		l, err = e.stand(ctx, proposal, rejoins)
+		l, err = e.stand(ctx, proposal)
 		if err == nil {
 			wait.End(nil)
 			reporter.Hold(l.ctx, e.client, e.name)
@@ -118,7 +114,7 @@ var errRejoin = errors.New("session was replaced")
 
 // stand is one candidacy. It ends with errPassed when the turn came and was passed to another, with ErrUnhealthy when its
 // health check failed, and with errRejoin.
-func (e *Election[T]) stand(ctx context.Context, proposal []byte, rejoins bool) (*Leadership[T], error) {
+func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T], error) {
 	if err := e.health.Await(ctx); err != nil {
 		return nil, err
 	}
@@ -127,7 +123,7 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte, rejoins bool) 
 		return nil, err
 	}
 	l, err := e.standIn(ctx, s, proposal)
-	if err == nil || !rejoins {
+	if err == nil || e.session != nil {
 		return l, err
 	}
 	if err := lifecycle.Rejoin(ctx, e.client, s, err); err != nil {

@@ -77,7 +77,7 @@ func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err e
 		return true
 	}
 	err = retry.While(ctx, again, func() error {
-		l, err = e.campaign(ctx, val, false)
+		l, err = e.Campaign(ctx, val)
 		return err
 	})
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {

@@ -217,8 +217,8 @@ func TestWaiterJoinsAgainOnlyIfTheHoldersOfItsSessionFinish(t *testing.T) {
 			_, err := lock.New(s.rival.client, "first").Acquire(s.Context())
 			require.NoError(s, err)
 		}},
-		"another function stops slowly": {hold: func(s *stage) {
-			fn, _ := s.stopsIn(ttl / 2)
+		"another function stops promptly": {hold: func(s *stage) {
+			fn, _ := s.stopsIn(retryPause)
 			s.background(func(ctx context.Context) {
 				_ = lock.New(s.rival.client, "other").Do(ctx, func(ctx context.Context, _ *lock.Held) error { return fn(ctx, nil) })
 			})
@@ -232,6 +232,26 @@ func TestWaiterJoinsAgainOnlyIfTheHoldersOfItsSessionFinish(t *testing.T) {
 			s.holder.cancel()
 			<-s.rival.done
 			require.ErrorIs(s, s.rival.err, tt.want)
+		})
+	}
+}
+
+// The holder ignores its own context, and learns of the loss from the error of its wait.
+func TestHolderThatWaitsForASecondLockStopsInTime(t *testing.T) {
+	for _, h := range sample(0, holdsAndHandles()) {
+		runStage(t, h.name, h, func(s *stage) {
+			s.holder.retries = true
+			s.rival.retries = true
+			_, err := lock.New(s.rival.client, "second").Acquire(s.Context())
+			require.NoError(s, err)
+			s.startHolder(func(context.Context, func() *client.GuardedTxn) error {
+				_, err := lock.New(s.holder.client, "second").Acquire(s.Context())
+				s.member.Elapse(stopTime / 2)
+				return err
+			})
+			s.startRival()
+			s.holder.cut(time.Hour)
+			s.awaitRival()
 		})
 	}
 }
@@ -317,7 +337,8 @@ func TestWaitThatRunsOutInALiveSessionIsLogged(t *testing.T) {
 		},
 		"a loop ends with an unfinished delivery": func(s *stage) {
 			feedQueue(s.rival)
-			for range s.holder.queue().Jobs(s.Context()) {
+			for _, err := range s.holder.queue().Jobs(s.Context()) {
+				require.NoError(s, err)
 				break
 			}
 		},

@@ -9,22 +9,22 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
+// promptPart says that a holder finishes promptly if it needs at most a quarter of the stop time.
+const promptPart = 4
+
 // Rejoin is for a waiter whose wait on the client's default session s has failed with err. A session is lost one stop time
 // before its lease can expire, but a waiter has nothing to stop. Rejoin therefore tries to get the next session until that
 // expiry. It returns nil if the waiter is to join the queue again, and otherwise the error of the wait.
 //
 // The caller may hold something else in s, such as the first of two locks, and rely on the error to learn of that loss. So it
-// joins again only after all holders of s have finished.
+// joins again only if all holders of s finish promptly. Otherwise it gets the error while it still has time to stop.
 func Rejoin(ctx context.Context, c *client.Client, s *client.Session, err error) error {
 	lost, ok := errors.AsType[*client.SessionError](err)
 	if !ok || lost.ID != s.ID() || !errors.Is(lost, client.ErrSessionExpired) || ctx.Err() != nil {
 		return err
 	}
-	waiting, stop := context.WithCancel(ctx)
-	defer stop()
-	defer context.AfterFunc(c.Closing(), stop)()
 	switch {
-	case hasSessionBy(waiting, c, lost.Renewed.Add(s.TTL())) && s.AwaitStopped(waiting):
+	case s.HoldersFinishWithin(ctx, s.StopTime()/promptPart) && hasSessionBy(ctx, c, lost.Renewed.Add(s.TTL())):
 		return nil
 	case ctx.Err() != nil:
 		return errors.Join(err, retry.Why(ctx))
