@@ -67,6 +67,6 @@ func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context)
 // logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
 func (a *Agent) logAbandoned(r *request, ended error) {
 	if errors.Is(ended, errUnread) || errors.Is(ended, errGone) && r.streaming && r.explicit() {
-		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading")
+		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading", "advice", overrunAdvice)
 	}
 }

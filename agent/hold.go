@@ -133,7 +133,9 @@ func (a *Agent) keep(r *request, h *hold) error {
 		a.lasting.Go(func() {
 			defer leave()
 			h.receipt.awaitVerdict(h.promised.Add(h.stopTime))
-			a.giveAway(h, cmp.Or(h.stopping, ended), told)
+			why := cmp.Or(h.stopping, ended)
+			a.logOverrun(r, h, why)
+			a.giveAway(h, why, told)
 		})
 		return nil
 	}
@@ -147,6 +149,19 @@ func (a *Agent) keep(r *request, h *hold) error {
 		_ = r.writeLine(o.line(), 0)
 	}
 	return nil
+}
+
+// overrunAdvice says how to keep a caller from running beside the next holder.
+const overrunAdvice = "stop as soon as a hold is stopping or lost, or raise the agent's --ttl and --drain"
+
+// logOverrun logs a caller that was to send its receipt, and has not within the stop time. One that has only disconnected or
+// stopped reading is logged when its hold is abandoned.
+func (a *Agent) logOverrun(r *request, h *hold, why error) {
+	if !r.explicit() || h.receipt.isDecided() || errors.Is(why, errGone) || errors.Is(why, errUnread) {
+		return
+	}
+	a.log.With("name", r.name).Warn("a caller has not finished within its stop time, so the next holder can run beside it",
+		"cause", why, "stop_time", h.stopTime, "advice", overrunAdvice)
 }
 
 // enter returns the session of a hold, whose lease Client.Close then keeps until leave is called. If the client has another

@@ -65,6 +65,24 @@ func TestAbandonedLockIsLogged(t *testing.T) {
 	})
 }
 
+func TestCallerThatOutlastsItsStopTimeIsLogged(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, log := c.loggingSidecar(Config{})
+		s.do(201, "POST enqueue/slow-job", "work")
+		s.do(200, "POST take/slow-job?release=explicit", "").next()
+		s.do(200, "POST lock/slow-lock?release=explicit", "").next()
+		s.do(200, "POST lock/without-receipt", "").next()
+		receipt := s.do(200, "POST lock/prompt?release=explicit", "").next().Receipt
+		var exiting sync.WaitGroup
+		exiting.Go(func() { s.exit(0) })
+		c.Elapse(time.Second)
+		s.refused(errLost, "POST release/"+receipt, "")
+		exiting.Wait()
+		require.Equal(t, 2, log.count("has not finished within its stop time"))
+		require.Equal(t, 2, log.count("name=slow-"))
+	})
+}
+
 func TestIgnoredMaxAgeIsLogged(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s, log := c.loggingSidecar(Config{})
