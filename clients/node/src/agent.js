@@ -1,11 +1,12 @@
 // The calls of the client. index.d.ts documents them.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 
 import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
-import { Holding, enclosingHolds } from "./hold.js";
+import { Holding } from "./hold.js";
 import { GRACE, SILENCE, Transport, duration } from "./http.js";
 import { findStart, follow } from "./subscribe.js";
 import { work } from "./work.js";
@@ -21,6 +22,12 @@ const TIMEOUT_MAX = 300_000;
 /** @template O, F @typedef {import("../index.js").WithOptions<O, F>} WithOptions */
 /** @template R @typedef {import("../index.js").Holder<R>} Holder */
 /** @template T @typedef {import("../index.js").Handler<T>} Handler */
+
+/**
+ * The holds whose callbacks have started the running code.
+ * @type {AsyncLocalStorage<Holding[]>}
+ */
+const enclosing = new AsyncLocalStorage();
 
 export class Agent {
   #transport;
@@ -107,7 +114,8 @@ export class Agent {
 
   /** @template R @param {Request} request @param {string} what @param {HoldOptions} options @param {Holder<R>} holder */
   async #hold(request, what, options, holder) {
-    if (options.wait !== 0 && enclosingHolds().some((held) => held.what === what)) {
+    const outer = (enclosing.getStore() ?? []).filter((held) => !held.ended);
+    if (options.wait !== 0 && outer.some((held) => held.what === what)) {
       // It is not refused, because the callback may not await this call.
       this.#transport.onError(new LatchkeyError(`a call waits for ${what} inside its own callback; it is not reentrant`));
     }
@@ -119,7 +127,7 @@ export class Agent {
     try {
       if (options.signal?.aborted) throw options.signal.reason;
       hold.check();
-      result = await holding.run(() => holder(hold));
+      result = await enclosing.run([...outer, holding], () => holder(hold));
     } catch (error) {
       const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.ended;
       await holding.finish("release").catch((failure) => {
@@ -141,7 +149,7 @@ export class Agent {
     const attempt = async () => {
       const left = wait && Math.max(deadline - performance.now(), 1);
       const params = { wait: duration("wait", left), release: "explicit" };
-      const headers = request.route === "lock" ? lockHeaders() : {}; // an enclosing hold may have ended since the last attempt
+      const headers = request.route === "lock" ? lockHeaders() : {}; // a handler may have begun since the last attempt
       const response = await this.#transport.open({ ...request, params, headers }, (left ?? Infinity) + SILENCE, signal);
       return Holding.start(this.#transport, response, what);
     };

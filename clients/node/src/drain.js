@@ -1,10 +1,10 @@
 // Whether a handler may need a lock that this process asks for. A draining agent grants no other locks.
 //
-// A handler can pass its work to a thread or child, and can wait for the holder of another lock. A caller that cannot tell
-// says nothing. The Python client has the same variable.
+// A handler can pass its work to any callback, thread or child, and can wait for the holder of another lock. So the process
+// is judged as a whole, and says nothing if it cannot tell. The Python client has the same rule and variable.
 import { isMainThread } from "node:worker_threads";
 
-import { enclosingHolds } from "./hold.js";
+import { holdsAnything } from "./hold.js";
 
 const WORKER_VARIABLE = "LATCHKEY_AGENT_WORKER";
 
@@ -19,5 +19,5 @@ export function markChildren() {
 
 /** @returns {Record<string, string>} */
 export function lockHeaders() {
-  return enclosingHolds().length > 0 || startedByWorker || mayBeInPool ? {} : { "latchkey-handler": "false" };
+  return holdsAnything() || startedByWorker || mayBeInPool ? {} : { "latchkey-handler": "false" };
 }

@@ -1,5 +1,4 @@
 // What a caller holds or receives.
-import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { Discard, Lost, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
@@ -23,12 +22,15 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
  *   paused?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
  */
 
-/** @type {AsyncLocalStorage<Holding[]>} */
-const enclosing = new AsyncLocalStorage();
+/**
+ * The holds of every Agent that have not ended.
+ * @type {Set<Holding>}
+ */
+const held = new Set();
 
-/** Returns the holds whose callbacks have started the running code, unless they have ended. */
-export function enclosingHolds() {
-  return (enclosing.getStore() ?? []).filter((holding) => !holding.ended);
+/** Reports whether this thread has a job, message, lock or leadership. */
+export function holdsAnything() {
+  return held.size > 0;
 }
 
 /** Something that is held. It reads its connection in the background, whatever the program keeps a reference to. */
@@ -72,6 +74,7 @@ export class Holding {
     this.first = first;
     this.what = first.id ? `${first.id} of ${what}` : what;
     this.#extend(first);
+    held.add(this);
     void this.#read();
   }
 
@@ -115,14 +118,6 @@ export class Holding {
   }
 
   /**
-   * Calls the callback, with this hold among its enclosing ones.
-   * @template R @param {() => R} callback
-   */
-  run(callback) {
-    return enclosing.run([...enclosingHolds(), this], callback);
-  }
-
-  /**
    * Aborts the callback's signal, and keeps the hold.
    * @param {unknown} reason
    */
@@ -142,6 +137,7 @@ export class Holding {
         throw this.#end;
       }
       this.#end = new Lost(`${this.what} is no longer held: it was released`);
+      held.delete(this);
       this.#aborter.abort(this.#end); // stops what the callback has left running
       await this.#send({ route, name: this.first.receipt, params, body });
     } catch (cause) {
@@ -208,6 +204,7 @@ export class Holding {
     if (this.#end) return;
     this.#end = new Lost(`${this.what} is no longer held: ${cause}`);
     this.#lost = true;
+    held.delete(this);
     this.#aborter.abort(this.#end);
   }
 

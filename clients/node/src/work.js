@@ -78,7 +78,7 @@ async function deliver(holding, handler, stop, onError) {
 async function run(holding, handler, onError) {
   const { attempt, last_error: lastError } = holding.first;
   try {
-    await holding.run(() => handler(Object.assign(item(holding.first), holding.view(), { attempt, lastError })));
+    await handler(Object.assign(item(holding.first), holding.view(), { attempt, lastError }));
   } catch (cause) {
     const reason = cause instanceof Error ? `${cause.name}: ${cause.message}` : inspect(cause);
     const dead = cause instanceof Discard ? "true" : undefined;

@@ -148,14 +148,14 @@ const scenarios = {
     const argv = ["helper", name];
     const env = { ...process.env }; // as in a pool that is older than the worker
     const asked = new AbortController();
-    const otherTask = once(asked.signal, "abort").then(() => agent.lock(`${name}-task`, { wait: 0 }, assert.fail));
+    const outsideContext = once(asked.signal, "abort").then(scenarios.helper);
     await agent.enqueue(name, 1);
     await take(name, 1, async ({ stopping }) => {
       say("held");
       await once(stopping, "abort");
       await scenarios.helper();
       asked.abort();
-      await assert.rejects(otherTask, Unavailable);
+      await outsideContext;
       assert.deepEqual(await once(new Worker(script, { argv, env, execArgv: [] }), "exit"), [0]);
       assert.deepEqual(await once(fork(script, argv, { env }), "exit"), [0, null]);
       execFileSync(process.execPath, [script, ...argv]);

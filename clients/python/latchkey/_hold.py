@@ -24,7 +24,7 @@ VERDICT_ATTEMPTS = 100  # while the agent keeps the hold
 VERDICT_PAUSE = 0.25  # seconds between two of them
 
 _entered: dict[Holding, int] = {}  # the thread that has entered each open with block; other threads may leave it
-_held: dict[Holding, int] = {}  # the thread that has taken each hold, until that ends
+_held: set[Holding] = set()  # those of every Agent that have not ended
 
 
 class Holding:
@@ -49,7 +49,7 @@ class Holding:
         self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
         self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
         self._extend(first)
-        _held[self] = threading.get_ident()
+        _held.add(self)
         threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
 
     def check(self) -> None:
@@ -82,7 +82,7 @@ class Holding:
         with self._mutex:
             held = not self._end
             self._end = self._end or cause
-            _held.pop(self, None)
+            _held.discard(self)
             self.lost.set()
         return held
 
@@ -196,9 +196,9 @@ class Hold:
                 log.warning("latchkey: %s", failure)
 
 
-def holding_threads() -> set[int]:
-    """Returns the threads that have a job, message, lock or leadership, through any Agent."""
-    return set(_held.copy().values())
+def holds_anything() -> bool:
+    """Returns whether this process has a job, message, lock or leadership."""
+    return bool(_held)
 
 
 def check_reentry(transport: Transport, what: str) -> None:

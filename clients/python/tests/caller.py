@@ -185,8 +185,6 @@ def delegating():
         say("held")
         job.stopping.wait()
         helper()
-        draining.set()
-        refused.wait()
         together(helper)
         for pool in pools:
             pool.apply(helper)
@@ -197,14 +195,7 @@ def delegating():
 
     pools = [multiprocessing.get_context(method).Pool(1) for method in ("fork", "spawn")]
     agent.enqueue(name, 1)
-    draining = threading.Event()
-    refused = threading.Event()
-    worker = threading.Thread(target=take, args=(name, 1, handle), daemon=True)
-    worker.start()
-    draining.wait()
-    expect.assertRaises(latchkey.Unavailable, agent.lock, name + "-task", wait=0)
-    refused.set()
-    worker.join()
+    take(name, 1, handle)
     for pool in pools:
         pool.close()
         pool.join()
