@@ -124,12 +124,11 @@ func (s *Session) renewForFunctions() {
 
 // warnOfHolders logs, once, if the lease can end although holders have not finished.
 func (s *Session) warnOfHolders() {
-	unfinished := s.holders.count()
-	if unfinished == 0 || errors.Is(s.Err(), ErrSessionRevoked) {
+	if s.holders.count() == 0 || errors.Is(s.Err(), ErrSessionRevoked) {
 		return
 	}
 	s.overrun.Do(func() {
-		s.core.log.Warn(overrun.Message, "lease", s.id.String(), "holders", unfinished, "stop_time", s.StopTime(), "ttl", s.TTL())
+		s.core.log.Warn(overrun.Message, "lease", s.id.String(), "stop_time", s.StopTime(), "ttl", s.TTL())
 	})
 }
 

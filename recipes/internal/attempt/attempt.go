@@ -207,33 +207,34 @@ func (s *Slot) Call(ctx context.Context, c Call) error {
 
 // await waits for the handler's result, until the handler is to be abandoned.
 func (c *Call) await(ctx context.Context, result <-chan error) (returned bool, err error) {
+	returned, err = resultBefore(result, ctx.Done())
+	if returned {
+		return true, err
+	}
+	returned, err = resultBefore(result, time.After(c.grace()))
+	if returned || !c.leaseIsKept() {
+		return returned, err
+	}
+	returned, err = resultBefore(result, c.Session.RenewalContext().Done())
+	if returned || c.closing() {
+		return returned, err
+	}
+	return resultBefore(result, time.After(Grace)) // a handler that runs a command kills it only now
+}
+
+// resultBefore returns a handler's result, unless limit is ready first.
+func resultBefore[T struct{} | time.Time](result <-chan error, limit <-chan T) (returned bool, err error) {
 	select {
 	case err := <-result:
 		return true, err
-	case <-ctx.Done():
-	}
-	select {
-	case err := <-result:
-		return true, err
-	case <-time.After(c.grace()):
-	}
-	if c.Session == nil || c.Session.Err() == nil || c.Session.RenewalContext().Err() != nil {
+	case <-limit:
 		return false, nil
 	}
-	select {
-	case err := <-result:
-		return true, err
-	case <-c.Session.RenewalContext().Done():
-	}
-	if c.closing() {
-		return false, nil
-	}
-	select { // a handler that runs a command kills it only now
-	case err := <-result:
-		return true, err
-	case <-time.After(Grace):
-		return false, nil
-	}
+}
+
+// leaseIsKept reports whether the session has ended, and the client still renews its lease.
+func (c *Call) leaseIsKept() bool {
+	return c.Session != nil && c.Session.Err() != nil && c.Session.RenewalContext().Err() == nil
 }
 
 // grace returns how long the handler has to return after its context has ended.
