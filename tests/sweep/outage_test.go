@@ -17,7 +17,7 @@ import (
 // local are the calls that take a context and do not reach the cluster. The States methods are among them.
 var local = []string{
 	"client.Client.Begin", "client.WithReserve", "client.WithoutReserve", "client.TimeoutPerRequest", "election.Election.IsLeader",
-	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Do", "fence.Gate.DoContext",
+	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Do", "fence.Gate.DoContext", "client.Session.HoldersFinishWithin",
 }
 
 // irregular are the rows whose timing has more to it than their call's kind.
