@@ -366,3 +366,24 @@ func TestCloseRemovesARegistrationWithoutAWarningOrDelayingALeader(t *testing.T)
 		require.NotContains(t, s.logged(), overrun.Message)
 	})
 }
+
+func TestClosedRegistrationDoesNotWaitForTheHoldersOfItsSession(t *testing.T) {
+	for _, e := range sessionEnds {
+		runStage(t, e.name, hold{}, func(s *stage) {
+			instance := discovery.Instance[int]{Service: "mail", Addr: "a.example:80"}
+			r, err := discovery.Register(s.Context(), s.holder.client, instance, discovery.WithSession(s.holder.session()))
+			require.NoError(s, err)
+			requireKept := s.keepLease(s.holder)
+			e.cause(s, s.holder)
+			s.member.Elapse(time.Second)
+			_, err = s.rival.client.GetOne(s.Context(), r.Key())
+			require.NoError(s, err, "its owner may still be stopping")
+
+			_ = r.Close(s.Context()) // it may report the end of the session
+			s.member.Elapse(retryPause)
+			_, err = s.rival.client.GetOne(s.Context(), r.Key())
+			require.ErrorIs(s, err, client.ErrNotFound)
+			requireKept()
+		})
+	}
+}

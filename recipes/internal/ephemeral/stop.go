@@ -69,3 +69,14 @@ func (w *writer) awaitStop(ctx context.Context) {
 	case <-ctx.Done():
 	}
 }
+
+// deleteFinished deletes our key in the background once its owner has stopped, because Session.Close may still wait for other
+// holders.
+func (w *writer) deleteFinished() {
+	key := w.cfg.Key
+	ours := []client.Compare{client.ModRevision(key).Equal(w.stored.ModRevision), client.Lease(key).Equal(w.session.ID())}
+	_ = w.cfg.Client.Go(func(life context.Context) { // fails only after Client.Close
+		w.awaitStop(life)
+		lifecycle.DeleteFinished(w.cfg.Client, w.session, client.OpTxn(ours, []client.Op{client.OpDelete(key)}, nil))
+	})
+}

@@ -385,9 +385,11 @@ func (w *writer) remove(ctx context.Context) {
 		cause := errors.Join(w.session.Err(), err)
 		w.removeErr = fmt.Errorf("remove key %q: %w: the session ended before a response arrived: %w", w.cfg.Key, client.ErrUncertain, cause)
 	}
-	ended := w.session.Err()
-	if err != nil && (errors.Is(ended, client.ErrSessionExpired) || errors.Is(ended, client.ErrSessionClosed)) {
-		w.scope.Abandon(w.deleteAfterSession)
+	if err != nil && errors.Is(w.session.Err(), client.ErrSessionExpired) {
+		w.scope.Abandon(w.deleteExpired)
+	}
+	if err != nil && errors.Is(w.session.Err(), client.ErrSessionClosed) && w.ours() {
+		w.deleteFinished()
 	}
 }
 
@@ -410,9 +412,9 @@ func (w *writer) putLast(last func([]byte) []byte) error {
 	return nil
 }
 
-// deleteAfterSession deletes our key after the session has ended and the owner has stopped. The client may keep the lease for
-// other holders, and a restarted cluster extends it. Until it is revoked, the key would refuse the next attempt.
-func (w *writer) deleteAfterSession(ctx context.Context) {
+// deleteExpired deletes our key after the session has expired and the owner has stopped. A restarted cluster extends
+// the lease, and until the client has revoked that, the key would refuse this process's next attempt.
+func (w *writer) deleteExpired(ctx context.Context) {
 	w.awaitStop(ctx)
 	_ = retry.Do(ctx, func() error { // after a refusal, the key goes with its lease
 		kv, err := w.cfg.Client.GetOne(ctx, w.cfg.Key)
