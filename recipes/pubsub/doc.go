@@ -91,6 +91,7 @@
 //     but cannot store the new limits.
 //   - The quota of a prefix is 90 % full: publishing gets a [*client.QuotaError]. Trimming and consumers continue at a full
 //     prefix, but a message whose Tx adds keys or bytes there waits for space once half of the reserve is used.
+//   - Messages fail beyond 92 % of the quota of the store or a prefix: one whose dead letter has no room is retried instead.
 //   - The topic is deleted: publishers and consumers get [ErrNoTopic]. If it is created again, later calls on the
 //     same [Topic] value use the new one, with its partitions and retention.
 //

@@ -75,7 +75,9 @@
 //     drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
 //   - The quota of a prefix is 90 % full: enqueueing gets a [*client.QuotaError]. Workers drain a full prefix, but a job
 //     whose Tx or result stores more there than the job frees waits for space once half of the reserve is used.
-//     Dead letters, and the retries of packed or grouped jobs, can use up the reserve. All jobs then wait for space.
+//   - Jobs fail near the quota of the store or a prefix: beyond 90 % a retry stores no error. Beyond 92 % only the client
+//     may know its attempts and delay, so another process can run the job early. A dead letter can then lack its error.
+//     If it has no room, which takes a packed job or a kept result, the job is retried instead.
 //   - The cluster is re-created: the queue is created again unless it was opened with [MustExist]. Wait returns
 //     [ErrNotFound] for lost jobs.
 //   - The queue is deleted: workers and calls such as Pause end with [ErrNoQueue], and the next enqueue creates it

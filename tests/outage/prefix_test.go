@@ -327,14 +327,25 @@ func TestRetriesLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 			return queue.Discard(errors.New(strings.Repeat("x", 1000)))
 		})
 		s.member.Elapse(5 * time.Second)
-		require.InEpsilon(t, prefixBytes+reserveBytes/4*3, s.used(), 0.05)
+		require.InEpsilon(t, prefixBytes+reserveBytes/4, s.used(), 0.05)
 		s.useElection(s.client("a"), s.client("a"))
 		s.useRegistrations(s.client("a"))
 		require.NoError(t, errorOf(lock.New(s.client("a"), "lock").Acquire(s.ctx)))
 
 		repaired.Store(true)
-		s.setQuota("a/", 64<<20)
-		s.member.Elapse(20 * time.Second)
 		s.awaitEmpty(q)
+	})
+}
+
+func TestLastQuarterOfAPrefixReserveIsForLocks(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := limitedTeams(t)
+		c := s.client("a")
+		s.fill(func(name, value string) error { return errorOf(c.Put(client.WithReserve(s.ctx), name, []byte(value))) })
+		require.InEpsilon(t, prefixBytes+reserveBytes/4*3, s.used(), 0.05)
+		s.useElection(s.client("a"), s.client("a"))
+		s.useRegistrations(s.client("a"))
+		require.NoError(t, errorOf(lock.New(s.client("a"), "lock").Acquire(s.ctx)))
 	})
 }

@@ -7,11 +7,15 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // delayMax limits a delay, so that adding it to a time or doubling it cannot overflow.
 const delayMax = 100 * 365 * 24 * time.Hour
+
+// unburiedDelayMin is the least pause after the last attempt, for which a short backoff was not chosen.
+const unburiedDelayMin = 10 * time.Second
 
 // repeatPauses is the backoff of repeats.
 var repeatPauses = backoff.Policy{Min: 10 * time.Millisecond, Max: 10 * time.Second}
@@ -80,6 +84,8 @@ type Verdict struct {
 	// Delay is the time until the next call. Requested means that the handler has chosen it.
 	Delay     time.Duration
 	Requested bool
+	// Discarded means that a verdict of Dead does not depend on the number of attempts.
+	Discarded bool
 }
 
 // Policy has the settings that decide a verdict. The zero value retries at once and forever.
@@ -104,6 +110,7 @@ func (p Policy) Judge(r Result) Verdict {
 	switch {
 	case d.discard:
 		v.Kind = Dead
+		v.Discarded = true
 	case d.snooze:
 		v.Kind = Snoozed
 	case r.blamesStore():
@@ -121,6 +128,16 @@ func (p Policy) Judge(r Result) Verdict {
 		v.Delay = p.Delay(r.Failures + 1)
 	}
 	return v
+}
+
+// Unburied turns a verdict of Dead, for which the store has no room, into a failed attempt that follows so many others.
+func (p Policy) Unburied(v Verdict, failures int) Verdict {
+	return Verdict{Kind: Failed, Err: v.Err, Delay: max(unburiedDelayMin, v.Delay, p.Delay(failures+1))}
+}
+
+// ReportNoRoomForLetter logs the reason for [Policy.Unburied].
+func ReportNoRoomForLetter(consumer report.Subject, err error) {
+	consumer.Blocked("no room for dead letters; retrying beyond the last attempt until you purge some, delete data or raise the quota", err, "error", err)
 }
 
 // blamesStore reports whether the attempt has met a conflict, a full store or an outage. Other transient errors may be

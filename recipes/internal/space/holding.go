@@ -10,14 +10,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 )
 
-// Beyond the common limit, a queue or topic may hold a quarter of what is free below 95 % of the quota. That is 1.25 % of
-// the quota at first, and less as the store fills. So the largest are refused first, and all together stay below 95 %.
-//
-// No server reports the bytes of a range, so a guard reads it, and only when the common limit would refuse a write.
+// No server reports the bytes of a range, so a meter reads it, and only when a write is beyond its share of a quota.
 const (
-	ceilingPercent = 95
-	freeDivisor    = 4
-
 	// keyBytes is what Latchkey's quota charges for a key, beyond its name and value.
 	keyBytes = 256
 	// pageKeysMax and holdingTimeout limit one page of a measurement.
@@ -44,6 +38,8 @@ type contents struct {
 	name     string // unique for a client
 	page     pageReader
 	prefixes []string
+	age      time.Duration // for which a measurement that has read little is used
+	overhead int64         // bytes that each write counts besides its size
 }
 
 // holding is a measurement of what a queue or topic holds.
@@ -64,50 +60,41 @@ func (h *holding) unfinished() bool { return h != nil && len(h.left) > 0 }
 // current reports whether h, which may be nil, can still be used.
 func (h *holding) current() bool { return h != nil && time.Now().Before(h.expires) }
 
-// allowance returns what a queue or topic may hold beyond the common limit, if the store has grown by unseen bytes more.
-func (m *meter) allowance(unseen int64) int64 {
-	return (m.usage.Quota/100*ceilingPercent - m.usage.Used - m.written - unseen) / freeDivisor
+// holdsAtMost reports whether some keys are known to take at most n bytes.
+func (m *meter) holdsAtMost(c contents, n int64) bool {
+	h := m.holdings[c.name]
+	return h.current() && !h.unfinished() && h.bytes+h.written <= n
 }
 
-// reviseHolding measures the guard's queue or topic, if n bytes do not fit and a new measurement could change that.
-// One that cannot be measured counts as large. It takes one step, and reports whether another is needed.
-func (g *Guard) reviseHolding(ctx context.Context, n, percent int64) (again bool) {
-	if g.contents.page == nil || g.fits(n, 0, percent) || n > g.allowance(0) {
-		return false
-	}
-	h := g.holdings[g.contents.name]
+// reviseHolding measures some keys, exactly up to limit, unless their last measurement can still be used. Keys that
+// cannot be measured count as large. It takes one step, and reports whether another is needed.
+func (m *meter) reviseHolding(ctx context.Context, c contents, limit int64) (again bool) {
+	h := m.holdings[c.name]
 	switch {
+	case len(c.prefixes) == 0:
+		return false
 	case h.current() && h.unfinished():
 	case h.current() && h.written <= h.read/rereadDivisor:
 		return false
 	default:
-		h = &holding{left: g.contents.prefixes}
+		h = &holding{left: c.prefixes}
 	}
-	err := g.contents.step(ctx, h, g.usage.Quota/100*(ceilingPercent-limitPercent)/freeDivisor+n)
+	err := c.step(ctx, h, limit)
 	if err != nil && ctx.Err() != nil {
 		return false // the caller gave up, which says nothing about the next one
 	}
 	if err != nil {
-		h.bytes = g.usage.Quota
+		h.bytes = limit + 1
 		h.left = nil
 	}
-	age := maxAge + time.Duration(h.read/readRate)*time.Second
+	age := max(c.age, time.Duration(h.read)*time.Second/readRate)
 	if h.unfinished() {
 		age = holdingTimeout // for how long the next call continues it
 	}
 	h.expires = time.Now().Add(age)
-	maps.DeleteFunc(g.holdings, func(_ string, old *holding) bool { return !old.current() })
-	g.holdings[g.contents.name] = h
+	maps.DeleteFunc(m.holdings, func(_ string, old *holding) bool { return !old.current() })
+	m.holdings[c.name] = h
 	return h.unfinished()
-}
-
-// measure adds up the keys, and stops once they are known to take more than limit.
-func (c contents) measure(ctx context.Context, limit int64) (h holding, err error) {
-	h.left = c.prefixes
-	for h.unfinished() && err == nil {
-		err = c.step(ctx, &h, limit)
-	}
-	return h, err
 }
 
 // step continues a measurement by at most one page of each prefix. A long backlog shows in the count of the first page,

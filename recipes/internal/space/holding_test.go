@@ -29,8 +29,11 @@ type fakeHolder struct {
 }
 
 func newHolder(s *fakeStore) *fakeHolder {
-	h := &fakeHolder{Guard: NewGuard(s, discard), store: s}
-	h.contents = contents{name: "name", page: h.page, prefixes: []string{"empty/", "k/"}}
+	h := &fakeHolder{store: s}
+	h.Guard = newGuard(h.page, "a/", []string{"k/"})
+	h.all.prefixes = []string{"empty/", "k/"}
+	h.Guard.store = newStoreMeter(s, discard)
+	h.prefixes = new(fakeQuotas).meter()
 	return h
 }
 
@@ -144,7 +147,7 @@ func TestHolderThatWasEmptiedTakesWorkAgain(t *testing.T) {
 func slowHolder(perPage time.Duration) *fakeHolder {
 	h := newHolder(new(fakeStore)).hold(2000, 10)
 	h.store.usage = client.Usage{Used: quota * 90 / 100, Quota: quota}
-	h.contents.page = func(ctx context.Context, from, end string, keys int) (*client.GetResult, error) {
+	h.all.page = func(ctx context.Context, from, end string, keys int) (*client.GetResult, error) {
 		if !backoff.Sleep(ctx, perPage) {
 			return nil, ctx.Err()
 		}
@@ -189,8 +192,8 @@ func TestMeasurementDoesNotBlockOtherHolders(t *testing.T) {
 		const perPage = 500 * time.Millisecond
 		slow := slowHolder(perPage)
 		other := newHolder(slow.store)
-		other.meter = slow.meter
-		other.contents.name = "other"
+		other.Guard.store = slow.Guard.store
+		other.all.name = "other"
 		done := make(chan error, 1)
 		go func() { done <- slow.Admit(t.Context(), 1) }()
 		<-time.After(perPage / 2)

@@ -35,13 +35,18 @@ func (s *fakeStore) Usage(ctx context.Context) (client.Usage, error) {
 	return s.usage, nil
 }
 
+// guardOf returns a guard of a store, whose keys are below no quota and cannot be measured.
+func guardOf(s usageReporter, log *slog.Logger) *Guard {
+	return &Guard{store: newStoreMeter(s, log), prefixes: new(fakeQuotas).meter()}
+}
+
 func TestManyProducersStopBeforeTheQuota(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const size = 1 << 10
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
 		guards := make([]*Guard, 64)
 		for i := range guards {
-			guards[i] = NewGuard(store, discard)
+			guards[i] = guardOf(store, discard)
 		}
 		for admitted := true; admitted; {
 			admitted = false
@@ -75,7 +80,7 @@ func (s *laggingStore) Usage(context.Context) (client.Usage, error) {
 func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := &laggingStore{size: 256 << 10}
-		for g := NewGuard(store, discard); g.Admit(t.Context(), int(store.size)) == nil; <-time.After(100 * time.Microsecond) {
+		for g := guardOf(store, discard); g.Admit(t.Context(), int(store.size)) == nil; <-time.After(100 * time.Microsecond) {
 			store.times = append(store.times, time.Now())
 		}
 		require.InDelta(t, quota*90/100, int64(len(store.times))*store.size*3/2, quota/100)
@@ -85,7 +90,7 @@ func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
 func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
-		g := NewGuard(store, discard)
+		g := guardOf(store, discard)
 		for range 100 {
 			require.NoError(t, g.Admit(t.Context(), 100))
 		}
@@ -116,7 +121,7 @@ func TestUnknownUsageAdmitsEverything(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				g := NewGuard(&c.store, discard)
+				g := guardOf(&c.store, discard)
 				for range 10 {
 					require.NoError(t, g.Admit(t.Context(), quota))
 					require.NoError(t, g.Admit(t.Context(), quota))
@@ -142,7 +147,7 @@ func TestUnknownQuotaIsLoggedOnce(t *testing.T) {
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			g := NewGuard(&c.store, slog.New(slog.NewTextHandler(&log, nil)))
+			g := guardOf(&c.store, slog.New(slog.NewTextHandler(&log, nil)))
 			for range 3 {
 				require.NoError(t, g.Admit(t.Context(), 1))
 				<-time.After(unknownAge)

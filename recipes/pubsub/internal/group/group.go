@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -11,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -53,6 +55,9 @@ type runner struct {
 	hangs     hangs
 	probation *probation
 	gate      *attempt.Gate
+	space     *space.Guard
+	urgent    urgentLetters
+	unwritten atomic.Int64 // see space.Record.Unwritten
 }
 
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and
@@ -60,6 +65,7 @@ type runner struct {
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
 	r := &runner{Config: conf, log: conf.Log, probation: newProbation(), gate: attempt.GateOf(h.Client)}
+	r.space = space.Of(h.Client, h.Keys.Prefix)
 	r.policy = attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff}
 	r.repeats = &attempt.Repeats{Consumer: report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: r.log}}
 	r.pool = attempt.NewPool(attempt.Config{

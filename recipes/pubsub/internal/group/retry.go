@@ -13,9 +13,14 @@ func (c *consumer) handle(d *delivery) bool {
 	if c.handled(d) {
 		return true
 	}
+	var letterSize int64
+	defer func() { c.member.unwritten.Add(-letterSize) }()
 	for pause := c.inheritedPause(d); c.pause(d, pause) && !c.handled(d); {
 		call, err := c.attempt(d)
 		v := c.judge([]*delivery{d}, call, err)
+		if v.Kind == attempt.Dead && c.handling.Err() == nil && !errors.Is(err, ErrLeft) {
+			v, letterSize = c.admitLetter(d, v)
+		}
 		call.report(v)
 		if v.Kind == attempt.Done || c.handling.Err() != nil || errors.Is(err, ErrLeft) {
 			break

@@ -137,6 +137,7 @@ func (b *backlog) admit(w *waiter) {
 		b.noteDeleted(old.Key)
 	}
 	b.byJob[w.Job] = w
+	b.delayRetry(w)
 	w.since = max(w.since, w.due, min(w.Enqueued, b.env.clock.now))
 	if w.Group != "" && b.env.limits.ordered() { // also if it is delayed (invariant 5)
 		b.hasGroups = true

@@ -23,6 +23,9 @@ type claim struct {
 	cancelled schema.Parts // of a chunk; they are in Done too
 	acquitted []string     // keys of the acquittals that were subtracted from item.Crashes; see acquit
 
+	retries []UnstoredRetry // by part; nil if there are none
+	held    schema.Parts    // do not start in this claim; see unstored.go
+
 	announced  bool   // it has a slot and a permit of the rates, and starts when the journal says so
 	unwritten  bool   // the journal does not say so yet
 	overtaking bool   // an earlier job of its group was given back while this one was being claimed
@@ -65,9 +68,9 @@ func (c *claim) excludesSuspects() bool { return !c.cleared && c.shard.env.limit
 
 func (c *claim) startable() bool { return c.item != nil && !c.over && c.next < c.item.Jobs() }
 
-// skip moves next past the parts that run or have ended.
+// skip moves next past the parts that run, have ended or are held back.
 func (c *claim) skip() {
-	for c.next < c.item.Jobs() && (c.Done | c.running).Has(c.next) {
+	for c.next < c.item.Jobs() && (c.Done | c.running | c.held).Has(c.next) {
 		c.next++
 	}
 }
@@ -81,9 +84,10 @@ func (c *claim) entry(unended schema.Parts) schema.Entry {
 
 // claimSet has the claims that this worker's journal for a shard lists.
 type claimSet struct {
-	byKey  map[string]*claim
-	queue  []*claim // those with a part to start, by seq
-	toLoad []*claim // those whose items must be read
+	byKey   map[string]*claim
+	queue   []*claim // those with a part to start, by seq
+	toLoad  []*claim // those whose items must be read
+	holding []*claim // those with parts that are held back
 }
 
 // sorted returns the claims in a deterministic order.
@@ -138,8 +142,12 @@ type usage struct {
 func (s *Shard) count(u *usage) {
 	add := func(c *claim) {
 		if !c.parking() {
-			u.claimed += c.left()
-			u.unstarted += max(0, c.left()-c.running.Len())
+			left := c.left()
+			if !s.mustKeep(c) { // the chunks that it must keep limit how many more a worker claims
+				left -= c.heldParts()
+			}
+			u.claimed += left
+			u.unstarted += max(0, left-c.running.Len())
 			u.suspect = u.suspect || c.excludesSuspects()
 		}
 	}
@@ -151,6 +159,8 @@ func (s *Shard) count(u *usage) {
 	for _, c := range s.journal.adding() {
 		add(c)
 	}
+	// A write can claim more jobs than it can unpack, and other workers see only the space that is written.
+	u.unstarted += max(0, s.journal.failures()-extraOpsMax)
 }
 
 // own takes a claim that the journal now lists. Its item may have been read again while the write was in flight.
@@ -170,6 +180,7 @@ func (s *Shard) own(c *claim) {
 func (s *Shard) enqueue(c *claim) {
 	s.acquit(c)
 	s.applyCancellations(c)
+	s.recallRetries(c)
 	if c.crashes() > 0 && c.left() > 1 { // to tell which job crashes workers
 		s.split(c)
 	}

@@ -47,6 +47,11 @@
 //  11. Likewise, a duplicate can take a released token for a worker that does not know it. That worker treats a token with
 //     its own name as vacant and takes it again.
 //
+// Space (unstored.go):
+//
+//  12. A retry without room adds nothing to the store, and holds no slot. Its claim is given back, and the item waits
+//     in the backlog for a time that only the [Memory] has. A chunk is given back when its other jobs have ended.
+//
 // The tests run this code in two simulators: model_test.go loses, delays and duplicates requests and checks safety, and
 // world_test.go runs fleets for weeks of virtual time and checks liveness. defects_test.go plants defects for both to find.
 package scheduler

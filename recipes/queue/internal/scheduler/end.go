@@ -32,6 +32,7 @@ type End struct {
 	History  schema.History // with the failed attempts of this run
 	Result   []byte         // to keep for Item.Result seconds; nil for none
 	Awaited  bool           // a caller waits until the end is stored
+	Unstored bool           // the store has no room for this Retry, so only the Memory keeps it
 }
 
 // failures returns how many failed attempts the end adds.
@@ -42,7 +43,8 @@ func (e End) failures() int {
 	return e.Failures
 }
 
-func (e End) lastError() string { return e.Error[:min(len(e.Error), errorMax)] }
+// StoredError returns the part of Error that is stored.
+func (e End) StoredError() string { return e.Error[:min(len(e.Error), errorMax)] }
 
 // Settle ends a job's run. Plan.Ended or Plan.Lost reports the job later, unless it is Over or Settle returns true:
 // then it was given back or cancelled, and there is nothing to wait for.
@@ -54,12 +56,19 @@ func (j Job) Settle(e End) (finished bool) {
 	}
 	switch {
 	case c.over:
+	case e.Unstored:
+		s.settleUnstored(j, e)
+		return true
 	case c.item.Chunk > 0 || e.Kind == Expired:
 		return s.settlePart(j, e)
 	case e.Kind == Return || e.Kind == Retry && c.Group != "" && s.env.limits.ordered():
 		// The item stays where it is, and so keeps its place in its group (invariant 5).
 		c.running, c.retried = 0, e.Kind == Retry
-		c.NotBefore, c.LastError = e.At, cmp.Or(e.lastError(), c.LastError)
+		if c.retried {
+			c.Failures += j.unstored().Failures
+			c.forgetRetries()
+		}
+		c.NotBefore, c.LastError = e.At, cmp.Or(e.StoredError(), c.LastError)
 		c.Started = c.Started || c.retried || c.item.Expires > 0
 		if n := e.failures(); n > 0 {
 			c.Failures, c.Tried, c.History = c.Failures+n, withTried(j.Item().Tried, s.env.fleet.self), e.History
@@ -153,6 +162,7 @@ func (s *Shard) onEnded(rev int64, jobs ...Job) {
 	for _, j := range jobs {
 		if !j.claim.over {
 			s.env.out.ended = append(s.env.out.ended, j)
+			j.claim.forgetRetries()
 			s.drop(j.claim)
 		}
 	}
@@ -168,7 +178,7 @@ func (s *Shard) endOps(j Job, e End) (ops []schema.Op) {
 		return nil // without unpacking the job
 	}
 	it, now := j.Item(), s.env.clock.now
-	it.LastError = cmp.Or(e.lastError(), it.LastError)
+	it.LastError = cmp.Or(e.StoredError(), it.LastError)
 	if n := e.failures(); n > 0 {
 		it.Failures, it.Tried, it.History = it.Failures+n, withTried(it.Tried, s.env.fleet.self), e.History
 	}
@@ -232,7 +242,7 @@ func (s *Shard) settlePart(j Job, e End) (finished bool) {
 // endPart marks a job as done in the journal, and in the same write stores it where it goes next.
 func (s *Shard) endPart(j Job, e End) {
 	j.claim.Done = j.claim.Done.With(j.part)
-	ch := &change{job: j, awaited: e.Kind != Return, expired: e.Kind == Expired}
+	ch := &change{job: j, awaited: e.Kind != Return, expired: e.Kind == Expired, failed: e.Kind == Retry || e.Kind == Dead}
 	if ops := s.endOps(j, e); len(ops) > 0 {
 		ch.ops = []schema.Op{schema.Nest(schema.Txn{If: []schema.Compare{j.claim.exists()}, Then: ops})}
 	}

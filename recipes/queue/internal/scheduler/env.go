@@ -20,6 +20,8 @@ type env struct {
 	probation probation
 	timeouts  timeouts
 	delayed   *DelayedGroups
+	memory    Memory
+	room      Room
 	out       outbox
 	restarts  []Job // see Job.RequestStart
 
@@ -31,6 +33,7 @@ func newEnv(worker string, limits Limits) *env {
 	e := &env{
 		limits:    limits,
 		delayed:   &DelayedGroups{},
+		memory:    make(ownMemory),
 		timeouts:  make(timeouts),
 		fleet:     fleet{self: worker, alive: make(map[string]bool)},
 		signals:   signals{cancelled: make(map[string]int64), acquittals: make(map[string][]string)},

@@ -168,7 +168,9 @@ func (f *feed) emit() {
 			w := l.buffer[n]
 			w.since = l.since // commit order holds whatever the producers' clocks say
 			f.backlog.admit(w)
-			l.since = w.since
+			if w.lane == l { // else it waits for a retry, which the next ones pass
+				l.since = w.since
+			}
 		}
 		l.buffer = slices.Delete(l.buffer, 0, n)
 	}

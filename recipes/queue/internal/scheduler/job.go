@@ -22,7 +22,10 @@ func (j Job) Item() *schema.Item {
 	it.History = cmp.Or(c.History, it.History)
 	it.Repeats = max(c.Repeats, it.Repeats)
 	it.Hung = cmp.Or(c.Hung, it.Hung)
-	if c.Started {
+	unstored := j.unstored()
+	it.Failures += unstored.Failures
+	it.Repeats = max(it.Repeats, unstored.Repeats)
+	if c.Started || unstored.Due != 0 {
 		it.Expires = 0
 	}
 	return it
@@ -77,7 +80,7 @@ func (j Job) StoreFailures(n int, lastError string, history schema.History) bool
 		return false
 	}
 	c.Failures += n
-	c.LastError = End{Error: lastError}.lastError()
+	c.LastError = End{Error: lastError}.StoredError()
 	c.History = history
 	c.Tried = withTried(j.Item().Tried, c.shard.env.fleet.self)
 	c.shard.journal.dirty = true

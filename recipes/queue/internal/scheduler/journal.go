@@ -29,6 +29,7 @@ type change struct {
 	job     Job  // the part that it ends, if any
 	awaited bool // Plan.Ended reports the job
 	expired bool // the job is counted as expired
+	failed  bool // it stores a retry or a dead letter
 }
 
 // journalWrite is one write of the journal, and its effects on the claims.
@@ -62,6 +63,16 @@ func (j *journal) takePicked() []*claim {
 }
 
 func (j *journal) addChange(c *change) { j.changes, j.dirty = append(j.changes, c), true }
+
+// failures counts the changes that store a failure.
+func (j *journal) failures() (n int) {
+	for _, c := range j.changes {
+		if c.failed {
+			n++
+		}
+	}
+	return n
+}
 
 // unresolved returns the writes that may still be executed.
 func (j *journal) unresolved() []*journalWrite {
@@ -261,6 +272,9 @@ func (s *Shard) apply(w *journalWrite, mod, create int64) {
 	for _, c := range w.removed {
 		if c.retried && !c.over {
 			s.env.out.ended = append(s.env.out.ended, Job{claim: c})
+		}
+		if c.left() <= 0 {
+			c.forgetRetries()
 		}
 		s.drop(c)
 	}

@@ -132,6 +132,8 @@ func (l *lane) unread() bool { return l.pager.horizon != end && l.claimable == 0
 type laneSet struct {
 	ready []*lane // by priority
 	due   *lane
+	// retries counts the waiters that have failed and stayed in their places. Nothing is read for it.
+	retries lane
 }
 
 // find returns the lane of a key, or nil.

@@ -287,6 +287,9 @@ func (w *simWorker) finish() {
 		run.j.Settle(End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Error: "failed"})
 	case roll == 1 && run.it.Group == "" && w.r.Intn(4) == 0:
 		run.j.Settle(End{Kind: Dead, Error: "unwanted"})
+	case roll == 3 && run.it.Failures < 3:
+		w.env.room = Room(w.r.Intn(int(NoRoom) + 1))
+		run.j.Settle(End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Unstored: true})
 	case roll == 2:
 		run.j.Settle(End{Kind: Return, Failures: w.r.Intn(2)})
 	case run.tx:

@@ -81,10 +81,19 @@ func (s *Shard) shed() {
 		claims = slices.DeleteFunc(slices.Clone(s.claims.queue), func(c *claim) bool { return s.env.clock.elapsed-c.queuedAt < claimTimeout })
 	}
 	for _, c := range claims {
-		if c.running != 0 {
+		switch {
+		case c.running == 0 && !s.mustKeep(c):
+			if c.left() > 0 {
+				s.giveBack(c)
+			}
+		case s.env.room == RoomForAll:
 			s.split(c)
-		} else if c.left() > 0 {
-			s.giveBack(c)
+		case s.env.shedding(): // the chunk is given back when its running jobs have ended
+			for s.claims.advance(c); c.startable(); s.claims.advance(c) {
+				s.holdBack(c, c.next)
+			}
+		default:
+			c.queuedAt = s.env.clock.elapsed
 		}
 	}
 }

@@ -16,6 +16,7 @@ type Config struct {
 	// Rate limits the starts of this worker, FleetRate those of all workers.
 	Rate, FleetRate Rate
 	Delayed         *DelayedGroups // of an earlier Scheduler; may be nil
+	Memory          Memory         // shared with other Schedulers; may be nil
 }
 
 // Limits are the settings that apply in every shard.
@@ -73,6 +74,9 @@ type Scheduler struct {
 func New(c Config) *Scheduler {
 	e := newEnv(c.ID, c.Limits)
 	e.delayed = cmp.Or(c.Delayed, e.delayed)
+	if c.Memory != nil {
+		e.memory = c.Memory
+	}
 	return &Scheduler{
 		env: e, placement: newPlacement(e), prefetcher: prefetcher{limit: c.Prefetch}, picker: newPicker(&e.limits),
 		rates: newRates(c.Rate, c.FleetRate, &e.clock, &e.out), byNumber: make(map[int]*Shard),

@@ -151,6 +151,7 @@ func (s *Shard) advance(groups []string) {
 		s.backlog.refresh(group)
 	}
 	s.shed()
+	s.advanceHeld()
 }
 
 // flush sends the requests that are due. urgent says that no claim is coming with which completions could be sent.

@@ -76,7 +76,12 @@ func (s *Shard) groupsAhead() map[string]int {
 // planDrops hands the caller the jobs that end without a run. They need no slot and no permit.
 func (s *Shard) planDrops(p *Plan) {
 	fatal := func(c *claim) bool { return s.env.limits.fatal(c.crashes()) && c.running == 0 && c.left() == 1 }
-	expired := func(c *claim) bool { return c.item.Expired(s.env.clock.now) && !c.Started && c.Failures+c.Crashes == 0 }
+	expired := func(c *claim) bool {
+		if !c.item.Expired(s.env.clock.now) || c.Started || c.Failures+c.Crashes > 0 {
+			return false
+		}
+		return c.startable() && Job{claim: c, part: c.next}.unstored().Due == 0
+	}
 	if !slices.ContainsFunc(s.claims.queue, func(c *claim) bool { return fatal(c) || expired(c) }) {
 		return
 	}
@@ -84,7 +89,7 @@ func (s *Shard) planDrops(p *Plan) {
 		if fatal(c) {
 			p.Bury = append(p.Bury, s.claims.start(c))
 		}
-		for expired(c) && c.startable() {
+		for expired(c) {
 			p.Expire = append(p.Expire, s.claims.start(c))
 		}
 	}

@@ -16,7 +16,7 @@
 //  4. If the handler has used a transaction, the job commits it together with its own completion (commit.go), and calls
 //     the handler again after a conflict. While the store is full, it repeats the commit alone.
 //  5. Otherwise the verdict on the result decides the job's end (outcome.go). The loop passes that to the scheduler, and the
-//     completer writes it.
+//     completer writes it. A failure stores only what has room (room.go); the client remembers the rest (memory.go).
 //
 // The invariants:
 //
@@ -29,5 +29,6 @@
 //     makes the next attempts in that slot, unless it is stopping.
 //  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by its rates.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
-//  7. A member works for one incarnation of the queue, and ends with it. Only slots and acquittals outlive it.
+//  7. A member works for one incarnation of the queue, and ends with it. Only slots, acquittals and that
+//     incarnation's memory outlive it.
 package worker

@@ -26,10 +26,14 @@ type job struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	retryBytes int64 // see scheduler.Job.RetryBytes
+	claimers   int64 // see scheduler.Scheduler.Claimers
+
 	// The job's goroutine owns these.
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
 	slot     *attempt.Slot
-	failures int // that countFailure could not pass to the scheduler
+	failures int   // that countFailure could not pass to the scheduler
+	recorded int64 // its part of member.unwritten; the loop owns it from finish on
 
 	// The loop owns these.
 	began    time.Time // of the last attempt
@@ -41,6 +45,8 @@ type job struct {
 
 func (m *member) newJob(claim scheduler.Job) *job {
 	j := &job{member: m, claim: claim, item: claim.Item()}
+	j.retryBytes = claim.RetryBytes(j.item)
+	j.claimers = int64(m.scheduler.Claimers())
 	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)
 	return j
 }
@@ -107,6 +113,7 @@ func (m *member) close(claim scheduler.Job, err error) {
 		m.expired, m.lastExpired = m.expired+1, j.item.Job
 	}
 	if j.last != nil {
+		j.releaseRecords()
 		if errors.Is(err, ErrClaimLost) { // while the attempt's end was being written
 			err = fmt.Errorf("%w: %w", client.ErrUncertain, err)
 		}
@@ -177,6 +184,7 @@ func (j *job) run(a *Attempt) {
 // countFailure counts an attempt after which the job may stay in its slot, and makes its end free. It is called on the
 // loop, while the job's goroutine waits.
 func (j *job) countFailure(end *scheduler.End) {
+	j.releaseRecords()
 	j.item.LastError = end.Error
 	if end.Free {
 		return
@@ -196,7 +204,7 @@ func (j *job) attempt(a *Attempt) (end *scheduler.End, err error) {
 	if committed {
 		err = result.Refused
 	} else {
-		verdict := j.judge(result)
+		verdict := j.judge(a, result)
 		end = new(j.endAfter(a, verdict))
 		err = verdict.Err
 	}
@@ -321,6 +329,9 @@ func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 	hung := j.slot.Hung()
 	m.releaseSlot(j.item.Job, j.slot)
 	j.last = a
+	if m.jobs[j.claim] != j { // it was closed while it ran
+		j.releaseRecords()
+	}
 	switch {
 	case end == nil:
 		a.resolve(err)

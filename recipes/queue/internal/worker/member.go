@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -40,6 +41,8 @@ type member struct {
 	queue     *store.Queue // as it was when the member joined
 	scheduler *scheduler.Scheduler
 	completer *completer
+	memory    *memory
+	unwritten atomic.Int64 // see space.Record.Unwritten
 
 	events chan func()
 	tasks  sync.WaitGroup // all goroutines but those of jobs
@@ -68,6 +71,7 @@ type member struct {
 	stopping      bool // Run's context has ended
 	draining      bool // that, or a guest has enough jobs
 	forgetting    bool // old shards are being removed
+	measuring     bool // see followRoom
 	upkeeps       int64
 	swept         time.Time
 	samples       []sample // oldest first
@@ -99,7 +103,10 @@ func (w *Worker) runMember(ctx context.Context) error {
 	w.deleteLastMember() // after the acquittals, so that the workers that adopt its jobs find them
 	delayed, release := holdDelayed(w.conf.Store.Client, queue)
 	defer release()
-	m := w.newMember(ctx, session, queue, delayed)
+	memory, releaseMemory := holdMemory(w.conf.Store.Client, queue)
+	defer releaseMemory()
+	memory.prune(time.Now()) // a guest ends before its first upkeep
+	m := w.newMember(ctx, session, queue, delayed, memory)
 	w.last = m
 	defer lifecycle.Outlast(session)()
 	defer m.leave() // also after an error, so that others adopt its claims although the session lives on
@@ -124,14 +131,15 @@ func (w *Worker) runMember(ctx context.Context) error {
 	return err
 }
 
-func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *store.Queue, delayed *scheduler.DelayedGroups) *member {
+func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *store.Queue, delayed *scheduler.DelayedGroups, memory *memory) *member {
 	conf := w.conf.Scheduler
 	conf.Delayed = delayed
+	conf.Memory = memory
 	if conf.ID, conf.Limits.Lanes = uuid.NewString(), queue.Lanes; w.conf.Enough != nil {
 		conf.ID = scheduler.TransientID(conf.ID)
 	}
 	m := &member{
-		Worker: w, id: conf.ID, session: session, queue: queue, scheduler: scheduler.New(conf),
+		Worker: w, id: conf.ID, session: session, queue: queue, scheduler: scheduler.New(conf), memory: memory,
 		events: make(chan func(), eventsMax), jobs: make(map[scheduler.Job]*job), watches: make(map[int]*shardWatch),
 	}
 	m.ctx, m.cancel = context.WithCancelCause(client.WithReserve(context.Background()))
@@ -307,6 +315,7 @@ func (m *member) step(alarm *time.Timer) {
 	if m.resumed != nil { // a job would wait at the gate with its claim and a permit of the rates
 		slots.Free = 0
 	}
+	m.scheduler.SetRoom(m.memory.lastRoom())
 	plan := m.scheduler.Step(time.Now().UnixMilli(), slots)
 	for _, claim := range plan.Ended {
 		m.close(claim, nil)
@@ -411,6 +420,8 @@ func (m *member) upkeep() {
 	m.conf.Store.Tally.Upkeep(now)
 	m.reportStarts(now)
 	m.reportUnfinished(now)
+	m.memory.prune(now)
+	m.followRoom()
 	m.reportExpired()
 	if now.Sub(m.swept) > sweepInterval && now.Sub(m.samples[0].at) > sweepAge {
 		m.swept = now

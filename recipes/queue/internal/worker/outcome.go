@@ -33,7 +33,7 @@ var errHangsHere = errors.New("an earlier call hangs in this worker, so the job 
 const resultErrorMax = 4 << 10
 
 // judge decides what an attempt's result means for the job.
-func (j *job) judge(r attempt.Result) attempt.Verdict {
+func (j *job) judge(a *Attempt, r attempt.Result) attempt.Verdict {
 	conf := &j.member.conf
 	r.Failures = j.item.Failures
 	r.Repeats = j.item.Repeats
@@ -41,7 +41,11 @@ func (j *job) judge(r attempt.Result) attempt.Verdict {
 	if j.interrupted(r.Err) {
 		policy.MaxAttempts = 0
 	}
-	return policy.Judge(r)
+	v := policy.Judge(r)
+	if v.Kind == attempt.Dead {
+		return j.admitLetter(a, v, policy)
+	}
+	return v
 }
 
 // interrupted reports whether an attempt has ended because the worker stops or has lost the claim. That is no failure.

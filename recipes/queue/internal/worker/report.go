@@ -20,8 +20,8 @@ const (
 	startsMax = 1024
 )
 
-// record counts an attempt in the tally, and adds it to the job's history if it has failed. At a full prefix a retry
-// stores neither that nor its error: those of a whole backlog would use up the reserve that the queue needs to drain.
+// record counts an attempt in the tally, and adds it to the job's history if it has failed. It keeps only what
+// the store has room for.
 func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, err error) {
 	m := j.member
 	history := j.item.History
@@ -33,11 +33,12 @@ func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, er
 			Started: began.UnixMilli(), Took: took.Milliseconds(), Worker: fmt.Sprintf("%s:%d", m.host, os.Getpid()), Error: end.Error,
 		})
 	}
-	if end != nil && end.Kind == scheduler.Retry && m.space.PrefixFull(m.ctx, len(history)+len(end.Error)) {
-		end.Error = ""
-		return
+	if end != nil && (end.Kind == scheduler.Retry || end.Kind == scheduler.Dead) {
+		j.fitEnd(end, history)
 	}
-	j.item.History = history
+	if end != nil && end.Unstored || m.memory.lastRoom() != scheduler.RoomForAll {
+		m.measureRoom()
+	}
 }
 
 // repeat counts and reports a call or commit that is repeated without counting an attempt.

@@ -32,7 +32,7 @@ type Config struct {
 	Client *client.Client
 	// Session is that of the store's configuration, if it has one. Its loss ends the worker.
 	Session *client.Session
-	// Scheduler lacks the ID, Delayed and the number of lanes, which each member sets.
+	// Scheduler lacks the ID, Delayed, Memory and the number of lanes, which each member sets.
 	Scheduler    scheduler.Config
 	Concurrency  int
 	DrainTimeout time.Duration

@@ -17,12 +17,21 @@ type fakeQuotas struct {
 	asked int
 }
 
+func (q *fakeQuotas) QuotasOf(context.Context, string) ([]client.Quota, error) {
+	q.asked++
+	return q.rows, nil
+}
+
+func (*fakeQuotas) Prefix() string { return "a/" }
+
+func (q *fakeQuotas) meter() func() (*meter, func()) {
+	m := newPrefixMeter(q, "k/")
+	return func() (*meter, func()) { return m, func() {} }
+}
+
 func (q *fakeQuotas) holder() *fakeHolder {
 	h := newHolder(&fakeStore{usage: client.Usage{Quota: quota}})
-	h.quotas = newQuotaMeter(h.contents, func(context.Context) ([]client.Quota, error) {
-		q.asked++
-		return q.rows, nil
-	})
+	h.prefixes = q.meter()
 	return h
 }
 
@@ -50,7 +59,7 @@ func TestDrainingAtAFullPrefix(t *testing.T) {
 		require.ErrorIs(t, h.Admit(Replacing(ctx, Job{Key: "a/job", Size: 500}), 501), client.ErrNoSpace)
 		require.ErrorIs(t, h.Admit(Replacing(ctx, Job{Key: "b/job", Size: 500}), 500), client.ErrNoSpace, "it frees another prefix")
 		require.ErrorIs(t, h.Admit(Replacing(ctx, Job{Key: "a/job", Size: 500, Packed: true}), 500), client.ErrNoSpace, "a packed job frees no key")
-		require.NoError(t, h.Admit(Replacing(ctx, Job{Key: h.contents.name + "job", Packed: true}), 500), "into its own queue")
+		require.NoError(t, h.Admit(Replacing(ctx, Job{Key: h.backlog.name + "job", Packed: true}), 500), "into its own queue")
 
 		h.kvs = nil
 		<-time.After(maxAge)

@@ -1,0 +1,161 @@
+package space
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+)
+
+const (
+	// limitPercent is the share of a quota that producers may fill.
+	limitPercent = 90
+	// drainingPercent is the limit for [Draining]. A NOSPACE alarm of Latchkey clears below 95 %.
+	drainingPercent = 94
+	// Beyond those limits, a queue or topic may hold a quarter of what is free below 95 % of the quota. That is 1.25 % of
+	// the quota at first, and less as it fills. So the largest are refused first, and all together stay below 95 %.
+	ceilingPercent = 95
+	freeDivisor    = 4
+	// handOffBytes is the backlog up to which a queue or topic takes the writes of draining transactions however full its
+	// prefix is. A pipeline thus moves at the pace of its next stage, and does not fill the reserve.
+	handOffBytes = 256 << 10
+)
+
+// write is a producer's write that asks for room.
+type write struct {
+	size     int64
+	draining bool
+	job      Job  // that its transaction ends, if any
+	replaces bool // that job is at least as large
+}
+
+func newWrite(ctx context.Context, size int) *write {
+	r, draining := ctx.Value(drainingKey{}).(*replaced)
+	w := &write{size: int64(size), draining: draining}
+	if draining {
+		w.job = r.job
+		w.replaces = r.credit.Add(-w.size) >= 0
+	}
+	return w
+}
+
+// percent returns the share of a quota that w may fill.
+func (w *write) percent() int64 {
+	if w.draining {
+		return drainingPercent
+	}
+	return limitPercent
+}
+
+// within reports whether q has room for w, whatever the keys hold that it adds to.
+//
+// The server keeps a draining transaction within half of a prefix's reserve, but not of the store's. So here and in
+// allowance, only a prefix takes more from one than its job frees.
+func (w *write) within(q client.Quota, to contents) bool {
+	switch {
+	case q.Used+w.size <= share(q, w.percent()):
+		return true
+	case isStore(q):
+		return false
+	case strings.HasPrefix(w.job.Key, to.name):
+		return true // a job cannot wait for its own queue to drain
+	}
+	return w.replaces && !w.job.Packed && strings.HasPrefix(w.job.Key, q.Prefix)
+}
+
+// allowance returns what a queue or topic may hold, including w, for w to be admitted beyond its share of q.
+func (w *write) allowance(q client.Quota) int64 {
+	free := (share(q, ceilingPercent) - q.Used) / freeDivisor
+	switch {
+	case isStore(q):
+		return free
+	case w.draining:
+		return max(handOffBytes, w.size) // an empty queue takes a write of any size
+	}
+	return min(handOffBytes, free)
+}
+
+// refusal returns the error for a quota that has no room for w.
+func (w *write) refusal(q client.Quota) error {
+	if isStore(q) {
+		return fmt.Errorf("%w, and producers stop at %d %% of the quota unless their queue or topic holds less than %d bytes",
+			errFull(q), w.percent(), max(0, w.allowance(q)-w.size))
+	}
+	return fmt.Errorf("no room for %d bytes, as producers stop at %d %% of a quota: %w", w.size, w.percent(), errFull(q))
+}
+
+// errMeasuring means that the measurement of a holding needs another step.
+var errMeasuring = errors.New("measurement is unfinished")
+
+// decide calls try under the lock until that has a result. It releases the lock between the steps of a measurement, so
+// that a large queue or topic does not block the client's others. It returns nil if ctx ends while it waits for the lock.
+func (m *meter) decide(ctx context.Context, try func() error) error {
+	for m.acquire(ctx) {
+		err := try()
+		m.release()
+		if !errors.Is(err, errMeasuring) {
+			return err
+		}
+	}
+	return nil
+}
+
+// admit decides on a write to some keys, or returns errMeasuring. The lock is held.
+func (m *meter) admit(ctx context.Context, w *write, to contents) error {
+	fits := func(unseen int64) bool {
+		_, refused := m.refusing(w, to, unseen)
+		return !refused
+	}
+	if m.outdated(w.size) || !fits(0) {
+		m.measure(ctx)
+	}
+	again := m.reviseFor(ctx, w, to)
+	if fits(0) && !fits(m.unseen()) && backoff.Sleep(ctx, lag) {
+		m.recent = [2]int64{}
+		m.measure(ctx)
+		again = m.reviseFor(ctx, w, to)
+	}
+	if again {
+		return errMeasuring
+	}
+	if q, refused := m.refusing(w, to, 0); refused {
+		return w.refusal(q)
+	}
+	m.charge(to, w.size+to.overhead)
+	m.recent[0] += w.size
+	return nil
+}
+
+// refusing returns the innermost quota that has no room for w, if the store has grown by unseen bytes more. After a
+// failed measurement there is none: the write that follows reports the problem.
+func (m *meter) refusing(w *write, to contents, unseen int64) (_ client.Quota, refused bool) {
+	if m.failed {
+		return client.Quota{}, false
+	}
+	for _, q := range m.last.quotas {
+		q.Used += m.written
+		if isStore(q) {
+			q.Used += unseen
+		}
+		if !w.within(q, to) && !m.holdsAtMost(to, w.allowance(q)-w.size) {
+			return q, true
+		}
+	}
+	return client.Quota{}, false
+}
+
+// reviseFor measures the keys that w adds to, if w is refused and that could change it. See reviseHolding.
+func (m *meter) reviseFor(ctx context.Context, w *write, to contents) (again bool) {
+	q, refused := m.refusing(w, to, 0)
+	if !refused || w.size > w.allowance(q) {
+		return false
+	}
+	largestAllowance := int64(handOffBytes)
+	if isStore(q) {
+		largestAllowance = share(q, ceilingPercent-limitPercent)/freeDivisor + w.size
+	}
+	return m.reviseHolding(ctx, to, largestAllowance)
+}

@@ -1,0 +1,116 @@
+package space
+
+import (
+	"context"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+const (
+	// failurePercent is the share of a quota that records of failures may fill. It is above limitPercent, so that they
+	// have room while producers keep a queue at that limit.
+	failurePercent = 92
+	// Beyond it, a client may still record overdraftMax bytes. So a few failures are stored as usual when other data has
+	// filled the quota.
+	overdraftMax = 8 << 10
+	// fewBytes is what the keys below [Record.Prefix] may always hold. A client cannot tell where the reserve begins if
+	// a quota was set below its usage.
+	fewBytes = 128 << 10
+
+	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
+	// may use half of it.
+	reserveShare      = 10
+	reserveFloorBytes = 4 << 20
+)
+
+// Kind says how much of a quota a [Record] may fill.
+type Kind uint8
+
+// The kinds of records, from the lowest limit to the highest.
+const (
+	Detail   Kind = iota // an error text or a history
+	Failure              // a retry or a dead letter
+	Urgent               // a dead letter that a handler has asked for, or that healthy work waits for
+	Progress             // which jobs of a chunk have succeeded, while the others wait
+)
+
+// Record is data that a consumer can do without.
+type Record struct {
+	Kind Kind
+	// Size is by how many bytes it grows the store.
+	Size int64
+	// Unwritten is the size of earlier records that were admitted and are not stored yet.
+	Unwritten int64
+	// Prefix, if set, has all such records of the consumer. They have room while they are few.
+	Prefix string
+}
+
+func reserve(q client.Quota) int64 { return max(q.Limit/reserveShare, reserveFloorBytes) }
+
+// lowered reports whether q was certainly set below its usage, at which its reserve then begins.
+func lowered(q client.Quota) bool { return q.Used-q.Limit > reserve(q) }
+
+// fits reports whether q has room for n more bytes of a kind.
+func (k Kind) fits(q client.Quota, n int64) bool {
+	used := q.Used + n
+	switch k {
+	case Detail:
+		return used <= share(q, limitPercent)
+	case Failure:
+		return used <= share(q, failurePercent)
+	case Urgent:
+		return used-q.Limit <= reserve(q)/4
+	default:
+		return used-q.Limit <= reserve(q)/8*3
+	}
+}
+
+// AdmitRecord returns an error that wraps [client.ErrNoSpace] if a recent measurement leaves no room for r. Otherwise
+// r counts as written.
+func (g *Guard) AdmitRecord(ctx context.Context, r Record) error {
+	var to contents
+	if r.Prefix != "" {
+		to = contents{name: g.namespace + r.Prefix, page: g.all.page, prefixes: []string{r.Prefix}, age: maxAge}
+	}
+	prefixes, release := g.prefixes()
+	defer release()
+	for _, m := range []*meter{prefixes, g.store} {
+		if err := m.decide(ctx, func() error { return m.admitRecord(ctx, r, to) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// admitRecord decides on a record, or returns errMeasuring. The lock is held.
+func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
+	if m.outdated(0) {
+		m.measure(ctx)
+	}
+	n := m.written + r.Unwritten + r.Size
+	ample := true
+	overdrawn := false
+	for _, q := range m.last.quotas {
+		ample = ample && Detail.fits(q, n)
+		if r.Kind.fits(q, n) {
+			continue
+		}
+		if r.Kind == Failure && m.overdraft < overdraftMax && (Urgent.fits(q, n) || lowered(q)) {
+			overdrawn = true
+			continue
+		}
+		if m.reviseHolding(ctx, to, fewBytes) {
+			return errMeasuring
+		}
+		if !m.holdsAtMost(to, fewBytes-r.Unwritten) {
+			return errFull(q)
+		}
+	}
+	if ample {
+		m.overdraft = 0
+	} else if overdrawn {
+		m.overdraft += r.Size
+	}
+	m.charge(to, r.Size)
+	return nil
+}

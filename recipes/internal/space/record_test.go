@@ -1,0 +1,70 @@
+package space
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+)
+
+// underEachQuota runs a test under the store's quota and under a prefix's. used is the usage of that quota.
+func underEachQuota(t *testing.T, test func(t *testing.T, h *fakeHolder, used *int64)) {
+	t.Run("store", func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
+			h := newHolder(&fakeStore{usage: client.Usage{Quota: quota}})
+			test(t, h, &h.store.usage.Used)
+		})
+	})
+	t.Run("prefix", func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
+			quotas := &fakeQuotas{rows: []client.Quota{{Prefix: "a/", Limit: quota}}}
+			test(t, quotas.holder(), &quotas.rows[0].Used)
+		})
+	})
+}
+
+func TestEachKindOfRecordHasItsLimit(t *testing.T) {
+	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
+		const size = 4 << 10
+		limits := []float64{Detail: 0.90, Failure: 0.92, Urgent: 1.025, Progress: 1.0375}
+		for kind, limit := range limits {
+			for *used < 2*quota && h.AdmitRecord(t.Context(), Record{Kind: Kind(kind), Size: size}) == nil {
+				*used += size
+			}
+			require.InDelta(t, limit*quota, *used, overdraftMax+size, "kind %d", kind)
+		}
+	})
+}
+
+func TestFewFailuresAreRecordedAtAFullQuota(t *testing.T) {
+	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
+		admit := func(usage int64, r Record) error {
+			*used = usage
+			<-time.After(maxAge)
+			return h.AdmitRecord(t.Context(), r)
+		}
+		retry := Record{Kind: Failure, Size: overdraftMax}
+		require.NoError(t, admit(quota, retry))
+		require.ErrorIs(t, admit(quota, retry), client.ErrNoSpace)
+		require.NoError(t, admit(0, retry))
+		require.NoError(t, admit(quota, retry), "room renews the overdraft")
+
+		letter := Record{Kind: Failure, Size: 1, Prefix: "k/"} // the overdraft is used up
+		require.NoError(t, admit(10*quota, letter), "the quota was set far below the usage")
+		h.hold(1, fewBytes)
+		require.ErrorIs(t, admit(quota, letter), client.ErrNoSpace)
+	})
+}
+
+func TestRecordsUseTheLastMeasurementWithoutAResponse(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newHolder(&fakeStore{usage: client.Usage{Used: quota, Quota: quota}})
+		require.ErrorIs(t, h.AdmitRecord(t.Context(), Record{Kind: Detail}), client.ErrNoSpace)
+		h.store.err = client.ErrUnavailable
+		<-time.After(maxAge)
+		require.ErrorIs(t, h.AdmitRecord(t.Context(), Record{Kind: Detail}), client.ErrNoSpace)
+	})
+}

@@ -1,0 +1,95 @@
+package worker
+
+import (
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+)
+
+// admit asks for room for a record of the job's failure, which counts as unwritten until the job is closed.
+func (j *job) admit(r space.Record) error {
+	m := j.member
+	r.Unwritten = m.unwritten.Load() * j.claimers // in an outage the other workers have as much
+	if err := m.space.AdmitRecord(m.ctx, r); err != nil {
+		return err
+	}
+	j.recorded += r.Size
+	m.unwritten.Add(r.Size)
+	return nil
+}
+
+// releaseRecords stops counting the job's records as unwritten. It is called on the loop, while no attempt runs.
+func (j *job) releaseRecords() {
+	j.member.unwritten.Add(-j.recorded)
+	j.recorded = 0
+}
+
+// admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. A letter
+// that only replaces the job's key always has room.
+func (j *job) admitLetter(a *Attempt, v attempt.Verdict, policy attempt.Policy) attempt.Verdict {
+	letter := space.Record{Kind: space.Failure, Prefix: schema.DeadPrefix}
+	if v.Discarded {
+		letter.Kind = space.Urgent
+	}
+	if a.packed {
+		letter.Size += j.retryBytes
+	}
+	if j.item.Result > 0 {
+		letter.Size += scheduler.KeyBytes + int64(min(len(v.Err.Error()), resultErrorMax))
+	}
+	if letter.Size == 0 {
+		return v
+	}
+	if err := j.admit(letter); err != nil {
+		attempt.ReportNoRoomForLetter(j.member.conf.Store.Subject(), err)
+		return policy.Unburied(v, j.item.Failures)
+	}
+	return v
+}
+
+// fitEnd reduces what the end of a failed attempt stores to what has room. history is the job's, with that attempt.
+func (j *job) fitEnd(end *scheduler.End, history schema.History) {
+	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
+	if end.Kind == scheduler.Dead {
+		details.Kind = space.Failure
+		details.Prefix = schema.DeadPrefix
+	}
+	if j.admit(details) == nil {
+		j.item.History = history
+	} else {
+		end.Error = ""
+	}
+	// Other workers must learn of a call that hangs, and the slots limit how many do.
+	if end.Kind != scheduler.Retry || j.retryBytes == 0 || j.slot.Hung() {
+		return
+	}
+	if err := j.admit(space.Record{Kind: space.Failure, Size: j.retryBytes}); err != nil {
+		end.Unstored = true
+		j.member.conf.Store.Subject().Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
+	}
+}
+
+// measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
+func (m *member) measureRoom() {
+	room := scheduler.RoomForAll
+	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Prefix: schema.ClaimPrefix}); err != nil {
+		room = scheduler.NoRoom
+		m.conf.Store.Subject().Blocked("no room to set aside packed jobs that fail; others may wait for them", err, "error", err)
+	} else if m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Detail}) != nil {
+		room = scheduler.RoomForProgress
+	}
+	m.memory.setRoom(room)
+}
+
+// followRoom measures again while room is short, also if no attempt ends. It is called on the loop.
+func (m *member) followRoom() {
+	if m.measuring || m.memory.lastRoom() == scheduler.RoomForAll {
+		return
+	}
+	m.measuring = true
+	m.tasks.Go(func() {
+		m.measureRoom()
+		m.post(func() { m.measuring = false })
+	})
+}

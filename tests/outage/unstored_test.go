@@ -1,0 +1,137 @@
+package outage
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+var errDown = errors.New("dependency is down")
+
+// withoutRoom runs a test for each kind of job, on the result of queueWithoutRoom.
+func withoutRoom(t *testing.T, values []string, test func(s *teams, q *queue.Queue[string], warnings func() string)) {
+	for _, kind := range []string{"plain", "packed", "grouped"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			bubble.Test(t, func(t *testing.T) { test(queueWithoutRoom(t, kind, values)) })
+		})
+	}
+}
+
+// queueWithoutRoom returns a queue of team a that has the values, and no room for any retry.
+func queueWithoutRoom(t *testing.T, kind string, values []string) (_ *teams, _ *queue.Queue[string], warnings func() string) {
+	s := newTeams(t, 1<<30)
+	c, warnings := s.member.WarningClient()
+	q, err := queue.Open[string](s.ctx, c.Namespace("a/"), "jobs", queue.WithShards(1), queue.WithMaxAttempts(1000))
+	require.NoError(t, err)
+	pack := 1
+	if kind == "packed" {
+		pack = 8
+	}
+	p, err := q.Producer(queue.WithPack(pack), queue.WithLinger(time.Second))
+	require.NoError(t, err)
+	for i, value := range values {
+		var opts []queue.EnqueueOption
+		if kind == "grouped" {
+			opts = append(opts, queue.Group(fmt.Sprint(i)))
+		}
+		require.NoError(t, errorOf(p.Send(s.ctx, value, opts...)))
+	}
+	require.NoError(t, p.Close(s.ctx))
+	s.setQuota("a/", reserveBytes/2)
+	s.fillWithPuts("a")
+	s.setQuota("a/", 1<<10)
+	s.member.Elapse(10 * time.Second) // until the client notices the quota
+	return s, q, warnings
+}
+
+func words(n int, text string) []string { return strings.Fields(strings.Repeat(text+" ", n)) }
+
+func TestUnstoredRetriesKeepTheirAttemptsAndDelays(t *testing.T) {
+	const jobs = 16
+	withoutRoom(t, words(jobs, "job"), func(s *teams, q *queue.Queue[string], warnings func() string) {
+		began := time.Now()
+		var calls atomic.Int64
+		s.work(q, func(j *job) error {
+			calls.Add(1)
+			assert.WithinDuration(s, began.Add(time.Duration(j.Attempt-1)*time.Minute), time.Now(), 5*time.Second)
+			if j.Attempt == 4 {
+				return nil
+			}
+			return queue.Retry(errDown, time.Minute)
+		})
+		s.member.Elapse(90 * time.Second)
+		require.Equal(s, jobs, s.stats(q).Ready)
+		require.Contains(s, warnings(), "no room to store retries")
+
+		s.setQuota("a/", 64<<20)
+		s.member.Elapse(time.Minute)
+		require.Equal(s, jobs, s.stats(q).Delayed, "with room they are stored")
+		s.awaitEmpty(q)
+		require.EqualValues(s, 4*jobs, calls.Load())
+	})
+}
+
+// The failing jobs are always due, and are more than a worker reads ahead.
+func TestUnstoredRetriesLetLaterJobsRun(t *testing.T) {
+	withoutRoom(t, append(words(1199, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
+		var passed atomic.Bool
+		s.work(q, func(j *job) error {
+			if j.Value == "good" {
+				passed.Store(true)
+				return nil
+			}
+			backoff.Sleep(s.ctx, time.Second)
+			return queue.Retry(errDown, 0)
+		})
+		s.await("the last job has run", passed.Load)
+	})
+}
+
+func TestReceivePassesUnstoredRetries(t *testing.T) {
+	const bad = 23
+	withoutRoom(t, append(words(bad, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
+		var received []string
+		for range bad + 1 {
+			ds, release, err := q.Receive(s.ctx, 1)
+			require.NoError(s, err)
+			received = append(received, ds[0].Value)
+			require.NoError(s, ds[0].Finish(s.ctx, queue.Retry(errDown, time.Hour)))
+			release()
+		}
+		require.Contains(s, received, "good")
+	})
+}
+
+// Each chunk needs a key for the jobs that have succeeded. Without room for those, the worker stops at the chunks that it has.
+func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
+	const chunks = 800
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s, q, warnings := queueWithoutRoom(t, "packed", words(chunks, "good bad bad bad bad bad bad bad"))
+		before := s.used()
+		var repaired atomic.Bool
+		s.work(q, func(j *job) error {
+			if j.Value == "good" || repaired.Load() {
+				return nil
+			}
+			backoff.Sleep(s.ctx, 50*time.Millisecond)
+			return queue.Retry(errDown, 20*time.Second)
+		})
+		s.member.Elapse(19 * time.Second)
+		require.Contains(s, warnings(), "no room to set aside")
+		require.Less(s, s.used()-before, int64(chunks*256))
+		repaired.Store(true)
+		s.awaitEmpty(q)
+	})
+}
