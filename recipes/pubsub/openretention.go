@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -72,4 +73,23 @@ func warnOfUncountedOverhead(h *store.Handle) {
 	if s.Retention.Bytes > 0 && !s.Overhead && shared.First(h.Client, "overhead "+h.Name) {
 		h.Client.Logger().Warn(warning, "topic", h.Name, "stored", Retention(s.Retention).String())
 	}
+}
+
+// warnOfSmallQuota logs, once, that publishers are refused before a topic reaches its byte limit.
+func warnOfSmallQuota(ctx context.Context, h *store.Handle) {
+	const warning = "topic's MaxBytes does not fit its quota, so publishers are refused before old messages are deleted; " +
+		"lower it below 90 % of the quota with SetRetention or latchkey topic trim, or raise the quota"
+	limit := h.Retention().Bytes
+	if limit <= 0 {
+		return
+	}
+	quota, found := space.Of(h.Client, h.Keys.Prefix).TooSmallFor(ctx, limit)
+	if !found || !shared.First(h.Client, fmt.Sprint("quota ", h.Name, limit, quota.Limit)) {
+		return
+	}
+	log := h.Client.Logger().With("topic", h.Name, "max_bytes", limit, "quota", quota.Limit)
+	if quota.Prefix != "" {
+		log = log.With("prefix", quota.Prefix)
+	}
+	log.Warn(warning)
 }
