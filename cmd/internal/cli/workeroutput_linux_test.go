@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,50 @@ func TestWorkerEndsWhenItsOutputIsFull(t *testing.T) {
 		readUntil(t, notes, "is lost: write /dev/stdout: no space left on device")
 		c.requireNext("second")
 	})
+}
+
+// finishWithoutOutput runs one command of each kind at once. They end after the output has become "closed" or "full".
+// It returns the worker's exit code.
+func (c consumer) finishWithoutOutput(state string) int {
+	const script = `echo started >&3; cat <&4; eval "$(cat)"`
+	jobs := []string{"echo one", "echo two", "true", "echo note >&2", "echo failed; exit 3", "echo later; exit 75"}
+	for i, job := range jobs {
+		c.send(strconv.Itoa(i), job)
+	}
+	printed, out := newPipe(c.t)
+	if state == "full" {
+		out = outputStates[state](c.t)
+	}
+	args := slices.Concat(c.work, []string{"--concurrency=6", "--drain=1m", "--", "sh", "-c", script})
+	p := c.spawnWith(out, outputStates["full"](c.t), args...)
+	for range jobs {
+		require.Equal(c.t, "started", p.nextEvent())
+	}
+	require.NoError(c.t, printed.Close())
+	p.finishCommand()
+	return p.exitCode()
+}
+
+func TestUnwrittenOutputMakesADeadLetter(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		state, cause string
+		exitCode     int
+	}{
+		{"closed", "broken pipe", 141},
+		{"full", "no space left on device", cmdutil.ExitError},
+	} {
+		t.Run(tt.state, func(t *testing.T) {
+			eachConsumer(t, func(t *testing.T, c consumer) {
+				require.Equal(t, tt.exitCode, c.finishWithoutOutput(tt.state))
+				letters := c.must("", append(c.dead, "--output=json")...)
+				require.Contains(t, letters, `"echo one"`)
+				require.Contains(t, letters, `"echo two"`)
+				require.Contains(t, letters, "its output could not be written: write /dev/stdout: "+tt.cause)
+				require.NotRegexp(t, `"(true|echo note|echo failed|echo later)`, letters)
+			})
+		})
+	}
 }
 
 func TestWorkerEndsWithItsReader(t *testing.T) {

@@ -20,15 +20,15 @@ import (
 )
 
 // workerLong is part of the help of queue work and topic work.
-const workerLong = `Only the command's exit code decides:
+const workerLong = `The command's exit code decides:
   0    it is done
   65   it cannot be done: it goes to the dead letters at once (EX_DATAERR)
   75   not now: it is tried again after --snooze, which does not count as a failure (EX_TEMPFAIL)
   else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
 
 A slow reader of the standard output slows the commands. If that output cannot be written, the worker drains as after a
-signal, and exits with 141 if the reader has gone, or else with 1. Commands that are running then and exit with 0 are
-acknowledged, and their output is lost: each restart on a full disk loses up to --concurrency outputs.
+signal, and exits with 141 if the reader has gone, or else with 1. If a command exits with 0 but a write of its output
+has failed, its job or message goes to the dead letters; a redrive runs the command again.
 Standard error that cannot be written is dropped.
 
 On SIGINT, SIGTERM, SIGHUP and SIGQUIT the worker starts nothing more and waits for the commands that run, for --drain
@@ -243,7 +243,7 @@ func (w *worker) attempt(ctx, handler context.Context, joined membership, t task
 	if stderr != "" { // which is not in that line, because it was passed on
 		err = fmt.Errorf("%w: %s", err, stderr)
 	}
-	if code == exitDataErr || status.Code == http.StatusUnprocessableEntity {
+	if code == exitDataErr || status.Code == http.StatusUnprocessableEntity || errors.Is(err, errOutputLost) {
 		return w.discard(err)
 	}
 	return err
@@ -266,12 +266,11 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 		return "", err
 	}
 	lease := &handlerLease{sessionLease: sessionLease{session: session, kill: w.stopping.kill}, grace: w.stopping.grace, handler: handler}
-	var result error
-	command := func(out *cmdutil.RelayPipe) { stderr, result = w.command.run(ctx, lease, t, out) }
-	if err := w.output.run(ctx, joined, t, command); err != nil {
-		return "", err
-	}
-	return stderr, result
+	err = w.output.run(ctx, joined, t, func(out *cmdutil.RelayPipe) (result error) {
+		stderr, result = w.command.run(ctx, lease, t, out)
+		return result
+	})
+	return stderr, err
 }
 
 // withTimeout applies the worker's timeout, unless the task has its own. The recipe's option would leave a command only

@@ -20,10 +20,13 @@ var (
 	errNoOutput      = errors.New("cannot write to standard output")
 	errOutputStalled = fmt.Errorf("%w: it is not being read", errNoOutput)
 	errReaderGone    = fmt.Errorf("%w: its reader has gone", errNoOutput)
+
+	// errOutputLost makes a task a dead letter. It does not match errNoOutput, which would run the command again.
+	errOutputLost = errors.New("the command succeeded, but its output could not be written")
 )
 
 // workerOutput passes on the standard output of a worker's commands, and keeps the worker from taking work while that
-// is impossible. It never changes the result of a command.
+// is impossible.
 type workerOutput struct {
 	app   *cmdutil.App
 	relay *cmdutil.Relay
@@ -36,8 +39,11 @@ type workerOutput struct {
 }
 
 // run calls command with its standard output, and waits until that is written or ctx ends. In the second case the
-// output has stalled, and no command starts until it is read. After an error, command was not called.
-func (o *workerOutput) run(ctx context.Context, joined membership, t task, command func(out *cmdutil.RelayPipe)) error {
+// output has stalled, and no command starts until it is read.
+//
+// It returns the error of command, or why that was not called. If command has succeeded and a write of its output has
+// failed, the error is errOutputLost.
+func (o *workerOutput) run(ctx context.Context, joined membership, t task, command func(out *cmdutil.RelayPipe) error) error {
 	if cause := context.Cause(joined.ctx); errors.Is(cause, errNoOutput) {
 		return cause
 	}
@@ -46,11 +52,23 @@ func (o *workerOutput) run(ctx context.Context, joined membership, t task, comma
 		return errOutputStalled // even if the stall is over, because the wait has used a part of the task's timeout
 	}
 	defer o.end(joined)
-	stalled, err := o.relay.Run(ctx, command, func(err error) { o.fail(t, err) })
+	var result error
+	unwritten := make(chan error, 1) // after a stall, the write can fail when run has returned
+	onFailure := func(err error) {
+		unwritten <- err
+		o.fail(t, err)
+	}
+	stalled, err := o.relay.Run(ctx, func(out *cmdutil.RelayPipe) { result = command(out) }, onFailure)
+	if err != nil {
+		return err
+	}
 	if stalled {
 		o.app.Notef("the output of %s %s is not being read; this worker starts no %ss until it is", o.noun, t.name(), o.noun)
 	}
-	return err
+	if result == nil && len(unwritten) > 0 {
+		return fmt.Errorf("%w: %w", errOutputLost, <-unwritten)
+	}
+	return result
 }
 
 // begin counts a command as running, or returns false if the output has stalled.
