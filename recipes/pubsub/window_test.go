@@ -4,14 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
 // The limits that Snooze states.
@@ -70,6 +74,82 @@ func TestPartitionAtALimitIsReported(t *testing.T) {
 			})
 		})
 	}
+}
+
+// cursor returns the stored cursor of the only partition, and how often it was written.
+func (r *groupRig) cursor() (_ store.Cursor, writes int64) {
+	res, err := r.client.Get(r.Context(), "", client.Prefix())
+	require.NoError(r, err)
+	i := slices.IndexFunc(res.KVs, func(kv client.KV) bool { return strings.Contains(kv.Key, "/cursor/") })
+	cursor, err := store.ParseCursor(res.KVs[i].Value)
+	require.NoError(r, err)
+	return cursor, res.KVs[i].Version
+}
+
+func TestMessageBehindAWaitingOneWritesTheCursorOnce(t *testing.T) {
+	const others = 5
+	commit := func(ctx context.Context, m *pubsub.Msg[string]) error {
+		return m.Tx(ctx, func(*client.Tx) error { return nil })
+	}
+	returns := func(err error) handlerFunc {
+		return func(context.Context, *pubsub.Msg[string]) error { return err }
+	}
+	snooze := returns(pubsub.Snooze(time.Minute))
+	slow := func(ctx context.Context, _ *pubsub.Msg[string]) error { return work(ctx, time.Minute) }
+	for name, tc := range map[string]struct{ first, other handlerFunc }{
+		"commit behind a snooze":    {first: snooze, other: commit},
+		"commit behind a failure":   {first: returns(errors.New("down")), other: commit},
+		"commit behind a long call": {first: slow, other: commit},
+		"no commit behind a snooze": {first: snooze, other: returns(nil)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inGroupBubble(t, 1, func(r *groupRig) {
+				r.publish("first", "v")
+				var called atomic.Bool
+				r.join(func(ctx context.Context, m *pubsub.Msg[string]) error {
+					if !called.Swap(true) {
+						return tc.first(ctx, m)
+					}
+					return tc.other(ctx, m)
+				}, backoffOf(time.Minute))
+				time.Sleep(5 * time.Second)
+				_, before := r.cursor()
+				for n := 1; n <= others; n++ {
+					published := time.Now().UnixMilli()
+					r.publish("other", "v")
+					time.Sleep(time.Second)
+					cursor, writes := r.cursor()
+					require.EqualValues(r, n, writes-before)
+					require.Len(r, cursor.Acked, n, "earlier releases skip only the offsets that are listed")
+					require.GreaterOrEqual(r, cursor.Succeeded, published)
+				}
+				waiting, _ := r.cursor()
+
+				time.Sleep(2 * time.Minute)
+				cursor, _ := r.cursor()
+				require.Empty(r, cursor.Acked)
+				require.Equal(r, waiting.Acked[others-1], cursor.After)
+			})
+		})
+	}
+}
+
+func TestFailureAfterACommitKeepsTheTimeOfTheLastSuccess(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.publish("failing", "v")
+		r.join(func(ctx context.Context, m *pubsub.Msg[string]) error {
+			if m.Key == "failing" {
+				return errors.New("down")
+			}
+			return m.Tx(ctx, func(*client.Tx) error { return nil })
+		}, backoffOf(time.Minute))
+		time.Sleep(10 * time.Second)
+		published := time.Now()
+		r.publish("other", "v")
+		time.Sleep(2 * time.Minute)
+		cursor, _ := r.cursor()
+		require.WithinDuration(r, published, time.UnixMilli(cursor.Succeeded), time.Second)
+	})
 }
 
 func TestBacklogDoesNotCountAsBlocked(t *testing.T) {

@@ -145,12 +145,18 @@ func (c *consumer) committed(ds ...*delivery) bool {
 }
 
 // doneByCommit marks messages as handled, and refuses further transactions for them. The caller has the turn.
+// The commit has listed them in the cursor, which needs another write only if it can now advance.
 func (c *consumer) doneByCommit(ds ...*delivery) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.succeeded = true
+	c.window.cursor.Succeeded = time.Now().UnixMilli()
+	before := c.window.cursor.After
 	for _, d := range ds {
 		d.committed = true
-		c.doneLocked(d)
+		c.window.done(d)
+	}
+	notify(c.room)
+	if c.window.cursor.After != before {
+		notify(c.dirty)
 	}
 }

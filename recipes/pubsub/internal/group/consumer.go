@@ -72,7 +72,7 @@ type consumer struct {
 	handover  recovery.Handover
 	resumed   chan struct{} // nil unless the handover has paused the partition; closed when that ends
 	leaving   []*delivery   // wait for another member; see awaitSuccessor
-	succeeded bool          // a message has, since the last snapshot
+	succeeded bool          // a message has, without a commit, since the last snapshot
 	batchMax  int           // the size of the next batch; see resize
 }
 
@@ -297,7 +297,11 @@ func (c *consumer) snapshot(handled ...*delivery) store.Cursor {
 		c.succeeded = false
 		c.window.cursor.Succeeded = time.Now().UnixMilli()
 	}
-	return c.window.snapshot(c.member.RunID, handled...)
+	next := c.window.snapshot(c.member.RunID, handled...)
+	if len(handled) > 0 {
+		next.Succeeded = time.Now().UnixMilli()
+	}
+	return next
 }
 
 // commit stores the cursor. edit, if set, may change it and add operations. An error fails the consumer.

@@ -217,13 +217,15 @@ func (c *consumer) done(ds ...*delivery) {
 	}
 }
 
-// succeed is done for messages whose handler has succeeded.
+// succeed is done for messages whose handler has succeeded, unless a commit has stored that.
 func (c *consumer) succeed(ds ...*delivery) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.succeeded = true
 	for _, d := range ds {
-		c.doneLocked(d)
+		if !d.committed {
+			c.succeeded = true
+			c.doneLocked(d)
+		}
 	}
 }
 
