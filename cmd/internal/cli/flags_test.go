@@ -50,6 +50,29 @@ func TestEveryNumericFlagIsChecked(t *testing.T) {
 	require.Greater(t, checked, 60)
 }
 
+func TestEveryFlagForBytesTakesASize(t *testing.T) {
+	t.Parallel()
+	checked := 0
+	eachCommand(newRoot(&cmdutil.App{}), func(c *cobra.Command) {
+		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if !strings.Contains(f.Name, "bytes") && !strings.Contains(f.Name, "size") {
+				return
+			}
+			checked++
+			for text, want := range map[string]string{
+				"64Mi": "67108864", "1.5KiB": "1536", "2 MB": "2000000",
+				"0": "0", "-1": "-1", "+7": "7", " 010 ": "10", "1_000": "1000", "0x1B": "27", "0b11": "3",
+			} {
+				require.NoError(t, f.Value.Set(text), "%s --%s=%s", c.CommandPath(), f.Name, text)
+				require.Equal(t, want, f.Value.String(), text)
+			}
+			require.ErrorContains(t, f.Value.Set("64M"), `"64MiB" (powers of 1024) or "64MB"`)
+			require.ErrorContains(t, f.Value.Set("8388608Ti"), "less than 2^63")
+		})
+	})
+	require.GreaterOrEqual(t, checked, 4)
+}
+
 func TestValuesThatTakeEffectAreAccepted(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{

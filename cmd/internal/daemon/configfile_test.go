@@ -171,7 +171,7 @@ func TestConfigFileThatEtcdTakes(t *testing.T) {
 		require.Contains(t, o.warnings[0], tt.warning)
 	}
 	_, err := ParseFlags([]string{"--config-file=" + writeFile(t, "quota-backend-bytes: 1.5")}, nil)
-	require.ErrorContains(t, err, `quota-backend-bytes "1.5": is not a whole number`)
+	require.ErrorContains(t, err, `quota-backend-bytes "1.5": must be a whole number of bytes`)
 }
 
 func TestConfigFileErrors(t *testing.T) {

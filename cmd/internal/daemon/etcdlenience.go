@@ -76,6 +76,10 @@ func (f serverFlag) meansDefault(s setting) bool {
 		}
 	case "backup-interval", "backup-keep": // zero may be meant as "never" or "all"
 		return false
+	case "max-request-bytes":
+		if n, err := cmdutil.ParseSize(s.value); err == nil {
+			return n == 0
+		}
 	case "log-level", "log-format":
 		return s.value == ""
 	}

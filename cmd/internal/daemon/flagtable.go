@@ -53,13 +53,13 @@ var memberFlags = []flagGroup{
 var operationFlags = []flagGroup{
 	{"History and space", []serverFlag{
 		{"quota-backend-bytes", "BYTES", "2147483648", "live data beyond which puts are refused; negative for no limit",
-			into(parseInteger, func(c *server.Config) *int64 { return &c.QuotaBytes })},
+			into(parseBytes, func(c *server.Config) *int64 { return &c.QuotaBytes })},
 		{"auto-compaction-mode", "periodic|revision", "periodic", "how auto-compaction-retention is read",
 			into(parseKeyword, func(c *server.Config) *string { return &c.AutoCompactionMode })},
 		{"auto-compaction-retention", "TEXT", "1h", "history to keep: hours or a duration such as 30m, or revisions",
 			into(parseRetention, func(c *server.Config) *string { return &c.AutoCompactionRetention })},
 		{"history-bytes", "BYTES", "67108864", "history to keep in memory at most, whatever the retention",
-			into(parseInteger, func(c *server.Config) *int64 { return &c.HistoryBytes })},
+			into(parseBytes, func(c *server.Config) *int64 { return &c.HistoryBytes })},
 	}},
 	{"Backups", []serverFlag{
 		{"backup-dir", "DIR", "", "write verified snapshots to this directory; members may share it",
@@ -71,7 +71,7 @@ var operationFlags = []flagGroup{
 	}},
 	{"Limits for clients", []serverFlag{
 		{"max-request-bytes", "BYTES", "1572864", "largest request",
-			into(parseLimit, func(c *server.Config) *int { return &c.MaxRequestBytes })},
+			into(parseBytesLimit, func(c *server.Config) *int { return &c.MaxRequestBytes })},
 		{"max-txn-ops", "N", "128", "most operations in one transaction",
 			into(parseLimit, func(c *server.Config) *int { return &c.MaxTxnOps })},
 		{"max-concurrent-streams", "N", "4294967295", "most concurrent calls on a connection",
@@ -95,7 +95,7 @@ var operationFlags = []flagGroup{
 		{"max-leases", "N", "1000000", "most leases in the cluster, shared among users",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Leases })},
 		{"response-memory-bytes", "BYTES", "1073741824", "memory for calls; again for streams, half for events",
-			into(parseInteger, func(c *server.Config) *int64 { return &c.Limits.ResponseBytes })},
+			into(parseBytes, func(c *server.Config) *int64 { return &c.Limits.ResponseBytes })},
 		{"handshake-timeout", "DURATION", "10s", "time for a connection's TLS handshake and first bytes",
 			into(parseDuration, func(c *server.Config) *time.Duration { return &c.Limits.HandshakeTimeout })},
 	}},

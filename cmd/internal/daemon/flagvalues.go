@@ -103,6 +103,29 @@ func parseLimit(v string) (int, error) {
 	return int(min(n, math.MaxInt)), nil
 }
 
+// parseBytes reads a size, or an integer with a sign.
+func parseBytes(v string) (int64, error) {
+	if n, err := parseInteger(v); err == nil {
+		return n, nil
+	}
+	return cmdutil.ParseSize(v)
+}
+
+// parseBytesLimit is parseLimit, and also reads a size.
+func parseBytesLimit(v string) (int, error) {
+	if n, err := parseLimit(v); err == nil {
+		return n, nil
+	}
+	n, err := parseBytes(v)
+	if err != nil {
+		return 0, err
+	}
+	if n <= 0 {
+		return 0, errNotPositive
+	}
+	return int(min(n, math.MaxInt)), nil
+}
+
 // parseStreams reads etcd's word for "no bound", the largest number that its
 // flag holds, as our default: there is a bound always.
 func parseStreams(v string) (int, error) {

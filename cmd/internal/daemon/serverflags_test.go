@@ -125,7 +125,7 @@ func TestParseServerErrors(t *testing.T) {
 		{"a dash alone", []string{"-"}, nil, `unexpected argument "-": latchkey server takes flags only`},
 		{"not a number", []string{"--max-txn-ops=many"}, nil, `--max-txn-ops "many": is not a whole number above 0`},
 		{"negative", []string{"--max-request-bytes=-1"}, nil, `--max-request-bytes "-1": is not a whole number above 0`},
-		{"too large", []string{"--quota-backend-bytes=99999999999999999999"}, nil, `--quota-backend-bytes "99999999999999999999": is not a whole number`},
+		{"too large", []string{"--quota-backend-bytes=99999999999999999999"}, nil, `--quota-backend-bytes "99999999999999999999": must be less than 2^63 bytes`},
 		{"a negative time", []string{"--heartbeat-interval=-5"}, nil, `--heartbeat-interval "-5": is not a number of milliseconds, nor a duration such as 100ms`},
 		{"not a duration", []string{"--watch-progress-notify-interval=10"}, nil, `--watch-progress-notify-interval "10": is not a duration such as 10m`},
 		{"level", []string{"--log-level=loud"}, nil, `--log-level "loud": is not debug, info, warn or error`},

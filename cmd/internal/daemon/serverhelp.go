@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
 const serverHelp = `Run a member.
@@ -12,7 +14,8 @@ const serverHelp = `Run a member.
 Without any flag it is a cluster of one, for clients on this machine. The flags are etcd's, with their defaults
 in parentheses. Each can be set in the environment as well: --max-txn-ops is LATCHKEY_MAX_TXN_OPS or ETCD_MAX_TXN_OPS.
 A flag overrides LATCHKEY_..., which overrides ETCD_... . The word "server" may be left out if a flag comes first.
-`
+
+BYTES ` + cmdutil.SizeHelp + "\n"
 
 const serverExamples = `
 Exit codes: 0 stopped by a signal, 1 could not start or had to stop, 2 a flag, a variable or the file is wrong.

@@ -35,7 +35,7 @@ func newQuotaSet(a *app) *cobra.Command {
 		Long: `Refuse writes that would raise the usage of PREFIX above SIZE. Deletions always pass, and a limit below the present
 usage deletes nothing. Prefixes may nest. End PREFIX with its separator: shop also covers shopping/.
 
-SIZE is bytes, or has a unit: KiB, MiB, GiB or TiB (powers of 1024), or KB, MB, GB or TB (powers of 1000).`,
+SIZE ` + cmdutil.SizeHelp,
 		Example: "  latchkey quota set shop/ 64MiB\n  latchkey quota set shop/q/mail/ 1000000",
 		Args:    cmdutil.Exactly("PREFIX", "SIZE"),
 		RunE: func(c *cobra.Command, args []string) error {

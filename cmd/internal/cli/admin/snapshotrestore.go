@@ -65,8 +65,8 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	f.Uint64Var(&bump, "bump-revision", server.DefaultBumpRevision, "how much to add to the revision; 0 keeps it")
 	f.BoolVar(&compacted, "mark-compacted", true, "count everything up to the new revision as compacted; goes with --bump-revision")
 	f.BoolVar(&r.SkipHashCheck, "skip-hash-check", false, "accept a file without a hash, such as a copy of member/snap/db")
-	f.Int64Var(&r.limits.QuotaBytes, "quota-backend-bytes", 0, "the members' quota, to compare the data with (default 2 GiB)")
-	f.Int64Var(&r.limits.HistoryBytes, "history-bytes", 0, "the members' limit of history, to compare the history with (default 64 MiB)")
+	cmdutil.SizeVar(f, &r.limits.QuotaBytes, "quota-backend-bytes", "the members' quota, to compare the data with (default 2 GiB)")
+	cmdutil.SizeVar(f, &r.limits.HistoryBytes, "history-bytes", "the members' limit of history, to compare the history with (default 64 MiB)")
 	return a.AddOutput(c)
 }
 

@@ -28,7 +28,7 @@ var (
 	contradictions = [][2]string{{"try", "wait"}, {"purge", "limit"}, {"keys-only", "print-value-only"}}
 )
 
-var numericType = regexp.MustCompile(`^(u?int\d*|float\d+|duration)$`)
+var numericType = regexp.MustCompile(`^(u?int\d*|float\d+|duration|size)$`)
 
 // CheckFlags refuses the values that cannot take effect, and sets those of negativeIsZero to 0.
 // command is the path below the program, such as "queue push".

@@ -87,6 +87,30 @@ func (t *ttlFlag) Set(value string) error {
 	return nil
 }
 
+// sizeFlag is a number of bytes: an integer as in any other flag, or what ParseSize reads.
+type sizeFlag int64
+
+// SizeVar defines a flag for a number of bytes. Its default is the present value of size.
+func SizeVar(f *pflag.FlagSet, size *int64, name, usage string) {
+	f.Var((*sizeFlag)(size), name, usage)
+}
+
+func (s *sizeFlag) Type() string { return "size" }
+
+func (s *sizeFlag) String() string { return strconv.FormatInt(int64(*s), 10) }
+
+func (s *sizeFlag) Set(value string) error {
+	n, err := ParseInt(value)
+	if err != nil {
+		n, err = ParseSize(value)
+	}
+	if err != nil {
+		return err
+	}
+	*s = sizeFlag(n)
+	return nil
+}
+
 // etcdctlNames makes etcdctl's names of flags aliases of ours.
 func etcdctlNames(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	switch name {

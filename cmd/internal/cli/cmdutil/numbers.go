@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"math/big"
 	"regexp"
@@ -24,7 +25,12 @@ var sizeUnits = map[string]int64{
 	"": 1, "b": 1,
 	"kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12,
 	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
+	"ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40, // as in Kubernetes
 }
+
+// SizeHelp explains sizes in the help of a command. It follows the name of the value.
+const SizeHelp = `is a number of bytes, or has a unit: KiB, MiB, GiB or TiB, also without the B (powers of 1024), or KB, MB, GB
+or TB (powers of 1000).`
 
 var errSize = errors.New(`must be a whole number of bytes, or a size like "64MiB", "1.5GiB" or "500MB"`)
 
@@ -43,6 +49,10 @@ func ParseSize(text string) (int64, error) {
 	match := sizeAndUnit.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if match == nil {
 		return 0, errSize
+	}
+	if _, ambiguous := sizeUnits[match[2]+"ib"]; ambiguous {
+		start := match[1] + strings.ToUpper(match[2])
+		return 0, fmt.Errorf("must be written as %q (powers of 1024) or %q (powers of 1000)", start+"iB", start+"B")
 	}
 	number, isNumber := new(big.Rat).SetString(match[1])
 	unit, isUnit := sizeUnits[match[2]]

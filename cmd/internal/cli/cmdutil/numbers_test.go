@@ -45,6 +45,7 @@ func TestParseSize(t *testing.T) {
 	for text, want := range map[string]int64{
 		"0": 0, "010": 10, "7B": 7, "64MiB": 64 << 20, " 64 mib\r\n": 64 << 20, "1.5GiB": 3 << 29, "0.1KiB": 102, "2TiB": 2 << 40,
 		"1kB": 1000, "67.1 MB": 67_100_000, "9223372036854775807": 1<<63 - 1,
+		"1Ki": 1 << 10, "64Mi": 64 << 20, "1.5Gi": 3 << 29, "2Ti": 2 << 40, "010Ki": 10 << 10,
 	} {
 		got, err := ParseSize(text)
 		require.NoError(t, err, text)
@@ -53,5 +54,12 @@ func TestParseSize(t *testing.T) {
 	for _, text := range []string{"", "MiB", "-1", "1.5", "64M", "1e3", "1/2KiB", "1,5GiB", "1 2", "9223372036854775808", "8388608TiB"} {
 		_, err := ParseSize(text)
 		require.Error(t, err, text)
+	}
+}
+
+func TestAmbiguousSizeSaysWhatToWrite(t *testing.T) {
+	for text, start := range map[string]string{"64M": "64M", "1.5 g": "1.5G", "8k": "8K", "1T": "1T"} {
+		_, err := ParseSize(text)
+		require.EqualError(t, err, `must be written as "`+start+`iB" (powers of 1024) or "`+start+`B" (powers of 1000)`)
 	}
 }

@@ -24,7 +24,7 @@ type retentionFlags struct {
 // bind adds the flags. Their help texts begin with keep.
 func (r *retentionFlags) bind(f *pflag.FlagSet, keep string) {
 	f.DurationVar(&r.age, "max-age", 0, keep+" its messages that long")
-	f.Int64Var(&r.bytes, "max-bytes", 0, keep+" this many bytes, with about 330 of overhead for each record")
+	cmdutil.SizeVar(f, &r.bytes, "max-bytes", keep+" this many bytes, with about 330 of overhead for each record")
 	f.Int64Var(&r.messages, "max-messages", 0, keep+" this many messages")
 	f.BoolVar(&r.unlimited, "unlimited", false, keep+" everything")
 }
@@ -63,7 +63,7 @@ func newTopicTrim(a *app) *cobra.Command {
 		Long: `Delete the messages that exceed the topic's retention, also on a full store, and print the number of deleted keys.
 
 Flags replace the whole retention first. A limit that they change stays when programs open the topic with other limits.`,
-		Example: "  latchkey topic trim orders\n  latchkey topic trim orders --max-age=1h --max-bytes=100000000",
+		Example: "  latchkey topic trim orders\n  latchkey topic trim orders --max-age=1h --max-bytes=100MiB",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
 			limits, given, err := flags.retention(c.Flags())
