@@ -63,6 +63,42 @@ func TestQuotaSetWarns(t *testing.T) {
 	})
 }
 
+func TestQuotaSetNamesThePrefixOfAQueueOrTopic(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		for _, line := range []string{
+			"queue push mail j", "topic pub eu/orders m --unlimited", "queue push both j", "topic pub both m --unlimited",
+			"queue push used j", "put used/k v", "queue push bills j --namespace=shop/",
+		} {
+			sh.must("", strings.Fields(line)...)
+		}
+		keys := sh.must("", "get", "", "--prefix", "--keys-only")
+		for args, note := range map[string]string{
+			"mail":                    `^latchkey: prefix "mail" covers no key; to limit queue "mail", use the prefix "q/mail/"\n$`,
+			"mail/":                   `"mail/" covers no key.*"q/mail/"\n$`,
+			"eu/orders":               `topic "eu/orders", use the prefix "topic/eu/orders:"\n$`,
+			"both":                    `"q/both/"\n.*"topic/both:"\n$`,
+			"bills --namespace=shop/": `"shop/bills" covers no key.*"shop/q/bills/" \("q/bills/" in this namespace\)\n$`,
+			"mail --namespace=shop/":  "^$",
+			"bills":                   "^$",
+			"used":                    "^$",
+			"new/":                    "^$",
+			"eu/*":                    "^$",
+			"/":                       "^$",
+			"q/mail/":                 "^$",
+			"topic/eu/orders:":        "^$",
+		} {
+			code, out, errOut := sh.run("", strings.Fields("quota set -w=json "+args+" 1MiB")...)
+			require.Equal(t, cmdutil.ExitOK, code, args)
+			require.Regexp(t, `^{"prefix":"[^"]+","limit":1048576}\n$`, out, args)
+			require.Regexp(t, note, errOut, args)
+		}
+		require.Equal(t, keys, sh.must("", "get", "", "--prefix", "--keys-only"), "the search creates nothing")
+		require.Regexp(t, `(?s)\nq/mail/, [1-9].*\ntopic/eu/orders:, [1-9]`, sh.must("", "quota", "list"))
+	})
+}
+
 func TestQuotaSaysWhyItCannot(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {

@@ -59,7 +59,7 @@ func (a *app) setQuota(ctx context.Context, cl *client.Client, prefix string, li
 	if err := cl.SetQuota(ctx, prefix, limit); err != nil {
 		return err
 	}
-	if err := a.warnOfQuotas(ctx, cl, absolute); err != nil {
+	if err := a.warnOfQuotas(ctx, cl, prefix); err != nil {
 		a.Notef("the quota is set, but was not compared with the usage: %v", err)
 	}
 	return a.Print(cmdutil.Answer{
@@ -71,14 +71,21 @@ func (a *app) setQuota(ctx context.Context, cl *client.Client, prefix string, li
 	})
 }
 
-// warnOfQuotas says if the prefix is already above its limit, and if the limits together do not protect the store.
+// warnOfQuotas says if the prefix is a queue's or topic's name or is already above its limit, and if the limits together
+// do not protect the store.
 func (a *app) warnOfQuotas(ctx context.Context, cl *client.Client, prefix string) error {
 	quotas, err := cl.Quotas(ctx)
 	if err != nil {
 		return err
 	}
 	for _, q := range quotas {
-		if q.Prefix == prefix && q.Used > q.Limit {
+		if q.Prefix != cl.Prefix()+prefix {
+			continue
+		}
+		if q.Used == 0 {
+			a.noteNameAsPrefix(ctx, cl, prefix)
+		}
+		if q.Used > q.Limit {
 			a.Notef("prefix %q already uses %d bytes, more than its limit of %d: writes that add to it are refused until data is deleted",
 				q.Prefix, q.Used, q.Limit)
 		}
