@@ -134,7 +134,8 @@ func Retry(err error, after time.Duration) error { return attempt.Retry(err, aft
 //
 // As after a failure, the partition's other keys continue until 256 of its messages are unfinished, or 4,352 have been
 // read from the oldest of those on. Then all keys wait, which is logged and counted by [Lag.Blocked]. With Batches they
-// wait at once. For a long delay, enqueue a job in [Msg.Tx] instead.
+// wait at once. Each message that has passed adds about 12 bytes to every commit of the partition. For a long delay,
+// enqueue a job in [Msg.Tx] instead.
 func Snooze(d time.Duration) error { return attempt.Snooze(d) }
 
 // Dead is the earlier name of Discard.
