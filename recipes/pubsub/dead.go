@@ -145,6 +145,9 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 //
 // If the last [Group.Seek] has moved the group before the message since it failed, that replay delivers it. The group
 // then skips the redriven copy, and logs that.
+//
+// On a full store or prefix, Redrive uses the reserve. Once that is used up, and on a full etcd, the error is
+// [client.ErrNoSpace].
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("redrive message "+l.Msg.Offset.String()+" of ", func() error {
 		return group.Redrive(ctx, g.topic.handle.Client, g.name, client.KV{Key: l.key, CreateRevision: l.created}, g.topic.republish)

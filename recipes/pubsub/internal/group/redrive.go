@@ -17,7 +17,7 @@ var errGone = errors.New("dead letter is gone")
 // Redrive deletes a group's dead letter, which is identified by its key and create revision, and passes its message to
 // publish in the same transaction. It does nothing if the letter is gone.
 func Redrive(ctx context.Context, c *client.Client, group string, letter client.KV, publish func(*client.Tx, *store.Message) error) error {
-	err := c.Update(ctx, func(tx *client.Tx) error {
+	err := c.Update(client.WithReserve(ctx), func(tx *client.Tx) error {
 		kv, err := tx.Get(letter.Key)
 		if errors.Is(err, client.ErrNotFound) || err == nil && kv.CreateRevision != letter.CreateRevision {
 			return errGone
