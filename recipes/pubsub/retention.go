@@ -108,8 +108,8 @@ func (t *topic) Trim(ctx context.Context) (Trimmed, error) {
 // take effect with the next pass, or with [Topic.Trim]. [Open] does not raise a limit
 // that was changed in this way, until it is set back to what Open has recorded. It is a request.
 //
-// It succeeds on a full Latchkey store. A full etcd cannot store the limits: then
-// the topic is trimmed to them once, and the error is client.ErrNoSpace.
+// On a full store or prefix it uses the reserve. Once that is used up, and on a full etcd, it first trims the topic to
+// the limits. If there is still no room to store them, the error is client.ErrNoSpace.
 func (t *topic) SetRetention(ctx context.Context, r Retention) error {
 	in, err := t.handle.Refresh(ctx)
 	if err != nil {
@@ -117,17 +117,28 @@ func (t *topic) SetRetention(ctx context.Context, r Retention) error {
 	}
 	earlier := in.Retention().Age
 	err = in.SetRetention(ctx, store.Retention(r))
+	if errors.Is(err, client.ErrNoSpace) {
+		err = t.trimAndSet(ctx, in, r, err)
+	}
 	if err == nil {
 		extendGuard(ctx, in, earlier)
 	}
-	if errors.Is(err, client.ErrNoSpace) {
-		if _, failed := t.trimmer.Trim(ctx, in, (*store.Retention)(&r)); failed != nil {
-			err = errors.Join(err, failed)
-		} else {
-			err = fmt.Errorf("%w; the topic was trimmed to %s, call SetRetention again when the alarm is cleared", err, r)
-		}
-	}
 	return t.wrap("set retention of", err)
+}
+
+// trimAndSet trims the topic to limits that were refused for lack of space, and stores them in the space that this frees.
+func (t *topic) trimAndSet(ctx context.Context, in *store.Topic, r Retention, refusal error) error {
+	if _, err := t.trimmer.Trim(ctx, in, (*store.Retention)(&r)); err != nil {
+		return errors.Join(refusal, err)
+	}
+	err := in.SetRetention(ctx, store.Retention(r))
+	if err == nil {
+		return nil
+	}
+	if errors.Is(refusal, client.ErrUncertain) { // etcd may have applied the first write
+		err = refusal
+	}
+	return fmt.Errorf("%w; the topic was trimmed to %s, set the limits again when there is room", err, r)
 }
 
 // extendGuard extends the age guard if the maximum age was just raised from an earlier one.

@@ -62,7 +62,8 @@ func newTopicTrim(a *app) *cobra.Command {
 		Short: "apply a topic's retention now, or change it",
 		Long: `Delete the messages that exceed the topic's retention, also on a full store, and print the number of deleted keys.
 
-Flags replace the whole retention first. A limit that they change stays when programs open the topic with other limits.`,
+Flags replace the whole retention first. A limit that they change stays when programs open the topic with other limits.
+Keys that must be deleted before there is room to store the limits are not counted.`,
 		Example: "  latchkey topic trim orders\n  latchkey topic trim orders --max-age=1h --max-bytes=100MiB",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
