@@ -38,7 +38,8 @@ func (d *DeadLetters) Newest(ctx context.Context, after string) iter.Seq2[Info, 
 // again. It is a request.
 //
 // A letter whose unique key another job holds stays dead, and after the others the error is [ErrDuplicate]. Redrive
-// stops with [ErrFull] at the limit of WithMaxLength.
+// stops with [ErrFull] at the limit of WithMaxLength. On a full store or prefix it uses the reserve. Once that is used up,
+// and on a full etcd, it stops with [client.ErrNoSpace].
 func (d *DeadLetters) Redrive(ctx context.Context, ids ...ID) (n int, err error) {
 	var duplicate error
 	err = d.core.admin.EachDead(ctx, convertIDs[string](ids), func(q *store.Queue, letter client.KV) error {

@@ -32,6 +32,7 @@ func (q *core) Resume(ctx context.Context) error {
 //
 // Cancel works on a full store. A full etcd cannot notify a worker that has already claimed the job, so the handler
 // runs to its end, but its Tx does not commit. It also refuses to cancel a packed job; Purge deletes those.
+// The same can happen on Latchkey once the reserve is used up.
 func (q *core) Cancel(ctx context.Context, id ID) error {
 	return wrapJob("cancel", id, q.admin.Cancel(ctx, string(id)))
 }

@@ -33,7 +33,8 @@ func (t *DeadTrimmer) watchSize(ctx context.Context) {
 		}
 		size := res.Count * int64(sampled/len(res.KVs))
 		if quota := t.quota(ctx); size > quota/10 {
-			t.Log.Warn("dead letters take over a tenth of the quota; redrive or purge them, or set WithDeadMaxAge or WithDeadMaxCount",
+			t.Log.Warn("dead letters take over a tenth of the quota; redrive or purge them, or set WithDeadMaxAge or WithDeadMaxCount; "+
+				"if the reserve is used up, raise the quota before a redrive",
 				"letters", res.Count, "estimated_bytes", size, "quota", quota)
 		}
 	}
