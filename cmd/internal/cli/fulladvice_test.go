@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // fullQuota is a state in which an operator follows advice.
@@ -80,6 +81,8 @@ func (f fullQuota) followAdvice(t *testing.T) {
 		return res.Count
 	}
 	ids := failJobsAndMessages(t, c)
+	f.fill(t, c)
+	limitDeadLetters(t, fixture.NewClient(t, cluster.Endpoints(), client.Config{}).Namespace("a/"))
 	for _, row := range fullQuotaAdvice {
 		f.fill(t, c)
 		before := count(row.frees)
@@ -92,6 +95,20 @@ func (f fullQuota) followAdvice(t *testing.T) {
 		require.Equal(t, cmdutil.ExitOK, code, "%s: %s", row.line, errOut)
 		require.Less(t, count(row.frees), before, row.line)
 	}
+}
+
+// limitDeadLetters runs a member with a limit for dead letters, which has no flag. Its client has no session yet.
+func limitDeadLetters(t *testing.T, c *client.Client) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	orders, err := pubsub.Open[int](ctx, c, "orders", pubsub.MaxAge(24*time.Hour))
+	require.NoError(t, err)
+	g := orders.Group("shipping")
+	err = g.Run(ctx, func(context.Context, *pubsub.Msg[int]) error { return nil }, pubsub.WithDeadMaxCount(5))
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	left, err := g.DeadCount(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 5, left)
 }
 
 // fill writes until no further key fits, and then grows one key until no further byte fits.

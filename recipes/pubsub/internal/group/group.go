@@ -72,6 +72,12 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 		Size: conf.Concurrency, ErrTimeout: store.ErrTimeout, Log: r.log,
 		Hooks: h.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
 	})
+	// The trimmer outlasts the attempts to join, which fail in a full store until it has made room.
+	defer (&attempt.DeadTrimmer{
+		Client: h.Client, Prefix: h.Keys.Group(conf.Name).DeadLetters,
+		MaxAge: conf.DeadMaxAge, MaxCount: int64(conf.DeadMaxCount),
+		Buried: buriedAt, Log: r.log, Drop: hooks.Drop{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
+	}).Start(ctx)()
 	bookmark := store.NewBookmark(conf.From)
 	var joined *store.Topic
 	return h.Loop(ctx, "join group "+conf.Name, func(t *store.Topic) error {
@@ -90,10 +96,6 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 		joined = t
 		keys := t.Keys.Group(conf.Name)
 		defer conf.KeepTrimmed(ctx, t)()
-		defer (&attempt.DeadTrimmer{
-			Client: t.Client, Prefix: keys.DeadLetters, MaxAge: conf.DeadMaxAge, MaxCount: int64(conf.DeadMaxCount),
-			Buried: buriedAt, Log: r.log, Drop: hooks.Drop{Recipe: hooks.Topic, Name: t.Name, Group: conf.Name},
-		}).Start(ctx)()
 		return presence.InSession(ctx, t.Client, conf.Session, func(ctx context.Context, s *client.Session) error {
 			return (&member{runner: r, topic: t, keys: keys, session: s, id: uuid.NewString()}).run(ctx)
 		})
