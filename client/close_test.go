@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 func (f *fakeCluster) hasLease(id LeaseID) bool {
@@ -126,7 +128,7 @@ func TestCloseWarnsWhenItEndsOtherHolds(t *testing.T) {
 		"view, own key":           {"a/lock", false, closeView, false},
 		"client":                  {"b/lock", false, func(_ context.Context, c *Client, _ *Session) error { return c.Close() }, false},
 		"default session":         {"b/lock", false, closeSession, true},
-		"default session, marker": {markerPrefix + "1/1", false, closeSession, false},
+		"default session, marker": {layout.MarkerRoot + "1/1", false, closeSession, false},
 		"separate session":        {"b/lock", true, closeSession, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -5,32 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-)
 
-// markerPrefix is where the keys of ExactlyOnce stand in the client's namespace.
-const markerPrefix = "latchkey.tx/"
+	"github.com/latchkey-go/latchkey/internal/layout"
+)
 
 // idleMarkersMax is how many idle markers of other namespaces are kept when one more is made.
 const idleMarkersMax = 16
 
 // IsMarker reports whether key is one of the client's idempotency markers, "latchkey.tx/<lease>/<n>" in any namespace
 // (see [ExactlyOnce]). [Typed] and the recipes skip them; a program that lists a raw range may want to.
-func IsMarker(key string) bool {
-	at := strings.LastIndex(key, markerPrefix)
-	if at < 0 {
-		return false
-	}
-	lease, n, _ := strings.Cut(key[at+len(markerPrefix):], "/")
-	_, leaseErr := strconv.ParseUint(lease, 16, 64)
-	_, nErr := strconv.ParseUint(n, 10, 64)
-	return leaseErr == nil && nErr == nil
-}
+func IsMarker(key string) bool { return layout.IsMarker(key) }
 
 // The values of a marker: who wrote it last.
 const (
@@ -109,7 +97,7 @@ func (ms *markers) take(ctx context.Context, c *Client) (*marker, error) {
 	if found == nil {
 		ms.evictLocked(c.core)
 		ms.made++
-		key := fmt.Sprintf("%s%s%s/%d", c.ns, markerPrefix, s.ID(), ms.made)
+		key := fmt.Sprintf("%s%s%s/%d", c.ns, layout.MarkerRoot, s.ID(), ms.made)
 		found = &marker{session: s, ns: c.ns, key: key}
 	}
 	return found, nil

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // add1 adds one to a decimal number.
@@ -120,7 +121,7 @@ func TestExactlyOnce(t *testing.T) {
 				// The marker goes on being of use.
 				require.NoError(t, cl.Update(ctx, add1, ExactlyOnce()))
 				require.Equal(t, "2", fake.value("n"))
-				require.Len(t, fake.store.at(1<<40, []byte(markerPrefix), []byte(keyrange.PrefixEnd(markerPrefix))), 1)
+				require.Len(t, fake.store.at(1<<40, []byte(layout.MarkerRoot), []byte(keyrange.PrefixEnd(layout.MarkerRoot))), 1)
 			})
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
@@ -98,6 +99,17 @@ type namespaceRow struct {
 	Dir     string // the link to its directory
 	Current bool
 	Size    sampler.Size
+}
+
+// Holds returns "queues" or "topics" if the root keeps those under the row's prefix.
+func (n namespaceRow) Holds() string {
+	switch n.Prefix {
+	case layout.QueueRoot:
+		return "queues"
+	case layout.TopicRoot, layout.TopicRegistry:
+		return "topics"
+	}
+	return ""
 }
 
 // Percent writes the row's share of a quota.

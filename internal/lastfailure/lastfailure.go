@@ -9,10 +9,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
-
-// Suffix follows the name of the election or service in the key.
-const Suffix = ".unhealthy/last"
 
 const (
 	// ttl is how long the key outlives the process. It exceeds the longest pause between two scans.
@@ -47,7 +45,7 @@ func Store(ctx context.Context, c *client.Client, kind Kind, name string, cause 
 	if reachable := c.Trouble() == nil; !reachable {
 		return nil // the outage is reported, and must not delay the exit
 	}
-	return replace(client.WithReserve(ctx), c, name+Suffix, Value(kind, cause))
+	return replace(client.WithReserve(ctx), c, name+layout.LastFailureSuffix, Value(kind, cause))
 }
 
 // Record calls Store and logs its error.

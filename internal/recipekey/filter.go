@@ -2,8 +2,9 @@ package recipekey
 
 import (
 	"bytes"
-	"strconv"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // KV is a stored key, named without the prefix of its [Filter].
@@ -49,9 +50,9 @@ func (f *Filter[T]) Forget(key string) {
 // Hides reports whether kv is a recipe's key. It may call the codec.
 func (f *Filter[T]) Hides(kv KV) bool {
 	if kv.Lease == 0 {
-		return strings.HasSuffix(kv.Key, limitSuffix) && limitValue.Match(kv.Value) && !f.mayWrite(kv.Value)
+		return strings.HasSuffix(kv.Key, layout.LimitSuffix) && limitValue.Match(kv.Value) && !f.mayWrite(kv.Value)
 	}
-	if parent, last := split(f.Prefix + kv.Key); parent != "" && leaseDigits(last) == strconv.FormatInt(kv.Lease, 16) {
+	if parent, last := layout.Split(f.Prefix + kv.Key); parent != "" && layout.LeaseDigits(last) == layout.ID(kv.Lease) {
 		return f.isLock(kv.Value) || IsRecord(f.Prefix, kv) || f.records[RecordOf(f.Prefix, kv)]
 	}
 	for _, kind := range leased {
@@ -106,15 +107,16 @@ func RecordOf(prefix string, kv KV) string {
 	if kv.Lease == 0 {
 		return ""
 	}
-	parent, last := split(prefix + kv.Key)
-	if parent == "" || last != strconv.FormatInt(kv.Lease, 16) {
+	parent, last := layout.Split(prefix + kv.Key)
+	if parent == "" || last != layout.ID(kv.Lease) {
 		return ""
 	}
-	return parent + recordSuffix + "/" + last
+	return parent + layout.RecordsDir + last
 }
 
 // IsRecord reports whether kv is a candidate's record.
 func IsRecord(prefix string, kv KV) bool {
-	parent, last := split(prefix + kv.Key)
-	return strings.HasSuffix(parent, recordSuffix) && last == strconv.FormatInt(kv.Lease, 16) && record.matches(kv.Value)
+	key := prefix + kv.Key
+	_, last := layout.Split(key)
+	return layout.InDir(key, layout.RecordsDir) && last == layout.ID(kv.Lease) && record.matches(kv.Value)
 }

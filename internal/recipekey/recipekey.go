@@ -18,18 +18,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-)
 
-// leaseDigitsMin is the length from which a name is taken for a lease id without the key's lease at hand. Sessions have
-// random ids of 63 bits.
-const leaseDigitsMin = 8
-
-// The suffixes of a recipe's name in its other keys.
-const (
-	limitSuffix   = ".limit"
-	recordSuffix  = ".prio"
-	requestSuffix = ".req"
-	markerSuffix  = ".unhealthy"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // format lists the fields of a JSON object.
@@ -46,12 +36,12 @@ var (
 		suffix string
 		format format
 	}{
-		{".delay", format{[]string{"token", "lease"}, []string{"owner", "digest", "process"}}},
-		{".once", format{[]string{"owner", "at", "period"}, []string{"early", "term"}}},
-		{".next", format{[]string{"to", "term"}, []string{"preemptible", "former"}}},
+		{layout.DelaySuffix, format{[]string{"token", "lease"}, []string{"owner", "digest", "process"}}},
+		{layout.OnceSuffix, format{[]string{"owner", "at", "period"}, []string{"early", "term"}}},
+		{layout.NextSuffix, format{[]string{"to", "term"}, []string{"preemptible", "former"}}},
 	}
 
-	requestName = regexp.MustCompile(`\.req/[0-9]+(/[0-9a-f-]{36})?$`)
+	requestName = regexp.MustCompile(regexp.QuoteMeta(layout.RequestsDir) + `[0-9]+(/[0-9a-f-]{36})?$`)
 	limitValue  = regexp.MustCompile(`^\{"limit":[0-9]+(,"set":true)?\}$`) // semaphores compare the bytes
 	processID   = regexp.MustCompile(`^"[0-9a-f-]{36}"$`)
 )
@@ -88,26 +78,11 @@ func isContender(value []byte) bool {
 	return ok && (fields["id"] == nil || processID.Match(fields["id"]))
 }
 
-// split returns the parts of a key before and after its last slash.
-func split(key string) (parent, last string) {
-	at := strings.LastIndexByte(key, '/')
-	return key[:max(at, 0)], key[at+1:]
-}
-
-// leaseDigits returns a contender's last segment, "<lease>" or "<lease>.<n>", without the number.
-func leaseDigits(last string) string {
-	digits, n, numbered := strings.Cut(last, ".")
-	if numbered && (n == "" || strings.Trim(n, "0123456789") != "") {
-		return ""
-	}
-	return digits
-}
-
 // ByName reports whether the key, given as a prefix and the rest, has a name that a recipe's key could have. If that is the
 // name of a lease, it returns the lease: the key is a recipe's only while it is attached to it.
 func ByName(prefix, key string) (lease int64, possible bool) {
-	_, last := split(key)
-	if strings.HasSuffix(last, limitSuffix) || isRequest(prefix, key) || isMarker(prefix, key) {
+	_, last := layout.Split(key)
+	if strings.HasSuffix(last, layout.LimitSuffix) || isRequest(prefix, key) || isMarker(prefix, key) {
 		return 0, true
 	}
 	for _, kind := range leased {
@@ -115,8 +90,8 @@ func ByName(prefix, key string) (lease int64, possible bool) {
 			return 0, true
 		}
 	}
-	digits := leaseDigits(last)
-	if len(digits) < leaseDigitsMin || strings.Trim(digits, "0123456789abcdef") != "" {
+	digits := layout.LeaseDigits(last)
+	if len(digits) < layout.LeaseDigitsMin || strings.Trim(digits, "0123456789abcdef") != "" {
 		return 0, false
 	}
 	lease, err := strconv.ParseInt(digits, 16, 64)
@@ -128,13 +103,15 @@ func ByName(prefix, key string) (lease int64, possible bool) {
 
 // isMarker reports whether a key has the name of an unhealthy candidate's or instance's, "<name>.unhealthy/<id>".
 func isMarker(prefix, key string) bool {
-	if !strings.Contains(key, markerSuffix) && !strings.Contains(prefix, markerSuffix) {
-		return false
-	}
-	parent, _ := split(prefix + key)
-	return strings.HasSuffix(parent, markerSuffix)
+	return mentions(prefix, key, layout.UnhealthyDir) && layout.InDir(prefix+key, layout.UnhealthyDir)
 }
 
 func isRequest(prefix, key string) bool {
-	return (strings.Contains(key, requestSuffix) || strings.Contains(prefix, requestSuffix)) && requestName.MatchString(prefix+key)
+	return mentions(prefix, key, layout.RequestsDir) && requestName.MatchString(prefix+key)
+}
+
+// mentions reports whether the prefix or the key has the name of a directory. It saves joining them for most keys.
+func mentions(prefix, key, dir string) bool {
+	dir = strings.TrimSuffix(dir, "/")
+	return strings.Contains(key, dir) || strings.Contains(prefix, dir)
 }

@@ -2,12 +2,12 @@ package sampler
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
-	"regexp"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // Kind is the recipe that uses a name.
@@ -51,46 +51,21 @@ type entry struct {
 	waits             bool   // for permits; of an instance: it is draining
 }
 
-// form is the form of the settings of a queue or topic: their key is
-// <namespace><before><name><after>, and their value begins with start.
+// form is the form of the settings of a queue or topic.
 type form struct {
-	kind                 Kind
-	before, after, start string
-	badName              *regexp.Regexp
+	kind Kind
+	layout.Settings
 }
 
 var (
-	queueForm = form{queueSettings, "q/", "/m/config", `{"version":`, regexp.MustCompile(`^$|//|/$|/[ijkmpruwx](/|$)`)}
-	topicForm = form{topicSettings, "topics/", "", `{"partitions":`, regexp.MustCompile(`^$|^/|//|/$|[:*]`)}
+	queueForm = form{queueSettings, layout.QueueSettings}
+	topicForm = form{topicSettings, layout.TopicSettings}
 )
-
-// split returns the namespaces and names that a key may stand for, since a namespace can be
-// any prefix. The shortest namespace that is empty or ends in a slash comes first. For a
-// queue, all answers lead to the same keys; for a topic they do not, see [locateTopic].
-func (f form) split(key string) []address {
-	var likely, others []address
-	key, found := strings.CutSuffix(key, f.after)
-	for at := 0; found; at++ {
-		i := strings.Index(key[at:], f.before)
-		if i < 0 {
-			break
-		}
-		at += i
-		switch name := key[at+len(f.before):]; {
-		case f.badName.MatchString(name):
-		case at == 0 || key[at-1] == '/':
-			likely = append(likely, address{key[:at], name})
-		default:
-			others = append(others, address{key[:at], name})
-		}
-	}
-	return append(likely, others...)
-}
 
 // settingsForms returns the forms that a key has. If it has both, as "faq/topics/m/config" does, its value decides.
 func settingsForms(key string) (forms []form) {
 	for _, f := range []form{queueForm, topicForm} {
-		if len(f.split(key)) > 0 {
+		if len(f.Addresses(key)) > 0 {
 			forms = append(forms, f)
 		}
 	}
@@ -99,10 +74,10 @@ func settingsForms(key string) (forms []form) {
 
 // barrierOf returns the name and the kind of the barrier or latch that a key may belong to.
 func barrierOf(key string) (string, Kind) {
-	if name, ok := strings.CutSuffix(key, ".gen"); ok {
+	if name, ok := strings.CutSuffix(key, layout.BarrierSuffix); ok {
 		return name, Barrier
 	}
-	if name, ok := strings.CutSuffix(key, ".count"); ok {
+	if name, ok := strings.CutSuffix(key, layout.LatchCountSuffix); ok {
 		return name, Latch
 	}
 	return "", ""
@@ -129,9 +104,9 @@ const draining = "draining"
 func classify(kv client.KV) *entry {
 	if kv.Lease == 0 {
 		for _, f := range settingsForms(kv.Key) {
-			if bytes.HasPrefix(kv.Value, []byte(f.start)) {
-				at := f.split(kv.Key)[0]
-				return &entry{kind: f.kind, namespace: at.namespace, name: at.name}
+			if bytes.HasPrefix(kv.Value, []byte(f.ValueStart)) {
+				at := f.Addresses(kv.Key)[0]
+				return &entry{kind: f.kind, namespace: at.Namespace, name: at.Name}
 			}
 		}
 		if name, kind := barrierOf(kv.Key); kind != "" {
@@ -139,55 +114,68 @@ func classify(kv client.KV) *entry {
 		}
 		return nil
 	}
-	slash := strings.LastIndexByte(kv.Key, '/')
-	if slash <= 0 {
+	return classifyLeased(kv)
+}
+
+// classifyLeased is classify for a key with a lease.
+func classifyLeased(kv client.KV) *entry {
+	parent, last := layout.Split(kv.Key)
+	if parent == "" || layout.IsCall(kv.Key, kv.Value) {
 		return nil
 	}
 	var r record
 	_ = json.Unmarshal(kv.Value, &r) // other values leave it empty, which tells them apart
-	e := &entry{name: kv.Key[:slash], lease: kv.Lease, created: kv.CreateRevision, label: r.Owner}
-	last, lease := kv.Key[slash+1:], kv.Lease.String()
-	switch {
-	case r.Unhealthy != "" && strings.HasSuffix(e.name, ".unhealthy"):
+	e := &entry{name: parent, lease: kv.Lease, created: kv.CreateRevision, label: r.Owner}
+	if name, ok := layout.CutDir(kv.Key, layout.UnhealthyDir); ok && r.Unhealthy != "" {
 		e.kind = unhealthyMarker
-		if strings.HasSuffix(kv.Key, lastfailure.Suffix) {
+		if strings.HasSuffix(kv.Key, layout.LastFailureSuffix) {
 			e.kind = lastFailure
 		}
-		e.name = strings.TrimSuffix(e.name, ".unhealthy")
+		e.name = name
 		e.marks = r.Unhealthy
 		e.label = r.Error[:min(len(r.Error), labelMax)]
-	case last == lease && strings.HasSuffix(e.name, ".prio"):
-		e.kind, e.name, e.label = candidateRecord, strings.TrimSuffix(e.name, ".prio"), r.ID
-	case last == lease && (len(kv.Value) == 0 || r.Owner != ""):
-		e.kind = Mutex
-	case last == lease:
-		e.kind, e.label = Election, string(kv.Value[:min(len(kv.Value), labelMax)])
-	case strings.HasPrefix(last, lease+"."):
-		return classifyShared(e, r)
+		return e
+	}
+	if name, ok := layout.ElectionOfRecord(kv.Key, kv.Value, int64(kv.Lease)); ok {
+		e.kind = candidateRecord
+		e.name = name
+		e.label = r.ID
+		return e
+	}
+	if c, ok := layout.ContenderOf(kv.Key, kv.Value, int64(kv.Lease)); ok {
+		return classifyContender(e, c, r, kv.Value)
+	}
+	switch {
 	case r.Addr != "":
-		e.kind, e.waits = Service, r.State == draining
-	case r.By != "" && !strings.HasSuffix(e.name, ".req"):
-		e.kind, e.label = Members, last
+		e.kind = Service
+		e.waits = r.State == draining
+	case r.By != "" && !layout.InDir(kv.Key, layout.RequestsDir):
+		e.kind = Members
+		e.label = last
 	default:
 		return nil
 	}
 	return e
 }
 
-// classifyShared completes the entry of a key "<name>/<lease>.<n>".
-func classifyShared(e *entry, r record) *entry {
-	if r.Permits > 0 {
-		e.kind, e.waits = Semaphore, r.Waits
-		return e
-	}
-	for _, mode := range []string{"read", "write"} {
-		if name, ok := strings.CutSuffix(e.name, "/"+mode); ok {
-			e.kind, e.name, e.mode = RWLock, name, r.Mode
-			if e.mode == "" {
-				e.mode = mode
-			}
-			return e
+// classifyContender completes the entry of a holder, a waiter or a candidate. r is its decoded value.
+func classifyContender(e *entry, c layout.Contender, r record, value []byte) *entry {
+	e.name = c.Name
+	switch {
+	case c.Recipe == layout.RWLock:
+		e.kind = RWLock
+		e.mode = cmp.Or(r.Mode, c.Segment)
+	case c.Recipe == layout.Semaphore:
+		if r.Permits <= 0 {
+			return nil
 		}
+		e.kind = Semaphore
+		e.waits = r.Waits
+	case len(value) == 0 || r.Owner != "":
+		e.kind = Mutex
+	default:
+		e.kind = Election
+		e.label = string(value[:min(len(value), labelMax)])
 	}
-	return nil
+	return e
 }

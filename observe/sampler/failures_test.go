@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -37,7 +38,7 @@ func TestLeaderThatFailsBetweenTwoScansIsReported(t *testing.T) {
 		require.NoError(t, successor.client.Close())
 		r.member.Elapse(10 * time.Minute)
 		require.Equal(t, []string{"election panics lost"}, r.vacancies(), "a shutdown does not bring a failure back")
-		stored, err := r.client.Get(r.ctx, "panics"+lastfailure.Suffix)
+		stored, err := r.client.Get(r.ctx, "panics"+layout.LastFailureSuffix)
 		require.NoError(t, err)
 		require.Empty(t, stored.KVs)
 	})

@@ -56,7 +56,7 @@ func (b backlogs[T]) own(ctx context.Context, s *Sampler) ([]T, error) {
 // does not wait for the scan, unless the user may read only some of them.
 func (b backlogs[T]) names(ctx context.Context, s *Sampler, scanned func() *catalog) ([]string, error) {
 	if s == s.root {
-		names, err := s.lists.Get(ctx, b.form.before, s.conf.Interval, func() ([]string, error) {
+		names, err := s.lists.Get(ctx, string(b.form.kind), s.conf.Interval, func() ([]string, error) {
 			ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
 			defer cancel()
 			return b.list(ctx, s.client)
@@ -78,7 +78,8 @@ func (c *catalog) below(prefix string, f form) map[string][]string {
 			continue
 		}
 		// A queue can be opened under any namespace and name that add up to its keys.
-		if name, ok := strings.CutPrefix(e.namespace+f.before+e.name, prefix+f.before); ok && f.kind == queueSettings && !f.badName.MatchString(name) {
+		key, within := strings.CutPrefix(e.namespace+f.Key(e.name), prefix)
+		if name, ok := f.Name(key); ok && within && f.kind == queueSettings {
 			out[""] = append(out[""], name)
 		} else if namespace, ok := strings.CutPrefix(e.namespace, prefix); ok {
 			out[namespace] = append(out[namespace], e.name)

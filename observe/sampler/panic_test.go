@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
@@ -55,7 +55,7 @@ func TestRunRecordsAPanicOnce(t *testing.T) {
 			},
 		} {
 			require.PanicsWithValue(t, errDown, func() { _ = election.New[int](r.client, name).Run(r.ctx, 0, fn) })
-			stored, err := r.client.Get(r.ctx, name+lastfailure.Suffix)
+			stored, err := r.client.Get(r.ctx, name+layout.LastFailureSuffix)
 			require.NoError(t, err)
 			require.Len(t, stored.KVs, 1, name)
 			require.EqualValues(t, 1, stored.KVs[0].Version, name)

@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/readable"
 )
 
@@ -15,13 +14,13 @@ import (
 const recordBatch = 32
 
 // registrationStarts are how the values of service instances, group members and health markers begin.
-var registrationStarts = []string{`{"Op"`, `{"Addr"`, `{"meta"`, `{"by"`, `{"unhealthy"`}
+var registrationStarts = []string{layout.InstanceStart, `{"Addr"`, `{"meta"`, `{"by"`, `{"unhealthy"`}
 
 // readRecords returns those of some sorted keys that may belong to a recipe, with their
 // values. The cluster checks each key's lease or the start of its value before it sends
 // the value, so other data stays there.
 func readRecords(ctx context.Context, c *client.Client, kvs []client.KV) ([]client.KV, error) {
-	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool { return backlogOf(kv.Key) != "" })
+	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool { return layout.BacklogOf(kv.Key) != "" })
 	hidden, err := leasesHidden(ctx, c, kvs)
 	if err != nil {
 		return nil, err
@@ -54,18 +53,18 @@ func readRecords(ctx context.Context, c *client.Client, kvs []client.KV) ([]clie
 // locateTopic corrects the namespace and name of e if the key of its settings is ambiguous.
 // The floor of the log tells which is meant, because it is created with the settings.
 func locateTopic(ctx context.Context, c *client.Client, key string, e *entry) error {
-	candidates := topicForm.split(key)
+	candidates := topicForm.Addresses(key)
 	if len(candidates) == 1 {
 		return nil
 	}
 	for _, at := range candidates {
-		floor, err := c.Get(ctx, at.namespace+"topic/"+at.name+":log/floor", client.CountOnly())
+		floor, err := c.Get(ctx, at.Namespace+layout.TopicPrefix(at.Name)+layout.TopicFloor, client.CountOnly())
 		switch {
 		case errors.Is(err, client.ErrPermissionDenied):
 		case err != nil:
 			return err
 		case floor.Count > 0:
-			e.namespace, e.name = at.namespace, at.name
+			e.namespace, e.name = at.Namespace, at.Name
 			return nil
 		}
 	}
@@ -92,18 +91,16 @@ func guardedRead(key string, leased bool) (read []client.Op) {
 		return []client.Compare{client.Value(key).Greater([]byte(start)), client.Value(key).Less([]byte(readable.Prefix(start).End))}
 	}
 	for _, form := range settingsForms(key) {
-		or(startsWith(form.start)...)
+		or(startsWith(form.ValueStart)...)
 	}
-	slash := strings.LastIndexByte(key, '/')
-	if !leased || slash <= 0 {
+	if parent, _ := layout.Split(key); !leased || parent == "" {
 		return read
 	}
 	for _, start := range registrationStarts {
 		or(append(startsWith(start), client.Lease(key).NotEqual(0))...)
 	}
-	hex, _, _ := strings.Cut(key[slash+1:], ".")
-	if lease, err := strconv.ParseInt(hex, 16, 64); err == nil && lease != 0 {
-		or(client.Lease(key).Equal(client.LeaseID(lease)))
+	if named, ok := layout.ParseContender(key); ok {
+		or(client.Lease(key).Equal(client.LeaseID(named.Lease)))
 	}
 	return read
 }

@@ -3,11 +3,11 @@ package sampler
 import (
 	"context"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/readable"
 )
 
@@ -22,22 +22,6 @@ const (
 	// Those of queues and topics are added up to twice that.
 	indexMax = 200_000
 )
-
-// backlogKey matches the keys that a queue or topic has for each job or message, in any
-// namespace. Its group is their common prefix.
-var backlogKey = regexp.MustCompile(`(?s)^(?:(.*q/.+/[irx]/)[0-9a-f]{4}[/-](?:[0-9a-f]{2}|t)[/-][0-9a-f]{16}|(.*q/.+/u/)[0-9a-f]{32}$|` +
-	`(.*topic/[^:]+:(?:log|dedup|group/[^/]+/dead)/)[0-9a-f])`)
-
-// backlogOf returns the prefix that a job or message shares with the others, or "".
-func backlogOf(key string) string {
-	if !strings.Contains(key, "q/") && !strings.Contains(key, "topic/") {
-		return "" // much faster than the expression
-	}
-	if m := backlogKey.FindStringSubmatch(key); m != nil {
-		return m[1] + m[2] + m[3]
-	}
-	return ""
-}
 
 // segment is a range of keys as it was at one revision.
 type segment struct {
@@ -182,7 +166,7 @@ func (x *scanner) list(ctx context.Context, old segment) (parts []segment, _ err
 func findBacklog(kvs []client.KV) (int, string) {
 	// Every run of backlogMin keys has one of these.
 	for i := 0; i < len(kvs); i += backlogMin {
-		prefix := backlogOf(kvs[i].Key)
+		prefix := layout.BacklogOf(kvs[i].Key)
 		if prefix == "" {
 			continue
 		}

@@ -228,8 +228,8 @@ func TestSettingsKeys(t *testing.T) {
 	} {
 		got := ""
 		if forms := settingsForms(key); len(forms) > 0 {
-			at := forms[0].split(key)[0]
-			got = at.namespace + "|" + at.name
+			at := forms[0].Addresses(key)[0]
+			got = at.Namespace + "|" + at.Name
 		}
 		require.Equal(t, want, got, key)
 	}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // successorWatchesMax limits the elections that are watched for a successor.
@@ -58,7 +59,7 @@ func (s *successors) watch(f failure) *successorWatch {
 // awaitCandidate follows the candidates' records, which have no proposals, and skips compacted history. A deletion counts
 // too: that candidate was already waiting when the leader failed.
 func (s *successors) awaitCandidate(ctx context.Context, name string, from client.Revision) bool {
-	for _, err := range s.client.Watch(ctx, name+".prio/", client.Prefix(), client.FromRevision(from)) {
+	for _, err := range s.client.Watch(ctx, name+layout.RecordsDir, client.Prefix(), client.FromRevision(from)) {
 		var compacted *client.CompactedError
 		if !errors.As(err, &compacted) {
 			return err == nil

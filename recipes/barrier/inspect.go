@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
@@ -49,13 +50,13 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 		return Info{}, err
 	}
 	k := keysOf(name)
-	counted := name + "/d/"
+	counted := name + layout.LatchDoneDir
 	list := func(prefix string) client.Op {
 		return client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax))
 	}
 	res, err := c.Txn().If(client.Exists(k.record)).
 		Then(client.OpGet(k.record), list(k.members), list(k.arrivals), client.OpGet(k.counters, client.Prefix())).
-		Else(client.OpGet(name+".count"), client.OpGet(counted, client.Prefix(), client.Limit(inspectMax))).
+		Else(client.OpGet(name+layout.LatchCountSuffix), client.OpGet(counted, client.Prefix(), client.Limit(inspectMax))).
 		Commit(ctx)
 	var info Info
 	switch {

@@ -1,5 +1,7 @@
 package barrier
 
+import "github.com/latchkey-go/latchkey/internal/layout"
+
 // keys are the names of a barrier's keys. A counter's value is its version: each write adds one.
 type keys struct {
 	record   string
@@ -16,10 +18,15 @@ type keys struct {
 }
 
 func keysOf(name string) keys {
-	all := name + "/g/"
-	counters := all + "c/"
+	counters := name + layout.BarrierCountersDir
 	return keys{
-		record: name + ".gen", all: all, members: all + "m/", arrivals: all + "a/", finished: all + "f/", counters: counters,
+		record:   name + layout.BarrierSuffix,
+		all:      name + layout.BarrierDir,
+		members:  name + layout.BarrierMembersDir,
+		arrivals: name + layout.BarrierArrivalsDir,
+		finished: name + layout.BarrierFinishedDir,
+		counters: counters,
+
 		joined: counters + "came", left: counters + "left", withdrawn: counters + "withdrawn", gaveUp: counters + "gaveup",
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -33,7 +34,8 @@ type Latch struct {
 func NewLatch(c *client.Client, name string) *Latch {
 	return &Latch{
 		client: c, name: name,
-		count: name + ".count", done: name + "/d/", downs: name + ".downs", open: name + ".open",
+		count: name + layout.LatchCountSuffix, done: name + layout.LatchDoneDir,
+		downs: name + layout.LatchDownsSuffix, open: name + layout.LatchOpenSuffix,
 		err: naming.CheckContended(ErrName, name),
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -40,7 +41,7 @@ type member struct {
 
 // newMember returns a member that has no key yet, and waits for the end of a phase.
 func (sw *sharedWatch) newMember(ctx context.Context, b *base, phase uint64) *member {
-	id := fmt.Sprintf("%s.%d", sw.session.ID(), lastID.Add(1))
+	id := layout.NumberedID(int64(sw.session.ID()), lastID.Add(1))
 	m := &member{
 		watch: sw.retain(), scope: b.scope(), id: id, key: sw.keys.members + id, arrivalKey: sw.keys.arrivals + id,
 		name: b.opts.name, act: b.opts.action, exit: exit{done: make(chan struct{})},

@@ -83,7 +83,7 @@ func warnIgnored(c *client.Client, name, message string) {
 }
 
 // lastID makes members' ids unique in the process; a session belongs to one.
-var lastID atomic.Int64
+var lastID atomic.Uint64
 
 // base is what the recipes with members have in common. Immutable.
 type base struct {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -382,7 +383,7 @@ func (sw *sharedWatch) tell(members []*member, e event) {
 // that were compacted, so it must find the deletion of every key that was created up to that revision. It therefore lists
 // the members after the response has arrived: one that joined during the request may be in the events that were missed.
 func (sw *sharedWatch) checkMembers() (client.Revision, error) {
-	ours := sw.keys.members + sw.session.ID().String() + "."
+	ours := sw.keys.members + layout.NumberedPrefix(int64(sw.session.ID()))
 	var res *client.GetResult
 	err := retry.Do(sw.ctx, func() (err error) {
 		res, err = sw.client.Get(sw.ctx, ours, client.Prefix(), client.KeysOnly())

@@ -5,18 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 const pageKeys = 512
-
-// bulk matches the start of a queue's or a topic's keys, in any namespace; see docs/internals/keys.md.
-var bulk = regexp.MustCompile(`^(.*?/)??(q/.+?/[ijkmpruwx]/|topic/[^:]+:log/)`)
 
 // Services returns the sorted names of the services that start with prefix and have an instance. It is a request for
 // each page.
@@ -43,8 +40,10 @@ func Services(ctx context.Context, c *client.Client, prefix string) ([]string, e
 		if !res.More {
 			return slices.Sorted(maps.Keys(names)), nil
 		}
-		if _, ok := serviceOf(res.KVs[len(res.KVs)-1]); !ok && bulk.MatchString(from) {
-			from = keyrange.PrefixEnd(bulk.FindString(from))
+		last := res.KVs[len(res.KVs)-1]
+		backlog := layout.BacklogOf(last.Key)
+		if _, ok := serviceOf(last); !ok && backlog != "" {
+			from = keyrange.PrefixEnd(backlog)
 		}
 		if limit = min(8*limit, pageKeys); !strings.HasPrefix(from, prefix) {
 			return slices.Sorted(maps.Keys(names)), nil
@@ -54,11 +53,10 @@ func Services(ctx context.Context, c *client.Client, prefix string) ([]string, e
 
 // serviceOf returns the service of which a key is an instance, if it is one.
 func serviceOf(kv client.KV) (name string, ok bool) {
-	i := strings.LastIndexByte(kv.Key, '/')
-	if i < 0 {
+	name, id := layout.Split(kv.Key)
+	if name == "" || layout.IsCall(kv.Key, kv.Value) {
 		return "", false
 	}
-	name, id := kv.Key[:i], kv.Key[i+1:]
 	r, err := decodeRecord(kv.Value)
 	candidate := kv.Lease != 0 && id == kv.Lease.String() && r.Metadata == nil // of an election, whose value has an address
 	return name, err == nil && !candidate && checkService(name) == nil && checkID(id) == nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
@@ -73,15 +74,15 @@ func (k keys) candidates() string { return string(k) + "/" }
 
 func (k keys) candidate(id string) string { return k.candidates() + id }
 
-func (k keys) records() string { return string(k) + ".prio/" }
+func (k keys) records() string { return string(k) + layout.RecordsDir }
 
 func (k keys) record(id string) string { return k.records() + id }
 
-func (k keys) next() string { return string(k) + ".next" }
+func (k keys) next() string { return string(k) + layout.NextSuffix }
 
 // requests are those to the leader of one term.
 func (k keys) requests(term fence.Token) string {
-	return string(k) + ".req/" + strconv.FormatUint(uint64(term), 10) + "/"
+	return string(k) + layout.RequestsDir + strconv.FormatUint(uint64(term), 10) + "/"
 }
 
 // all spans everything that says who leads, for one watch. It can have unrelated keys too.
@@ -111,8 +112,8 @@ func (k keys) concerns(key string) bool {
 }
 
 func isLease(id string) bool {
-	_, err := strconv.ParseUint(id, 16, 64)
-	return err == nil
+	_, numbered, ok := layout.ParseID(id)
+	return ok && !numbered
 }
 
 // decodeRecord reads a record. What can not be read is the record of nobody in

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -16,9 +17,6 @@ import (
 )
 
 const (
-	// markSuffix follows the name in the key of a mark. It stands beside the keys
-	// of the queue, not among them.
-	markSuffix = ".delay"
 	// A mark is renewed as often as this in a TTL of the session.
 	markRenewals = 3
 	// markTimeout bounds one renewal of a mark, whatever the client's RequestTimeout is.
@@ -51,7 +49,7 @@ func (t *target) readMarks() []client.Op {
 	}
 	ops := make([]client.Op, len(t.names))
 	for i, name := range t.names {
-		ops[i] = client.OpGet(name + markSuffix)
+		ops[i] = client.OpGet(name + layout.DelaySuffix)
 	}
 	return ops
 }
@@ -63,7 +61,7 @@ func (t *target) noMarks() []client.Compare {
 	}
 	conditions := make([]client.Compare, len(t.names))
 	for i, name := range t.names {
-		conditions[i] = client.Missing(name + markSuffix)
+		conditions[i] = client.Missing(name + layout.DelaySuffix)
 	}
 	return conditions
 }
@@ -76,7 +74,7 @@ func (t *target) sameMarks(ctx context.Context, found []client.OpResult) ([]clie
 		return nil, err
 	}
 	if left != nil {
-		return nil, &HeldError{Name: left.Key[:len(left.Key)-len(markSuffix)], Delayed: true}
+		return nil, &HeldError{Name: left.Key[:len(left.Key)-len(layout.DelaySuffix)], Delayed: true}
 	}
 	conditions := make([]client.Compare, len(found))
 	for i, r := range found {
@@ -84,7 +82,7 @@ func (t *target) sameMarks(ctx context.Context, found []client.OpResult) ([]clie
 		if len(r.Get.KVs) > 0 {
 			rev = r.Get.KVs[0].ModRevision
 		}
-		conditions[i] = client.ModRevision(t.names[i] + markSuffix).Equal(rev)
+		conditions[i] = client.ModRevision(t.names[i] + layout.DelaySuffix).Equal(rev)
 	}
 	return conditions, nil
 }
@@ -146,7 +144,7 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	}
 	puts := make([]client.Op, len(h.target.names))
 	for i, name := range h.target.names {
-		puts[i] = client.OpPut(name+markSuffix, value, client.WithLease(granted.ID))
+		puts[i] = client.OpPut(name+layout.DelaySuffix, value, client.WithLease(granted.ID))
 	}
 	// It can be repeated: it has no effect once our key is gone.
 	return retry.Do(ctx, func() error {
@@ -162,7 +160,7 @@ func (h *hold) onRelease(*leasedkey.Claim) []client.Op {
 	}
 	ops := make([]client.Op, len(h.target.names))
 	for i, name := range h.target.names {
-		ops[i] = client.OpDelete(name + markSuffix)
+		ops[i] = client.OpDelete(name + layout.DelaySuffix)
 	}
 	return ops
 }

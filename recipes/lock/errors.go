@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Sentinel errors, for use with errors.Is.
@@ -137,7 +137,7 @@ type ConflictError struct {
 
 // Error returns the key and the recipe.
 func (e *ConflictError) Error() string {
-	if e.Recipe == naming.Unknown {
+	if e.Recipe == layout.Unknown {
 		return fmt.Sprintf("lock %q: key %q below its name holds data or belongs to an unknown recipe; use another name", e.Name, e.Key)
 	}
 	return fmt.Sprintf("lock %q: key %s belongs to another recipe: %s", e.Name, e.Key, e.Recipe)

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
@@ -37,9 +38,9 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	var other *ConflictError
 	if errors.As(err, &other) {
 		switch other.Recipe {
-		case naming.RWLock:
+		case layout.RWLock:
 			info, err = NewRW(c, name).inspect(ctx)
-		case naming.Semaphore:
+		case layout.Semaphore:
 			var s SemaphoreInfo
 			s, err = NewSemaphore(c, name, 0).inspect(ctx)
 			info = Info{Name: name, Revision: s.Revision, Holders: s.Holders, Waiters: s.Waiters, More: s.More}

@@ -7,11 +7,10 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
@@ -87,8 +86,8 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys []string, err error) {
 	hasLeases := slices.ContainsFunc(page, func(kv client.KV) bool { return kv.Lease != 0 })
 	for _, kv := range page {
-		id, err := strconv.ParseInt(kv.Key[strings.LastIndexByte(kv.Key, '/')+1:], 16, 64)
-		if err == nil && (!hasLeases || kv.Lease == client.LeaseID(id)) {
+		named, ok := layout.ParseContender(kv.Key)
+		if ok && named.Recipe == layout.Exclusive && (!hasLeases || int64(kv.Lease) == named.Lease) {
 			keys = append(keys, kv.Key)
 		}
 	}
@@ -103,14 +102,11 @@ func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys [
 	return keys, nil
 }
 
-// listed returns the lock of which a key is a contender, if it is one.
+// listed returns the lock of which one of the candidates is a contender, if it is one.
 func listed(kv client.KV) (name string, c Contender, ok bool) {
-	i := strings.LastIndexByte(kv.Key, '/')
-	if i < 0 || kv.Lease == 0 || kv.Key[i+1:] != kv.Lease.String() || naming.CheckContended(ErrName, kv.Key[:i]) != nil {
+	named, ok := layout.ContenderOf(kv.Key, kv.Value, int64(kv.Lease))
+	if !ok || naming.CheckContended(ErrName, named.Name) != nil {
 		return "", Contender{}, false
 	}
-	c = contenderOf(kv)
-	// A lock may have a name such as "x.prio" too. Then its value has an owner, or is empty.
-	helper := naming.IsHelperKey(kv.Key) && c.Owner == "" && len(kv.Value) > 0
-	return kv.Key[:i], c, !helper
+	return named.Name, contenderOf(kv), true
 }

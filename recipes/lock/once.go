@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 const (
-	onceSuffix = ".once"
 	// A run may start early by one part in earlyPart of the period. For a day, that covers daylight saving time.
 	earlyPart = 10
 	// A start that is barely due forgives one part in fadePart of the period; see runRecord.periodEnd.
@@ -36,7 +36,7 @@ const (
 //
 // If the period is not positive, or is longer than ten years, every call returns [ErrPeriod].
 func (l *Lock) OncePer(period time.Duration) *Lock {
-	return &Lock{target: l.target, once: &once{target: l.target, key: l.Name() + onceSuffix, period: period}}
+	return &Lock{target: l.target, once: &once{target: l.target, key: l.Name() + layout.OnceSuffix, period: period}}
 }
 
 // once limits a lock to one acquisition in each period. Immutable.

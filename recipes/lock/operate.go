@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
@@ -128,9 +129,9 @@ func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Co
 	}
 	for _, kv := range res.KVs {
 		switch k, recipe := leasedkey.Judge(name+"/", kv); {
-		case k == leasedkey.Contender, recipe == naming.Semaphore:
+		case k == leasedkey.Contender, recipe == layout.Semaphore:
 			return contenderOf(kv), nil
-		case recipe == naming.RWLock:
+		case recipe == layout.RWLock:
 			if _, ok, err := NewRW(c, name).rwKeyOf(kv); ok || err != nil {
 				return contenderOf(kv), err
 			}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 )
 
@@ -119,7 +120,7 @@ func (q *queue) seize(ctx context.Context) error {
 	if err != nil || key == "" {
 		return err
 	}
-	if name, ok := strings.CutSuffix(key, markSuffix); ok {
+	if name, ok := strings.CutSuffix(key, layout.DelaySuffix); ok {
 		return &HeldError{Name: name, Delayed: true}
 	}
 	return &HeldError{Name: key[:strings.LastIndexByte(key, '/')], Holder: Contender{Key: key}}

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Who has a read-write lock is asked by a key beside the queue, "<name>.req/<token>":
@@ -18,7 +18,7 @@ import (
 // its own transactions, go by. The request has the holder's lease.
 
 // requestPrefix is where the requests to those who have the lock are.
-func requestPrefix(name string) string { return name + ".req/" }
+func requestPrefix(name string) string { return name + layout.RequestsDir }
 
 func requestKey(name string, t fence.Token) string {
 	return requestPrefix(name) + strconv.FormatUint(uint64(t), 10)
@@ -27,7 +27,7 @@ func requestKey(name string, t fence.Token) string {
 // ofRW says that a contender's key is one of a read-write lock.
 func ofRW(name, key string) bool {
 	_, recipe := leasedkey.Classify(strings.TrimPrefix(key, name+"/"))
-	return recipe == naming.RWLock
+	return recipe == layout.RWLock
 }
 
 // askRW sends a release request to a holder of a read-write lock.

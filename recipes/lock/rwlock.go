@@ -5,12 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -127,7 +126,7 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	}
 	var other *ConflictError
 	err = l.strangers(ctx, res.Results[len(reads)].Get, res.Revision)
-	if data := errors.As(err, &other) && other.Recipe == naming.Unknown; err != nil && !data {
+	if data := errors.As(err, &other) && other.Recipe == layout.Unknown; err != nil && !data {
 		return Info{}, err
 	}
 	info := Info{Name: l.Name(), Revision: res.Revision}
@@ -272,14 +271,14 @@ func (l *RWLock) record(m Mode) record {
 
 // newKey returns a key that no other call uses: a session may have several.
 func (l *RWLock) newKey(s *client.Session, m Mode) leasedkey.Key {
-	part := "write/"
+	dir := layout.WritersDir
 	if m == ModeRead {
-		part = "read/"
+		dir = layout.ReadersDir
 	}
-	return leasedkey.Key{Name: l.prefix() + part + ownKey(s), Value: l.record(m).encode()}
+	return leasedkey.Key{Name: l.Name() + dir + ownKey(s), Value: l.record(m).encode()}
 }
 
 // ownKey names a contender of a session that may have several.
 func ownKey(s *client.Session) string {
-	return s.ID().String() + "." + strconv.FormatUint(leasedkey.Serial(), 10)
+	return layout.NumberedID(int64(s.ID()), leasedkey.Serial())
 }

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // errPositionUnknown means that compaction hides whether a reader held the lock at the revision of an upgrade. The reader
@@ -33,9 +33,9 @@ type rwQueue struct {
 
 // parts returns the prefixes under which there may be a key to wait for.
 func (l *RWLock) parts(m Mode) []string {
-	write := l.prefix() + "write/"
+	write := l.Name() + layout.WritersDir
 	if m.alone() {
-		return []string{l.prefix() + "read/", write}
+		return []string{l.Name() + layout.ReadersDir, write}
 	}
 	return []string{write} // also those who wrote and now read, and the upgradeable
 }
@@ -203,13 +203,13 @@ func (l *RWLock) rwKeys(kvs []client.KV, limit client.Revision) (out []rwKey, co
 func (l *RWLock) rwKeyOf(kv client.KV) (rwKey, bool, error) {
 	part, id, _ := strings.Cut(strings.TrimPrefix(kv.Key, l.prefix()), "/")
 	switch {
-	case strings.Contains(id, "/"), naming.IsHelperKey(id):
+	case strings.Contains(id, "/"), layout.IsHelperKey(id):
 		return rwKey{}, false, nil
 	case kv.Lease == 0:
-		return rwKey{}, false, &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: naming.Unknown}
+		return rwKey{}, false, &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: layout.Unknown}
 	}
 	p := rwKey{key: kv.Key, mode: ModeWrite, created: kv.CreateRevision, changed: kv.ModRevision, stored: &kv}
-	if part == "read" {
+	if part == layout.ReadSegment {
 		p.mode = ModeRead
 	}
 	var r record
@@ -230,7 +230,7 @@ func (l *RWLock) readStrangers() client.Op {
 func (l *RWLock) strangers(ctx context.Context, res *client.GetResult, rev client.Revision) error {
 	for _, kv := range res.KVs {
 		k, recipe := leasedkey.Classify(strings.TrimPrefix(kv.Key, l.prefix()))
-		if k != leasedkey.Contender && recipe != naming.Semaphore {
+		if k != leasedkey.Contender && recipe != layout.Semaphore {
 			continue
 		}
 		k, recipe, err := leasedkey.JudgeKeysOnly(ctx, l.target.client, l.prefix(), kv, rev)

@@ -9,13 +9,14 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 // limitKey is outside of "<name>/", where it would be a contender.
-func (s *Semaphore) limitKey() string { return s.Name() + ".limit" }
+func (s *Semaphore) limitKey() string { return s.Name() + layout.LimitSuffix }
 
 // onRelease deletes the limit with the last release, unless SetLimit has set it, so an unused semaphore has no keys.
 func (s *Semaphore) onRelease(c *leasedkey.Claim) []client.Op {

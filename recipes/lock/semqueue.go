@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 const (
@@ -229,7 +229,7 @@ func (s *Semaphore) ticketOf(kv client.KV) (t ticket, ok bool, err error) {
 		return ticket{}, false, nil
 	case k == leasedkey.Contender:
 		recipe = "lock"
-	case recipe == naming.Semaphore:
+	case recipe == layout.Semaphore:
 		var r record
 		_ = json.Unmarshal(kv.Value, &r) // without a number, it is one permit
 		return ticket{

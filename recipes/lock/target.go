@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -162,7 +163,7 @@ func (t *target) wrap(err error) error {
 	var foreign *leasedkey.ForeignError
 	if errors.As(err, &foreign) {
 		i := strings.LastIndexByte(foreign.Key, '/')
-		err = &ConflictError{Name: foreign.Key[:i], Key: foreign.Key, Recipe: naming.Unknown}
+		err = &ConflictError{Name: foreign.Key[:i], Key: foreign.Key, Recipe: layout.Unknown}
 	}
 	return fmt.Errorf("acquire lock %q: %w", t.title(), err)
 }

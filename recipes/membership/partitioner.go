@@ -10,12 +10,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -321,10 +321,10 @@ func (r *running[M]) take(ctx context.Context, l *lock.Lock, item string) (t ten
 // lockName returns the name of an item's lock. Items whose names are reserved for other
 // recipes get one more segment; no other item has that name, since none contains "/".
 func lockName(group, item string) string {
-	if naming.ReservedBy(item) != "" {
+	if layout.ReservedBy(item) != "" {
 		item += "/_"
 	}
-	return group + ".shares/" + item
+	return group + layout.SharesDir + item
 }
 
 // serve calls fn, and returns when the share is to be released.

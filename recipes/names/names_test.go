@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/names"
 )
@@ -62,7 +63,7 @@ func TestJoinIsInjectiveAndValid(t *testing.T) {
 		}
 		seen[name] = input
 		require.NoError(t, naming.Check(errName, name, rules...))
-		require.False(t, naming.IsHelperKey(name), name)
+		require.False(t, layout.IsHelperKey(name), name)
 		target, err := url.Parse("latchkey:///" + name)
 		require.NoError(t, err)
 		require.Equal(t, "/"+name, target.Path)

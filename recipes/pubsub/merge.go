@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -86,7 +87,7 @@ func Match[T any](ctx context.Context, c *client.Client, pattern string, from St
 
 // merge returns the iterator of Merge and Match.
 func merge[T any](ctx context.Context, what string, from Start, conf subscribe.Merge, codec func(topic string) client.Codec[T]) iter.Seq2[*Msg[T], error] {
-	start := from.pinOnce(ctx, conf.Client, store.Registry)
+	start := from.pinOnce(ctx, conf.Client, layout.TopicRegistry)
 	return func(yield func(*Msg[T], error) bool) {
 		run := conf
 		run.Expire = retention.Expire

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -31,7 +32,7 @@ func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info,
 			yield(Info{}, fmt.Errorf("list topics %q: %w", pattern, err))
 			return
 		}
-		prefix := store.Registry + literal(pattern)
+		prefix := layout.TopicRegistry + literal(pattern)
 		end := prefix + "\xff"
 		if literal(pattern) == pattern { // the user may have permission for this name alone
 			end = prefix + "\x00"
@@ -43,7 +44,7 @@ func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info,
 				return
 			}
 			for _, kv := range res.KVs {
-				name := strings.TrimPrefix(kv.Key, store.Registry)
+				name := strings.TrimPrefix(kv.Key, layout.TopicRegistry)
 				from = kv.Key + "\x00"
 				s, err := store.ParseSettings(kv.Value)
 				if err != nil || !matches(pattern, name) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -16,36 +17,25 @@ import (
 // the number of queues, not on that of their jobs. It is a request.
 func List(ctx context.Context, c *client.Client) ([]string, error) {
 	var names []string
-	for from, more := store.Prefix, true; more; {
-		res, err := c.Get(ctx, from, client.Range(keyrange.PrefixEnd(store.Prefix)), client.KeysOnly(), client.Limit(store.PageSize))
+	for from, more := layout.QueueRoot, true; more; {
+		res, err := c.Get(ctx, from, client.Range(keyrange.PrefixEnd(layout.QueueRoot)), client.KeysOnly(), client.Limit(store.PageSize))
 		if err != nil {
 			return nil, fmt.Errorf("list queues: %w", err)
 		}
 		for _, kv := range res.KVs {
-			name, rest, ok := splitKey(kv.Key)
+			name, rest, ok := layout.SplitQueueKey(kv.Key)
 			if ok && rest == schema.ConfigKey {
 				names = append(names, name)
 			}
 			from = kv.Key + "\x00"
 			if ok && (rest >= schema.ConfigKey || !strings.HasPrefix(rest, schema.ManagePrefix)) {
-				from = keyrange.PrefixEnd(store.Prefix + name + "/" + rest[:2]) // skip the rest of the section
+				from = keyrange.PrefixEnd(layout.QueuePrefix(name) + rest[:2]) // skip the rest of the section
 			}
 		}
 		more = res.More
 	}
 	slices.Sort(names)
 	return names, nil
-}
-
-// splitKey returns the queue that a key belongs to, and the key below the queue's prefix.
-func splitKey(key string) (name, rest string, ok bool) {
-	segments := strings.Split(strings.TrimPrefix(key, store.Prefix), "/")
-	for i := 1; i < len(segments)-1; i++ {
-		if isSection(segments[i]) {
-			return strings.Join(segments[:i], "/"), strings.Join(segments[i:], "/"), true
-		}
-	}
-	return "", "", false
 }
 
 // Delete removes a queue in one transaction, with its jobs, dead letters, results, unique keys, cron entries and
@@ -65,10 +55,10 @@ func deleteQueue(ctx context.Context, c *client.Client, name string) error {
 		return err
 	}
 	var ops []client.Op
-	for _, section := range schema.Sections {
+	for _, section := range layout.QueueSections {
 		ops = append(ops, client.OpDelete(string(section)+"/", client.Prefix()))
 	}
-	res, err := c.Namespace(store.Prefix+name+"/").Txn().
+	res, err := c.Namespace(layout.QueuePrefix(name)).Txn().
 		If(client.CreateRevision(schema.ConfigKey).Greater(0), client.Missing(schema.WorkerPrefix, client.Prefix())).
 		Then(ops...).Else(client.OpGet(schema.WorkerPrefix, client.Prefix(), client.CountOnly())).Commit(ctx)
 	switch {

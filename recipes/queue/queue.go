@@ -9,13 +9,13 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/admin"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
-	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
@@ -113,16 +113,11 @@ func checkName(name string) error {
 	return naming.Check(ErrName, name, naming.Path, naming.MaxBytes(nameBytesMax), func(name string) string {
 		// Such a queue would be among the keys of another: "mail/x/" has the dead letters of "mail".
 		segments := strings.Split(name, "/")[1:]
-		if i := slices.IndexFunc(segments, isSection); i >= 0 {
+		if i := slices.IndexFunc(segments, layout.IsQueueSection); i >= 0 {
 			return fmt.Sprintf("must not have the segment %q after a slash: queues use it for their own keys", segments[i])
 		}
 		return ""
 	})
-}
-
-// isSection reports whether a segment is one that a queue's own keys begin with.
-func isSection(segment string) bool {
-	return len(segment) == 1 && strings.Contains(schema.Sections, segment)
 }
 
 // refuseKubernetes returns ErrKubernetes if the cluster has keys of Kubernetes and the user may read them.

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -128,7 +128,7 @@ func (s *teams) useElection(c, other *client.Client) {
 	s.member.Elapse(time.Second)
 	require.NoError(s, e.RequestHandOver(s.ctx, "successor", "a deployment"))
 	require.ErrorIs(s, <-ended, failure)
-	require.NoError(s, errorOf(c.GetOne(s.ctx, "leader"+lastfailure.Suffix)))
+	require.NoError(s, errorOf(c.GetOne(s.ctx, "leader"+layout.LastFailureSuffix)))
 	s.await("the first candidate leads again", proclaimed)
 }
 

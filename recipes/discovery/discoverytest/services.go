@@ -12,11 +12,11 @@ import (
 
 // Services are found before, among and after pages of other keys.
 func testServices(t *testing.T, h *harness) {
-	for _, filler := range []string{"config/", "q/mail/i/", "team/topic/orders:log/"} {
+	for _, filler := range []string{"config/", "q/mail/i/0000/00/", "team/topic/orders:log/00/"} {
 		for batch := range 10 {
 			txn := h.Client.Txn()
 			for i := range 110 {
-				txn.Then(client.OpPut(fmt.Sprint(filler, batch, ".", i), []byte("{}")))
+				txn.Then(client.OpPut(fmt.Sprintf("%s%016x-%d", filler, batch, i), []byte("{}")))
 			}
 			_, err := txn.Commit(h.Ctx)
 			require.NoError(t, err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
@@ -107,7 +108,7 @@ func (d *Directory[T]) entryOf(id string, kv *client.KV, was *entry[T]) *entry[T
 		return e
 	case was != nil:
 		e.record = was.record
-	case naming.IsHelperKey(id):
+	case layout.IsHelperKey(id):
 		return nil // belongs to a recipe named "<prefix><something>"
 	}
 	e.err = &client.DecodeError{Key: kv.Key, Err: err}

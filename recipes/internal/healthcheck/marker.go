@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 )
 
@@ -37,7 +38,7 @@ func (m *marker) fail(cause error) {
 	m.key = ephemeral.Start(ephemeral.Config{
 		Client:   m.conf.Subject.Client,
 		Session:  m.conf.Session,
-		Key:      m.conf.Subject.Name + ".unhealthy/" + uuid.NewString(),
+		Key:      m.conf.Subject.Name + layout.UnhealthyDir + uuid.NewString(),
 		Conflict: ephemeral.WaitAlways,
 		Reserve:  true,
 		Taken:    func(client.KV) error { return errTaken },

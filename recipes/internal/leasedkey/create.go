@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -25,7 +25,7 @@ type Entry struct {
 // in the queue.
 type ForeignError struct {
 	Key    string
-	Recipe string // the recipe that the key belongs to, or naming.Unknown
+	Recipe string // the recipe that the key belongs to, or layout.Unknown
 }
 
 // Error tells the key.
@@ -137,7 +137,7 @@ func (c *Claim) adopt(own []client.OpResult) error {
 	for _, r := range own {
 		for _, kv := range r.Get.KVs {
 			if kv.Lease != c.spec.Session.ID() {
-				return &ForeignError{Key: kv.Key, Recipe: naming.Unknown}
+				return &ForeignError{Key: kv.Key, Recipe: layout.Unknown}
 			}
 			token = max(token, kv.CreateRevision)
 		}

@@ -2,11 +2,10 @@ package leasedkey
 
 import (
 	"context"
-	"strconv"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // Kind is what a key below a name is to the recipe of that name.
@@ -27,23 +26,20 @@ const (
 // semaphore on "a" itself have a number behind the lease.
 func Classify(rest string) (k Kind, recipe string) {
 	if first, _, below := strings.Cut(rest, "/"); below {
-		if recipe := naming.ReservedBy(first); recipe != "" {
+		if recipe := layout.ReservedBy(first); recipe != "" {
 			return Foreign, recipe
 		}
 		return Nested, ""
 	}
-	if _, err := strconv.ParseUint(rest, 16, 64); err == nil {
+	switch _, numbered, ok := layout.ParseID(rest); {
+	case numbered:
+		return Foreign, layout.Semaphore
+	case ok:
 		return Contender, ""
+	case strings.Contains(rest, "."):
+		return Nested, ""
 	}
-	lease, number, ok := strings.Cut(rest, ".")
-	if !ok {
-		return Foreign, naming.Unknown
-	}
-	_, err := strconv.ParseUint(lease, 16, 64)
-	if _, nerr := strconv.ParseUint(number, 10, 64); err == nil && nerr == nil {
-		return Foreign, naming.Semaphore
-	}
-	return Nested, ""
+	return Foreign, layout.Unknown
 }
 
 // Judge is [Classify] for a key below prefix, which is "<name>/". It looks at the lease
@@ -51,10 +47,9 @@ func Classify(rest string) (k Kind, recipe string) {
 func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
 	rest := strings.TrimPrefix(kv.Key, prefix)
 	k, recipe = Classify(rest)
-	if k == Contender || recipe == naming.Semaphore {
-		hex, _, _ := strings.Cut(rest, ".")
-		if lease, _ := strconv.ParseUint(hex, 16, 64); kv.Lease == 0 || lease != uint64(kv.Lease) {
-			return Data, naming.Unknown
+	if k == Contender || recipe == layout.Semaphore {
+		if lease, _, _ := layout.ParseID(rest); kv.Lease == 0 || lease != int64(kv.Lease) {
+			return Data, layout.Unknown
 		}
 	}
 	return k, recipe
@@ -64,7 +59,7 @@ func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
 // etcd 3.7 leaves the lease out of such a read, so a key without one is read again.
 func JudgeKeysOnly(ctx context.Context, c *client.Client, prefix string, kv client.KV, rev client.Revision) (k Kind, recipe string, err error) {
 	k, recipe = Classify(strings.TrimPrefix(kv.Key, prefix))
-	if kv.Lease == 0 && (k == Contender || recipe == naming.Semaphore) {
+	if kv.Lease == 0 && (k == Contender || recipe == layout.Semaphore) {
 		res, err := c.Get(ctx, kv.Key, client.AtRevision(rev))
 		if err != nil {
 			return 0, "", err

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 func TestJudgeRequiresTheLeaseInTheName(t *testing.T) {
@@ -17,11 +17,11 @@ func TestJudgeRequiresTheLeaseInTheName(t *testing.T) {
 		recipe string
 	}{
 		{"a/4711", 0x4711, Contender, ""},
-		{"a/4711", 0, Data, naming.Unknown},
-		{"a/0", 0, Data, naming.Unknown},
-		{"a/4711", 7, Data, naming.Unknown},
+		{"a/4711", 0, Data, layout.Unknown},
+		{"a/0", 0, Data, layout.Unknown},
+		{"a/4711", 7, Data, layout.Unknown},
 		{"a/4711.2", 0x4711, Foreign, "semaphore"},
-		{"a/4711.2", 0, Data, naming.Unknown},
+		{"a/4711.2", 0, Data, layout.Unknown},
 		{"a/b.limit", 0, Nested, ""},
 	} {
 		k, recipe := Judge("a/", client.KV{Key: c.key, Lease: c.lease})

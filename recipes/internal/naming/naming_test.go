@@ -36,15 +36,6 @@ func TestCheckStatesTheBrokenRule(t *testing.T) {
 	}
 }
 
-func TestIsHelperKey(t *testing.T) {
-	for key, want := range map[string]bool{
-		"workers/db.limit": true, "start.gen": true, "e.prio/694d": true, "l.req/12": true, "ns/latchkey.tx/694d/1": true,
-		"g.shares/7/694d": true, "workers/a": false, "a.limit/694d": false, "host.example.com": false, "e.prio": false,
-	} {
-		require.Equal(t, want, IsHelperKey(key), key)
-	}
-}
-
 func TestTruncate(t *testing.T) {
 	for text, want := range map[string]string{"": "", "abcd": "abcd", "abcde": "abcd", "abcé": "abc", "a\xff": "a\uFFFD", "ab\xff": "ab"} {
 		require.Equal(t, want, Truncate(text, 4), "%q", text)

@@ -1,10 +1,11 @@
-// Package naming has the rules that recipes apply to names, and recognizes the
-// helper keys that recipes store beside their names.
+// Package naming has the rules that recipes apply to names.
 package naming
 
 import (
 	"fmt"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // quotedBytesMax is how much of an invalid name an error quotes.
@@ -72,10 +73,10 @@ func Segment(name string) string {
 }
 
 // Unreserved refuses a last segment that a recipe uses below its own name, see
-// [ReservedBy].
+// [layout.ReservedBy].
 func Unreserved(name string) string {
 	last := name[strings.LastIndexByte(name, '/')+1:]
-	if recipe := ReservedBy(last); recipe != "" {
+	if recipe := layout.ReservedBy(last); recipe != "" {
 		return fmt.Sprintf("must not have the last segment %q, which is reserved for the keys of a %s", last, recipe)
 	}
 	return ""

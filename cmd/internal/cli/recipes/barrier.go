@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -263,7 +264,7 @@ func barrierObstacle(ctx context.Context, c *client.Client, name string, count i
 	}
 	var others []string
 	for _, p := range info.Participants {
-		if !strings.HasPrefix(p.ID, session.ID().String()+".") {
+		if !strings.HasPrefix(p.ID, layout.NumberedPrefix(int64(session.ID()))) {
 			others = append(others, strconv.Quote(cmp.Or(p.Name, p.ID)))
 		}
 	}

@@ -2,7 +2,6 @@ package recipes
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -10,7 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -52,9 +51,9 @@ func sourceOf(c *cobra.Command, word string) nameSource {
 	case "GROUP":
 		return groupNames
 	case "NAME", "PREFIX":
-		if form := contenderKeys[strings.Fields(c.CommandPath())[1]]; form != nil {
+		if recipes := commandRecipes[strings.Fields(c.CommandPath())[1]]; recipes != nil {
 			return func(ctx context.Context, cl *client.Client, _ []string, prefix string) []string {
-				return contendedNames(ctx, cl, prefix, form)
+				return lockNames(ctx, cl, prefix, recipes)
 			}
 		}
 	}
@@ -89,59 +88,26 @@ func groupNames(ctx context.Context, c *client.Client, args []string, _ string) 
 	return names
 }
 
-// contenderKeys has, for each top-level command, the form of its holders' keys as in docs/internals/keys.md. The groups are the
-// name and the lease.
-var contenderKeys = map[string]*regexp.Regexp{
-	"lock":      lockKey,
-	"elect":     lockKey,
-	"rwlock":    regexp.MustCompile(`^(.+)/(?:read|write)/([0-9a-f]{8,16})\.\d+$`),
-	"semaphore": regexp.MustCompile(`^(.+)/([0-9a-f]{8,16})\.\d+$`),
-	"locks":     regexp.MustCompile(`^(.+?)(?:/read|/write)?/([0-9a-f]{8,16})(?:\.\d+)?$`),
+// commandRecipes has the recipes whose names each top-level command takes.
+var commandRecipes = map[string][]string{
+	"lock":      {layout.Exclusive},
+	"elect":     {layout.Exclusive},
+	"rwlock":    {layout.RWLock},
+	"semaphore": {layout.Semaphore},
+	"locks":     {layout.Exclusive, layout.RWLock, layout.Semaphore},
 }
 
-var (
-	lockKey = regexp.MustCompile(`^(.+)/([0-9a-f]{8,16})$`)
-	// otherRecipe matches the names that the keys of elections, barriers and read-write locks seem to have.
-	otherRecipe = regexp.MustCompile(`(\.prio|/g/[ma]|/read|/write)$`)
-	// backlog matches the start of a queue's or topic's keys, of which there can be millions.
-	backlog = regexp.MustCompile(`^(q/.+?/[ijkmpruwx]/|topic/[^:]*:)`)
-)
-
-const contendedPage = 5000
-
-// contendedNames scans the keys with a prefix for holders and waiters. Unlike lock.List it finds every kind of lock, and
-// has a result if ctx ends first.
-func contendedNames(ctx context.Context, c *client.Client, prefix string, form *regexp.Regexp) (names []string) {
-	seen, end := make(map[string]bool), client.FromKey()
-	if prefix != "" {
-		end = client.Range(prefix + "\xff")
-	}
-	for from, more := prefix, true; more && len(names) < cmdutil.CompletionsMax; {
-		page, err := c.Get(ctx, from, end, client.KeysOnly(), client.Limit(contendedPage))
-		if err != nil {
+// lockNames returns the names that are in use by one of the recipes.
+func lockNames(ctx context.Context, c *client.Client, prefix string, recipes []string) (names []string) {
+	for name, err := range contendedNames(ctx, c, prefix, recipes...) {
+		if err != nil || len(names) == cmdutil.CompletionsMax {
 			break
 		}
-		for _, kv := range page.KVs {
-			if kv.Key < from {
-				continue
-			}
-			if start := backlog.FindString(kv.Key); start != "" {
-				from = keyrange.PrefixEnd(start)
-				continue
-			}
-			from = kv.Key + "\x00"
-			match := form.FindStringSubmatch(kv.Key)
-			if match == nil || seen[match[1]] || otherRecipe.MatchString(match[1]) {
-				continue
-			}
-			if seen[match[1]] = true; kv.Lease == 0 { // etcd may omit leases from a keys-only read
-				kv, _ = c.GetOne(ctx, kv.Key)
-			}
-			if kv.Lease.String() == match[2] {
-				names = append(names, match[1])
-			}
+		_, last := layout.Split(name)
+		refused := layout.ReservedBy(last) != "" // etcd's clients can hold such a name
+		if !refused && !slices.Contains(names, name) {
+			names = append(names, name)
 		}
-		more = page.More
 	}
 	return names
 }

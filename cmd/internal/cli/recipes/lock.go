@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -111,7 +112,7 @@ func newLockCommand(a *app) *cobra.Command {
 
 // forgetRun frees the period of a lock that is still held, so that the record is this holder's.
 func forgetRun(ctx context.Context, c *client.Client, h holding) error {
-	key := h.Name() + ".once"
+	key := h.Name() + layout.OnceSuffix
 	res, err := h.(*lock.Held).Txn().Then(client.OpGet(key), client.OpDelete(key)).Commit(ctx)
 	if err != nil {
 		return fmt.Errorf("the run may count although it has not started: delete key %q to allow another: %w", key, err)

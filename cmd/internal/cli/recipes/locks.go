@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/readable"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -63,24 +61,12 @@ may be any; locks show takes their names too.`,
 	})
 }
 
-// sharedScanPage is how many names of keys hasSharedLocks reads at once.
-const sharedScanPage = 10_000
-
-// hasSharedLocks reports whether a prefix may have a read-write lock or a semaphore: one of its keys ends in
-// "/<lease>.<n>", or they cannot be read.
+// hasSharedLocks reports whether a prefix has a read-write lock or a semaphore, or its keys cannot be read.
 func hasSharedLocks(ctx context.Context, c *client.Client, prefix string) bool {
-	for keys := readable.Prefix(prefix); ; {
-		page, err := c.Get(ctx, keys.From, keys.Option(), client.KeysOnly(), client.Limit(sharedScanPage))
-		if err != nil || slices.ContainsFunc(page.KVs, func(kv client.KV) bool {
-			return kv.Lease != 0 && strings.HasPrefix(path.Base(kv.Key), kv.Lease.String()+".")
-		}) {
-			return true
-		}
-		if !page.More {
-			return false
-		}
-		keys.From = page.KVs[len(page.KVs)-1].Key + "\x00"
+	for range contendedNames(ctx, c, prefix, layout.RWLock, layout.Semaphore) {
+		return true
 	}
+	return false
 }
 
 func (a *app) locksShow() *cobra.Command {

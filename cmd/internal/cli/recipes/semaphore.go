@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -77,7 +78,7 @@ func checkWeight(ctx context.Context, cl *client.Client, name string, limit, wei
 	if limit == 0 || weight <= limit {
 		return nil
 	}
-	stored, err := cl.Get(ctx, name+".limit", client.CountOnly())
+	stored, err := cl.Get(ctx, name+layout.LimitSuffix, client.CountOnly())
 	if err != nil || stored.Count > 0 {
 		return err
 	}

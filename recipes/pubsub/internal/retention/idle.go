@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -41,7 +42,7 @@ func trimIf(ctx context.Context, t *store.Topic, needed func(*store.State, time.
 
 // runRound makes a pass for each idle topic of c's namespace that has a limit. It returns the number of topics.
 func runRound(ctx context.Context, c *client.Client) (topics int, _ error) {
-	res, err := c.Get(ctx, store.Registry, client.Prefix())
+	res, err := c.Get(ctx, layout.TopicRegistry, client.Prefix())
 	if err != nil {
 		return 0, err
 	}
@@ -50,7 +51,7 @@ func runRound(ctx context.Context, c *client.Client) (topics int, _ error) {
 		if err != nil || s.Retention.Age <= 0 && !limits(s.Retention).sized() {
 			continue
 		}
-		t, err := store.NewHandle(c, strings.TrimPrefix(kv.Key, store.Registry)).Refresh(ctx)
+		t, err := store.NewHandle(c, strings.TrimPrefix(kv.Key, layout.TopicRegistry)).Refresh(ctx)
 		if err == nil {
 			trimIf(ctx, t, idle)
 		} else if client.IsTransient(err) || ctx.Err() != nil {

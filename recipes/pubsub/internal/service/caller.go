@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
@@ -34,11 +35,11 @@ var ErrNoServer = errors.New("service has no server")
 type Keys string
 
 // KeysOf returns the keys of a service.
-func KeysOf(name string) Keys { return Keys("service/" + name + ":") }
+func KeysOf(name string) Keys { return Keys(layout.ServicePrefix(name)) }
 
 // The keys from calls up to the servers' are one range without the answers, which servers watch.
 func (k Keys) answer(id string) string  { return string(k) + "answer/" + id }
-func (k Keys) call(id string) string    { return string(k) + "call/" + id }
+func (k Keys) call(id string) string    { return string(k) + layout.ServiceCalls + id }
 func (k Keys) left(id string) string    { return string(k) + "left/" + id }
 func (k Keys) running(id string) string { return string(k) + "running/" + id }
 func (k Keys) server(id string) string  { return string(k) + "server/" + id }

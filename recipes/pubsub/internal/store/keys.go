@@ -6,17 +6,12 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
-const (
-	// Registry is the prefix of the topics' settings.
-	Registry = "topics/"
-	// Root is the prefix of all other keys, which are under "<Root><name>:".
-	Root = "topic/"
-	// nameBytesMax limits the name of a topic, group, durable subscription or service.
-	nameBytesMax = 200
-)
+// nameBytesMax limits the name of a topic, group, durable subscription or service.
+const nameBytesMax = 200
 
 // CheckName checks the name of a topic or service: segments between slashes, without the characters that keys and
 // patterns use.
@@ -49,11 +44,12 @@ type Keys struct {
 
 // KeysOf returns the keys of a topic.
 func KeysOf(name string) Keys {
-	p := Root + name + ":"
+	p := layout.TopicPrefix(name)
 	return Keys{
-		Settings: Registry + name, Prefix: p, Log: p + "log/", Floor: p + "log/floor", History: p + "segments",
-		Counted: p + "counted", AgeGuard: p + "fresh", Timed: p + "timed", DurableLosses: p + "lost/",
-		Dedup: p + "dedup/", Windows: p + "window/", Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + "group/",
+		Settings: layout.TopicSettings.Key(name), Prefix: p, Log: p + layout.TopicLog, Floor: p + layout.TopicFloor,
+		History: p + "segments", Counted: p + "counted", AgeGuard: p + "fresh", Timed: p + "timed", DurableLosses: p + "lost/",
+		Dedup: p + layout.TopicDedup, Windows: p + layout.TopicWindows,
+		Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + layout.TopicGroups,
 	}
 }
 
@@ -78,7 +74,7 @@ type GroupKeys struct {
 func (k *Keys) Group(name string) GroupKeys {
 	p := k.Groups + name + "/"
 	return GroupKeys{
-		Name: k.GroupNames + name, Prefix: p, Cursors: p + "cursor/", DeadLetters: p + "dead/", Loss: p + "lost",
+		Name: k.GroupNames + name, Prefix: p, Cursors: p + "cursor/", DeadLetters: p + layout.GroupDead, Loss: p + "lost",
 		Members: p + "member/", Moved: p + "moved", Owners: p + "owner/", MembershipEnd: keyrange.PrefixEnd(p + "owner/"),
 	}
 }

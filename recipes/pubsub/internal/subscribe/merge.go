@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -17,7 +18,7 @@ import (
 // Merge reads several topics as one log.
 type Merge struct {
 	Client *client.Client
-	// Prefix is what the keys of all the topics have in common, after store.Root.
+	// Prefix is what the keys of all the topics have in common, after layout.TopicRoot.
 	Prefix string
 	// List returns the topics that exist now. Includes reports whether a topic that appears later is read too.
 	List     func(context.Context) ([]*store.Topic, error)
@@ -52,7 +53,7 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 			from, begun = m.mark.Rewind(), nil
 		}
 		// Partitions that are created after this revision are found by their keys.
-		res, err := m.Client.Get(ctx, store.Registry, client.CountOnly())
+		res, err := m.Client.Get(ctx, layout.TopicRegistry, client.CountOnly())
 		if err != nil {
 			return err
 		}
@@ -99,7 +100,7 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 
 // read continues from where the loop is.
 func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.Revision, epoch uint64) error {
-	l := sequence.Log{Under: store.Root + m.Prefix, Now: listed, Found: m.found}
+	l := sequence.Log{Under: layout.TopicRoot + m.Prefix, Now: listed, Found: m.found}
 	l.BeforeScan = func(ctx context.Context, after client.Revision) error {
 		for _, t := range topics {
 			if err := t.CheckTrimmed(ctx, after); err != nil {
@@ -128,12 +129,12 @@ func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.R
 
 // found returns the lane of a record in a new partition: of a new topic, or of one that was created again with more.
 func (m *Merge) found(key string) string {
-	name, rest, _ := strings.Cut(strings.TrimPrefix(key, store.Root), ":")
-	if !strings.HasPrefix(rest, "log/") || strings.HasSuffix(rest, "/floor") || !m.Includes(name) {
+	name, rest := layout.SplitTopicKey(key)
+	if !strings.HasPrefix(rest, layout.TopicLog) || strings.HasSuffix(rest, "/floor") || !m.Includes(name) {
 		return ""
 	}
 	var p int
-	if _, err := fmt.Sscanf(rest, "log/%02d/", &p); err != nil {
+	if _, err := fmt.Sscanf(rest, layout.TopicLog+"%02d/", &p); err != nil {
 		return ""
 	}
 	m.lanes = append(m.lanes, lane{name, p})

@@ -4,32 +4,32 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // Keys of a queue, below its own prefix. Every worker watches ManagePrefix.
 const (
-	ConfigKey     = "m/config"
-	PauseKey      = "m/pause"
-	PurgeKey      = "m/purge"
-	RateKey       = "m/rate"
-	OfferPrefix   = "m/h/"
-	TokenPrefix   = "m/o/"
-	WorkerPrefix  = "m/s/"
-	CancelPrefix  = "m/x/"
-	AcquitPrefix  = "m/v/"
-	RateTimeKey   = "m/ratetime"
-	ExpiredPrefix = "w/ttl/"
-	FailedPrefix  = "w/sum/failed/"
-	MovedPrefix   = "w/sum/moved/"
-	SuccessKey    = "w/succeeded"
-	TallyPrefix   = "w/worker/"
-	WindowPrefix  = "p/window/"
-	ManagePrefix  = "m/"
-	DeadPrefix    = "x/"
-	ItemPrefix    = "i/"
-	ClaimPrefix   = "j/"
-	// Sections are the letters that keys begin with.
-	Sections = "ijkmpruwx"
+	ConfigKey     = layout.QueueConfig
+	PauseKey      = layout.QueueManage + "pause"
+	PurgeKey      = layout.QueueManage + "purge"
+	RateKey       = layout.QueueManage + "rate"
+	OfferPrefix   = layout.QueueManage + "h/"
+	TokenPrefix   = layout.QueueManage + "o/"
+	WorkerPrefix  = layout.QueueManage + "s/"
+	CancelPrefix  = layout.QueueManage + "x/"
+	AcquitPrefix  = layout.QueueManage + "v/"
+	RateTimeKey   = layout.QueueManage + "ratetime"
+	ExpiredPrefix = layout.QueueProgress + "ttl/"
+	FailedPrefix  = layout.QueueProgress + "sum/failed/"
+	MovedPrefix   = layout.QueueProgress + "sum/moved/"
+	SuccessKey    = layout.QueueProgress + "succeeded"
+	TallyPrefix   = layout.QueueProgress + "worker/"
+	WindowPrefix  = layout.QueueWindows
+	ManagePrefix  = layout.QueueManage
+	DeadPrefix    = layout.QueueDead
+	ItemPrefix    = layout.QueueItems
+	ClaimPrefix   = layout.QueueJournals
 )
 
 // DataPrefixes hold what grows with a queue's jobs: items, dead letters, results and unique keys.
@@ -45,7 +45,7 @@ func TokenKey(n int) string { return TokenPrefix + ShardName(n) }
 func WorkerKey(worker string) string { return WorkerPrefix + worker }
 
 // StartsKey has the start times of a worker's long attempts.
-func StartsKey(worker string) string { return "w/run/" + worker }
+func StartsKey(worker string) string { return layout.QueueProgress + "run/" + worker }
 
 // CancelKey tells workers that a job was cancelled.
 func CancelKey(job string) string { return CancelPrefix + job }
@@ -110,28 +110,28 @@ func LaneOf(n int, lane int) string { return fmt.Sprintf("%s%02x/", ItemsOf(n), 
 func DueOf(n int) string { return ItemsOf(n) + "t/" }
 
 // MarkKey has a bound below which a lane has no item.
-func MarkKey(n int, lane int) string { return fmt.Sprintf("w/%04x/%02x", n, lane) }
+func MarkKey(n int, lane int) string { return fmt.Sprintf(layout.QueueProgress+"%04x/%02x", n, lane) }
 
 // MarksOf is the prefix of a shard's marks.
-func MarksOf(n int) string { return "w/" + ShardName(n) + "/" }
+func MarksOf(n int) string { return layout.QueueProgress + ShardName(n) + "/" }
 
 // DeadKey is a dead letter.
 func DeadKey(job string) string { return DeadPrefix + job }
 
 // ResultKey has a job's outcome.
-func ResultKey(job string) string { return "r/" + job }
+func ResultKey(job string) string { return layout.QueueResults + job }
 
 // UniqueKey names the job that holds a unique key.
-func UniqueKey(hash string) string { return "u/" + hash }
+func UniqueKey(hash string) string { return layout.QueueUnique + hash }
 
 // ProducerKey has the number of a writer's last batch.
-func ProducerKey(id string) string { return "p/" + id }
+func ProducerKey(id string) string { return layout.QueueProducers + id }
 
 // CronKey has the last tick of a cron entry.
-func CronKey(name string) string { return "k/" + name }
+func CronKey(name string) string { return layout.QueueCron + name }
 
 // CronHoldKey exists from a cron entry's last tick until shortly after its next one.
-func CronHoldKey(name string) string { return "p/cron/" + name }
+func CronHoldKey(name string) string { return layout.QueueProducers + "cron/" + name }
 
 // ChunkRecord adds a chunk's job count to its record, so that jobs can be counted from keys alone.
 func ChunkRecord(record string, jobs int) string { return fmt.Sprintf("%sx%x", record, jobs) }
@@ -178,7 +178,7 @@ func DueTime(key string) int64 {
 	if !IsDue(key) {
 		return 0
 	}
-	return hexAt(key, len("i/0000/t/"), 16, 0)
+	return hexAt(key, len(layout.QueueItems+"0000/t/"), 16, 0)
 }
 
 // IsDue reports whether an item's key has a due time.

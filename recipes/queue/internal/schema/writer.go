@@ -1,5 +1,7 @@
 package schema
 
+import "github.com/latchkey-go/latchkey/internal/layout"
+
 import "strconv"
 
 // Draft is an item that is to be put into the queue.
@@ -151,7 +153,7 @@ func Tick(name string, tick, last, lease, config int64) Txn {
 }
 
 // CronScheduleKey has a cron entry's schedule, and since when it has had it.
-func CronScheduleKey(name string) string { return "p/schedule/" + name }
+func CronScheduleKey(name string) string { return layout.QueueProducers + "schedule/" + name }
 
 // TickOf reads the value of a cron entry: its last tick.
 func TickOf(value []byte) int64 {

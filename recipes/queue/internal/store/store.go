@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -36,8 +37,6 @@ func TooLarge(what string, size, limit int, unit string) error {
 }
 
 const (
-	// Prefix precedes the names of all queues.
-	Prefix = "q/"
 	// ShardsMax limits the shards of a configuration.
 	ShardsMax = 1024
 	// LanesMax limits its priorities.
@@ -80,7 +79,7 @@ type Store struct {
 
 // New returns the store of a queue. It sends no request; Open must succeed before any other use.
 func New(c *client.Client, config Config) *Store {
-	keys, log := c.Namespace(Prefix+config.Name+"/"), config.Log.With("queue", config.Name)
+	keys, log := c.Namespace(layout.QueuePrefix(config.Name)), config.Log.With("queue", config.Name)
 	s := &Store{
 		Name: config.Name, Client: keys, Log: log, Leases: leasepool.New(keys), root: c, config: config,
 		Dead: &attempt.DeadTrimmer{

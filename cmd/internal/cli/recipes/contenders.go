@@ -1,0 +1,98 @@
+package recipes
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/readable"
+)
+
+// contendedNames reads contendedPage keys at once without their values, and contendedBatch doubtful ones with them.
+const (
+	contendedPage  = 5000
+	contendedBatch = 32
+)
+
+// contendedNames yields the names that have a holder or waiter of one of the recipes under a prefix, in no order and
+// possibly more than once. Unlike lock.List it finds every kind of lock, and yields names before the scan has ended.
+func contendedNames(ctx context.Context, c *client.Client, prefix string, recipes ...string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for keys := readable.Prefix(prefix); !keys.Empty(); {
+			page, err := c.Get(ctx, keys.From, keys.Option(), client.KeysOnly(), client.Limit(contendedPage))
+			if err != nil {
+				yield("", err)
+				return
+			}
+			names, reads := contendersIn(page.KVs, recipes)
+			confirmed, err := confirmContenders(ctx, c, reads)
+			for _, name := range append(names, confirmed...) {
+				if !yield(name, nil) {
+					return
+				}
+			}
+			if err != nil {
+				yield("", err)
+				return
+			}
+			if !page.More {
+				return
+			}
+			last := page.KVs[len(page.KVs)-1].Key
+			keys.From = last + "\x00"
+			if backlog := layout.BacklogOf(last); backlog != "" {
+				keys.From = keyrange.PrefixEnd(backlog)
+			}
+		}
+	}
+}
+
+// contendersIn returns the contended names in a page without values, and a read for each name that the page leaves in doubt.
+// etcd 3.7 omits the leases from such a page.
+func contendersIn(page []client.KV, recipes []string) (names []string, reads []client.Op) {
+	hasLeases := slices.ContainsFunc(page, func(kv client.KV) bool { return kv.Lease != 0 })
+	seen := make(map[string]bool)
+	for _, kv := range page {
+		c, ok := layout.ParseContender(kv.Key)
+		if !ok || seen[c.Name] || !slices.Contains(recipes, c.Recipe) {
+			continue
+		}
+		lease := client.LeaseID(c.Lease)
+		mayBeOmitted := !hasLeases && len(lease.String()) >= layout.LeaseDigitsMin
+		if kv.Lease != lease && !mayBeOmitted {
+			continue
+		}
+		seen[c.Name] = true
+		if mayBeOmitted || layout.Ambiguous(kv.Key) {
+			leased := []client.Compare{client.Lease(kv.Key).Equal(lease)}
+			reads = append(reads, client.OpTxn(leased, []client.Op{client.OpGet(kv.Key)}, nil))
+		} else {
+			names = append(names, c.Name)
+		}
+	}
+	return names, reads
+}
+
+// confirmContenders runs the reads of contendersIn. With an error, it returns the names that it has confirmed so far.
+func confirmContenders(ctx context.Context, c *client.Client, reads []client.Op) (names []string, _ error) {
+	for batch := range slices.Chunk(reads, contendedBatch) {
+		res, err := c.Txn().Then(batch...).Commit(ctx)
+		if err != nil {
+			return names, err
+		}
+		for _, read := range res.Results {
+			if !read.Txn.Succeeded {
+				continue
+			}
+			for _, kv := range read.Txn.Results[0].Get.KVs {
+				if contender, ok := layout.ContenderOf(kv.Key, kv.Value, int64(kv.Lease)); ok {
+					names = append(names, contender.Name)
+				}
+			}
+		}
+	}
+	return names, nil
+}

@@ -1,0 +1,27 @@
+// Package layout owns the names of the recipes' keys. The recipes build their keys from it, and whatever lists, samples or
+// completes names parses keys with it. docs/internals/keys.md has the values and the protocols.
+//
+// Every key may follow a client's namespace, which is any prefix.
+//
+//	lock             <name>/<lease>  <name>.delay  <name>.once
+//	read-write lock  <name>/read/<lease>.<n>  <name>/write/<lease>.<n>  <name>.req/<token>
+//	semaphore        <name>/<lease>.<n>  <name>.limit
+//	election         <name>/<lease>  <name>.prio/<lease>  <name>.next  <name>.req/<term>/<id>  <name>.unhealthy/<id>
+//	barrier          <name>.gen  <name>/g/{m,a,f}/<lease>.<n>  <name>/g/c/<counter>
+//	latch            <name>.count  <name>.downs  <name>.open  <name>/d/<id>
+//	service          <name>/<id>  <name>.unhealthy/<id>
+//	membership       <name>/<id>, and the locks <name>.shares/<item>
+//	queue            q/<name>/<section>/..., among them m/config and p/window/<lease>
+//	topic            topics/<name>, and topic/<name>:..., among them window/<lease>
+//	request, reply   service/<name>:..., among them call/<id>
+//	transaction      latchkey.tx/<lease>/<n>
+//
+// A queue, topic or barrier names the further keys below these prefixes itself, if nothing else has to recognize them.
+//
+// Invariants:
+//
+//  1. The constants are stored formats, and never change.
+//  2. [ContenderOf] rejects every key that a recipe names after its lease without holding or waiting with it. Otherwise that key
+//     would be shown as a lock or an election. Package tests/inventory checks this for every option.
+//  3. It does so only if both the name and the value show it, because a user may give a lock or an election any of these names.
+package layout

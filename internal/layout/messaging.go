@@ -1,0 +1,128 @@
+package layout
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+)
+
+// The prefixes of the keys of all queues, topics and request services.
+const (
+	QueueRoot     = "q/"
+	TopicRegistry = "topics/" // the settings
+	TopicRoot     = "topic/"  // all other keys
+	ServiceRoot   = "service/"
+)
+
+// The sections of a queue, below its [QueuePrefix].
+const (
+	QueueItems     = "i/"
+	QueueJournals  = "j/"
+	QueueCron      = "k/"
+	QueueManage    = "m/"
+	QueueProducers = "p/"
+	QueueResults   = "r/"
+	QueueUnique    = "u/"
+	QueueProgress  = "w/"
+	QueueDead      = "x/"
+	// QueueSections are the letters of all of them.
+	QueueSections = "ijkmpruwx"
+)
+
+// Keys within those sections.
+const (
+	QueueConfig  = QueueManage + "config"
+	QueueWindows = QueueProducers + "window/"
+)
+
+// Keys of a topic, below its [TopicPrefix].
+const (
+	TopicLog     = "log/"
+	TopicFloor   = TopicLog + "floor"
+	TopicDedup   = "dedup/"
+	TopicWindows = "window/"
+	TopicGroups  = "group/"
+	GroupDead    = "dead/" // below "<TopicGroups><group>/"
+)
+
+// ServiceCalls is the prefix of a request service's calls, below its [ServicePrefix].
+const ServiceCalls = "call/"
+
+// QueuePrefix returns the prefix of all keys of a queue. It also covers the queues whose names continue with a slash.
+func QueuePrefix(name string) string { return QueueRoot + name + "/" }
+
+// TopicPrefix returns the prefix of all keys of a topic, except for its settings.
+func TopicPrefix(name string) string { return TopicRoot + name + ":" }
+
+// ServicePrefix returns the prefix of all keys of a request service.
+func ServicePrefix(name string) string { return ServiceRoot + name + ":" }
+
+// IsQueueSection reports whether a segment is one that a queue's own keys begin with.
+func IsQueueSection(segment string) bool {
+	return len(segment) == 1 && strings.Contains(QueueSections, segment)
+}
+
+// SplitQueueKey returns the queue that a key below [QueueRoot] belongs to, and the key below the queue's prefix.
+func SplitQueueKey(key string) (name, rest string, ok bool) {
+	segments := strings.Split(strings.TrimPrefix(key, QueueRoot), "/")
+	for i := 1; i < len(segments)-1; i++ {
+		if IsQueueSection(segments[i]) {
+			return strings.Join(segments[:i], "/"), strings.Join(segments[i:], "/"), true
+		}
+	}
+	return "", "", false
+}
+
+// SplitTopicKey returns the topic that a key below [TopicRoot] belongs to, and the key below the topic's prefix.
+func SplitTopicKey(key string) (name, rest string) {
+	name, rest, _ = strings.Cut(strings.TrimPrefix(key, TopicRoot), ":")
+	return name, rest
+}
+
+// Parts of the expressions below, which match in any namespace.
+const (
+	anyQueue = `.*` + QueueRoot + `.+/`
+	anyTopic = `.*` + TopicRoot + `[^:]+:`
+	job      = `[0-9a-f]{4}[/-](?:[0-9a-f]{2}|t)[/-][0-9a-f]{16}`
+	hash     = `[0-9a-f]{32}$`
+	revision = `[0-9a-f]{16}`
+)
+
+var (
+	// backlogKey has a group for each prefix that [BacklogOf] returns.
+	backlogKey = regexp.MustCompile(`(?s)^(?:` + strings.Join([]string{
+		`(` + anyQueue + `(?:` + QueueItems + `|` + QueueResults + `|` + QueueDead + `))` + job,
+		`(` + anyQueue + QueueUnique + `)` + hash,
+		`(` + anyTopic + TopicLog + `)[0-9]+/` + revision,
+		`(` + anyTopic + TopicDedup + `)` + hash,
+		`(` + anyTopic + TopicGroups + `[^/]+/` + GroupDead + `)` + revision + `-`,
+	}, "|") + `)`)
+	windowKey = regexp.MustCompile(`(?s)^(?:` + anyQueue + QueueWindows + `|` + anyTopic + TopicWindows + `)[^/]+$`)
+	callKey   = regexp.MustCompile(ServiceRoot + `[^:]+:` + ServiceCalls + `[0-9a-f-]{36}$`)
+)
+
+// BacklogOf recognizes the keys that a queue or topic has for each job or message, of which there can be millions. It returns
+// the prefix that such a key shares with the others, which a scan for names can skip, or "".
+func BacklogOf(key string) string {
+	if !strings.Contains(key, QueueRoot) && !strings.Contains(key, TopicRoot) {
+		return "" // much faster than the expression
+	}
+	if m := backlogKey.FindStringSubmatch(key); m != nil {
+		return strings.Join(m[1:], "")
+	}
+	return ""
+}
+
+// inWindows reports whether a key is where a queue or topic stores the deadlines of its unique keys or dedup ids.
+func inWindows(key string) bool {
+	return (InDir(key, QueueWindows) || InDir(key, TopicWindows)) && windowKey.MatchString(key)
+}
+
+// InstanceStart is how the value of a service instance begins, from package discovery and from etcd's clients.
+const InstanceStart = `{"Op"`
+
+// IsCall reports whether a stored key is a call to a request service. Its value is the caller's, and may have the fields of a
+// service instance or a group member.
+func IsCall(key string, value []byte) bool {
+	return InDir(key, ServiceCalls) && callKey.MatchString(key) && !bytes.HasPrefix(value, []byte(InstanceStart))
+}
