@@ -15,6 +15,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -106,15 +107,9 @@ func (g Generator[C]) Draw(r *rand.Rand, config *C) (names []string) {
 func (g Generator[C]) Complete(t require.TestingT, dirs ...string) {
 	found := make(map[string]bool)
 	for _, dir := range dirs {
-		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-		require.NoError(t, err)
-		for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_test.go") }) {
-			syntax, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
-			require.NoError(t, err)
-			for _, decl := range syntax.Decls {
-				if f, ok := decl.(*ast.FuncDecl); ok && token.IsExported(optionName(f)) {
-					found[optionName(f)] = true
-				}
+		for _, f := range functionsIn(t, dir) {
+			if token.IsExported(optionName(f)) {
+				found[optionName(f)] = true
 			}
 		}
 	}
@@ -122,12 +117,31 @@ func (g Generator[C]) Complete(t require.TestingT, dirs ...string) {
 		"list A has the options in %v, and list B those of the generator", dirs)
 }
 
+// functionsIn returns the functions and methods of the package in dir, without those of its tests.
+func functionsIn(t require.TestingT, dir string) (functions []*ast.FuncDecl) {
+	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	require.NoError(t, err)
+	for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_test.go") }) {
+		syntax, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution|parser.ParseComments)
+		require.NoError(t, err)
+		for _, decl := range syntax.Decls {
+			if f, ok := decl.(*ast.FuncDecl); ok {
+				functions = append(functions, f)
+			}
+		}
+	}
+	return functions
+}
+
+// optionType matches the type of an option, which may be generic or the last in an interface.
+var optionType = regexp.MustCompile(`Option(\[\w+\])?\}?$`)
+
 // optionName returns the name of the option that f declares, or "".
 func optionName(f *ast.FuncDecl) string {
 	switch results := f.Type.Results; {
 	case f.Recv != nil && strings.HasPrefix(f.Name.Name, "apply"):
 		return strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*")
-	case f.Recv == nil && results.NumFields() == 1 && strings.HasSuffix(strings.TrimSuffix(types.ExprString(results.List[0].Type), "}"), "Option"):
+	case f.Recv == nil && results.NumFields() == 1 && optionType.MatchString(types.ExprString(results.List[0].Type)):
 		return f.Name.Name
 	}
 	return ""

@@ -1,0 +1,114 @@
+package inventory
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/cache"
+	"github.com/latchkey-go/latchkey/recipes/counter"
+	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/membership"
+)
+
+// lookalikes returns names that a user may choose, although they resemble the recipes' own keys.
+func lookalikes(x string) []string {
+	return []string{
+		x + "/window", x + "/p/window", x + ":window", "q/" + x + "/p/window", "topic/" + x + ":window", "topic/" + x + ":log",
+		"topics/" + x, x + ".prio", x + ".req", x + ".unhealthy", x + "/g/m",
+	}
+}
+
+func healthy(context.Context) error { return nil }
+
+func (p *program) hold(name string, opts ...lock.Option) {
+	p.must(errorOf(lock.New(p.client, p.made.add(locks, name), opts...).Acquire(p.ctx)))
+}
+
+func (p *program) useLocks() {
+	p.hold("jobs/nightly", lock.WithSession(p.session), lock.WithOwner("ann"), lock.WithInfo("report"), lock.WithReentrant(),
+		lock.WithDelay(time.Minute))
+	p.must(lock.New(p.client, "jobs/daily").OncePer(time.Hour).Do(p.ctx, func(context.Context, *lock.Held) error { return nil }))
+	p.must(errorOf(lock.AcquireAll(p.ctx, p.client, lookalikes("lock"))))
+	p.made[locks] = append(p.made[locks], lookalikes("lock")...)
+
+	rw := lock.NewRW(p.client, p.made.add(rwlocks, "jobs/config"))
+	p.must(errorOf(rw.RLock(p.ctx)))
+	p.must(errorOf(rw.ULock(p.ctx)))
+	for _, name := range []string{"jobs/builds", "pool/g/m"} {
+		p.must(errorOf(lock.NewSemaphore(p.client, p.made.add(semaphores, name), 2, lock.WithBarging()).Acquire(p.ctx, 1)))
+	}
+	for _, name := range []string{"jobs/nightly", "jobs/config", "jobs/builds"} {
+		p.must(lock.RequestRelease(p.ctx, p.client, name, lock.Request{By: "bob"}))
+	}
+	p.awaitKeys("jobs/nightly.delay jobs/daily.once jobs/config/read/ jobs/config/write/ jobs/config.req/ jobs/builds.limit")
+}
+
+func (p *program) useElections() {
+	e := election.New[string](p.client, p.made.add(elections, "app/leader"), election.WithSession(p.session),
+		election.WithCodec(client.JSON[string]()), election.WithIdentity("ann"), election.WithPriority(1), election.WithPreempt(),
+		election.WithHealth(healthy, time.Minute))
+	p.must(errorOf(e.Campaign(p.ctx, "ann")))
+	p.run(func() error { return e.RequestStepDown(p.ctx, "upgrade") })
+	for _, name := range lookalikes("election") {
+		p.must(errorOf(election.New[string](p.client, p.made.add(elections, name)).Campaign(p.ctx, "ann")))
+	}
+	p.awaitKeys("app/leader.prio/ app/leader.req/")
+}
+
+func (p *program) useBarriers() {
+	party, err := barrier.NewCyclic(p.client, p.made.add(barriers, "steps/cyclic"), 2, barrier.WithSession(p.session),
+		barrier.WithMember("ann"), barrier.WithOnLoss(barrier.Shrink),
+		barrier.WithAction(func(context.Context, *barrier.Trip) error { return nil })).Join(p.ctx)
+	p.must(err)
+	p.run(func() error { return errorOf(party.Await(p.ctx)) })
+	p.must(errorOf(barrier.NewDouble(p.client, p.made.add(barriers, "steps/double"), 1).Enter(p.ctx)))
+	p.must(errorOf(barrier.NewPhaser(p.client, p.made.add(barriers, "steps/phaser")).Register(p.ctx)))
+	p.must(barrier.NewGate(p.client, "steps/gate", barrier.WithSession(p.session)).Hold(p.ctx))
+	latch := barrier.NewLatch(p.client, p.made.add(barriers, "steps/latch"))
+	p.must(errorOf(latch.Init(p.ctx, 1)))
+	p.must(errorOf(latch.CountDown(p.ctx, "word.count")))
+	p.awaitKeys("steps/cyclic.gen steps/cyclic/g/m/ steps/cyclic/g/a/ steps/cyclic/g/c/came")
+	p.awaitKeys("steps/latch.count steps/latch.downs steps/latch.open steps/latch/d/")
+}
+
+func (p *program) useDiscovery() {
+	for _, name := range []string{"app/web", "service/web:call"} {
+		in := discovery.Instance[string]{Service: p.made.add(services, name), Addr: "web.invalid:80"}
+		p.must(errorOf(discovery.Register(p.ctx, p.client, in, discovery.WithSession(p.session), discovery.WithWait(),
+			discovery.WithHealth(discovery.Health{Check: healthy, Rise: 1}), discovery.WithDrainTimeout(time.Second))))
+		p.awaitKeys(name + "/")
+	}
+	provider := discovery.NewProvider(p.client, "app/web", discovery.RoundRobin[string](),
+		discovery.WithEjection(discovery.Ejection{}), discovery.KeepLost(time.Minute), discovery.OnTrouble(func(error) {}))
+	p.t.Cleanup(provider.Close)
+}
+
+func (p *program) useMembership() {
+	m, err := membership.Join(p.ctx, p.client, p.made.add(memberships, "app/team"), "ann", "meta", membership.WithSession(p.session),
+		membership.WithWait(), membership.WithEvenAssignment(), membership.WithRetry(), membership.OnTrouble(func(error) {}))
+	p.must(err)
+	p.run(func() error {
+		return membership.NewPartitioner(m, []string{"eu"}).Run(p.ctx, func(ctx context.Context, _ *membership.Share) error {
+			<-ctx.Done()
+			return nil
+		})
+	})
+	p.awaitKeys(p.made.add(locks, "app/team.shares/eu")) // a share is a lock
+}
+
+func (p *program) useValues() {
+	p.must(errorOf(counter.NewInt64(p.client, "data/1700000000").Add(p.ctx, 1)))
+	p.must(errorOf(counter.NewSequence(p.client, "data/1700000000.1", 10).Next(p.ctx)))
+	p.must(errorOf(counter.NewValue[int](p.client, "data/value").Set(p.ctx, 1)))
+	p.must(errorOf(cache.NewPersistent(p.client, "data/present", 1, cache.WithSession[int](p.session))))
+	cached, err := cache.New(p.client, "data/", cache.WithIndex("none", func(int) []string { return nil }),
+		cache.WithFilter(func(client.Item[int]) bool { return true }), cache.WithLogger[int](p.client.Logger()),
+		cache.WithCodec(client.JSON[int]()))
+	p.must(err)
+	p.t.Cleanup(func() { p.must(cached.Close()) })
+	p.awaitKeys("data/present latchkey.tx/")
+}

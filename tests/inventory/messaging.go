@@ -1,0 +1,109 @@
+package inventory
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// group is the topic's consumer group. Its key resembles a latch's.
+const group = "word.count"
+
+// unchanged is a middleware that does nothing.
+func unchanged[T any](next T) T { return next }
+
+func (p *program) useQueue() {
+	q, err := queue.Open[string](p.ctx, p.client, p.made.add(queues, "mail"), queue.WithShards(2), queue.WithPriorities(2),
+		queue.WithCodec(client.JSON[string]()), queue.WithSession(p.session), queue.WithMaxAttempts(3), queue.WithMaxCrashes(3),
+		queue.WithBackoff(queue.Backoff), queue.WithMaxLength(100), queue.WithDeadMaxAge(time.Hour), queue.WithDeadMaxCount(10),
+		queue.AllowKubernetes(), queue.WithLogger(p.client.Logger()), queue.WithEnqueueMiddleware(unchanged), queue.WithTimeout(time.Hour))
+	p.must(err)
+	p.must(errorOf(queue.Open[string](p.ctx, p.client, "mail", queue.MustExist())))
+	for _, opts := range [][]queue.EnqueueOption{
+		{queue.Unique("a", queue.Window(time.Hour)), queue.KeepResult(time.Hour), queue.Priority(1), queue.Attempts(2)},
+		{queue.Unique("b", queue.Done()), queue.Delay(time.Hour)},
+		{queue.Unique("c", queue.Start()), queue.At(time.Now().Add(time.Hour))},
+		{queue.Group("eu"), queue.TTL(time.Hour), queue.Header("to", "ann"), queue.WaitForRoom(), queue.Timeout(time.Hour)},
+	} {
+		p.must(errorOf(q.Enqueue(p.ctx, "job", opts...)))
+	}
+	producer, err := q.Producer(queue.WithLinger(time.Second), queue.WithPack(2), queue.WithPending(10))
+	p.must(err)
+	for range 2 {
+		p.must(errorOf(producer.Send(p.ctx, "packed")))
+	}
+	p.must(producer.Close(p.ctx))
+	p.run(func() error {
+		return q.Cron(p.ctx, queue.Cron[string]{
+			Name: "tick", Schedule: "@every 1s", Job: time.Time.String, CatchUp: time.Minute, SkipIfUnfinished: true,
+		})
+	})
+	p.run(func() error {
+		return q.Run(p.ctx, func(context.Context, *queue.Job[string]) error { return nil },
+			queue.WithConcurrency(2), queue.WithPrefetch(2), queue.WithDrainTimeout(time.Second), queue.WithMiddleware(unchanged),
+			queue.WithGroupLimit(1), queue.WithWeights(1, 2), queue.WithRate(100, 10), queue.WithFleetRate(100, 10), queue.WithHooks(queue.Hooks{}))
+	})
+	p.awaitKeys("q/mail/m/config q/mail/m/s/ q/mail/m/rate q/mail/i/ q/mail/r/ q/mail/u/ q/mail/w/")
+	p.awaitKeys("q/mail/k/tick q/mail/p/cron/tick q/mail/p/schedule/tick")
+}
+
+func (p *program) useTopic() {
+	p.must(errorOf(pubsub.Open[string](p.ctx, p.client, p.made.add(topics, "q/audit/m/config"), pubsub.Unlimited())))
+	t, err := pubsub.Open[string](p.ctx, p.client, p.made.add(topics, "orders"), pubsub.WithPartitions(2),
+		pubsub.MaxAge(time.Hour), pubsub.MaxBytes(1<<20), pubsub.MaxMessages(1000), pubsub.Interest(), pubsub.AllowKubernetes(),
+		pubsub.WithCodec(client.JSON[string]()), pubsub.WithKey(unchanged[string]), pubsub.WithDedupWindow(time.Hour),
+		pubsub.WithWindow(100, 1<<20), pubsub.WithPublishMiddleware(unchanged))
+	p.must(err)
+	p.run(func() error {
+		commit := func(ctx context.Context, m *pubsub.Msg[string]) error {
+			return m.Tx(ctx, func(*client.Tx) error { return nil })
+		}
+		return t.Group(group).Run(p.ctx, commit, pubsub.From(pubsub.Earliest()), pubsub.WithConcurrency(2), pubsub.WithMaxAttempts(3),
+			pubsub.WithMaxCrashes(3), pubsub.WithBackoff(queue.Backoff), pubsub.WithSession(p.session), pubsub.WithLogger(p.client.Logger()),
+			pubsub.WithDrainTimeout(time.Second), pubsub.WithTimeout(time.Hour), pubsub.WithDeadMaxAge(time.Hour),
+			pubsub.WithDeadMaxCount(10), pubsub.WithMiddleware(unchanged))
+	})
+	p.run(func() error {
+		all := pubsub.WithFilter(func(string, pubsub.Header) bool { return true })
+		for _, err := range t.Subscribe(p.ctx, pubsub.Durable("archive"), all, pubsub.WithSlow(pubsub.CatchUp), pubsub.WithLag(100)) {
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	p.awaitKeys("topics/orders topic/orders:durable/archive topic/orders:group/" + group + "/owner/")
+	p.must(errorOf(t.Publish(p.ctx, "order", pubsub.Key("eu"), pubsub.WithHeader("to", "ann"), pubsub.Timeout(time.Hour), pubsub.DedupID("7"))))
+	publisher := t.Publisher(pubsub.WithLinger(time.Millisecond), pubsub.InFlight(2), pubsub.WithPending(10), pubsub.DeliverTimeout(time.Hour))
+	p.must(errorOf(publisher.Publish(p.ctx, "order")))
+	p.must(publisher.Close(p.ctx))
+	p.awaitKeys("topic/orders:log/floor topic/orders:dedup/")
+}
+
+// useRequests leaves calls unanswered whose values resemble a service instance and a group member.
+//
+//nolint:staticcheck // deprecated recipes store keys too
+func (p *program) useRequests() {
+	type request map[string]string
+	for _, field := range []string{"Addr", "by"} {
+		//lint:ignore SA1019 deprecated recipes store keys too
+		s := pubsub.NewService[request, string](p.client, field)
+		p.run(func() error {
+			return s.Serve(p.ctx, func(context.Context, request) (string, error) {
+				<-p.ctx.Done()
+				return "", nil
+			})
+		})
+		p.awaitKeys("service/" + field + ":server/")
+		p.run(func() error {
+			ctx, cancel := context.WithTimeout(p.ctx, time.Hour)
+			defer cancel()
+			//lint:ignore SA1019 deprecated recipes store keys too
+			return errorOf(pubsub.Request(ctx, s, request{field: "ann"}))
+		})
+		p.awaitKeys("service/" + field + ":call/")
+	}
+}
