@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -21,16 +22,10 @@ func (a *app) noteNameAsPrefix(ctx context.Context, cl *client.Client, prefix st
 		}
 		a.Notef("prefix %q covers no key; to limit %s %q, use the prefix %s", cl.Prefix()+prefix, kind, name, use)
 	}
-	ofQueue, ofTopic := prefixesOf(name)
 	if _, err := queue.Open[[]byte](ctx, cl, name, queue.MustExist()); err == nil {
-		note("queue", ofQueue)
+		note("queue", layout.QueuePrefix(name))
 	}
 	if _, _, err := pubsub.Inspect(ctx, cl, name); err == nil {
-		note("topic", ofTopic)
+		note("topic", layout.TopicPrefix(name))
 	}
-}
-
-// prefixesOf returns the prefixes of the keys of a queue and of a topic with this name.
-func prefixesOf(name string) (ofQueue, ofTopic string) {
-	return "q/" + name + "/", "topic/" + name + ":"
 }
