@@ -75,16 +75,30 @@ func warnOfUncountedOverhead(h *store.Handle) {
 	}
 }
 
-// warnOfSmallQuota logs, once, that publishers are refused before a topic reaches its byte limit.
+// maxBytesPercent is the share of a quota that a topic's byte limit may have. Publishers stop at 90 %, and between two
+// passes a topic exceeds its limit by a tenth or more.
+const maxBytesPercent = 80
+
+// warnOfSmallQuota logs, once, that publishers are refused before a topic is trimmed to its byte limit.
 func warnOfSmallQuota(ctx context.Context, h *store.Handle) {
 	const warning = "topic's MaxBytes does not fit its quota, so publishers are refused before old messages are deleted; " +
-		"lower it below 90 % of the quota with SetRetention or latchkey topic trim, or raise the quota"
+		"lower it to at most 70 % of the quota with SetRetention or latchkey topic trim, or raise the quota"
 	limit := h.Retention().Bytes
 	if limit <= 0 {
 		return
 	}
-	quota, found := space.Of(h.Client, h.Keys.Prefix).TooSmallFor(ctx, limit)
-	if !found || !shared.First(h.Client, fmt.Sprint("quota ", h.Name, limit, quota.Limit)) {
+	guard := space.Of(h.Client, h.Keys.Prefix)
+	tooSmall := func() (client.Quota, bool) {
+		quota, found := guard.Smallest(ctx)
+		return quota, found && limit > quota.Limit/100*maxBytesPercent
+	}
+	quota, small := tooSmall()
+	if !small || !shared.First(h.Client, fmt.Sprint("quota ", h.Name, limit, quota.Limit)) {
+		return
+	}
+	guard.Refresh(ctx) // the quota may have been raised
+	quota, small = tooSmall()
+	if !small {
 		return
 	}
 	log := h.Client.Logger().With("topic", h.Name, "max_bytes", limit, "quota", quota.Limit)

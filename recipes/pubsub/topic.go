@@ -109,7 +109,7 @@ func Raw() client.Codec[[]byte] { return client.Raw() }
 // Open raises each limit of an existing topic for which it names a higher one, while the stored limit is the one that an
 // Open has recorded. It never lowers, adds or removes a limit, and one that [Topic.SetRetention] has changed stays. A
 // difference that remains is logged once. A limit from before 0.5.0 is recorded by an Open that names the same value.
-// Open also warns once if the topic's MaxBytes is above 90 % of the store's quota, or of that of its prefix.
+// Open also warns once if the topic's MaxBytes is above 80 % of the store's quota, or of that of its prefix.
 //
 // The topic is in the client's namespace. Open is safe to repeat; if ctx ends, the topic may or may not have been
 // created, or its limits raised.

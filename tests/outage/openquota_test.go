@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,6 +33,14 @@ func TestOpenWarnsOfMaxBytesAboveAQuota(t *testing.T) {
 		require.Empty(t, open("b/", prefixBytes))
 		require.Regexp(t, `^.*does not fit.*max_bytes=1048576 quota=1048576 prefix=a/\n$`, open("a/", prefixBytes))
 		require.Regexp(t, `^.*does not fit.*quota=8388608\n$`, open("b/", 8<<20))
+		require.NotEmpty(t, open("a/", prefixBytes*85/100), "a topic exceeds its limit between two passes")
+
+		c, warnings := s.member.WarningClient()
+		require.NoError(t, errorOf(pubsub.Open[string](s.ctx, c.Namespace("a/"), "raised", pubsub.MaxBytes(prefixBytes/2))))
+		s.setQuota("a/", 4*prefixBytes)
+		s.member.Elapse(2 * time.Second)
+		require.NoError(t, errorOf(pubsub.Open[string](s.ctx, c.Namespace("a/"), "raised", pubsub.MaxBytes(2*prefixBytes))))
+		require.Empty(t, warnings())
 	})
 }
 

@@ -166,6 +166,11 @@ func (m *meter) known(ctx context.Context) []client.Quota {
 	if quotas := m.published.Load(); quotas != nil {
 		return *quotas
 	}
+	return m.current(ctx)
+}
+
+// current returns the quotas of a measurement that is not outdated.
+func (m *meter) current(ctx context.Context) []client.Quota {
 	if !m.acquire(ctx) {
 		return nil
 	}

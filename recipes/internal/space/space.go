@@ -1,7 +1,9 @@
 package space
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -132,17 +134,22 @@ func (g *Guard) HasQuota(ctx context.Context, size int) bool {
 	return len(m.last.quotas) > 0
 }
 
-// TooSmallFor returns a quota of which producers may fill less than n bytes. The store's has no prefix. It asks the
-// server only for what the client has not measured yet, and the next write uses that measurement too.
-func (g *Guard) TooSmallFor(ctx context.Context, n int64) (_ client.Quota, found bool) {
+// Smallest returns the quota with the lowest limit, if there is one. The store's has no prefix. It asks the server only
+// for what the client has never measured, and the next write uses that measurement too.
+func (g *Guard) Smallest(ctx context.Context) (_ client.Quota, found bool) {
 	prefixes, release := g.prefixes()
 	defer release()
-	for _, m := range []*meter{prefixes, g.store} {
-		for _, q := range m.known(ctx) {
-			if n > share(q, limitPercent) {
-				return q, true
-			}
-		}
+	quotas := slices.Concat(prefixes.known(ctx), g.store.known(ctx))
+	if len(quotas) == 0 {
+		return client.Quota{}, false
 	}
-	return client.Quota{}, false
+	return slices.MinFunc(quotas, func(a, b client.Quota) int { return cmp.Compare(a.Limit, b.Limit) }), true
+}
+
+// Refresh repeats the measurements that are outdated.
+func (g *Guard) Refresh(ctx context.Context) {
+	prefixes, release := g.prefixes()
+	defer release()
+	prefixes.current(ctx)
+	g.store.current(ctx)
 }

@@ -190,9 +190,13 @@ func (a *app) noteTrouble(group string, lag pubsub.Lag) {
 func openTopic(ctx context.Context, c *client.Client, name string, opts ...pubsub.Option) (*pubsub.Topic[[]byte], error) {
 	t, err := pubsub.Open[[]byte](ctx, c, name, append(opts, pubsub.WithCodec(client.Raw()))...)
 	if errors.Is(err, pubsub.ErrUnbounded) {
-		return nil, fmt.Errorf("topic %q not found: topic pub creates one with --max-age, --max-bytes, --max-messages or --unlimited", name)
+		return nil, errNoTopic(name)
 	}
 	return t, withHint(err)
+}
+
+func errNoTopic(name string) error {
+	return fmt.Errorf("topic %q not found: topic pub creates one with --max-age, --max-bytes, --max-messages or --unlimited", name)
 }
 
 // groupJSON is a group in JSON.

@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -72,10 +73,12 @@ Keys that must be deleted before there is room to store the limits are not count
 				return err
 			}
 			return a.WithClientAs(client.Config{Logger: a.Warnings()}, func(cl *client.Client) error {
-				t, err := openTopic(c.Context(), cl, args[0])
-				if err == nil && given {
-					err = t.SetRetention(c.Context(), limits)
+				if given { // before the topic is opened, which warns of limits that do not fit
+					if err := setRetention(c.Context(), cl, args[0], limits); err != nil {
+						return err
+					}
 				}
+				t, err := openTopic(c.Context(), cl, args[0])
 				if err != nil {
 					return err
 				}
@@ -92,4 +95,16 @@ Keys that must be deleted before there is room to store the limits are not count
 	}
 	flags.bind(c.Flags(), "from now on the topic keeps")
 	return a.AddGlobals(c)
+}
+
+// setRetention replaces the limits of an existing topic.
+func setRetention(ctx context.Context, c *client.Client, name string, limits pubsub.Retention) error {
+	t, _, err := pubsub.Inspect(ctx, c, name)
+	if errors.Is(err, pubsub.ErrNoTopic) {
+		return errNoTopic(name)
+	}
+	if err != nil {
+		return withHint(err)
+	}
+	return t.SetRetention(ctx, limits)
 }
