@@ -93,11 +93,11 @@ func TestEveryBacklogDrains(t *testing.T) {
 					broken[i] = r.IntN(100) < d.failing
 				}
 
-				d.setFails(func(int) bool { return true })
+				d.setFails(func(job int) bool { return job > 0 }) // the outage begins after a success
 				for range 1 + d.restarts {
 					d.restart()
 					d.member.Elapse(drainBackoff * 3 / 2)
-					require.Less(t, d.usage(), int64(drainQuota), "failures fill the quota")
+					require.Less(t, d.usage(), d.usageMax(), "failures take too much")
 				}
 
 				d.setFails(func(job int) bool { return broken[job] })
@@ -182,6 +182,14 @@ func (d *drainRun) publishBacklog(c *client.Client) {
 		require.NoError(d, errorOf(p.Publish(d.ctx, i, pubsub.Key(strconv.Itoa(i/groupSize)))))
 	}
 	require.NoError(d, p.Close(d.ctx))
+}
+
+// usageMax is what failures may fill. Only the dead letters of a topic use the reserve, of their own prefix.
+func (d *drainRun) usageMax() int64 {
+	if d.kind == "topic" && !d.onStore {
+		return drainQuota + reserveBytes*3/8
+	}
+	return drainQuota
 }
 
 func (d *drainRun) usage() int64 {

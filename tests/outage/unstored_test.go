@@ -115,7 +115,7 @@ func TestReceivePassesUnstoredRetries(t *testing.T) {
 
 // Each chunk needs a key for the jobs that have succeeded. Without room for those, the worker stops at the chunks that it has.
 func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
-	const chunks = 800
+	const chunks = 1300
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		s, q, warnings := queueWithoutRoom(t, "packed", words(chunks, "good bad bad bad bad bad bad bad"))
@@ -125,7 +125,7 @@ func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
 			if j.Value == "good" || repaired.Load() {
 				return nil
 			}
-			backoff.Sleep(s.ctx, 50*time.Millisecond)
+			backoff.Sleep(s.ctx, 30*time.Millisecond)
 			return queue.Retry(errDown, 20*time.Second)
 		})
 		s.member.Elapse(19 * time.Second)

@@ -13,9 +13,10 @@ const (
 	// Beyond it, a client may still record overdraftMax bytes. So a few failures are stored as usual when other data has
 	// filled the quota.
 	overdraftMax = 8 << 10
-	// fewBytes is what the keys below [Record.Prefix] may always hold. A client cannot tell where the reserve begins if
-	// a quota was set below its usage.
-	fewBytes = 128 << 10
+	// fewBytes is what the keys below [Record.Prefix] may always hold, and moreBytes what they may hold for
+	// Progress or under a lowered quota. A client cannot tell where the reserve of such a quota begins.
+	fewBytes  = 32 << 10
+	moreBytes = 256 << 10
 
 	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
 	// may use half of it.
@@ -30,7 +31,8 @@ type Kind uint8
 const (
 	Detail   Kind = iota // an error text or a history
 	Failure              // a retry or a dead letter
-	Urgent               // a dead letter that a handler has asked for, or that healthy work waits for
+	Blocking             // a dead letter that later messages wait for: Urgent in a prefix, and a Failure in the store, which others share
+	Urgent               // a dead letter that a handler has asked for, or that healthy messages wait for
 	Progress             // which jobs of a chunk have succeeded, while the others wait
 )
 
@@ -53,16 +55,24 @@ func lowered(q client.Quota) bool { return q.Used-q.Limit > reserve(q) }
 // fits reports whether q has room for n more bytes of a kind.
 func (k Kind) fits(q client.Quota, n int64) bool {
 	used := q.Used + n
-	switch k {
-	case Detail:
+	switch {
+	case k == Detail:
 		return used <= share(q, limitPercent)
-	case Failure:
+	case k == Failure, k == Blocking && isStore(q):
 		return used <= share(q, failurePercent)
-	case Urgent:
+	case k == Blocking, k == Urgent:
 		return used-q.Limit <= reserve(q)/4
 	default:
 		return used-q.Limit <= reserve(q)/8*3
 	}
+}
+
+// allowance returns what a consumer's records of a kind may hold when q has no room for them.
+func (k Kind) allowance(q client.Quota) int64 {
+	if k == Progress || lowered(q) {
+		return moreBytes
+	}
+	return fewBytes
 }
 
 // AdmitRecord returns an error that wraps [client.ErrNoSpace] if a recent measurement leaves no room for r. Otherwise
@@ -95,14 +105,14 @@ func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
 		if r.Kind.fits(q, n) {
 			continue
 		}
-		if r.Kind == Failure && m.overdraft < overdraftMax && (Urgent.fits(q, n) || lowered(q)) {
+		if r.Kind == Failure && m.overdraft+r.Size <= overdraftMax && (Urgent.fits(q, n) || lowered(q)) {
 			overdrawn = true
 			continue
 		}
-		if m.reviseHolding(ctx, to, fewBytes) {
+		if m.reviseHolding(ctx, to, moreBytes) {
 			return errMeasuring
 		}
-		if !m.holdsAtMost(to, fewBytes-r.Unwritten) {
+		if !m.holdsAtMost(to, r.Kind.allowance(q)-r.Unwritten-r.Size) {
 			return errFull(q)
 		}
 	}

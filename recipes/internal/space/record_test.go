@@ -29,7 +29,10 @@ func underEachQuota(t *testing.T, test func(t *testing.T, h *fakeHolder, used *i
 func TestEachKindOfRecordHasItsLimit(t *testing.T) {
 	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
 		const size = 4 << 10
-		limits := []float64{Detail: 0.90, Failure: 0.92, Urgent: 1.025, Progress: 1.0375}
+		limits := []float64{Detail: 0.90, Failure: 0.92, Blocking: 1.025, Urgent: 1.025, Progress: 1.0375}
+		if used == &h.store.usage.Used {
+			limits[Blocking] = limits[Failure]
+		}
 		for kind, limit := range limits {
 			for *used < 2*quota && h.AdmitRecord(t.Context(), Record{Kind: Kind(kind), Size: size}) == nil {
 				*used += size

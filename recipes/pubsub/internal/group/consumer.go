@@ -74,6 +74,8 @@ type consumer struct {
 	leaving   []*delivery   // wait for another member; see awaitSuccessor
 	succeeded bool          // a message has, without a commit, since the last snapshot
 	batchMax  int           // the size of the next batch; see resize
+
+	newestSuccess store.Offset // mu protects it too; see urgent
 }
 
 func newConsumer(ctx context.Context, m *member, partition int, token client.Revision) *consumer {

@@ -56,8 +56,9 @@ type runner struct {
 	probation *probation
 	gate      *attempt.Gate
 	space     *space.Guard
-	urgent    urgentLetters
-	unwritten atomic.Int64 // see space.Record.Unwritten
+
+	failureRun failureRun
+	unwritten  atomic.Int64 // see space.Record.Unwritten
 }
 
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and

@@ -163,7 +163,7 @@ func (c *consumer) judge(ds []*delivery, call *Call, err error) attempt.Verdict 
 	if v.Kind == attempt.Done {
 		c.succeed(ds...)
 		c.resize(2 * size)
-		c.member.urgent.renew()
+		c.noteSuccess(ds[len(ds)-1])
 	}
 	return v
 }

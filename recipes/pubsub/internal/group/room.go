@@ -12,36 +12,54 @@ import (
 const (
 	// letterKeyBytes estimates what the store charges for a dead letter besides its value.
 	letterKeyBytes = 330
-	// urgentInterval is the time between two urgent letters while no message succeeds.
-	urgentInterval = time.Minute
+	// runLetters is how many letters a success allows, and runInterval the time between the later ones.
+	runLetters  = 8
+	runInterval = time.Minute
 )
 
-// urgentLetters decides which dead letters may use the reserve. A message that is not buried holds up its key, and in
-// time its partition, so each success allows the letters of one window. While all messages fail, burying them would only
-// take the space that their recovery needs.
-type urgentLetters struct {
-	mu   sync.Mutex // protects the fields below
-	left int
-	last time.Time // when one was taken
+// failureRun limits the urgent letters of messages that no success has passed, as none can within a key or with batches.
+type failureRun struct {
+	mu    sync.Mutex // protects the fields below
+	left  int
+	taken time.Time
 }
 
-// renew is called after a success.
-func (u *urgentLetters) renew() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.left = WindowMessages
+// end is called after a success.
+func (r *failureRun) end() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.left = runLetters
 }
 
-// take reports whether the next letter is urgent.
-func (u *urgentLetters) take() bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.left == 0 && time.Since(u.last) < urgentInterval {
+// take reports whether another letter is allowed.
+func (r *failureRun) take() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.left == 0 && time.Since(r.taken) < runInterval {
 		return false
 	}
-	u.left = max(0, u.left-1)
-	u.last = time.Now()
+	r.left = max(0, r.left-1)
+	r.taken = time.Now()
 	return true
+}
+
+// noteSuccess records that the handler has succeeded for a message.
+func (c *consumer) noteSuccess(d *delivery) {
+	c.member.failureRun.end()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d.offset.Compare(c.newestSuccess) > 0 {
+		c.newestSuccess = d.offset
+	}
+}
+
+// urgent reports whether a message's dead letter may use the store's reserve, because it holds up messages that succeed.
+// While all fail, burying them would only take the space that their recovery and other applications need.
+func (c *consumer) urgent(d *delivery) bool {
+	c.mu.Lock()
+	passed := d.offset.Compare(c.newestSuccess) < 0
+	c.mu.Unlock()
+	return passed || c.member.failureRun.take()
 }
 
 // admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. It adds
@@ -52,8 +70,8 @@ func (c *consumer) admitLetter(d *delivery, v attempt.Verdict) (_ attempt.Verdic
 		return v, 0
 	}
 	value, _ := json.Marshal(newLetter(m, d.failures, v.Err)) // no field can fail to encode
-	letter := space.Record{Kind: space.Failure, Size: int64(len(value)) + letterKeyBytes, Prefix: c.member.keys.DeadLetters}
-	if v.Discarded || c.member.urgent.take() {
+	letter := space.Record{Kind: space.Blocking, Size: int64(len(value)) + letterKeyBytes, Prefix: c.member.keys.DeadLetters}
+	if v.Discarded || c.urgent(d) {
 		letter.Kind = space.Urgent
 	}
 	letter.Unwritten = c.member.unwritten.Add(letter.Size) - letter.Size
