@@ -135,3 +135,38 @@ func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
 		s.awaitEmpty(q)
 	})
 }
+
+// A call that ignores its context is abandoned, and returns later.
+func TestRetriesOfHangingCallsNeedRoomToo(t *testing.T) {
+	withoutRoom(t, words(128, "job"), func(s *teams, _ *queue.Queue[string], _ func() string) {
+		q, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithTimeout(100*time.Millisecond))
+		require.NoError(s, err)
+		before := s.used()
+		var repaired atomic.Bool
+		s.work(q, func(*job) error {
+			if !repaired.Load() {
+				backoff.Sleep(s.ctx, 8*time.Second)
+			}
+			return nil
+		})
+		s.member.Elapse(4 * time.Minute)
+		assert.Less(s, s.used()-before, int64(20<<10))
+		repaired.Store(true)
+		s.awaitEmpty(q)
+		s.member.Elapse(10 * time.Second) // the last abandoned calls return
+	})
+}
+
+func TestRetriesOfJobsWithATTLUseTheReserve(t *testing.T) {
+	const jobs = 400
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := limitedTeams(t)
+		q := s.queue(s.client("a"), "jobs")
+		s.send(q, jobs, 1, "job", queue.TTL(time.Minute))
+		s.fillWithPuts("a")
+		s.work(q, func(*job) error { return queue.Retry(errDown, time.Hour) })
+		s.member.Elapse(5 * time.Second)
+		require.Equal(t, jobs, s.stats(q).Delayed)
+	})
+}

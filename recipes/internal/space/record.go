@@ -31,8 +31,8 @@ type Kind uint8
 const (
 	Detail   Kind = iota // an error text or a history
 	Failure              // a retry or a dead letter
-	Blocking             // a dead letter that later messages wait for: Urgent in a prefix, and a Failure in the store, which others share
-	Urgent               // a dead letter that a handler has asked for, or that healthy messages wait for
+	Blocking             // a dead letter that work waits for, or that a handler wants: Urgent in a prefix, and a Failure in the store, which others share
+	Urgent               // a record without which healthy messages would wait, or a job could expire
 	Progress             // which jobs of a chunk have succeeded, while the others wait
 )
 

@@ -187,6 +187,10 @@ func (b *backlog) place(w *waiter) {
 	switch {
 	case w.due > b.env.clock.now:
 		heap.Push(&b.timers, w)
+	case b.awaitsRoom(w):
+		w.due = b.env.clock.now + roomWait
+		w.since = w.due
+		heap.Push(&b.timers, w)
 	case w.Group == "":
 		b.list(w)
 	default:

@@ -115,3 +115,31 @@ func TestCancelledPackedJobIsNotRetried(t *testing.T) {
 	quiesce(st, s, 0)
 	require.Empty(t, st.list(schema.ItemPrefix))
 }
+
+// Without room, the failed jobs of a chunk get keys of their own only if that takes no space.
+func TestUnstoredRetriesOfAChunk(t *testing.T) {
+	for name, c := range map[string]struct {
+		failures, items, parked, claims int
+		room                            Room
+	}{
+		"all fail":              {failures: 4, room: RoomForProgress, items: 1},
+		"one fails":             {failures: 1, room: NoRoom, items: 1},
+		"two fail":              {failures: 2, room: RoomForProgress, items: 1, parked: 1},
+		"two fail, and no room": {failures: 2, room: NoRoom, items: 1, claims: 1},
+	} {
+		st, s := manyJobs(1, func(_ int, it *schema.Item) { it.Chunk, it.Payload = 4, schema.Pack(make([][]byte, 4)) })
+		s.env.room = c.room
+		for i, j := range startAll(st, s, 1) {
+			if i < c.failures {
+				j.Settle(End{Kind: Retry, At: 1000, Unstored: true})
+			} else {
+				j.Settle(End{Kind: Done})
+			}
+		}
+		s.advanceHeld()
+		quiesce(st, s, 0)
+		require.Len(t, st.list(schema.ItemPrefix), c.items, name)
+		require.Len(t, s.backlog.parked, c.parked, name)
+		require.Len(t, s.claims.byKey, c.claims, name)
+	}
+}

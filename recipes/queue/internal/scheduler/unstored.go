@@ -15,6 +15,9 @@ const (
 	retryBytes = 40
 )
 
+// roomWait is after how many ms a chunk that waits for room is considered again.
+const roomWait = 1000
+
 // Room says what the store has room for.
 type Room uint8
 
@@ -177,13 +180,19 @@ func (s *Shard) mustKeep(c *claim) bool {
 	return s.env.room == NoRoom && c.Done != 0 && c.from == nil && !s.env.shedding()
 }
 
+// awaitsRoom is mustKeep for a transient worker, which can keep nothing. Without room it begins no chunk while others
+// are parked.
+func (b *backlog) awaitsRoom(w *waiter) bool {
+	return b.env.room == NoRoom && isTransient(b.env.fleet.self) && w.Chunk > 0 && len(b.parked) > 0 && b.parked[w.Key] == nil
+}
+
 func (c *claim) heldParts() int { return (c.held &^ c.Done).Len() }
 
-// unpacksForFree reports whether keys for the unfinished jobs of a chunk take no more space than the chunk and its
-// parked journal.
+// unpacksForFree reports whether keys for the unfinished jobs of a chunk take no more space than the chunk and the
+// parked journal that it had.
 func (c *claim) unpacksForFree() bool {
 	free := KeyBytes + len(c.item.Payload)
-	if c.Done != 0 {
+	if c.from != nil {
 		free += KeyBytes
 	}
 	for part := 0; part < c.item.Chunk && free >= 0; part++ {

@@ -54,7 +54,7 @@ func (m *member) newJob(claim scheduler.Job) *job {
 // start runs a job. It is called on the loop.
 func (m *member) start(claim scheduler.Job) {
 	j := m.newJob(claim)
-	if slot := m.hung[j.item.Job]; slot != nil && slot.Hung() && claim.BelongsElsewhere() {
+	if slot := m.hung[j.item.Job]; slot != nil && slot.Hung() && j.canPassOn() {
 		j.passOn()
 		return
 	}
@@ -68,6 +68,12 @@ func (m *member) start(claim scheduler.Job) {
 		m.wanted.Add(-1)
 	}
 	go j.run(j.newAttempt(max(j.item.Enqueued, claim.Due())))
+}
+
+// canPassOn reports whether another worker should try a job that hangs here, and there is room to store that. It is
+// called on the loop.
+func (j *job) canPassOn() bool {
+	return j.claim.BelongsElsewhere() && (j.retryBytes == 0 || j.member.memory.lastRoom() == scheduler.RoomForAll)
 }
 
 // passOn leaves a job that hangs in this worker to the others, without an attempt. It is called on the loop.
@@ -192,7 +198,7 @@ func (j *job) countFailure(end *scheduler.End) {
 	end.Free = true
 	j.item.Failures++
 	j.failures++
-	if j.claim.StoreFailures(j.failures, end.Error, j.item.History) {
+	if !end.Unstored && j.claim.StoreFailures(j.failures, end.Error, j.item.History) {
 		j.failures = 0
 	}
 }

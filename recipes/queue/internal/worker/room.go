@@ -7,10 +7,18 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
+const (
+	// othersUnwrittenMax limits the bytes of records that the other workers are assumed to be writing.
+	othersUnwrittenMax = 256 << 10
+	// parkedShare is what an unstored retry counts for the key that its chunk may need.
+	parkedShare = scheduler.KeyBytes / 4
+)
+
 // admit asks for room for a record of the job's failure, which counts as unwritten until the job is closed.
 func (j *job) admit(r space.Record) error {
 	m := j.member
-	r.Unwritten = m.unwritten.Load() * j.claimers // in an outage the other workers have as much
+	own := m.unwritten.Load()
+	r.Unwritten = own + min(own*(j.claimers-1), othersUnwrittenMax) // in an outage each worker has about as much
 	if err := m.space.AdmitRecord(m.ctx, r); err != nil {
 		return err
 	}
@@ -30,7 +38,7 @@ func (j *job) releaseRecords() {
 func (j *job) admitLetter(a *Attempt, v attempt.Verdict, policy attempt.Policy) attempt.Verdict {
 	letter := space.Record{Kind: space.Failure, Prefix: schema.DeadPrefix}
 	if v.Discarded {
-		letter.Kind = space.Urgent
+		letter.Kind = space.Blocking
 	}
 	if a.packed {
 		letter.Size += j.retryBytes
@@ -60,20 +68,24 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	} else {
 		end.Error = ""
 	}
-	// Other workers must learn of a call that hangs, and the slots limit how many do.
-	if end.Kind != scheduler.Retry || j.retryBytes == 0 || j.slot.Hung() {
+	if end.Kind != scheduler.Retry || j.retryBytes == 0 {
 		return
 	}
-	if err := j.admit(space.Record{Kind: space.Failure, Size: j.retryBytes}); err != nil {
+	retry := space.Record{Kind: space.Failure, Size: j.retryBytes}
+	if j.item.Expires != 0 { // another process would drop it as a job that has not started
+		retry.Kind = space.Urgent
+	}
+	if err := j.admit(retry); err != nil {
 		end.Unstored = true
 		j.member.conf.Store.Subject().Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
 	}
 }
 
-// measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
-func (m *member) measureRoom() {
+// measureRoom finds out what the store has room for, for the scheduler, which may be about to park some bytes. It is not
+// called on the loop.
+func (m *member) measureRoom(parked int64) {
 	room := scheduler.RoomForAll
-	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Prefix: schema.ClaimPrefix}); err != nil {
+	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parked, Prefix: schema.ClaimPrefix}); err != nil {
 		room = scheduler.NoRoom
 		m.conf.Store.Subject().Blocked("no room to set aside packed jobs that fail; others may wait for them", err, "error", err)
 	} else if m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Detail}) != nil {
@@ -89,7 +101,7 @@ func (m *member) followRoom() {
 	}
 	m.measuring = true
 	m.tasks.Go(func() {
-		m.measureRoom()
+		m.measureRoom(0)
 		m.post(func() { m.measuring = false })
 	})
 }
