@@ -125,7 +125,6 @@ func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
 			if j.Value == "good" || repaired.Load() {
 				return nil
 			}
-			backoff.Sleep(s.ctx, 30*time.Millisecond)
 			return queue.Retry(errDown, 20*time.Second)
 		})
 		s.member.Elapse(19 * time.Second)

@@ -36,10 +36,8 @@ func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, er
 	if end != nil && (end.Kind == scheduler.Retry || end.Kind == scheduler.Dead) {
 		j.fitEnd(end, history)
 	}
-	if end != nil && end.Unstored {
-		m.measureRoom(parkedShare)
-	} else if m.memory.lastRoom() != scheduler.RoomForAll {
-		m.measureRoom(0)
+	if end != nil && end.Unstored || m.memory.lastRoom() != scheduler.RoomForAll {
+		m.measureRoom()
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 const (
 	// othersUnwrittenMax limits the bytes of records that the other workers are assumed to be writing.
 	othersUnwrittenMax = 256 << 10
-	// parkedShare is what an unstored retry counts for the key that its chunk may need.
+	// parkedShare is what an attempt counts, while room is short, for the key that its chunk may need.
 	parkedShare = scheduler.KeyBytes / 4
 )
 
@@ -81,11 +81,10 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	}
 }
 
-// measureRoom finds out what the store has room for, for the scheduler, which may be about to park some bytes. It is not
-// called on the loop.
-func (m *member) measureRoom(parked int64) {
+// measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
+func (m *member) measureRoom() {
 	room := scheduler.RoomForAll
-	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parked, Prefix: schema.ClaimPrefix}); err != nil {
+	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parkedShare, Prefix: schema.ClaimPrefix}); err != nil {
 		room = scheduler.NoRoom
 		m.conf.Store.Subject().Blocked("no room to set aside packed jobs that fail; others may wait for them", err, "error", err)
 	} else if m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Detail}) != nil {
@@ -101,7 +100,7 @@ func (m *member) followRoom() {
 	}
 	m.measuring = true
 	m.tasks.Go(func() {
-		m.measureRoom(0)
+		m.measureRoom()
 		m.post(func() { m.measuring = false })
 	})
 }
