@@ -28,7 +28,7 @@ func contendedNames(ctx context.Context, c *client.Client, prefix string, recipe
 				return
 			}
 			names, reads := contendersIn(page.KVs, recipes)
-			confirmed, err := confirmContenders(ctx, c, reads)
+			confirmed, err := confirmContenders(ctx, c, page.KVs, reads)
 			for _, name := range append(names, confirmed...) {
 				if !yield(name, nil) {
 					return
@@ -77,7 +77,14 @@ func contendersIn(page []client.KV, recipes []string) (names []string, reads []c
 }
 
 // confirmContenders runs the reads of contendersIn. With an error, it returns the names that it has confirmed so far.
-func confirmContenders(ctx context.Context, c *client.Client, reads []client.Op) (names []string, _ error) {
+func confirmContenders(ctx context.Context, c *client.Client, page []client.KV, reads []client.Op) (names []string, _ error) {
+	if len(reads) > contendedBatch { // so many are numbered data, unless their page has a lease
+		keys := client.Range(page[len(page)-1].Key + "\x00")
+		res, err := c.Txn().If(client.Lease(page[0].Key, keys).Equal(0)).Commit(ctx)
+		if err != nil || res.Succeeded {
+			return nil, err
+		}
+	}
 	for batch := range slices.Chunk(reads, contendedBatch) {
 		res, err := c.Txn().Then(batch...).Commit(ctx)
 		if err != nil {
