@@ -38,7 +38,8 @@ const (
 // Keys of a topic, below its [TopicPrefix].
 const (
 	TopicLog     = "log/"
-	TopicFloor   = TopicLog + "floor"
+	TopicFloor   = TopicLog + FloorSegment
+	FloorSegment = "floor" // also ends the key of a partition's copy
 	TopicDedup   = "dedup/"
 	TopicWindows = "window/"
 	TopicGroups  = "group/"

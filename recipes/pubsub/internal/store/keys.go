@@ -57,7 +57,7 @@ func KeysOf(name string) Keys {
 func (k *Keys) Partition(p int) string { return fmt.Sprintf("%s%02d/", k.Log, p) }
 
 // PartitionFloor returns the key of a partition's copy of the floor.
-func (k *Keys) PartitionFloor(p int) string { return k.Partition(p) + "floor" }
+func (k *Keys) PartitionFloor(p int) string { return k.Partition(p) + layout.FloorSegment }
 
 // GroupKeys are the keys of a group. Those named in the plural are prefixes.
 type GroupKeys struct {

@@ -130,7 +130,7 @@ func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.R
 // found returns the lane of a record in a new partition: of a new topic, or of one that was created again with more.
 func (m *Merge) found(key string) string {
 	name, rest := layout.SplitTopicKey(key)
-	if !strings.HasPrefix(rest, layout.TopicLog) || strings.HasSuffix(rest, "/floor") || !m.Includes(name) {
+	if !strings.HasPrefix(rest, layout.TopicLog) || strings.HasSuffix(rest, "/"+layout.FloorSegment) || !m.Includes(name) {
 		return ""
 	}
 	var p int

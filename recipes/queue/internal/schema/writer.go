@@ -1,8 +1,10 @@
 package schema
 
-import "github.com/latchkey-go/latchkey/internal/layout"
+import (
+	"strconv"
 
-import "strconv"
+	"github.com/latchkey-go/latchkey/internal/layout"
+)
 
 // Draft is an item that is to be put into the queue.
 type Draft struct {
