@@ -146,6 +146,9 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // If the last [Group.Seek] has moved the group before the message since it failed, that replay delivers it. The group
 // then skips the redriven copy, and logs that.
 //
+// The copy counts against the topic's [Retention], with about 500 bytes of overhead, and can be trimmed before it is
+// handled. Before you redrive many letters, raise the limits, or redrive them in parts while the group runs.
+//
 // On a full store or prefix, Redrive uses the reserve. Once that is used up, and on a full etcd, the error is
 // [client.ErrNoSpace].
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {

@@ -211,8 +211,12 @@ func newTopicDead(a *app) *cobra.Command {
 
 func newTopicRedrive(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
-		Use:     "redrive TOPIC GROUP [OFFSET]...",
-		Short:   "deliver dead letters to their group again: those named, or all",
+		Use:   "redrive TOPIC GROUP [OFFSET]...",
+		Short: "deliver dead letters to their group again: those named, or all",
+		Long: `Publish dead letters again, for their group only, and delete them: those named, or all.
+
+The copies count against the topic's limits, with about 500 bytes of overhead each, and can be trimmed before they are
+handled. Before you redrive many, raise the limits, or redrive them in parts while the group runs.`,
 		Example: "  latchkey topic redrive orders billing",
 		Args:    cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
