@@ -63,8 +63,10 @@ may be any; locks show takes their names too.`,
 
 // hasSharedLocks reports whether a prefix has a read-write lock or a semaphore, or its keys cannot be read.
 func hasSharedLocks(ctx context.Context, c *client.Client, prefix string) bool {
-	for range contendedNames(ctx, c, prefix, layout.RWLock, layout.Semaphore) {
-		return true
+	for name, err := range contendedNames(ctx, c, prefix, layout.RWLock, layout.Semaphore) {
+		if name != "" || err != nil {
+			return true
+		}
 	}
 	return false
 }
