@@ -63,8 +63,6 @@ type meter struct {
 	// recent has the bytes admitted in the current period of length lag, which ends at rotates, and in the one before.
 	recent  [2]int64
 	rotates time.Time
-	// overdraft is the bytes of records that were admitted beyond failurePercent, since there last was room for producers.
-	overdraft int64
 	// holdings has, by contents.name, the keys that were measured lately.
 	holdings map[string]*holding
 }

@@ -10,13 +10,12 @@ const (
 	// failurePercent is the share of a quota that records of failures may fill. It is above limitPercent, so that they
 	// have room while producers keep a queue at that limit.
 	failurePercent = 92
-	// Beyond it, a client may still record overdraftMax bytes. So a few failures are stored as usual when other data has
-	// filled the quota.
-	overdraftMax = 8 << 10
-	// fewBytes is what the keys below [Record.Prefix] may always hold, and moreBytes what they may hold for
-	// Progress or under a lowered quota. A client cannot tell where the reserve of such a quota begins.
-	fewBytes  = 32 << 10
-	moreBytes = 256 << 10
+
+	// Beyond its limit, a record is admitted while the keys below [Record.Prefix] hold little. So a few failures are
+	// stored as usual when other data has filled the quota. See [Kind.allowance].
+	fewLettersBytes = 32 << 10
+	smallQueueBytes = 128 << 10
+	allowanceMax    = 256 << 10
 
 	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
 	// may use half of it.
@@ -30,8 +29,9 @@ type Kind uint8
 // The kinds of records, from the lowest limit to the highest.
 const (
 	Detail   Kind = iota // an error text or a history
-	Failure              // a retry or a dead letter
-	Blocking             // a dead letter that work waits for, or that a handler wants: Urgent in a prefix, and a Failure in the store, which others share
+	Retry                // the counts and due time of a job
+	Letter               // a dead letter
+	Blocking             // a dead letter that work waits for, or that a handler wants: Urgent in a prefix, and a Letter in the store, which others share
 	Urgent               // a record without which healthy messages would wait, or a job could expire
 	Progress             // which jobs of a chunk have succeeded, while the others wait
 )
@@ -41,15 +41,18 @@ type Record struct {
 	Kind Kind
 	// Size is by how many bytes it grows the store.
 	Size int64
+	// Rewritten is how many stored bytes it writes again. On etcd their history takes space, so they hasten the next measurement.
+	Rewritten int64
 	// Unwritten is the size of earlier records that were admitted and are not stored yet.
 	Unwritten int64
-	// Prefix, if set, has all such records of the consumer. They have room while they are few.
+	// Prefix, if set, has the consumer's keys that bound such records. They have room while it holds little.
 	Prefix string
 }
 
 func reserve(q client.Quota) int64 { return max(q.Limit/reserveShare, reserveFloorBytes) }
 
-// lowered reports whether q was certainly set below its usage, at which its reserve then begins.
+// lowered reports whether q was certainly set below its usage, at which its reserve then begins. A client cannot tell
+// how much of that reserve is left.
 func lowered(q client.Quota) bool { return q.Used-q.Limit > reserve(q) }
 
 // fits reports whether q has room for n more bytes of a kind.
@@ -58,7 +61,7 @@ func (k Kind) fits(q client.Quota, n int64) bool {
 	switch {
 	case k == Detail:
 		return used <= share(q, limitPercent)
-	case k == Failure, k == Blocking && isStore(q):
+	case k == Retry, k == Letter, k == Blocking && isStore(q):
 		return used <= share(q, failurePercent)
 	case k == Blocking, k == Urgent:
 		return used-q.Limit <= reserve(q)/4
@@ -69,10 +72,15 @@ func (k Kind) fits(q client.Quota, n int64) bool {
 
 // allowance returns what a consumer's records of a kind may hold when q has no room for them.
 func (k Kind) allowance(q client.Quota) int64 {
-	if k == Progress || lowered(q) {
-		return moreBytes
+	switch {
+	case k == Progress, lowered(q):
+		return allowanceMax
+	case k != Retry:
+		return fewLettersBytes
+	case Urgent.fits(q, 0):
+		return smallQueueBytes
 	}
-	return fewBytes
+	return 0
 }
 
 // AdmitRecord returns an error that wraps [client.ErrNoSpace] if a recent measurement leaves no room for r. Otherwise
@@ -80,7 +88,7 @@ func (k Kind) allowance(q client.Quota) int64 {
 func (g *Guard) AdmitRecord(ctx context.Context, r Record) error {
 	var to contents
 	if r.Prefix != "" {
-		to = contents{name: g.namespace + r.Prefix, page: g.all.page, prefixes: []string{r.Prefix}, age: maxAge}
+		to = contents{name: "records\x00" + g.namespace + r.Prefix, page: g.all.page, prefixes: []string{r.Prefix}, age: maxAge}
 	}
 	prefixes, release := g.prefixes()
 	defer release()
@@ -98,29 +106,18 @@ func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
 		m.measure(ctx)
 	}
 	n := m.written + r.Unwritten + r.Size
-	ample := true
-	overdrawn := false
 	for _, q := range m.last.quotas {
-		ample = ample && Detail.fits(q, n)
 		if r.Kind.fits(q, n) {
 			continue
 		}
-		if r.Kind == Failure && m.overdraft+r.Size <= overdraftMax && (Urgent.fits(q, n) || lowered(q)) {
-			overdrawn = true
-			continue
-		}
-		if m.reviseHolding(ctx, to, moreBytes) {
+		if m.reviseHolding(ctx, to, allowanceMax) {
 			return errMeasuring
 		}
 		if !m.holdsAtMost(to, r.Kind.allowance(q)-r.Unwritten-r.Size) {
 			return errFull(q)
 		}
 	}
-	if ample {
-		m.overdraft = 0
-	} else if overdrawn {
-		m.overdraft += r.Size
-	}
+	m.written += r.Rewritten
 	m.charge(to, r.Size)
 	return nil
 }

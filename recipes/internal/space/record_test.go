@@ -29,15 +29,15 @@ func underEachQuota(t *testing.T, test func(t *testing.T, h *fakeHolder, used *i
 func TestEachKindOfRecordHasItsLimit(t *testing.T) {
 	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
 		const size = 4 << 10
-		limits := []float64{Detail: 0.90, Failure: 0.92, Blocking: 1.025, Urgent: 1.025, Progress: 1.0375}
+		limits := []float64{Detail: 0.90, Retry: 0.92, Letter: 0.92, Blocking: 1.025, Urgent: 1.025, Progress: 1.0375}
 		if used == &h.store.usage.Used {
-			limits[Blocking] = limits[Failure]
+			limits[Blocking] = limits[Letter]
 		}
 		for kind, limit := range limits {
 			for *used < 2*quota && h.AdmitRecord(t.Context(), Record{Kind: Kind(kind), Size: size}) == nil {
 				*used += size
 			}
-			require.InDelta(t, limit*quota, *used, overdraftMax+size, "kind %d", kind)
+			require.InDelta(t, limit*quota, *used, size, "kind %d", kind)
 		}
 	})
 }
@@ -49,16 +49,16 @@ func TestFewFailuresAreRecordedAtAFullQuota(t *testing.T) {
 			<-time.After(maxAge)
 			return h.AdmitRecord(t.Context(), r)
 		}
-		retry := Record{Kind: Failure, Size: overdraftMax}
-		require.NoError(t, admit(quota, retry))
-		require.ErrorIs(t, admit(quota, retry), client.ErrNoSpace)
-		require.NoError(t, admit(0, retry))
-		require.NoError(t, admit(quota, retry), "room renews the overdraft")
-
-		letter := Record{Kind: Failure, Size: 1, Prefix: "k/"} // the overdraft is used up
-		require.NoError(t, admit(10*quota, letter), "the quota was set far below the usage")
-		h.hold(1, fewBytes)
+		retry := Record{Kind: Retry, Size: 1, Prefix: "k/"}
+		letter := Record{Kind: Letter, Size: 1, Prefix: "k/"}
+		require.NoError(t, admit(quota*105/100, letter))
+		require.ErrorIs(t, admit(quota*105/100, retry), client.ErrNoSpace)
+		h.hold(1, fewLettersBytes)
 		require.ErrorIs(t, admit(quota, letter), client.ErrNoSpace)
+		require.NoError(t, admit(quota, retry))
+		h.hold(1, smallQueueBytes)
+		require.ErrorIs(t, admit(quota, retry), client.ErrNoSpace)
+		require.NoError(t, admit(10*quota, letter), "the quota was set far below the usage")
 	})
 }
 

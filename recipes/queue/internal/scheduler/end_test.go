@@ -143,3 +143,27 @@ func TestUnstoredRetriesOfAChunk(t *testing.T) {
 		require.Len(t, s.claims.byKey, c.claims, name)
 	}
 }
+
+func TestTransientWorkerBeginsNoChunkWithoutRoom(t *testing.T) {
+	st, s := manyJobs(2, func(_ int, it *schema.Item) { it.Chunk, it.Payload = 4, schema.Pack(make([][]byte, 4)) })
+	jobs := startAll(st, s, 1)
+	jobs[0].Settle(End{Kind: Done})
+	for _, j := range jobs[1:4] {
+		j.Settle(End{Kind: Retry, At: 100 * roomWait, Unstored: true})
+	}
+	for _, j := range jobs[4:] {
+		j.Settle(End{Kind: Retry, At: 1, Unstored: true})
+	}
+	s.env.clock.set(1)
+	quiesce(st, s, 0)
+	require.Len(t, s.backlog.parked, 1)
+
+	s.env.fleet.self = TransientID(s.env.fleet.self)
+	s.env.room = NoRoom
+	s.Restart(st.rev)
+	require.Empty(t, startAll(st, s, 1))
+	s.env.room = RoomForProgress
+	s.env.clock.set(2 * roomWait)
+	s.advance(nil)
+	require.Len(t, startAll(st, s, 1), 4)
+}

@@ -65,8 +65,8 @@ func (m ownMemory) SetRetries(id ItemID, retries []UnstoredRetry) {
 // SetRoom takes what the store has room for.
 func (x *Scheduler) SetRoom(r Room) { x.env.room = r }
 
-// Claimers returns how many workers can claim jobs at the same time.
-func (x *Scheduler) Claimers() int { return max(1, min(len(x.env.fleet.alive), len(x.shards))) }
+// Workers returns the size of the fleet.
+func (x *Scheduler) Workers() int { return max(1, len(x.env.fleet.alive)) }
 
 // RetryBytes estimates by how much a stored Retry grows the store, without its error and history. it is the job's Item.
 func (j Job) RetryBytes(it *schema.Item) int64 {

@@ -27,7 +27,7 @@ type job struct {
 	cancel context.CancelCauseFunc
 
 	retryBytes int64 // see scheduler.Job.RetryBytes
-	claimers   int64 // see scheduler.Scheduler.Claimers
+	workers    int64 // see scheduler.Scheduler.Workers
 
 	// The job's goroutine owns these.
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
@@ -46,7 +46,7 @@ type job struct {
 func (m *member) newJob(claim scheduler.Job) *job {
 	j := &job{member: m, claim: claim, item: claim.Item()}
 	j.retryBytes = claim.RetryBytes(j.item)
-	j.claimers = int64(m.scheduler.Claimers())
+	j.workers = int64(m.scheduler.Workers())
 	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)
 	return j
 }

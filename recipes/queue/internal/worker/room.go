@@ -18,7 +18,7 @@ const (
 func (j *job) admit(r space.Record) error {
 	m := j.member
 	own := m.unwritten.Load()
-	r.Unwritten = own + min(own*(j.claimers-1), othersUnwrittenMax) // in an outage each worker has about as much
+	r.Unwritten = own + min(own*(j.workers-1), othersUnwrittenMax) // in an outage each worker has about as much
 	if err := m.space.AdmitRecord(m.ctx, r); err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (j *job) releaseRecords() {
 // admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. A letter
 // that only replaces the job's key always has room.
 func (j *job) admitLetter(a *Attempt, v attempt.Verdict, policy attempt.Policy) attempt.Verdict {
-	letter := space.Record{Kind: space.Failure, Prefix: schema.DeadPrefix}
+	letter := space.Record{Kind: space.Letter, Prefix: schema.DeadPrefix}
 	if v.Discarded {
 		letter.Kind = space.Blocking
 	}
@@ -60,7 +60,7 @@ func (j *job) admitLetter(a *Attempt, v attempt.Verdict, policy attempt.Policy) 
 func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
 	if end.Kind == scheduler.Dead {
-		details.Kind = space.Failure
+		details.Kind = space.Letter
 		details.Prefix = schema.DeadPrefix
 	}
 	if j.admit(details) == nil {
@@ -68,10 +68,10 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	} else {
 		end.Error = ""
 	}
-	if end.Kind != scheduler.Retry || j.retryBytes == 0 {
+	if end.Kind != scheduler.Retry {
 		return
 	}
-	retry := space.Record{Kind: space.Failure, Size: j.retryBytes}
+	retry := space.Record{Kind: space.Retry, Size: j.retryBytes, Rewritten: int64(len(j.item.Payload)), Prefix: schema.ItemPrefix}
 	if j.item.Expires != 0 { // another process would drop it as a job that has not started
 		retry.Kind = space.Urgent
 	}
