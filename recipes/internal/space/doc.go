@@ -7,8 +7,8 @@
 //	90 %                       producers, and the error texts of retries
 //	92 %                       any record of a failure
 //	94 %                       what the transaction that ends a job or message produces; see [Draining]
-//	a quarter of the reserve   the records of failures that other work depends on; see [Kind]
-//	3/8 of the reserve         records of progress
+//	a quarter of the reserve   in a prefix, the dead letters that work waits for
+//	3/8 of the reserve         the records that healthy work depends on; see [Kind]
 //
 // Beyond its limit, a write is admitted only if the keys that it adds to hold little. So one application's backlog
 // does not stop the others.

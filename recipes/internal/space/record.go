@@ -2,6 +2,7 @@ package space
 
 import (
 	"context"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -11,7 +12,7 @@ const (
 	// have room while producers keep a queue at that limit.
 	failurePercent = 92
 
-	// Beyond its limit, a record is admitted while the keys below [Record.Prefix] hold little. So a few failures are
+	// Beyond its limit, a record is admitted while the keys below [Record.Prefixes] hold little. So a few failures are
 	// stored as usual when other data has filled the quota. See [Kind.allowance].
 	fewLettersBytes = 32 << 10
 	smallQueueBytes = 128 << 10
@@ -31,7 +32,7 @@ const (
 	Detail   Kind = iota // an error text or a history
 	Retry                // the counts and due time of a job
 	Letter               // a dead letter
-	Blocking             // a dead letter that work waits for, or that a handler wants: Urgent in a prefix, and a Letter in the store, which others share
+	Blocking             // a dead letter that work waits for, or that a handler wants; only a Letter in the store, which others share
 	Urgent               // a record without which healthy messages would wait, or a job could expire
 	Progress             // which jobs of a chunk have succeeded, while the others wait
 )
@@ -45,8 +46,8 @@ type Record struct {
 	Rewritten int64
 	// Unwritten is the size of earlier records that were admitted and are not stored yet.
 	Unwritten int64
-	// Prefix, if set, has the consumer's keys that bound such records. They have room while it holds little.
-	Prefix string
+	// Prefixes have the consumer's keys that bound such records, if any. The records have room while those hold little.
+	Prefixes []string
 }
 
 func reserve(q client.Quota) int64 { return max(q.Limit/reserveShare, reserveFloorBytes) }
@@ -63,7 +64,7 @@ func (k Kind) fits(q client.Quota, n int64) bool {
 		return used <= share(q, limitPercent)
 	case k == Retry, k == Letter, k == Blocking && isStore(q):
 		return used <= share(q, failurePercent)
-	case k == Blocking, k == Urgent:
+	case k == Blocking:
 		return used-q.Limit <= reserve(q)/4
 	default:
 		return used-q.Limit <= reserve(q)/8*3
@@ -77,7 +78,7 @@ func (k Kind) allowance(q client.Quota) int64 {
 		return allowanceMax
 	case k != Retry:
 		return fewLettersBytes
-	case Urgent.fits(q, 0):
+	case q.Used-q.Limit <= reserve(q)/4:
 		return smallQueueBytes
 	}
 	return 0
@@ -86,10 +87,8 @@ func (k Kind) allowance(q client.Quota) int64 {
 // AdmitRecord returns an error that wraps [client.ErrNoSpace] if a recent measurement leaves no room for r. Otherwise
 // r counts as written.
 func (g *Guard) AdmitRecord(ctx context.Context, r Record) error {
-	var to contents
-	if r.Prefix != "" {
-		to = contents{name: "records\x00" + g.namespace + r.Prefix, page: g.all.page, prefixes: []string{r.Prefix}, age: maxAge}
-	}
+	name := g.namespace + "\x00" + strings.Join(r.Prefixes, "\x00")
+	to := contents{name: name, page: g.all.page, prefixes: r.Prefixes, age: maxAge}
 	prefixes, release := g.prefixes()
 	defer release()
 	for _, m := range []*meter{prefixes, g.store} {

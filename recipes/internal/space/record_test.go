@@ -29,7 +29,7 @@ func underEachQuota(t *testing.T, test func(t *testing.T, h *fakeHolder, used *i
 func TestEachKindOfRecordHasItsLimit(t *testing.T) {
 	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
 		const size = 4 << 10
-		limits := []float64{Detail: 0.90, Retry: 0.92, Letter: 0.92, Blocking: 1.025, Urgent: 1.025, Progress: 1.0375}
+		limits := []float64{Detail: 0.90, Retry: 0.92, Letter: 0.92, Blocking: 1.025, Urgent: 1.0375, Progress: 1.0375}
 		if used == &h.store.usage.Used {
 			limits[Blocking] = limits[Letter]
 		}
@@ -49,8 +49,8 @@ func TestFewFailuresAreRecordedAtAFullQuota(t *testing.T) {
 			<-time.After(maxAge)
 			return h.AdmitRecord(t.Context(), r)
 		}
-		retry := Record{Kind: Retry, Size: 1, Prefix: "k/"}
-		letter := Record{Kind: Letter, Size: 1, Prefix: "k/"}
+		retry := Record{Kind: Retry, Size: 1, Prefixes: []string{"k/"}}
+		letter := Record{Kind: Letter, Size: 1, Prefixes: []string{"k/"}}
 		require.NoError(t, admit(quota*105/100, letter))
 		require.ErrorIs(t, admit(quota*105/100, retry), client.ErrNoSpace)
 		h.hold(1, fewLettersBytes)

@@ -53,7 +53,7 @@ func (c *consumer) noteSuccess(d *delivery) {
 	}
 }
 
-// urgent reports whether a message's dead letter may use the store's reserve, because it holds up messages that succeed.
+// urgent reports whether a message's dead letter gets the higher limit, because it holds up messages that succeed.
 // While all fail, burying them would only take the space that their recovery and other applications need.
 func (c *consumer) urgent(d *delivery) bool {
 	c.mu.Lock()
@@ -70,7 +70,7 @@ func (c *consumer) admitLetter(d *delivery, v attempt.Verdict) (_ attempt.Verdic
 		return v, 0
 	}
 	value, _ := json.Marshal(newLetter(m, d.failures, v.Err)) // no field can fail to encode
-	letter := space.Record{Kind: space.Blocking, Size: int64(len(value)) + letterKeyBytes, Prefix: c.member.keys.DeadLetters}
+	letter := space.Record{Kind: space.Blocking, Size: int64(len(value)) + letterKeyBytes, Prefixes: []string{c.member.keys.DeadLetters}}
 	if v.Discarded || c.urgent(d) {
 		letter.Kind = space.Urgent
 	}

@@ -26,6 +26,7 @@ type job struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	packed     bool
 	retryBytes int64 // see scheduler.Job.RetryBytes
 	workers    int64 // see scheduler.Scheduler.Workers
 
@@ -44,7 +45,7 @@ type job struct {
 }
 
 func (m *member) newJob(claim scheduler.Job) *job {
-	j := &job{member: m, claim: claim, item: claim.Item()}
+	j := &job{member: m, claim: claim, item: claim.Item(), packed: claim.Packed()}
 	j.retryBytes = claim.RetryBytes(j.item)
 	j.workers = int64(m.scheduler.Workers())
 	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)
@@ -210,7 +211,7 @@ func (j *job) attempt(a *Attempt) (end *scheduler.End, err error) {
 	if committed {
 		err = result.Refused
 	} else {
-		verdict := j.judge(a, result)
+		verdict := j.judge(result)
 		end = new(j.endAfter(a, verdict))
 		err = verdict.Err
 	}

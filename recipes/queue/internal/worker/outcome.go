@@ -33,7 +33,7 @@ var errHangsHere = errors.New("an earlier call hangs in this worker, so the job 
 const resultErrorMax = 4 << 10
 
 // judge decides what an attempt's result means for the job.
-func (j *job) judge(a *Attempt, r attempt.Result) attempt.Verdict {
+func (j *job) judge(r attempt.Result) attempt.Verdict {
 	conf := &j.member.conf
 	r.Failures = j.item.Failures
 	r.Repeats = j.item.Repeats
@@ -43,7 +43,7 @@ func (j *job) judge(a *Attempt, r attempt.Result) attempt.Verdict {
 	}
 	v := policy.Judge(r)
 	if v.Kind == attempt.Dead {
-		return j.admitLetter(a, v, policy)
+		return j.admitLetter(v, policy)
 	}
 	return v
 }

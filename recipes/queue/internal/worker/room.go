@@ -35,12 +35,12 @@ func (j *job) releaseRecords() {
 
 // admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. A letter
 // that only replaces the job's key always has room.
-func (j *job) admitLetter(a *Attempt, v attempt.Verdict, policy attempt.Policy) attempt.Verdict {
-	letter := space.Record{Kind: space.Letter, Prefix: schema.DeadPrefix}
+func (j *job) admitLetter(v attempt.Verdict, policy attempt.Policy) attempt.Verdict {
+	letter := space.Record{Kind: space.Letter, Prefixes: []string{schema.DeadPrefix}}
 	if v.Discarded {
 		letter.Kind = space.Blocking
 	}
-	if a.packed {
+	if j.packed {
 		letter.Size += j.retryBytes
 	}
 	if j.item.Result > 0 {
@@ -61,7 +61,7 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
 	if end.Kind == scheduler.Dead {
 		details.Kind = space.Letter
-		details.Prefix = schema.DeadPrefix
+		details.Prefixes = []string{schema.DeadPrefix}
 	}
 	if j.admit(details) == nil {
 		j.item.History = history
@@ -71,7 +71,10 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	if end.Kind != scheduler.Retry {
 		return
 	}
-	retry := space.Record{Kind: space.Retry, Size: j.retryBytes, Rewritten: int64(len(j.item.Payload)), Prefix: schema.ItemPrefix}
+	retry := space.Record{Kind: space.Retry, Size: j.retryBytes, Rewritten: int64(len(j.item.Payload)), Prefixes: []string{schema.ItemPrefix}}
+	if j.packed { // the key that it gets can become a dead letter without asking
+		retry.Prefixes = append(retry.Prefixes, schema.DeadPrefix)
+	}
 	if j.item.Expires != 0 { // another process would drop it as a job that has not started
 		retry.Kind = space.Urgent
 	}
@@ -84,7 +87,7 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 // measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
 func (m *member) measureRoom() {
 	room := scheduler.RoomForAll
-	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parkedShare, Prefix: schema.ClaimPrefix}); err != nil {
+	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parkedShare, Prefixes: []string{schema.ClaimPrefix}}); err != nil {
 		room = scheduler.NoRoom
 		m.conf.Store.Subject().Blocked("no room to set aside packed jobs that fail; others may wait for them", err, "error", err)
 	} else if m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Detail}) != nil {
