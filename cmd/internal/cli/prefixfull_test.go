@@ -35,10 +35,12 @@ func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
 		sh.must("", "quota", "set", "a/", "1MiB")
 		sh.must("", "queue", "push", "mail", "job", "--namespace=a/")
 		running, started := context.WithCancel(t.Context())
+		full := make(chan struct{})
 		l := memnet.Listen(t)
-		handler := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		handler := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			started()
-			<-t.Context().Done()
+			<-full
+			w.WriteHeader(http.StatusUnprocessableEntity) // its dead letter needs space
 		})}
 		go func() { _ = handler.Serve(l) }() // it ends with Close
 		defer handler.Close()
@@ -52,6 +54,7 @@ func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
 			_, err = c.Put(client.WithReserve(t.Context()), fmt.Sprint("a/", i), make([]byte, 256<<10), client.WithLease(session.ID()))
 		}
 		require.ErrorIs(t, err, client.ErrNoSpace)
+		close(full)
 
 		defer time.AfterFunc(time.Minute, func() { sh.run("", "quota", "remove", "a/") }).Stop() // ends a worker that still waits
 		began := time.Now()
