@@ -309,8 +309,9 @@ func TestUsersOutliveAMember(t *testing.T) {
 		behind := (c.Leader() + 1) % 3
 		c.Kill(behind)
 		other := s.members[(behind+1)%3]
-		// More than the log keeps behind a checkpoint, and checkpoints.
-		for i := range 4 {
+		// Each round writes 4 MiB and a checkpoint. The fourth exceeds what the WAL keeps for followers. The WAL is cut
+		// only by an append after that checkpoint, so a fifth round follows.
+		for i := range 5 {
 			for range 64 {
 				_, err := other.Put(s.root, put("big", string(make([]byte, 64<<10))))
 				require.NoError(t, err)
