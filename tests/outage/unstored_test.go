@@ -1,6 +1,7 @@
 package outage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -167,5 +168,66 @@ func TestRetriesOfJobsWithATTLUseTheReserve(t *testing.T) {
 		s.work(q, func(*job) error { return queue.Retry(errDown, time.Hour) })
 		s.member.Elapse(5 * time.Second)
 		require.Equal(t, jobs, s.stats(q).Delayed)
+	})
+}
+
+// One worker fails each job at once, and so claims nearly all of them first.
+func TestUnstoredRetriesPassToAnotherWorker(t *testing.T) {
+	const jobs = 256
+	withoutRoom(t, words(jobs, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+		faulty, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithMaxAttempts(5))
+		require.NoError(s, err)
+		s.work(faulty, func(*job) error { return errDown })
+		var done atomic.Int64
+		s.work(q, func(*job) error {
+			backoff.Sleep(s.ctx, 20*time.Millisecond)
+			done.Add(1)
+			return nil
+		})
+		s.member.Elapse(30 * time.Second)
+		require.EqualValues(s, jobs, done.Load())
+	})
+}
+
+// Each new owner of a shard reads all of its unstored retries, so jobs that fail everywhere must not keep it moving.
+func TestUnstoredRetriesStayOnceAllWorkersHaveTried(t *testing.T) {
+	const workers = 3
+	withoutRoom(t, words(8, "job"), func(s *teams, _ *queue.Queue[string], _ func() string) {
+		var calls [workers]atomic.Int64
+		for i := range workers {
+			q, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithMaxAttempts(1000))
+			require.NoError(s, err)
+			s.work(q, func(*job) error {
+				calls[i].Add(1)
+				return queue.Retry(errDown, 2*time.Second)
+			})
+		}
+		callersWithin := func(d time.Duration) (n int) {
+			s.member.Elapse(d)
+			for i := range calls {
+				if calls[i].Swap(0) > 0 {
+					n++
+				}
+			}
+			return n
+		}
+		require.Equal(s, workers, callersWithin(20*time.Second))
+		require.Equal(s, 1, callersWithin(20*time.Second))
+	})
+}
+
+func TestUnstoredTimeoutsCountAsAttempts(t *testing.T) {
+	withoutRoom(t, words(8, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+		wait := func(ctx context.Context, _ *job) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		for range 2 {
+			view, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithMaxAttempts(3), queue.WithTimeout(time.Second))
+			require.NoError(s, err)
+			s.start(func(ctx context.Context) error { return view.Run(ctx, wait, queue.WithConcurrency(16)) })
+		}
+		s.member.Elapse(2 * time.Minute)
+		require.Equal(s, 8, s.stats(q).Dead)
 	})
 }

@@ -96,6 +96,8 @@ type backlog struct {
 	parked  map[string]*parkedJournal // by item key
 	claimed map[string]int            // by group: this worker's claims, including those not stored yet
 	blocked map[string]int            // by group: other workers' claims, and claims that are being parked
+
+	passedOn passedOn // also outlives reset
 }
 
 func newBacklog(shard int, e *env, lanes *laneSet) backlog {

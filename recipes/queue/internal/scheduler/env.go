@@ -185,8 +185,10 @@ func triedName(worker string) string {
 	return string(binary.BigEndian.AppendUint32(nil, uint32(hash(worker, 0))))
 }
 
-func hasTried(tried, worker string) bool {
-	for name := triedName(worker); len(tried) >= triedSize; tried = tried[triedSize:] {
+func hasTried(tried, worker string) bool { return hasTriedName(tried, triedName(worker)) }
+
+func hasTriedName(tried, name string) bool {
+	for ; len(tried) >= triedSize; tried = tried[triedSize:] {
 		if strings.HasPrefix(tried, name) {
 			return true
 		}
@@ -194,9 +196,14 @@ func hasTried(tried, worker string) bool {
 	return false
 }
 
-func withTried(tried, worker string) string {
-	if !hasTried(tried, worker) {
-		tried += triedName(worker)
+func withTried(tried, worker string) string { return mergeTried(tried, triedName(worker)) }
+
+// mergeTried appends the workers of others that tried lacks.
+func mergeTried(tried, others string) string {
+	for ; len(others) >= triedSize; others = others[triedSize:] {
+		if name := others[:triedSize]; !hasTriedName(tried, name) {
+			tried += name
+		}
 	}
 	return tried[max(0, len(tried)-triedSize*triedMax):]
 }

@@ -25,6 +25,7 @@ func (j Job) Item() *schema.Item {
 	unstored := j.unstored()
 	it.Failures += unstored.Failures
 	it.Repeats = max(it.Repeats, unstored.Repeats)
+	it.Tried = mergeTried(it.Tried, unstored.Tried)
 	if c.Started || unstored.Due != 0 {
 		it.Expires = 0
 	}

@@ -102,8 +102,12 @@ func (p *placement) take(s *Shard, delay int64, wake *alarm) bool {
 }
 
 // steal is take for an offered shard.
-func (p *placement) steal(s *Shard, wake *alarm) bool {
-	return p.take(s, p.env.fleet.stagger(p.states[s.number].token.Mod, stealStep, stealWindow), wake)
+func (p *placement) steal(c candidate, wake *alarm) bool {
+	offered := p.states[c.shard.number].token.Mod
+	if c.offer.Tried != "" {
+		c.shard.backlog.passedOn = passedOn{tried: c.offer.Tried, revision: offered}
+	}
+	return p.take(c.shard, p.env.fleet.stagger(offered, stealStep, stealWindow), wake)
 }
 
 // candidates returns the shards with jobs that this worker could take, the most urgent first.
@@ -166,7 +170,7 @@ func (p *placement) trade(shards []*Shard, b budget, wake *alarm) bool {
 		}
 		urgent := c.offer.Tried != "" || strict && heads[lane] == nil
 		older := (heads[lane] == nil || c.offer.Since+ageMargin < heads[lane].since) && elapsed-p.rebalanced >= rebalanceEvery
-		if (urgent || older) && p.steal(c.shard, wake) {
+		if (urgent || older) && p.steal(c, wake) {
 			if !urgent {
 				p.rebalanced = elapsed
 			}
@@ -235,7 +239,7 @@ func (p *placement) fillSlots(shards []*Shard, d demand, wake *alarm) {
 		return
 	}
 	for _, c := range candidates {
-		if d.slots > 0 && p.steal(c.shard, wake) {
+		if d.slots > 0 && p.steal(c, wake) {
 			d.slots -= c.offer.Jobs
 		}
 	}

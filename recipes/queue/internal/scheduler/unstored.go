@@ -30,9 +30,25 @@ const (
 
 // UnstoredRetry is the state of a failed job whose item does not show the failure. The zero value is a job without one.
 type UnstoredRetry struct {
-	Due      int64 // ms since 1970
-	Failures int   // in addition to the stored ones
-	Repeats  int   // see Item.Repeats
+	Due      int64  // ms since 1970
+	Failures int    // in addition to the stored ones
+	Repeats  int    // see Item.Repeats
+	Tried    string // see Item.Tried
+}
+
+// passedOn is the last offer of retries for which a worker has asked for a shard. An owner makes such an offer only when it
+// has no other job to claim there, so it stands for the failures that the shard's items do not show.
+type passedOn struct {
+	tried    string // see Item.Tried
+	revision int64  // of the offer
+}
+
+// addTo adds the offer's workers to those that have tried an item, unless that was created later.
+func (p passedOn) addTo(tried string, create int64) string {
+	if create > p.revision {
+		return tried
+	}
+	return mergeTried(tried, p.tried)
 }
 
 // ItemID identifies an item.
@@ -120,7 +136,13 @@ func (s *Shard) settleUnstored(j Job, e End) {
 	c := j.claim
 	retries := make([]UnstoredRetry, c.item.Jobs())
 	copy(retries, c.retries)
-	retries[j.part] = UnstoredRetry{Due: max(1, e.At), Failures: j.unstored().Failures + e.failures(), Repeats: e.Repeats}
+	retry := &retries[j.part]
+	retry.Due = max(1, e.At)
+	retry.Failures += e.failures()
+	retry.Repeats = e.Repeats
+	if e.failures() > 0 {
+		retry.Tried = withTried(j.Item().Tried, s.env.fleet.self)
+	}
 	c.retries = retries
 	s.env.memory.SetRetries(c.id(), retries)
 	c.running = c.running.Without(j.part)
@@ -225,13 +247,17 @@ func (b *backlog) delayRetry(w *waiter) {
 	if p := b.parked[w.Key]; p != nil {
 		parked = p.entry
 	}
-	_, due := firstDue(b.env.memory.Retries(ItemID{Key: w.Key, Create: w.Create}), parked.Done)
+	retries := b.env.memory.Retries(ItemID{Key: w.Key, Create: w.Create})
+	first, due := firstDue(retries, parked.Done)
 	if cmp.Or(due, parked.NotBefore) == 0 {
 		return
 	}
 	b.env.readAhead.release(w)
 	w.strip()
 	w.due = max(w.due, due)
+	if due != 0 && retries[first].Tried != "" {
+		w.Tried = b.passedOn.addTo(retries[first].Tried, w.Create)
+	}
 	w.lane = &b.lanes.retries
 	b.env.readAhead.hold(w, b.env.clock.now)
 }

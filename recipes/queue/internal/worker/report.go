@@ -2,7 +2,6 @@ package worker
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -36,9 +35,6 @@ func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, er
 	}
 	if end != nil && (end.Kind == scheduler.Retry || end.Kind == scheduler.Dead) {
 		j.fitEnd(end, history)
-		if end.Unstored && j.workers > 1 && errors.Is(err, ErrTimeout) {
-			end.Free = true // this worker may be at fault, and cannot tell the others to try the job
-		}
 	}
 	if end != nil && end.Unstored || m.memory.lastRoom() != scheduler.RoomForAll {
 		m.measureRoom()
