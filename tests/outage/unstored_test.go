@@ -231,3 +231,28 @@ func TestUnstoredTimeoutsCountAsAttempts(t *testing.T) {
 		require.Equal(s, 8, s.stats(q).Dead)
 	})
 }
+
+// A consumer that is started for each job, as by cron, remembers no retry.
+func TestShortLivedConsumersPassFailingJobs(t *testing.T) {
+	for _, pack := range []int{1, 4} {
+		t.Run(fmt.Sprint("pack ", pack), func(t *testing.T) {
+			t.Parallel()
+			bubble.Test(t, func(t *testing.T) {
+				s := limitedTeams(t)
+				q := s.queue(s.client("a"), "jobs")
+				s.send(q, 200, pack, strings.Repeat("x", 1<<10))
+				s.fillWithPuts("a")
+
+				var failed []queue.ID
+				for range 12 {
+					ds, release, err := s.queue(s.client("a"), "jobs").Receive(s.ctx, 1)
+					require.NoError(t, err)
+					require.NotContains(t, failed, ds[0].ID)
+					failed = append(failed, ds[0].ID)
+					require.NoError(t, ds[0].Finish(s.ctx, queue.Retry(errDown, time.Hour)))
+					release()
+				}
+			})
+		})
+	}
+}

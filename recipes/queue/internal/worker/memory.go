@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -17,6 +18,8 @@ const memoryAge = time.Hour
 
 // memory is the [scheduler.Memory] of all workers that a client has for a queue, such as its calls of Receive.
 type memory struct {
+	refusals atomic.Int64 // retries that had no room; see urgentRetries
+
 	mu      sync.Mutex // protects the fields below
 	retries map[scheduler.ItemID][]scheduler.UnstoredRetry
 	pruned  time.Time

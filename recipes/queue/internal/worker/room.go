@@ -12,6 +12,9 @@ const (
 	othersUnwrittenMax = 256 << 10
 	// parkedShare is what an attempt counts, while room is short, for the key that its chunk may need.
 	parkedShare = scheduler.KeyBytes / 4
+	// urgentRetries is how many of a client's first retries without room get the higher limit. Otherwise a process that
+	// ends after a few jobs would meet the same failing ones at each start.
+	urgentRetries = 8
 )
 
 // admit asks for room for a record of the job's failure, which counts as unwritten until the job is closed.
@@ -71,6 +74,14 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	if end.Kind != scheduler.Retry {
 		return
 	}
+	if err := j.admitRetry(); err != nil {
+		end.Unstored = true
+		j.member.conf.Store.Subject().Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
+	}
+}
+
+// admitRetry asks for room for the job's retry.
+func (j *job) admitRetry() error {
 	retry := space.Record{Kind: space.Retry, Size: j.retryBytes, Rewritten: int64(len(j.item.Payload)), Prefixes: []string{schema.ItemPrefix}}
 	if j.packed { // the key that it gets can become a dead letter without asking
 		retry.Prefixes = append(retry.Prefixes, schema.DeadPrefix)
@@ -78,10 +89,11 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	if j.item.Expires != 0 { // another process would drop it as a job that has not started
 		retry.Kind = space.Urgent
 	}
-	if err := j.admit(retry); err != nil {
-		end.Unstored = true
-		j.member.conf.Store.Subject().Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
+	err := j.admit(retry)
+	if err != nil && j.member.memory.refusals.Add(1) <= urgentRetries {
+		return j.admit(space.Record{Kind: space.Urgent, Size: retry.Size, Rewritten: retry.Rewritten})
 	}
+	return err
 }
 
 // measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
