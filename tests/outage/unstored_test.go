@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,9 +20,11 @@ import (
 
 var errDown = errors.New("dependency is down")
 
+var jobKinds = []string{"plain", "packed", "grouped"}
+
 // withoutRoom runs a test for each kind of job, on the result of queueWithoutRoom.
 func withoutRoom(t *testing.T, values []string, test func(s *teams, q *queue.Queue[string], warnings func() string)) {
-	for _, kind := range []string{"plain", "packed", "grouped"} {
+	for _, kind := range jobKinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) { test(queueWithoutRoom(t, kind, values)) })
@@ -30,30 +33,35 @@ func withoutRoom(t *testing.T, values []string, test func(s *teams, q *queue.Que
 }
 
 // queueWithoutRoom returns a queue of team a that has the values, and no room for any retry.
-func queueWithoutRoom(t *testing.T, kind string, values []string) (_ *teams, _ *queue.Queue[string], warnings func() string) {
+func queueWithoutRoom(t *testing.T, kind string, values []string, opts ...queue.EnqueueOption) (_ *teams, _ *queue.Queue[string], warnings func() string) {
 	s := newTeams(t, 1<<30)
 	c, warnings := s.member.WarningClient()
 	q, err := queue.Open[string](s.ctx, c.Namespace("a/"), "jobs", queue.WithShards(1), queue.WithMaxAttempts(1000))
 	require.NoError(t, err)
-	pack := 1
-	if kind == "packed" {
-		pack = 8
-	}
-	p, err := q.Producer(queue.WithPack(pack), queue.WithLinger(time.Second))
-	require.NoError(t, err)
-	for i, value := range values {
-		var opts []queue.EnqueueOption
-		if kind == "grouped" {
-			opts = append(opts, queue.Group(fmt.Sprint(i)))
-		}
-		require.NoError(t, errorOf(p.Send(s.ctx, value, opts...)))
-	}
-	require.NoError(t, p.Close(s.ctx))
+	s.sendKind(q, kind, values, opts...)
 	s.setQuota("a/", reserveBytes/2)
 	s.fillWithPuts("a")
 	s.setQuota("a/", 1<<10)
 	s.member.Elapse(10 * time.Second) // until the client notices the quota
 	return s, q, warnings
+}
+
+// sendKind enqueues the values as one of jobKinds.
+func (s *teams) sendKind(q *queue.Queue[string], kind string, values []string, common ...queue.EnqueueOption) {
+	pack := 1
+	if kind == "packed" {
+		pack = 8
+	}
+	p, err := q.Producer(queue.WithPack(pack), queue.WithLinger(time.Second))
+	require.NoError(s, err)
+	for i, value := range values {
+		opts := slices.Clip(common)
+		if kind == "grouped" {
+			opts = append(opts, queue.Group(fmt.Sprint(i)))
+		}
+		require.NoError(s, errorOf(p.Send(s.ctx, value, opts...)))
+	}
+	require.NoError(s, p.Close(s.ctx))
 }
 
 func words(n int, text string) []string { return strings.Fields(strings.Repeat(text+" ", n)) }
@@ -252,6 +260,40 @@ func TestShortLivedConsumersPassFailingJobs(t *testing.T) {
 					require.NoError(t, ds[0].Finish(s.ctx, queue.Retry(errDown, time.Hour)))
 					release()
 				}
+			})
+		})
+	}
+}
+
+// More jobs fail than have room for a parked journal. Another worker takes over when their TTL has passed.
+func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
+	for _, kind := range jobKinds {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			bubble.Test(t, func(t *testing.T) {
+				s, q, _ := queueWithoutRoom(t, kind, words(1500, "job"), queue.TTL(time.Minute))
+				before := s.used()
+				var started, done atomic.Int64
+				fail := func(context.Context, *job) error {
+					started.Add(1)
+					return queue.Retry(errDown, 70*time.Second)
+				}
+				ctx, cancel := context.WithTimeout(s.ctx, time.Minute)
+				defer cancel()
+				if err := q.Run(ctx, fail, queue.WithConcurrency(16)); !errors.Is(err, ctx.Err()) {
+					require.NoError(t, err)
+				}
+				require.Positive(t, started.Load())
+				require.Less(t, s.used()-before, int64(450<<10))
+
+				next, err := queue.Open[string](s.ctx, s.client("a"), "jobs")
+				require.NoError(t, err)
+				s.work(next, func(*job) error {
+					done.Add(1)
+					return nil
+				})
+				s.awaitEmpty(q)
+				require.Equal(t, started.Load(), done.Load())
 			})
 		})
 	}

@@ -143,7 +143,7 @@ func (s *Shard) count(u *usage) {
 	add := func(c *claim) {
 		if !c.parking() {
 			left := c.left()
-			if !s.mustKeep(c) { // the chunks that it must keep limit how many more a worker claims
+			if !s.mustKeep(c) { // the claims that a worker must keep limit how many more it makes
 				left -= c.heldParts()
 			}
 			u.claimed += left

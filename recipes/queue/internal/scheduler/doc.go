@@ -51,7 +51,8 @@
 //
 //  12. A retry without room adds nothing to the store, and holds no slot. Its claim is given back, and the item waits
 //     in the backlog for a time that only the [Memory] has. A chunk is given back when its other jobs have ended.
-//     The shard's offer tells the next owner which workers have tried such items.
+//     The shard's offer tells the next owner which workers have tried such items. Only finished parts of a chunk, and
+//     the start of a job with a TTL, need a parked journal. Without room for that, the worker keeps the claim.
 //
 // The tests run this code in two simulators: model_test.go loses, delays and duplicates requests and checks safety, and
 // world_test.go runs fleets for weeks of virtual time and checks liveness. defects_test.go plants defects for both to find.

@@ -30,6 +30,7 @@ func (s *Shard) giveBack(c *claim) {
 		// It has not run, so it has caused no crash. A worker of 0.1.0 would start it out of order if it were parked.
 		c.Crashes, c.Note = 0, schema.Note{}
 	}
+	c.Started = c.Started || c.hasUnstoredStart()
 	if c.Failures == 0 && c.Crashes == 0 && c.Done == 0 && c.Note == (schema.Note{}) {
 		s.drop(c)
 		s.reread(c.Key)
@@ -50,7 +51,7 @@ func (s *Shard) giveBack(c *claim) {
 		later.overtaking = later.overtaking || later.Group == c.Group
 	}
 	for _, later := range s.claims.sorted() {
-		if later.Group == c.Group && later.running == 0 {
+		if later.Group == c.Group && later.running == 0 && !s.mustKeep(later) { // one that is kept has run, so it precedes c
 			s.giveBack(later)
 		}
 	}

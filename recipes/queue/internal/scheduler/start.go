@@ -59,14 +59,15 @@ func (s *Shard) start(free *capacity, allow func() bool) (Job, bool) {
 }
 
 // groupsAhead counts, by group, the claims that precede the queued ones: their end is not stored yet, or, in an ordered
-// group, their item is not loaded.
+// group, their item is not loaded or they are held back.
 func (s *Shard) groupsAhead() map[string]int {
 	if len(s.backlog.claimed) == 0 {
 		return nil
 	}
 	ahead := make(map[string]int)
 	for _, c := range s.claims.byKey {
-		if c.Group != "" && (c.running != 0 || c.Done != 0 || c.item == nil && s.env.limits.ordered()) {
+		waits := c.item == nil || c.held != 0 && !c.startable()
+		if c.Group != "" && (c.running != 0 || c.Done != 0 || waits && s.env.limits.ordered()) {
 			ahead[c.Group]++
 		}
 	}

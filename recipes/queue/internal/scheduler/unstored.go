@@ -25,7 +25,7 @@ type Room uint8
 const (
 	RoomForAll      Room = iota
 	RoomForProgress      // but not for retries: chunks are not split
-	NoRoom               // nor are chunks parked, unless the worker leaves
+	NoRoom               // nor are claims with unstored retries parked, unless the worker leaves
 )
 
 // UnstoredRetry is the state of a failed job whose item does not show the failure. The zero value is a job without one.
@@ -199,8 +199,12 @@ func (s *Shard) releaseHeld(c *claim) {
 
 // mustKeep reports whether giving a claim back needs a new parked journal, for which there is no room.
 func (s *Shard) mustKeep(c *claim) bool {
-	return s.env.room == NoRoom && c.Done != 0 && c.from == nil && !s.env.shedding()
+	return s.env.room == NoRoom && (c.Done != 0 || c.hasUnstoredStart()) && c.from == nil && !s.env.shedding()
 }
+
+// hasUnstoredStart reports whether a job has started although its item still has a TTL. Without a parked journal that
+// says so, another worker would drop it.
+func (c *claim) hasUnstoredStart() bool { return c.retries != nil && c.item.Expires > 0 }
 
 // awaitsRoom is mustKeep for a transient worker, which can keep nothing. Without room it begins no chunk while others
 // are parked.

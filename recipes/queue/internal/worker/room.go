@@ -86,7 +86,7 @@ func (j *job) admitRetry() error {
 	if j.packed { // the key that it gets can become a dead letter without asking
 		retry.Prefixes = append(retry.Prefixes, schema.DeadPrefix)
 	}
-	if j.item.Expires != 0 { // another process would drop it as a job that has not started
+	if j.item.Expires != 0 { // unstored, it would need a parked journal
 		retry.Kind = space.Urgent
 	}
 	err := j.admit(retry)
@@ -101,7 +101,7 @@ func (m *member) measureRoom() {
 	room := scheduler.RoomForAll
 	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parkedShare, Prefixes: []string{schema.ClaimPrefix}}); err != nil {
 		room = scheduler.NoRoom
-		m.conf.Store.Subject().Blocked("no room to set aside packed jobs that fail; others may wait for them", err, "error", err)
+		m.conf.Store.Subject().Blocked("no room to set aside jobs that fail; others may wait for them", err, "error", err)
 	} else if m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Detail}) != nil {
 		room = scheduler.RoomForProgress
 	}
