@@ -298,3 +298,35 @@ func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
 		})
 	}
 }
+
+// The healthy worker has one slot, and needs minutes for the backlog.
+func TestTimeoutsInOneWorkerMakeNoDeadLetters(t *testing.T) {
+	const jobs = 24
+	for _, fault := range []string{"timeout", "hang"} {
+		t.Run(fault, func(t *testing.T) {
+			withoutRoom(t, words(jobs, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+				ended := make(chan struct{})
+				defer close(ended)
+				run := func(slots int, handle func(context.Context, *job) error) {
+					view, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithMaxAttempts(5), queue.WithTimeout(10*time.Second))
+					require.NoError(s, err)
+					s.start(func(ctx context.Context) error { return view.Run(ctx, handle, queue.WithConcurrency(slots)) })
+				}
+				run(1, func(ctx context.Context, _ *job) error {
+					backoff.Sleep(ctx, 5*time.Second)
+					return nil
+				})
+				run(32, func(ctx context.Context, _ *job) error {
+					if fault == "hang" {
+						<-ended
+					}
+					<-ctx.Done()
+					return ctx.Err()
+				})
+				s.member.Elapse(2 * time.Minute)
+				s.awaitEmpty(q)
+				require.Zero(s, s.stats(q).Dead)
+			})
+		})
+	}
+}

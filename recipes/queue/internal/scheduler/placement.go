@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -105,7 +106,8 @@ func (p *placement) take(s *Shard, delay int64, wake *alarm) bool {
 func (p *placement) steal(c candidate, wake *alarm) bool {
 	offered := p.states[c.shard.number].token.Mod
 	if c.offer.Tried != "" {
-		c.shard.backlog.passedOn = passedOn{tried: c.offer.Tried, revision: offered}
+		claimed := slices.Collect(maps.Keys(c.shard.claims.byKey))
+		c.shard.backlog.passedOn = passedOn{tried: c.offer.Tried, revision: offered, claimed: claimed}
 	}
 	return p.take(c.shard, p.env.fleet.stagger(offered, stealStep, stealWindow), wake)
 }

@@ -39,13 +39,14 @@ type UnstoredRetry struct {
 // passedOn is the last offer of retries for which a worker has asked for a shard. An owner makes such an offer only when it
 // has no other job to claim there, so it stands for the failures that the shard's items do not show.
 type passedOn struct {
-	tried    string // see Item.Tried
-	revision int64  // of the offer
+	tried    string   // see Item.Tried
+	revision int64    // of the offer
+	claimed  []string // the keys of the items that this worker had claimed, and that the owner therefore could not try
 }
 
-// addTo adds the offer's workers to those that have tried an item, unless that was created later.
-func (p passedOn) addTo(tried string, create int64) string {
-	if create > p.revision {
+// addTo adds the offer's workers to those that have tried an item, if the offer stands for it.
+func (p passedOn) addTo(tried string, it *schema.Item) string {
+	if it.Create > p.revision || slices.Contains(p.claimed, it.Key) {
 		return tried
 	}
 	return mergeTried(tried, p.tried)
@@ -142,6 +143,9 @@ func (s *Shard) settleUnstored(j Job, e End) {
 	retry.Repeats = e.Repeats
 	if e.failures() > 0 {
 		retry.Tried = withTried(j.Item().Tried, s.env.fleet.self)
+	}
+	if e.TimedOut > 0 {
+		s.env.timeouts.add(c.item.Job, e.TimedOut) // a packed job waits under its chunk's name
 	}
 	c.retries = retries
 	s.env.memory.SetRetries(c.id(), retries)
@@ -260,7 +264,7 @@ func (b *backlog) delayRetry(w *waiter) {
 	w.strip()
 	w.due = max(w.due, due)
 	if due != 0 && retries[first].Tried != "" {
-		w.Tried = b.passedOn.addTo(retries[first].Tried, w.Create)
+		w.Tried = b.passedOn.addTo(retries[first].Tried, w.Item)
 	}
 	w.lane = &b.lanes.retries
 	b.env.readAhead.hold(w, b.env.clock.now)

@@ -74,7 +74,7 @@ func (m *member) start(claim scheduler.Job) {
 // canPassOn reports whether another worker should try a job that hangs here, and there is room to store that. It is
 // called on the loop.
 func (j *job) canPassOn() bool {
-	return j.claim.BelongsElsewhere() && (j.retryBytes == 0 || j.member.memory.lastRoom() == scheduler.RoomForAll)
+	return j.claim.BelongsElsewhere() && (j.retryBytes == 0 || j.member.memory.lastRoom() != scheduler.NoRoom)
 }
 
 // passOn leaves a job that hangs in this worker to the others, without an attempt. It is called on the loop.
