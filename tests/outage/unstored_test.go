@@ -330,3 +330,19 @@ func TestTimeoutsInOneWorkerMakeNoDeadLetters(t *testing.T) {
 		})
 	}
 }
+
+// The first retry of a grouped job takes a key, which the later ones only rewrite.
+func TestLaterRetriesOfGroupedJobsNeedNoRoom(t *testing.T) {
+	const jobs = 200
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := limitedTeams(t)
+		q := s.queue(s.client("a"), "jobs")
+		s.sendKind(q, "grouped", words(jobs, strings.Repeat("x", 1<<10)))
+		s.work(q, func(*job) error { return queue.Retry(errDown, time.Minute) })
+		s.member.Elapse(5 * time.Second)
+		s.fillWithPuts("a")
+		s.member.Elapse(time.Minute)
+		require.Equal(t, jobs, s.stats(q).Delayed)
+	})
+}

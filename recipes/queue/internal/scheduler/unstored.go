@@ -102,6 +102,12 @@ func (j Job) RetryBytes(it *schema.Item) int64 {
 	return 0
 }
 
+// RetryIsFree reports whether a stored Retry only rewrites a parked journal, as giving the job back would too.
+func (j Job) RetryIsFree() bool {
+	c := j.claim
+	return !j.Packed() && c.Group != "" && c.shard.env.limits.ordered() && c.from != nil
+}
+
 // unstored returns the job's unstored retry.
 func (j Job) unstored() UnstoredRetry {
 	if j.claim.retries == nil {

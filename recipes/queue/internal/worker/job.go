@@ -26,9 +26,10 @@ type job struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	packed     bool
-	retryBytes int64 // see scheduler.Job.RetryBytes
-	workers    int64 // see scheduler.Scheduler.Workers
+	packed      bool
+	retryIsFree bool  // see scheduler.Job.RetryIsFree
+	retryBytes  int64 // see scheduler.Job.RetryBytes
+	workers     int64 // see scheduler.Scheduler.Workers
 
 	// The job's goroutine owns these.
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
@@ -46,6 +47,7 @@ type job struct {
 
 func (m *member) newJob(claim scheduler.Job) *job {
 	j := &job{member: m, claim: claim, item: claim.Item(), packed: claim.Packed()}
+	j.retryIsFree = claim.RetryIsFree()
 	j.retryBytes = claim.RetryBytes(j.item)
 	j.workers = int64(m.scheduler.Workers())
 	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)

@@ -71,7 +71,7 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	} else {
 		end.Error = ""
 	}
-	if end.Kind != scheduler.Retry {
+	if end.Kind != scheduler.Retry || j.retryIsFree {
 		return
 	}
 	if err := j.admitRetry(); err != nil {
