@@ -16,7 +16,10 @@ const (
 	// stored as usual when other data has filled the quota. See [Kind.allowance].
 	fewLettersBytes = 32 << 10
 	smallQueueBytes = 128 << 10
-	allowanceMax    = 256 << 10
+	progressBytes   = 256 << 10
+	// Dead letters may also hold a quarter of what is free, up to manyLettersBytes, which a consumer reads to measure them.
+	// From failurePercent, that stays below drainingPercent.
+	manyLettersBytes = 2 << 20
 
 	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
 	// may use half of it.
@@ -33,8 +36,8 @@ const (
 	Retry                // the counts and due time of a job
 	Letter               // a dead letter
 	Blocking             // a dead letter that work waits for, or that a handler wants; only a Letter in the store, which others share
-	Urgent               // a record without which healthy messages would wait, or a job could expire
-	Progress             // which jobs of a chunk have succeeded, while the others wait
+	Urgent               // a record without which healthy jobs or messages would wait
+	Progress             // which jobs of a chunk have succeeded, or that a job with a TTL has started
 )
 
 // Record is data that a consumer can do without.
@@ -75,9 +78,9 @@ func (k Kind) fits(q client.Quota, n int64) bool {
 func (k Kind) allowance(q client.Quota) int64 {
 	switch {
 	case k == Progress, lowered(q):
-		return allowanceMax
+		return progressBytes
 	case k != Retry:
-		return fewLettersBytes
+		return min(max(fewLettersBytes, (q.Limit-q.Used)/freeDivisor), manyLettersBytes)
 	case q.Used-q.Limit <= reserve(q)/4:
 		return smallQueueBytes
 	}
@@ -109,10 +112,11 @@ func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
 		if r.Kind.fits(q, n) {
 			continue
 		}
-		if m.reviseHolding(ctx, to, allowanceMax) {
+		allowance := r.Kind.allowance(q)
+		if m.reviseHolding(ctx, to, max(progressBytes, allowance)) {
 			return errMeasuring
 		}
-		if !m.holdsAtMost(to, r.Kind.allowance(q)-r.Unwritten-r.Size) {
+		if !m.holdsAtMost(to, allowance-r.Unwritten-r.Size) {
 			return errFull(q)
 		}
 	}

@@ -62,6 +62,19 @@ func TestFewFailuresAreRecordedAtAFullQuota(t *testing.T) {
 	})
 }
 
+func TestDeadLettersGetAQuarterOfWhatIsFree(t *testing.T) {
+	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
+		const free = 2 << 20
+		*used = quota - free
+		letter := Record{Kind: Letter, Size: 1, Prefixes: []string{"k/"}}
+		h.hold(1, free/6)
+		require.NoError(t, h.AdmitRecord(t.Context(), letter))
+		h.hold(1, free/4)
+		<-time.After(maxAge)
+		require.ErrorIs(t, h.AdmitRecord(t.Context(), letter), client.ErrNoSpace)
+	})
+}
+
 func TestRecordsUseTheLastMeasurementWithoutAResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newHolder(&fakeStore{usage: client.Usage{Used: quota, Quota: quota}})
