@@ -346,3 +346,40 @@ func TestLaterRetriesOfGroupedJobsNeedNoRoom(t *testing.T) {
 		require.Equal(t, jobs, s.stats(q).Delayed)
 	})
 }
+
+// A consumer that leaves must park each job with a TTL that it has started.
+func TestLeavingConsumersStartFewJobsWithATTL(t *testing.T) {
+	retry := queue.Retry(errDown, time.Hour)
+	for name, consume := range map[string]func(context.Context, *queue.Queue[string]) error{
+		"Run": func(ctx context.Context, q *queue.Queue[string]) error {
+			return q.Run(ctx, func(context.Context, *job) error { return retry }, queue.WithConcurrency(8))
+		},
+		"Receive": func(ctx context.Context, q *queue.Queue[string]) error {
+			ds, release, err := q.Receive(ctx, 100)
+			if err != nil {
+				return err
+			}
+			defer release()
+			for _, d := range ds {
+				err = errors.Join(err, d.Finish(ctx, retry))
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			bubble.Test(t, func(t *testing.T) {
+				s, q, _ := queueWithoutRoom(t, "plain", words(2000, "job"), queue.TTL(24*time.Hour))
+				before := s.used()
+				for range 20 {
+					ctx, cancel := context.WithTimeout(s.ctx, 2*time.Second)
+					if err := consume(ctx, q); !errors.Is(err, context.DeadlineExceeded) {
+						assert.NoError(t, err)
+					}
+					cancel()
+				}
+				require.Less(t, s.used()-before, int64(550<<10))
+			})
+		})
+	}
+}

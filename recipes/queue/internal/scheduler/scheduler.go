@@ -242,6 +242,9 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 	}
 	var wake alarm
 	ahead := x.rates.limitAhead(x.prefetcher.ahead(slots, e.readAhead.itemSize))
+	if e.room == NoRoom { // each claim that the worker must keep takes a key when it leaves
+		ahead = 0
+	}
 	b := x.prefetcher.budget(x.rates.limitStarts(slots.Free, len(e.restarts)), ahead, u)
 	if e.paused || e.shedding() || x.placement.trade(x.shards, b, &wake) {
 		b = budget{}

@@ -216,10 +216,11 @@ func (s *Shard) mustKeep(c *claim) bool {
 // says so, another worker would drop it.
 func (c *claim) hasUnstoredStart() bool { return c.retries != nil && c.item.Expires > 0 }
 
-// awaitsRoom is mustKeep for a transient worker, which can keep nothing. Without room it begins no chunk while others
-// are parked.
+// awaitsRoom is mustKeep for a transient worker, which can keep nothing. Without room it begins no job with a TTL,
+// and no chunk while others are parked.
 func (b *backlog) awaitsRoom(w *waiter) bool {
-	return b.env.room == NoRoom && isTransient(b.env.fleet.self) && w.Chunk > 0 && len(b.parked) > 0 && b.parked[w.Key] == nil
+	mayPark := w.Chunk > 0 && len(b.parked) > 0 || w.Expires > 0
+	return b.env.room == NoRoom && isTransient(b.env.fleet.self) && mayPark && b.parked[w.Key] == nil
 }
 
 func (c *claim) heldParts() int { return (c.held &^ c.Done).Len() }
