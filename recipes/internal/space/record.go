@@ -18,7 +18,7 @@ const (
 	smallQueueBytes = 128 << 10
 	progressBytes   = 256 << 10
 	// Dead letters may also hold a quarter of what is free, up to manyLettersBytes, which a consumer reads to measure them.
-	// From failurePercent, that stays below drainingPercent.
+	// In the store that ends at drainingPercent: at ceilingPercent all producers and pipelines stop.
 	manyLettersBytes = 2 << 20
 
 	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
@@ -79,6 +79,8 @@ func (k Kind) allowance(q client.Quota) int64 {
 	switch {
 	case k == Progress, lowered(q):
 		return progressBytes
+	case k != Retry && isStore(q) && q.Used > share(q, drainingPercent):
+		return fewLettersBytes
 	case k != Retry:
 		return min(max(fewLettersBytes, (q.Limit-q.Used)/freeDivisor), manyLettersBytes)
 	case q.Used-q.Limit <= reserve(q)/4:

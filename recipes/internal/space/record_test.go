@@ -64,14 +64,16 @@ func TestFewFailuresAreRecordedAtAFullQuota(t *testing.T) {
 
 func TestDeadLettersGetAQuarterOfWhatIsFree(t *testing.T) {
 	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
-		const free = 2 << 20
-		*used = quota - free
-		letter := Record{Kind: Letter, Size: 1, Prefixes: []string{"k/"}}
-		h.hold(1, free/6)
-		require.NoError(t, h.AdmitRecord(t.Context(), letter))
-		h.hold(1, free/4)
-		<-time.After(maxAge)
-		require.ErrorIs(t, h.AdmitRecord(t.Context(), letter), client.ErrNoSpace)
+		admitsAt := func(percent int64) bool {
+			*used = quota * percent / 100
+			<-time.After(time.Minute)
+			return h.AdmitRecord(t.Context(), Record{Kind: Letter, Size: 1, Prefixes: []string{"k/"}}) == nil
+		}
+		h.hold(1, quota/100)
+		require.True(t, admitsAt(93))
+		inPrefix := used != &h.store.usage.Used
+		require.Equal(t, inPrefix, admitsAt(95), "other teams need the rest of the store")
+		require.False(t, admitsAt(97))
 	})
 }
 
