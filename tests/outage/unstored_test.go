@@ -226,7 +226,9 @@ func TestUnstoredRetriesStayOnceAllWorkersHaveTried(t *testing.T) {
 
 func TestUnstoredTimeoutsCountAsAttempts(t *testing.T) {
 	withoutRoom(t, words(8, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+		var calls atomic.Int64
 		wait := func(ctx context.Context, _ *job) error {
+			calls.Add(1)
 			<-ctx.Done()
 			return ctx.Err()
 		}
@@ -237,6 +239,7 @@ func TestUnstoredTimeoutsCountAsAttempts(t *testing.T) {
 		}
 		s.member.Elapse(2 * time.Minute)
 		require.Equal(s, 8, s.stats(q).Dead)
+		require.GreaterOrEqual(s, calls.Load(), int64(8*(3+2)), "the first two are excused")
 	})
 }
 
@@ -299,7 +302,7 @@ func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
 	}
 }
 
-// The healthy worker has one slot, and needs minutes for the backlog.
+// The healthy worker needs 120 s for the backlog. Five attempts take 170 s if a job is left to it for 30 s after each.
 func TestTimeoutsInOneWorkerMakeNoDeadLetters(t *testing.T) {
 	const jobs = 24
 	for _, fault := range []string{"timeout", "hang"} {

@@ -147,7 +147,7 @@ func (s *Shard) settleUnstored(j Job, e End) {
 	retry.Due = max(1, e.At)
 	retry.Failures += e.failures()
 	retry.Repeats = e.Repeats
-	if e.failures() > 0 {
+	if e.failures() > 0 || e.TimedOut > 0 {
 		retry.Tried = withTried(j.Item().Tried, s.env.fleet.self)
 	}
 	if e.TimedOut > 0 {

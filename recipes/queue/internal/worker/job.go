@@ -163,6 +163,7 @@ func (j *job) run(a *Attempt) {
 		j.record(a.began, took, end, err)
 		if end != nil && !end.Free && errors.Is(err, ErrTimeout) {
 			end.TimedOut = max(1, took.Milliseconds())
+			j.excuseTimeout(end)
 		}
 		ended := func() {
 			m.scheduler.Observe(float64(took) / float64(time.Millisecond))

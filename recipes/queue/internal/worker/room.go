@@ -15,6 +15,8 @@ const (
 	// urgentRetries is how many of a client's first retries without room get the higher limit. Otherwise a process that
 	// ends after a few jobs would meet the same failing ones at each start.
 	urgentRetries = 8
+	// excusedTimeouts is the count of repeats up to which excuseTimeout applies.
+	excusedTimeouts = 2
 )
 
 // admit asks for room for a record of the job's failure, which counts as unwritten until the job is closed.
@@ -94,6 +96,15 @@ func (j *job) admitRetry() error {
 		return j.admit(space.Record{Kind: space.Urgent, Size: retry.Size, Rewritten: retry.Rewritten})
 	}
 	return err
+}
+
+// excuseTimeout counts a job's first unstored timeouts as repeats instead of attempts. This worker may be at fault, and
+// the others cannot see which jobs it has tried, so they take longer to reach them.
+func (j *job) excuseTimeout(end *scheduler.End) {
+	if end.Unstored && j.workers > 1 && j.item.Repeats < excusedTimeouts {
+		end.Free = true
+		j.item.Repeats++
+	}
 }
 
 // measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
