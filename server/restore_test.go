@@ -294,8 +294,10 @@ func TestRestoreRefuses(t *testing.T) {
 		})
 	}
 	crashed := fresh() // half a member of an earlier restore
-	require.NoError(t, os.MkdirAll(filepath.Join(crashed, "member.new", "snap"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(crashed, "member.new", "snap", "db"), good[:100], 0o600))
+	for _, remains := range []string{"member.new", "restoring.member"} {
+		require.NoError(t, os.MkdirAll(filepath.Join(crashed, remains, "snap"), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(crashed, remains, "snap", "db"), good[:100], 0o600))
+	}
 	made, err := server.Restore(server.RestoreConfig{
 		Snapshot: filepath.Join(dataDir, "member/snap/db"), SkipHashCheck: true, DataDir: crashed,
 		AdvertisePeerURLs: []string{"https://10.0.0.1:2380"}, // the certificate is the member's business

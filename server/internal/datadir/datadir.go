@@ -100,9 +100,9 @@ type Seed struct {
 }
 
 // makeMember creates a member's directory; create writes the checkpoint at path and syncs it. All founders compute the
-// same first state, applied index 1 with themselves as voters, so it needs no entry. The directory is built under another
-// name and then renamed, so a crash leaves nothing that a later start would take for a member.
-func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta) error) error {
+// same first state, applied index 1 with themselves as voters, so it needs no entry. The directory is built at staging
+// and then renamed, so a crash leaves nothing that a later start would take for a member.
+func makeMember(l layout, staging string, seed Seed, create func(path string, m checkpoint.Meta) error) error {
 	id := seed.Identity
 	meta := checkpoint.Meta{ConfState: &raftpb.ConfState{}, ClusterID: id.ClusterID, MemberID: id.MemberID}
 	if !seed.Joining {
@@ -111,26 +111,26 @@ func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta)
 			meta.ConfState.Voters = append(meta.ConfState.Voters, m.ID)
 		}
 	}
-	if err := os.RemoveAll(l.staging()); err != nil {
+	if err := errors.Join(os.RemoveAll(l.staging()), os.RemoveAll(l.restoring())); err != nil {
 		return fmt.Errorf("remove incomplete member directory: %w", err)
 	}
-	snap := filepath.Join(l.staging(), "snap")
+	snap := filepath.Join(staging, "snap")
 	if err := create(filepath.Join(snap, "db"), meta); err != nil {
 		return fmt.Errorf("create checkpoint: %w", err)
 	}
 	if seed.Record.ID != 0 || seed.Record.Advance {
-		if err := writeIdentity(l.staging(), seed.Record); err != nil {
+		if err := writeIdentity(staging, seed.Record); err != nil {
 			return fmt.Errorf("create identity file: %w", err)
 		}
 	}
-	log, err := wal.Create(wal.Config{Dir: filepath.Join(l.staging(), "wal"), Identity: id}, wal.Base{Index: meta.Index, Term: meta.Term})
+	log, err := wal.Create(wal.Config{Dir: filepath.Join(staging, "wal"), Identity: id}, wal.Base{Index: meta.Index, Term: meta.Term})
 	if err != nil {
 		return fmt.Errorf("create WAL: %w", err)
 	}
-	if err := errors.Join(log.Close(), disk.OS().SyncDir(snap), disk.OS().SyncDir(l.staging())); err != nil {
+	if err := errors.Join(log.Close(), disk.OS().SyncDir(snap), disk.OS().SyncDir(staging)); err != nil {
 		return fmt.Errorf("sync new member directory: %w", err)
 	}
-	if err := os.Rename(l.staging(), l.member()); err != nil {
+	if err := os.Rename(staging, l.member()); err != nil {
 		return fmt.Errorf("rename member directory: %w", err)
 	}
 	return disk.OS().SyncDir(l.root)

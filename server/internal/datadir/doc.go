@@ -9,6 +9,8 @@
 //	member/REMOVED          the same for a member that has learned of its removal
 //	member/peer-indexes     how far each peer had applied, to recognize one that was rolled back
 //	member.new/             a member directory that is not complete yet
+//	restoring.*/            the same during a restore; no cluster is founded beside it
+//	snapshot.received       the input of a restore from a stream; likewise
 //	member.etcdutl/         a directory of etcdutl that is being converted
 //
 // Every change is ordered so that after a crash at any point the next [Open] finds the old state or the new one.

@@ -129,6 +129,10 @@ func (x *examiner) member(entries []os.DirEntry) bool {
 	if exists(x.l.staging()) {
 		x.report(SeverityOK, "files", "%s is left from an interrupted start or restore; the next one removes it", filepath.Base(x.l.staging()))
 	}
+	if remains := x.l.restoreRemains(); remains != "" {
+		x.report(SeverityWarning, "files", "%s is left from a restore that has not finished, so no cluster is founded here", filepath.Base(remains))
+		x.Advice = fmt.Sprintf("Repeat the restore, or delete %s to start without data.", remains)
+	}
 	if others := x.l.unrelated(entries); len(others) > 0 {
 		x.conclude(DirForeign, "files", "the directory holds no member, but other files: %s", firstNames(others))
 	} else {

@@ -22,13 +22,20 @@ func (l layout) nested() (dirs []string) {
 	return dirs
 }
 
-// checkFounding refuses to found an empty cluster around another data directory, which may have the data that is meant.
+// checkFounding refuses to found an empty cluster where other data is meant: around another data directory, or beside the
+// remains of a restore.
 func (l layout) checkFounding(seed Seed) error {
-	dirs := l.nested()
-	if seed.Joining || len(dirs) == 0 {
+	if seed.Joining {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has no member but contains the data directory %s, so no empty cluster is founded there; "+
-		"repeat the restore if one was interrupted, set data-dir to the inner directory to use its data, or move that away",
-		ErrForeignDataDir, l.root, dirs[0])
+	if dirs := l.nested(); len(dirs) > 0 {
+		return fmt.Errorf("%w: %s has no member but contains the data directory %s, so no empty cluster is founded there; "+
+			"repeat the restore if one was interrupted, set data-dir to the inner directory to use its data, or move that away",
+			ErrForeignDataDir, l.root, dirs[0])
+	}
+	if remains := l.restoreRemains(); remains != "" {
+		return fmt.Errorf("%w: a restore into %s has not finished, so no empty cluster is founded there; "+
+			"repeat the restore, or delete %s to start without data", ErrForeignDataDir, l.root, remains)
+	}
+	return nil
 }

@@ -58,7 +58,8 @@ func (l layout) inspect(rec *Recovered) identity.Stored {
 
 // storeSeed creates the directory of a member without keys.
 func storeSeed(l layout, seed Seed) error {
-	return makeMember(l, seed, func(path string, m checkpoint.Meta) error { return checkpoint.Create(path, m, seed.Members) })
+	create := func(path string, m checkpoint.Meta) error { return checkpoint.Create(path, m, seed.Members) }
+	return makeMember(l, l.staging(), seed, create)
 }
 
 // discardMember makes the directory Empty. The rename comes first, so a crash leaves no part of a member.

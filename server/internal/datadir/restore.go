@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
@@ -76,19 +77,38 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 		}
 		defer func() { err = errors.Join(err, lock.Close()) }()
 	}
-	err = makeMember(dir, out.Seed, func(path string, m checkpoint.Meta) (err error) {
+	err = makeMember(dir, dir.restoring(), out.Seed, func(path string, m checkpoint.Meta) (err error) {
 		if out.Imported, err = src.Import(path, checkpoint.ImportConfig{Meta: m, Members: out.Members, Bump: c.Bump}); err == nil {
 			out.Size, err = loadedSize(path)
 		}
 		return err
 	})
 	if err != nil {
-		return out, errors.Join(err, os.RemoveAll(dir.staging()))
+		return out, errors.Join(err, os.RemoveAll(dir.restoring()))
 	}
 	if c.Bump > 0 {
 		out.Size.History = 0 // it is compacted, and removed after the first start
 	}
 	return out, nil
+}
+
+// restoringPrefix begins the name of a directory that exists only until a restore is complete. The manual's procedure
+// creates one too.
+const restoringPrefix = "restoring."
+
+// restoring is where Restore builds the member's directory.
+func (l layout) restoring() string { return filepath.Join(l.root, restoringPrefix+"member") }
+
+// restoreRemains returns the path of something that an unfinished restore has left in the directory, or "".
+func (l layout) restoreRemains() string {
+	entries, _ := os.ReadDir(l.root) // opening the member reports an unreadable directory
+	for _, e := range entries {
+		path := filepath.Join(l.root, e.Name())
+		if path == l.spool() || e.IsDir() && strings.HasPrefix(e.Name(), restoringPrefix) {
+			return path
+		}
+	}
+	return ""
 }
 
 // spool is where a snapshot that arrives as a stream is kept during its restore. A container may have no other place to write.
@@ -152,8 +172,12 @@ func claimEmptyDir(l layout) (*dirLock, error) {
 
 // unrelated returns the names among the directory's entries that an empty data directory does not have.
 func (l layout) unrelated(entries []os.DirEntry) (names []string) {
+	known := []string{"fixtures", "lost+found"}
+	for _, path := range []string{l.lock(), l.staging(), l.restoring(), l.spool()} {
+		known = append(known, filepath.Base(path))
+	}
 	for _, e := range entries {
-		if !slices.Contains([]string{filepath.Base(l.lock()), filepath.Base(l.staging()), filepath.Base(l.spool()), "fixtures", "lost+found"}, e.Name()) {
+		if !slices.Contains(known, e.Name()) {
 			names = append(names, e.Name())
 		}
 	}
