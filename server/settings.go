@@ -138,6 +138,9 @@ type Membership struct {
 	// ForceNewCluster makes this member the only one of a cluster with a new identity, keeping its data: the last
 	// resort when a majority is permanently lost. As after Restore, the revision jumps and all history is compacted.
 	// Start returns ErrClusterAlive if a quorum of the old members responds.
+	//
+	// It has no effect if the last Start had it too and the cluster has other members. To force again, first start
+	// without it, or delete the file member/FORCED in DataDir.
 	ForceNewCluster bool
 	// WaitForAllFounders keeps an empty member from founding a cluster until all members of InitialCluster have responded
 	// that they are empty too. Default: a majority suffices, so emptied members that reach no survivor found an empty cluster.

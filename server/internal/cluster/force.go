@@ -47,13 +47,13 @@ func (c ForceConfig) CheckForce(ctx context.Context, self identity.Self) error {
 // forcedWarningInterval is the time between two warnings of warnWhileForced.
 const forcedWarningInterval = time.Minute
 
-// warnWhileForced warns while a member that was started with force-new-cluster has peers. CheckForce cannot protect those
-// that are down at its next start.
+// warnWhileForced warns while a member that was started with force-new-cluster has peers. Until it starts without that
+// setting, it cannot be forced again.
 func (c *Cluster) warnWhileForced() {
 	for c.cfg.Stored.Forced && backoff.Sleep(c.stopped, forcedWarningInterval) {
 		if len(c.Members()) > 1 {
-			c.log.Warn("this member still runs with force-new-cluster: restart it without; if it starts with that setting " +
-				"while the other members are down, it removes them, and their newer writes are lost")
+			c.log.Warn("this member still runs with force-new-cluster: restart it without; " +
+				"the setting acts again only after a start without it")
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -12,6 +13,34 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
+
+// forcedMarker exists from a start with force-new-cluster until the next start without it. Only its existence counts.
+func (l layout) forcedMarker() string { return filepath.Join(l.member(), "FORCED") }
+
+// recordForced records whether this start had force-new-cluster. It follows the forcing, so that an interrupted one can be
+// repeated. A member that had no data to force records it too, since its settings may be those of the forced member.
+func (l layout) recordForced(forced bool) error {
+	switch {
+	case forced == exists(l.forcedMarker()):
+		return nil
+	case forced:
+		return writeDurably(l.forcedMarker(), nil)
+	default:
+		return os.Remove(l.forcedMarker())
+	}
+}
+
+// reasonNotToForce says why the member starts as it would without force-new-cluster, or is empty.
+func (l layout) reasonNotToForce(self identity.Self) string {
+	switch {
+	case identity.NothingToForce(self):
+		return "this member has no data"
+	case exists(l.forcedMarker()) && len(self.Members) > 1:
+		return fmt.Sprintf("the last start had it too, and the cluster has other members now; remove it from the settings. "+
+			"If the majority is lost again, start once without it or delete %s, and then start with it", l.forcedMarker())
+	}
+	return ""
+}
 
 // forceNewCluster makes this member the only one of a cluster with a new identity, which it returns. It applies the whole
 // WAL, committed or not, since no member is left that could tell which entries were acknowledged. Nothing is written
@@ -31,8 +60,8 @@ func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ 
 		ClusterID: d.Identity.ClusterID, MemberID: d.Identity.MemberID, Members: m.Members(), Removed: m.RemovedMembers(),
 		Complete: true, ID: replaced.ID, Former: old.Former, Timeline: m.Timeline(), Applied: index, HasKeys: identity.HasKeys(m),
 	}}
-	if identity.NothingToForce(self) {
-		c.Logger.Warn("force-new-cluster has no effect: this member has no data")
+	if reason := d.layout.reasonNotToForce(self); reason != "" {
+		c.Logger.Warn("force-new-cluster has no effect: " + reason)
 		rec.Machine, err = d.Checkpoint.Load(StateConfig())
 		return old, err
 	}

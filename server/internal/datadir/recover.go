@@ -101,6 +101,9 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 			return err
 		}
 	}
+	if err := l.recordForced(c.Force != nil); err != nil {
+		return fmt.Errorf("record the use of force-new-cluster: %w", err)
+	}
 	rec.Stored = l.inspect(rec)
 	rec.Stored.Forced = c.Force != nil
 	d.disposable = rec.Stored.Disposable()
