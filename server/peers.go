@@ -49,7 +49,7 @@ func (h peerHandler) Call(ctx context.Context, from uint64, method byte, body []
 	}
 }
 
-// failedTransferPause delays the report of a transfer that has failed over its content: raft repeats it at once.
+// failedTransferPause delays the refusal of a corrupt checkpoint, which a leader before 0.6.0 sends again at once.
 const failedTransferPause = time.Second
 
 // Snapshot stores and verifies a snapshot before it steps the message that announces it. Once raft has accepted the
@@ -82,7 +82,6 @@ func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error
 func (s *server) openSnapshot(m *raftpb.Message) (peer.Snapshot, error) {
 	snap, err := s.checkpointer.SnapshotFor(s.stopped, m.GetTo())
 	if err != nil {
-		backoff.Sleep(s.stopped, failedTransferPause)
 		return nil, err
 	}
 	meta := snap.Meta()

@@ -43,6 +43,7 @@ type remote struct {
 	cancel  context.CancelFunc
 	done    chan struct{} // closed when run has returned
 	sending atomic.Bool   // a snapshot is under way
+	failed  atomic.Int32  // snapshots that have failed since the last one that arrived
 	version atomic.Uint32 // negotiated for the last session
 
 	since atomic.Pointer[time.Time] // when the session came up; nil while there is none

@@ -17,12 +17,17 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 const chunkBytes = 256 << 10 // of a checkpoint in one frame
 
 // lingerTimeout is how long a refused sender may take to notice, before it is cut off and the reason is lost.
 const lingerTimeout = time.Second
+
+// snapshotBackoff spaces the transfers to a member while they fail. Each one reads the whole checkpoint.
+var snapshotBackoff = backoff.Policy{Min: time.Second, Max: time.Minute}
 
 var (
 	errBusy           = errors.New("a snapshot is being received already")
@@ -50,11 +55,30 @@ func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 		r.sending.Store(false) // before the report: raft may send the next one at once
 		if err != nil {
 			t.log.Warn("could not send a snapshot", "peer", formatID(r.id), "reason", err.Error())
+			r.pauseAfterFailedSnapshot()
 		} else {
+			r.failed.Store(0)
 			t.log.Info("sent a snapshot", "peer", formatID(r.id), "bytes", size, "index", m.GetSnapshot().GetMetadata().GetIndex(), "took", time.Since(began))
 		}
 		t.cfg.Handler.SnapshotSent(r.id, err == nil)
 	})
+}
+
+// pauseAfterFailedSnapshot delays the report of a repeated failure, and with it the next transfer. A new session ends the
+// pause, since the member may have been repaired and restarted.
+func (r *remote) pauseAfterFailedSnapshot() {
+	failures := int(r.failed.Add(1))
+	if failures == 1 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, snapshotBackoff.Delay(failures-2))
+	defer cancel()
+	session := r.since.Load()
+	for backoff.Sleep(ctx, r.t.timing.pulse) {
+		if now := r.since.Load(); now != nil && now != session {
+			return
+		}
+	}
 }
 
 // sendSnapshot returns nil when the member has said that it has the checkpoint durably.
