@@ -35,6 +35,10 @@ const (
 	idDigitsMin = 12
 	// changePatience is how long a refused change is repeated. Members count as healthy 5 s after they connect.
 	changePatience = 20 * time.Second
+	// While the new member has no name, a replacement asks every startCheckInterval whether it runs. A member that does
+	// not respond delays the promotion by startCheckTimeout at most.
+	startCheckInterval = 5 * time.Second
+	startCheckTimeout  = time.Second
 )
 
 func (a *app) memberReplace() *cobra.Command {
@@ -62,8 +66,8 @@ func (a *app) memberReplace() *cobra.Command {
 					stop = a.ShowStep(c.Context(), step)
 				}
 				r := &replacement{
-					cluster: cl, records: clusterRecords{cl}, responding: a.respondingMembers, notef: notef,
-					name: args[0], urls: urls,
+					cluster: cl, records: clusterRecords{cl}, responding: a.respondingMembers, connected: a.isConnected,
+					notef: notef, name: args[0], urls: urls,
 				}
 				done, err := r.run(c.Context())
 				stop()
@@ -115,6 +119,14 @@ func (a *app) respondingMembers(ctx context.Context, members []client.Member) (i
 	return ids
 }
 
+// isConnected reports whether a member at one of the endpoints is connected to the member with the id.
+func (a *app) isConnected(ctx context.Context, id uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, startCheckTimeout)
+	defer cancel()
+	statuses := a.respondingStatuses(ctx, a.Endpoints, nil)
+	return slices.ContainsFunc(statuses, func(s client.Status) bool { return slices.Contains(s.Connected, id) })
+}
+
 // respondingStatuses asks all endpoints at once, and leaves out those that do not respond.
 func (a *app) respondingStatuses(ctx context.Context, endpoints []string, members []client.Member) []client.Status {
 	statuses := make([]client.Status, len(endpoints))
@@ -159,6 +171,7 @@ type replacement struct {
 	cluster    memberChanger
 	records    recordStore
 	responding func(context.Context, []client.Member) []uint64
+	connected  func(ctx context.Context, id uint64) bool
 	notef      func(format string, args ...any)
 	name       string   // or the id of an unstarted member
 	urls       []string // of the new member; empty for those of the old one
@@ -370,13 +383,20 @@ func (r *replacement) promote(ctx context.Context, id uint64, members []client.M
 	r.notef("waiting for member %s at %s: start it with an empty data directory, and with an --initial-cluster that lists itself and %s",
 		cmdutil.HexID(id), strings.Join(r.urls, ","), r.others(members))
 	noted := ""
+	checked := time.Now()
 	for {
 		members, err := r.tryPromote(ctx, id)
+		if errors.Is(err, errNotStarted) && time.Since(checked) >= startCheckInterval {
+			checked = time.Now()
+			if r.connected(ctx, id) {
+				err = errNoData
+			}
+		}
 		switch {
 		case err == nil:
 			return replaced{id, "has joined as a voter", members}, nil
 		case ctx.Err() != nil, errors.Is(err, errNotStarted):
-		case !isTransient(err) && !errors.Is(err, client.ErrNotSupported): // which says that it has not caught up
+		case !isTransient(err) && !isBehind(err):
 			return replaced{}, err
 		case err.Error() != noted:
 			noted = err.Error()
@@ -402,7 +422,17 @@ func (r *replacement) others(members []client.Member) string {
 	return strings.Join(parts, ",")
 }
 
-var errNotStarted = errors.New("the member has not started")
+// A new member gets its name only when it has the cluster's data, so the member list does not tell these two apart.
+var (
+	errNotStarted = errors.New("the member has not started")
+	errNoData     = errors.New("the member has started, but does not have the leader's snapshot yet; " +
+		"if that lasts, read its log and check its free disk space")
+)
+
+// isBehind reports whether the error says that the new member has not caught up.
+func isBehind(err error) bool {
+	return errors.Is(err, errNoData) || errors.Is(err, client.ErrNotSupported)
+}
 
 func (r *replacement) tryPromote(ctx context.Context, id uint64) ([]client.Member, error) {
 	members, err := r.cluster.Members(ctx)

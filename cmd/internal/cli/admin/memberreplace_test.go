@@ -233,3 +233,40 @@ func TestReplacementIgnoresAFullStoreAndAnOldRecord(t *testing.T) {
 		require.Equal(t, client.Member{ID: 9, Name: "c", PeerURLs: peerURLs("c")}, f.members[2])
 	})
 }
+
+// unnamedLearner is a cluster whose learner gets its name at a given time.
+type unnamedLearner struct {
+	*fakeMembers
+	until time.Time
+}
+
+func (u unnamedLearner) Members(ctx context.Context) ([]client.Member, error) {
+	if time.Now().Before(u.until) {
+		return slices.Clone(u.members), nil
+	}
+	return u.fakeMembers.Members(ctx)
+}
+
+func TestReplacementSaysThatItWaitsForTheSnapshot(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		f := newFakeMembers()
+		f.members[2] = client.Member{ID: 9, PeerURLs: peerURLs("c"), Learner: true}
+		starts := time.Now().Add(time.Minute)
+		var notes []string
+		var noted time.Time
+		r := &replacement{
+			cluster: unnamedLearner{f, starts.Add(time.Minute)}, name: "c",
+			connected: func(context.Context, uint64) bool { return time.Now().After(starts) },
+			notef: func(format string, args ...any) {
+				notes = append(notes, fmt.Sprintf(format, args...))
+				noted = time.Now()
+			},
+		}
+		_, err := r.promote(t.Context(), 9, f.members)
+		require.NoError(t, err)
+		require.Len(t, notes, 2)
+		require.Contains(t, notes[1], "has started, but does not have the leader's snapshot")
+		require.WithinRange(t, noted, starts, starts.Add(startCheckInterval))
+	})
+}
