@@ -38,7 +38,7 @@ func warnOfMemory(log *slog.Logger, c server.Config, limit int64) {
 	if limit == math.MaxInt64 || limit>>20 >= needed {
 		return
 	}
-	log.Warn("the memory limit is below what the settings allow, so the member can be killed before it refuses writes: "+
+	log.Warn("the memory limit is below what the settings allow, so the member can be killed or throttled before it refuses writes: "+
 		"raise the limit, or lower quota-backend-bytes and response-memory-bytes", "limit-mib", limit>>20, "needed-mib", needed)
 }
 
@@ -57,18 +57,22 @@ func containerLimit(root fs.FS) int64 {
 		if len(fields) != 3 {
 			continue
 		}
-		base, file := "sys/fs/cgroup", "memory.max"
+		base := "sys/fs/cgroup"
+		files := []string{"memory.max", "memory.high"} // above the second, the kernel throttles the group
 		switch {
 		case fields[0] == "0" && fields[1] == "":
 		case strings.Contains(","+fields[1]+",", ",memory,"):
-			base, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+			base = "sys/fs/cgroup/memory"
+			files = []string{"memory.limit_in_bytes"}
 		default:
 			continue
 		}
 		// A group has no more than those above it. In a container the path may be the
 		// host's, which is not to be seen there; its own root is.
 		for dir := path.Clean("/" + fields[2]); ; dir = path.Dir(dir) {
-			least = min(least, readLimit(root, path.Join(base, dir, file)))
+			for _, file := range files {
+				least = min(least, readLimit(root, path.Join(base, dir, file)))
+			}
 			if dir == "/" {
 				break
 			}

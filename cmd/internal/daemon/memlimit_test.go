@@ -26,6 +26,12 @@ func TestContainerLimit(t *testing.T) {
 			"sys/fs/cgroup/pod/memory.max":           "1048576\n",
 			"sys/fs/cgroup/memory.max":               "2097152\n",
 		}, 1 << 20},
+		"throttled before it is killed": {map[string]string{
+			"proc/self/cgroup": "0::/system.slice/latchkey.service\n",
+			"sys/fs/cgroup/system.slice/latchkey.service/memory.max":  "2097152\n",
+			"sys/fs/cgroup/system.slice/latchkey.service/memory.high": "max\n",
+			"sys/fs/cgroup/system.slice/memory.high":                  "1048576\n",
+		}, 1 << 20},
 		"a path of the host's": {map[string]string{"proc/self/cgroup": "0::/../../x\n", "sys/fs/cgroup/memory.max": "7\n"}, 7},
 		"version 1": {map[string]string{
 			"proc/self/cgroup": "12:pids:/a\n9:cpu,memory:/a\n1:name=systemd:/\n",
