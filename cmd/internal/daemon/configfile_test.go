@@ -229,3 +229,28 @@ func TestConfigFileOfTheDocumentation(t *testing.T) {
 	require.True(t, o.Config.PeerTLS.ClientCertAuth)
 	require.Equal(t, "/etc/latchkey/ca.crt", o.Config.PeerTLS.TrustedCAFile)
 }
+
+func TestSafeguardsApplyBesideAConfigFile(t *testing.T) {
+	strict := server.Membership{WaitForAllFounders: true, MaxClusterVersion: 4}
+	for _, yaml := range []string{
+		"name: a",
+		"wait-for-all-founders: false\nmax-cluster-version: 5",
+		"wait-for-all-founders: true\nmax-cluster-version: 0",
+	} {
+		args := []string{"--config-file", writeFile(t, yaml), "--max-cluster-version=4"}
+		o, err := ParseFlags(args, []string{"LATCHKEY_WAIT_FOR_ALL_FOUNDERS=true"})
+		require.NoError(t, err, yaml)
+		require.Equal(t, strict, o.Config.Membership, yaml)
+		require.Empty(t, o.warnings, yaml)
+	}
+
+	path := writeFile(t, "wait-for-all-founders: true\nmax-cluster-version: 4")
+	for _, version := range []string{"0", "5"} {
+		o, err := ParseFlags([]string{"--config-file", path, "--wait-for-all-founders=false"}, []string{"ETCD_MAX_CLUSTER_VERSION=" + version})
+		require.NoError(t, err)
+		require.Equal(t, strict, o.Config.Membership)
+		require.Equal(t, []string{path + " is used, so these have no effect: --wait-for-all-founders, ETCD_MAX_CLUSTER_VERSION"}, o.warnings)
+	}
+	_, err := ParseFlags([]string{"--config-file", path, "--max-cluster-version=four"}, nil)
+	require.ErrorContains(t, err, `--max-cluster-version "four"`)
+}

@@ -26,7 +26,7 @@ var memberFlags = []flagGroup{
 			into(parseKeyword, func(c *server.Config) *string { return &c.InitialClusterState })},
 		{"initial-cluster-token", "TEXT", "latchkey-cluster", "keeps clusters with the same URLs apart",
 			into(parseText, func(c *server.Config) *string { return &c.InitialClusterToken })},
-		{"config-file", "FILE", "", "YAML or JSON with these names as keys; flags and variables are then ignored", setNothing},
+		{"config-file", "FILE", "", "YAML or JSON with these names as keys; most flags and variables are ignored", setNothing},
 		{"version", "", "", "print the version and exit",
 			func(o *Options, v string) (err error) { o.version, err = parseSwitch(v); return err }},
 		{"help", "", "", "print this and exit",

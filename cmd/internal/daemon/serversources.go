@@ -1,13 +1,16 @@
 package daemon
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/server"
 )
 
 // envPrefixes begin the names of environment variables, the strongest first.
@@ -32,14 +35,47 @@ func gather(args, environ []string) (map[string]setting, []string, error) {
 		return given, warnings, nil
 	}
 	delete(given, "config-file")
-	if hidden := sourcesOf(given); len(hidden) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s is used, so these have no effect: %s", file.value, strings.Join(hidden, ", ")))
-	}
-	given, more, err := readConfigFile(file.value)
+	fromFile, more, err := readConfigFile(file.value)
 	if err != nil {
 		return nil, nil, cmdutil.UsageErrorf("%s %s: %w", file.source, file.value, err)
 	}
-	return given, append(warnings, more...), nil
+	for _, name := range safeguards {
+		outside, isOutside := given[name]
+		inside, isInside := fromFile[name]
+		if isOutside && (!isInside || overridesFile(name, outside, inside)) {
+			fromFile[name] = outside
+			delete(given, name)
+		}
+	}
+	if hidden := sourcesOf(given); len(hidden) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s is used, so these have no effect: %s", file.value, strings.Join(hidden, ", ")))
+	}
+	return fromFile, append(warnings, more...), nil
+}
+
+// safeguards also apply as flags and variables beside a configuration file, because they guard steps that cannot be undone.
+var safeguards = []string{"wait-for-all-founders", "max-cluster-version"}
+
+// overridesFile reports whether a safeguard's value outside the file is at least as strict as that inside. An invalid value
+// wins over a valid one, so that it is reported.
+func overridesFile(name string, outside, inside setting) bool {
+	f, _ := findFlag(name)
+	var fromOutside, fromInside Options
+	if f.apply(&fromOutside, outside) != nil {
+		return true
+	}
+	if f.apply(&fromInside, inside) != nil {
+		return false
+	}
+	return isAsStrict(fromOutside.Config.Membership, fromInside.Config.Membership)
+}
+
+// isAsStrict reports whether the safeguards of a forbid all that those of b do.
+func isAsStrict(a, b server.Membership) bool {
+	if b.WaitForAllFounders && !a.WaitForAllFounders {
+		return false
+	}
+	return cmp.Or(a.MaxClusterVersion, math.MaxInt) <= cmp.Or(b.MaxClusterVersion, math.MaxInt)
 }
 
 // cleanSettings removes quotes and white space around values, which no shell has removed if they come from a file such
