@@ -1,6 +1,9 @@
 package checkpoint
 
 import (
+	"fmt"
+	"os"
+
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 )
@@ -22,9 +25,20 @@ func allowReadAhead(db *bolt.DB, size int64) {
 	_, _, _ = unix.Syscall(unix.SYS_MADVISE, db.Info().Data, uintptr(size), unix.MADV_NORMAL)
 }
 
-// addressSpaceLimited reports whether the process has a limit like that of ulimit -v.
-func addressSpaceLimited() bool {
+// addressSpaceLeft returns the bytes that the process may still map, if it has a limit like that of ulimit -v.
+func addressSpaceLeft() (left uint64, limited bool) {
 	var limit unix.Rlimit
 	err := unix.Getrlimit(unix.RLIMIT_AS, &limit)
-	return err == nil && limit.Cur != unix.RLIM_INFINITY
+	if err != nil || limit.Cur == unix.RLIM_INFINITY {
+		return 0, false
+	}
+	return limit.Cur - min(addressSpaceUsed(), limit.Cur), true
+}
+
+// addressSpaceUsed returns the bytes that the process has mapped, or 0 without /proc. Go's runtime alone maps over 1 GiB.
+func addressSpaceUsed() uint64 {
+	statm, _ := os.ReadFile("/proc/self/statm")
+	var pages uint64
+	_, _ = fmt.Sscan(string(statm), &pages)
+	return pages * uint64(os.Getpagesize())
 }

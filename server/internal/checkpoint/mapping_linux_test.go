@@ -50,10 +50,30 @@ func TestMappingHasReadAhead(t *testing.T) {
 	require.NotContains(t, flags, randomReads)
 }
 
-func TestLimitedAddressSpaceGetsTheLeastMapping(t *testing.T) {
+// limitAddressSpace lets the process map so many further bytes until the test ends. The test must not be parallel.
+func limitAddressSpace(t *testing.T, left uint64) {
+	t.Helper()
 	var before unix.Rlimit
 	require.NoError(t, unix.Getrlimit(unix.RLIMIT_AS, &before))
-	require.NoError(t, unix.Setrlimit(unix.RLIMIT_AS, &unix.Rlimit{Cur: min(before.Cur, 1<<60), Max: before.Max}))
-	defer func() { require.NoError(t, unix.Setrlimit(unix.RLIMIT_AS, &before)) }()
+	limit := unix.Rlimit{Cur: min(before.Cur, addressSpaceUsed()+left), Max: before.Max}
+	require.NoError(t, unix.Setrlimit(unix.RLIMIT_AS, &limit))
+	t.Cleanup(func() { require.NoError(t, unix.Setrlimit(unix.RLIMIT_AS, &before)) })
+}
+
+func TestLimitedAddressSpaceGetsTheLeastMapping(t *testing.T) {
+	limitAddressSpace(t, 1<<60)
 	require.Equal(t, mapBytesMin, mapBytes(8<<30))
+}
+
+func TestInstallFitsIntoALimitedAddressSpace(t *testing.T) {
+	leader := create(t, 1)
+	rewrite(t, leader, reload(t, leader, 0), 1)
+	for left, want := range map[uint64]int64{3 << 30: 512 << 20, 7 << 30: 1 << 30, 23 << 30: 5 << 30} {
+		t.Run(fmt.Sprint(left>>30, " GiB"), func(t *testing.T) {
+			limitAddressSpace(t, left)
+			s := create(t, 2)
+			require.NoError(t, s.Install(receive(t, leader, s)))
+			require.Equal(t, want, s.file.db.mapped)
+		})
+	}
 }

@@ -8,4 +8,4 @@ func unmap(*bolt.DB, int64) {}
 
 func allowReadAhead(*bolt.DB, int64) {}
 
-func addressSpaceLimited() bool { return false }
+func addressSpaceLeft() (left uint64, limited bool) { return 0, false }
