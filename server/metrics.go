@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
@@ -31,9 +32,9 @@ const slowApply = 100 * time.Millisecond
 func (m *metrics) init(s *server) {
 	m.web = web.NewMetrics(s.collect)
 	m.latencies = newLatencies(m.web)
-	disk := web.Doubling(0.001, 14) // as in etcd: 1 ms to 8 s
-	m.walSync = m.web.Histograms("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.", disk)()
-	m.commit = m.web.Histograms("etcd_disk_backend_commit_duration_seconds", "Duration of checkpoint commits.", disk)()
+	diskBuckets := web.Doubling(0.001, 14) // as in etcd: 1 ms to 8 s
+	m.walSync = m.web.Histograms("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.", diskBuckets)()
+	m.commit = m.web.Histograms("etcd_disk_backend_commit_duration_seconds", "Duration of checkpoint commits.", diskBuckets)()
 	m.apply = m.web.Histograms("latchkey_apply_duration_seconds", "Duration of applying a batch of entries.", web.Doubling(0.00001, 20))()
 	m.roundTrip = m.web.Histograms("etcd_network_peer_round_trip_time_seconds", "Round-trip time to other members.",
 		web.Doubling(0.0001, 16), "To")
@@ -72,6 +73,9 @@ func (s *server) collect(e web.Emitter) {
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(webNode{s}.HasLeader()))
 	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
 	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
+	if free, err := disk.FreeBytes(s.cfg.DataDir); err == nil {
+		e.Gauge("latchkey_disk_free_bytes", "Space that the member may still fill on the file system of its data directory.", float64(free))
+	}
 	if !isClosed(s.loaded) {
 		return
 	}

@@ -102,6 +102,26 @@ groups:
             {{- else }}uses {{ $value | humanizePercentage }} of its quota{{ end }}
           description: "Large queues and topics are refused at 90%, and all puts at 100%. Delete data, add workers, or raise --quota-backend-bytes."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#store-full
+      # A snapshot from the leader lies beside the checkpoint. The forecast needs the rate in two periods in a row, so that one
+      # large file does not raise it.
+      - alert: LatchkeyDiskFillsUp
+        expr: |
+          label_replace(latchkey_disk_free_bytes{job="latchkey"} < 256 * 2^20, "symptom", "nearly_full", "", "")
+          or label_replace(
+            latchkey_disk_free_bytes{job="latchkey"} < etcd_mvcc_db_total_size_in_bytes{job="latchkey"} + 256 * 2^20,
+            "symptom", "no_room_for_snapshot", "", "")
+          or label_replace(
+            latchkey_disk_free_bytes{job="latchkey"}
+            < -24 * delta(latchkey_disk_free_bytes{job="latchkey"}[10m])
+            < -24 * delta(latchkey_disk_free_bytes{job="latchkey"}[10m] offset 10m),
+            "symptom", "full_in_four_hours", "", "")
+        for: 5m
+        labels:
+          severity: '{{ if eq $labels.symptom "nearly_full" }}critical{{ else }}warning{{ end }}'
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free: {{ $labels.symptom }}"
+          description: "A member exits when its disk is full, and equal disks fill at the same write. Delete other files, or enlarge the disk."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#disk-full
       - alert: LatchkeyPrefixNearQuota
         expr: |
           max by (job, prefix) (

@@ -305,3 +305,16 @@ tests:
       - expr: count(ALERTS{symptom="majority_at_risk"})
         eval_time: 20m
         exp_samples: [{labels: "{}", value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_disk_free_bytes{job="latchkey",instance="a"}', values: 104857600+0x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: LatchkeyDiskFillsUp}
+      - eval_time: 5m
+        alertname: LatchkeyDiskFillsUp
+        exp_alerts:
+          - exp_labels: {severity: critical, job: latchkey, instance: a, symptom: nearly_full}
+            exp_annotations:
+              summary: "the disk of a has 100MiB free: nearly_full"
+              description: "A member exits when its disk is full, and equal disks fill at the same write. Delete other files, or enlarge the disk."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#disk-full
