@@ -73,6 +73,7 @@ type Restored struct {
 // Restore creates the data directory of a new member from a snapshot. DataDir
 // must not exist, or be empty. The directory of the member appears by one
 // rename: after an error or a crash there is none, and Restore can be repeated.
+// If it had begun to write, Start founds no empty cluster in that directory.
 //
 // IDs are computed as for a new cluster, from the token and a digest of the
 // snapshot. So the cluster is a new one even if the token is that of the

@@ -125,6 +125,8 @@ func (b *BootstrapConfig) foundOrJoin(ctx context.Context, s identity.Settings, 
 	case d.Action == identity.Join && !d.KeepsSeed(self):
 		b.Logger.Info("joining the running cluster, which expects a member at this one's peer URLs")
 		return joiner(d), nil
+	case d.Action == identity.Join:
+		seed.Founded = true
 	}
 	return seed, nil
 }

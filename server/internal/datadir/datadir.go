@@ -95,6 +95,8 @@ type Seed struct {
 	Members  []state.Member
 	// Joining is set for a member of a running cluster. It starts with an empty WAL and gets a snapshot from the leader.
 	Joining bool
+	// Founded is set for a founder whose cluster already runs without it.
+	Founded bool
 	// Record has the identity of the cluster that the member joins, or says that it was restored.
 	Record identity.Record
 }

@@ -33,7 +33,7 @@ func (l layout) checkFounding(seed Seed) error {
 			"repeat the restore if one was interrupted, set data-dir to the inner directory to use its data, or move that away",
 			ErrForeignDataDir, l.root, dirs[0])
 	}
-	if remains := l.restoreRemains(); remains != "" {
+	if remains := l.restoreRemains(); remains != "" && !seed.Founded {
 		return fmt.Errorf("%w: a restore into %s has not finished, so no empty cluster is founded there; "+
 			"repeat the restore, or delete %s to start without data", ErrForeignDataDir, l.root, remains)
 	}

@@ -84,7 +84,7 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 		return err
 	})
 	if err != nil {
-		return out, errors.Join(err, os.RemoveAll(dir.restoring()))
+		return out, errors.Join(err, dir.markRestoring())
 	}
 	if c.Bump > 0 {
 		out.Size.History = 0 // it is compacted, and removed after the first start
@@ -98,6 +98,14 @@ const restoringPrefix = "restoring."
 
 // restoring is where Restore builds the member's directory.
 func (l layout) restoring() string { return filepath.Join(l.root, restoringPrefix+"member") }
+
+// markRestoring frees the space of an unfinished restore, and leaves an empty directory that shows it.
+func (l layout) markRestoring() error {
+	if err := os.RemoveAll(l.restoring()); err != nil {
+		return err
+	}
+	return disk.OS().MkdirAll(l.restoring())
+}
 
 // restoreRemains returns the path of something that an unfinished restore has left in the directory, or "".
 func (l layout) restoreRemains() string {
@@ -147,7 +155,7 @@ func restoredToken(a checkpoint.About, bump int64) string {
 }
 
 // claimEmptyDir locks a data directory that is empty, apart from a disposable seed, the leftovers of an interrupted
-// restore, generated certificates and lost+found.
+// restore, generated certificates and lost+found. From then on no empty cluster is founded there.
 func claimEmptyDir(l layout) (*dirLock, error) {
 	if err := disk.OS().MkdirAll(l.root); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
@@ -166,6 +174,9 @@ func claimEmptyDir(l layout) (*dirLock, error) {
 	if others := l.unrelated(entries); len(others) > 0 {
 		err := fmt.Errorf("%w: %s is not empty, it has %s; move that out of it, or choose another data-dir", ErrForeignDataDir, l.root, firstNames(others))
 		return nil, errors.Join(err, lock.Close())
+	}
+	if err := errors.Join(os.RemoveAll(l.spool()), l.markRestoring()); err != nil {
+		return nil, errors.Join(fmt.Errorf("prepare data directory: %w", err), lock.Close())
 	}
 	return lock, nil
 }
