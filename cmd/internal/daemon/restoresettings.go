@@ -8,7 +8,7 @@ import (
 // restoreFlags are the settings of a member that concern a restore. A mistake in another one does not prevent it.
 var restoreFlags = []string{
 	"name", "data-dir", "listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-token",
-	"discovery-srv", "discovery-token", "quota-backend-bytes", "history-bytes",
+	"discovery-srv", "discovery-token", "quota-backend-bytes", "history-bytes", "force-new-cluster",
 }
 
 // RestoreSettings returns the member's name, directory, peers and limits as `latchkey server` reads them from the

@@ -145,6 +145,10 @@ func (r *restoreOptions) complete(settings server.Config) error {
 	r.InitialClusterToken = cmp.Or(r.InitialClusterToken, settings.InitialClusterToken)
 	r.limits.QuotaBytes = cmp.Or(r.limits.QuotaBytes, settings.QuotaBytes)
 	r.limits.HistoryBytes = cmp.Or(r.limits.HistoryBytes, settings.HistoryBytes)
+	if settings.Membership.ForceNewCluster && listsSeveral(r.InitialCluster) {
+		return cmdutil.UsageErrorf("the member's settings have force-new-cluster, with which each restored member would become " +
+			"a cluster of its own: remove it from the settings of all members")
+	}
 	return nil
 }
 
@@ -162,6 +166,17 @@ func lists(initialCluster, name string) bool {
 	return slices.ContainsFunc(strings.Split(initialCluster, ","), func(member string) bool {
 		return strings.HasPrefix(strings.TrimSpace(member), name+"=")
 	})
+}
+
+// listsSeveral reports whether a value of --initial-cluster has more than one member. A member can have several entries.
+func listsSeveral(initialCluster string) bool {
+	names := make(map[string]bool)
+	for entry := range strings.SplitSeq(initialCluster, ",") {
+		if name, _, ok := strings.Cut(entry, "="); ok {
+			names[strings.TrimSpace(name)] = true
+		}
+	}
+	return len(names) > 1
 }
 
 // withQuotaShare adds a line that says how much of the quota the data takes. etcd counts differently, so data that fitted
