@@ -108,7 +108,8 @@ groups:
         expr: |
           label_replace(latchkey_disk_free_bytes{job="latchkey"} < 256 * 2^20, "symptom", "nearly_full", "", "")
           or label_replace(
-            latchkey_disk_free_bytes{job="latchkey"} < etcd_mvcc_db_total_size_in_bytes{job="latchkey"} + 256 * 2^20,
+            latchkey_disk_free_bytes{job="latchkey"}
+            < on (job) group_left max by (job) (etcd_mvcc_db_total_size_in_bytes{job="latchkey"}) + 256 * 2^20,
             "symptom", "no_room_for_snapshot", "", "")
           or label_replace(
             latchkey_disk_free_bytes{job="latchkey"}

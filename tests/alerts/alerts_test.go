@@ -108,14 +108,15 @@ var healthyMember = target{
 var cutOff = target{committed: index(0).stopsAt(30 * minute), applied: index(0).stopsAt(30 * minute)}
 
 func TestDiskAlert(t *testing.T) {
-	const free = "latchkey_disk_free_bytes"
-	healthy := target{"up": constant(1), free: line(8e9, -10_000), "etcd_mvcc_db_total_size_in_bytes": constant(1e9)}
+	const free, checkpoint = "latchkey_disk_free_bytes", "etcd_mvcc_db_total_size_in_bytes"
+	healthy := target{"up": constant(1), free: line(8e9, -10_000), checkpoint: constant(1e9)}
 	noRoom := `symptom="no_room_for_snapshot",severity="warning",instance="c"`
 	run(t, "alerts.yaml", healthy, []scenario{
 		{name: "slow growth"},
 		{name: "one large file", all: target{free: healthy[free].then(15*minute, line(3e9, -10_000))}},
 		{name: "fast growth", c: target{free: line(8e9, -1e6)}, firing: []string{`symptom="full_in_four_hours",instance="c"`}},
 		{name: "no room for a snapshot", c: target{free: constant(1.2e9)}, firing: []string{noRoom}},
+		{name: "new member", c: target{free: constant(9e8), checkpoint: constant(1e5)}, firing: []string{noRoom}},
 		{name: "nearly full", c: target{free: constant(2e8)}, firing: []string{noRoom, `symptom="nearly_full",severity="critical"`}},
 	})
 }
