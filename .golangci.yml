@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: [chaos, integration, promtool]
+  build-tags: [chaos, deployment, integration, promtool]
 
 issues:
   max-issues-per-linter: 0
