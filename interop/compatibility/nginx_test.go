@@ -3,6 +3,7 @@ package compatibility_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -58,6 +59,16 @@ func nginxExample(t *testing.T, language string, addresses map[string]string) st
 	return strings.NewReplacer(pairs...).Replace(block)
 }
 
+// runProxy starts a process that ends after the test's clients, which need it to revoke their leases.
+func runProxy(t *testing.T, program string, args ...string) {
+	ctx, kill := context.WithCancel(context.WithoutCancel(t.Context()))
+	process := exec.CommandContext(ctx, program, args...)
+	process.Env = []string{} // nginx would read NGINX as a list of sockets
+	process.Stderr = t.Output()
+	runUntilTheTestEnds(t, process)
+	t.Cleanup(kill)
+}
+
 // startNginx runs the gateway and $NGINX, or the one in PATH, as the manual says. It returns nginx's address.
 func startNginx(t *testing.T, members []string) string {
 	program := testrun.Program(t, cmp.Or(os.Getenv("NGINX"), "nginx"))
@@ -69,18 +80,13 @@ func startNginx(t *testing.T, members []string) string {
 
 	command := nginxExample(t, "sh", map[string]string{"10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379": strings.Join(members, ",")})
 	args := append(strings.Fields(command)[1:], "--listen-addr="+back)
-	gateway := exec.CommandContext(t.Context(), latchkey, args...)
-	gateway.Stderr = t.Output()
-	runUntilTheTestEnds(t, gateway)
+	runProxy(t, latchkey, args...)
 
 	server := nginxExample(t, "nginx", map[string]string{"listen 2379": "listen " + front, "127.0.0.1:23790": back})
 	dir := t.TempDir()
 	config := filepath.Join(dir, "nginx.conf")
 	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, server), 0o600))
-	nginx := exec.CommandContext(t.Context(), program, "-e", "stderr", "-p", dir, "-c", config)
-	nginx.Env = []string{} // it would read NGINX as a list of sockets
-	nginx.Stderr = t.Output()
-	runUntilTheTestEnds(t, nginx)
+	runProxy(t, program, "-e", "stderr", "-p", dir, "-c", config)
 	return front
 }
 
@@ -120,6 +126,9 @@ func (h proxiedHolder) awaitRenewal(ctx context.Context, t *testing.T, since tim
 // awaitRemoval deletes the lock's key with another client, and returns when the holder's watch has shown that.
 func (h proxiedHolder) awaitRemoval(ctx context.Context, t *testing.T, other *client.Client) {
 	_, err := other.Delete(ctx, h.held.Key())
+	for errors.Is(err, client.ErrUncertain) && ctx.Err() == nil { // a slow health check closes the connection
+		_, err = other.Delete(ctx, h.held.Key())
+	}
 	require.NoError(t, err)
 	select {
 	case <-h.held.Context().Done():
