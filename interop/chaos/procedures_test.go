@@ -5,74 +5,66 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-go/latchkey/interop/internal/manual"
 )
 
-var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
-
-// manual runs the commands of the part "Compose" of docs/containers.md.
-type manual struct {
+// procedures runs the commands of the part "Compose" of docs/containers.md.
+type procedures struct {
 	e        *engine
 	prelude  string
 	sections map[string][]string // the blocks of commands that have not run yet, by heading
 }
 
-func newManual(t *testing.T, e *engine) *manual {
+func newProcedures(t *testing.T, e *engine) *procedures {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(e.root, "docs", "containers.md"))
-	require.NoError(t, err)
-	_, part, _ := strings.Cut(string(text), "\n## Compose\n")
-	part, _, _ = strings.Cut(part, "\n## ")
-	sections := strings.Split(part, "\n### ")
+	part := manual.Read(t, filepath.Join(e.root, "docs", "containers.md")).Find(t, "Compose")
 
 	dir := t.TempDir() // the commands write a file
 	require.NoError(t, os.Symlink(filepath.Join(e.root, "deploy"), filepath.Join(dir, "deploy")))
-	m := &manual{e: e, sections: make(map[string][]string), prelude: fmt.Sprintf("set -eu; cd %q\n", dir)}
+	p := &procedures{e: e, sections: make(map[string][]string), prelude: fmt.Sprintf("set -eu; cd %q\n", dir)}
 	if e.compose[0] == "docker-compose" {
-		m.prelude += `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }` + "\n"
+		p.prelude += `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }` + "\n"
 	}
-	m.prelude += shellBlock.FindStringSubmatch(sections[0])[1]
-	for _, section := range sections[1:] {
-		heading, _, _ := strings.Cut(section, "\n")
-		for _, block := range shellBlock.FindAllStringSubmatch(section, -1) {
-			m.sections[heading] = append(m.sections[heading], block[1])
-		}
+	p.prelude += part.Blocks("sh")[0]
+	for _, section := range part.Subsections {
+		p.sections[section.Heading] = section.Blocks("sh")
 	}
-	return m
+	return p
 }
 
 // take returns the blocks of a section, which then counts as run.
-func (m *manual) take(heading string) []string {
-	m.e.t.Helper()
-	blocks := m.sections[heading+" with Compose"]
-	require.NotEmpty(m.e.t, blocks, heading)
-	delete(m.sections, heading+" with Compose")
+func (p *procedures) take(heading string) []string {
+	p.e.t.Helper()
+	blocks := p.sections[heading+" with Compose"]
+	require.NotEmpty(p.e.t, blocks, heading)
+	delete(p.sections, heading+" with Compose")
 	return blocks
 }
 
-func (m *manual) run(ctx context.Context, blocks []string) {
-	m.e.t.Helper()
+func (p *procedures) run(ctx context.Context, blocks []string) {
+	p.e.t.Helper()
 	for _, block := range blocks {
-		m.e.t.Logf("%s%s", block, m.e.must(ctx, "sh", "-c", m.prelude+block))
+		p.e.t.Logf("%s%s", block, p.e.must(ctx, "sh", "-c", p.prelude+block))
 	}
 }
 
 // shrink puts the id of e into the commands, and repeats the first step while it is refused, as the manual says.
-func (m *manual) shrink(ctx context.Context, id uint64) {
-	m.e.t.Helper()
-	blocks := m.take("Shrink")
+func (p *procedures) shrink(ctx context.Context, id uint64) {
+	p.e.t.Helper()
+	blocks := p.take("Shrink")
 	remove := strings.Replace(blocks[0], " ID\n", fmt.Sprintf(" %x\n", id), 1)
-	m.e.eventually(ctx, "e is removed", func() bool {
-		out, err := m.e.output(ctx, "sh", "-c", m.prelude+remove)
-		require.True(m.e.t, err == nil || strings.Contains(out, "unhealthy cluster"), out)
+	p.e.eventually(ctx, "e is removed", func() bool {
+		out, err := p.e.output(ctx, "sh", "-c", p.prelude+remove)
+		require.True(p.e.t, err == nil || strings.Contains(out, "unhealthy cluster"), out)
 		return err == nil
 	})
-	m.run(ctx, blocks[1:])
+	p.run(ctx, blocks[1:])
 }
 
 // history writes keys, and checks that the cluster has exactly those that it should.
@@ -119,9 +111,9 @@ func TestComposeProcedures(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), containersTimeout)
 	defer cancel()
 	e := newEngine(ctx, t)
-	m, h := newManual(t, e), &history{e: e}
+	p, h := newProcedures(t, e), &history{e: e}
 
-	m.run(ctx, m.take("Start"))
+	p.run(ctx, p.take("Start"))
 	founders := h.check(ctx, "started", 3)
 	roots := filepath.Join(t.TempDir(), "roots")
 	e.must(ctx, "docker", "cp", e.container(ctx, "a")+":/etc/ssl/certs/ca-certificates.crt", roots)
@@ -129,18 +121,18 @@ func TestComposeProcedures(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(pem), "BEGIN CERTIFICATE")
 
-	m.run(ctx, m.take("Replace a member"))
+	p.run(ctx, p.take("Replace a member"))
 	require.NotEqual(t, founders["c"], h.check(ctx, "replaced", 3)["c"])
-	m.run(ctx, m.take("Grow"))
-	m.shrink(ctx, h.check(ctx, "grown", 5)["e"])
+	p.run(ctx, p.take("Grow"))
+	p.shrink(ctx, h.check(ctx, "grown", 5)["e"])
 	h.check(ctx, "shrunk", 4)
 
-	m.run(ctx, m.take("Take a snapshot out"))
+	p.run(ctx, p.take("Take a snapshot out"))
 	saved := len(h.keys)
 	h.check(ctx, "after the snapshot", 4)
-	restore := m.take("Restore")
+	restore := p.take("Restore")
 	for range 2 {
-		m.run(ctx, restore)
+		p.run(ctx, restore)
 		h.keys = h.keys[:saved]
 		h.check(ctx, "restored", 3)
 	}
@@ -150,7 +142,7 @@ func TestComposeProcedures(t *testing.T) {
 	_, err = dial(t, e.endpoints["a"]).Get(ctx, "restored") // so the survivor has the last write
 	require.NoError(t, err)
 	e.must(ctx, append(e.compose, "kill", "b", "c")...)
-	m.run(ctx, m.take("Recover from a lost majority"))
+	p.run(ctx, p.take("Recover from a lost majority"))
 	h.check(ctx, "recovered", 3)
-	require.Empty(t, m.sections, "procedures that did not run")
+	require.Empty(t, p.sections, "procedures that did not run")
 }
