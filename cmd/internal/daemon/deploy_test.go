@@ -202,6 +202,7 @@ func TestDeployUnit(t *testing.T) {
 	for _, line := range []string{
 		"NoNewPrivileges=yes", "ProtectSystem=strict", "Restart=on-failure", "DynamicUser=yes", "LimitNOFILE=65536",
 		"EnvironmentFile=/etc/latchkey/latchkey.env", "ExecStart=/usr/local/bin/latchkey server",
+		"RequiresMountsFor=/var/lib/private/latchkey",
 	} {
 		require.Contains(t, unit, "\n"+line+"\n")
 	}
