@@ -1,0 +1,19 @@
+// Package systemd runs the files of deploy/systemd under Debian's systemd, with the commands of the manual.
+//
+//	go test -tags=deployment -timeout=30m ./systemd
+//
+// It needs Docker, apt with current package lists, and the git history, from which it takes each earlier release's
+// program, unit and manual.
+//
+// A machine is a container on an internal network. It has the capability SYS_ADMIN, because systemd mounts file
+// systems, and it runs no service that loads modules or sets kernel parameters. A reboot restarts the container.
+//
+// The commands are read from the manual when the test runs. It changes only these things in them:
+//
+//   - The example names and addresses become those of the machines.
+//   - A disk becomes a bind mount from a volume. The mount depends on a service that the test can delay or fail.
+//   - `make build` and `$EDITOR` are left out: the test builds the program and edits the settings.
+//   - `latchkey health` is repeated until it passes.
+//
+// After each step, every member must have exactly the acknowledged writes, or after a restore those of the snapshot.
+package systemd
