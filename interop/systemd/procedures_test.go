@@ -81,7 +81,7 @@ func (c *cluster) join(m *machine, replace string) {
 	second := *a
 	second.connect()
 	finish := second.background(strings.TrimSpace(replace) + " 2>&1 | tee replace.log")
-	a.wait("cat replace.log; grep -q 'waiting for member " + m.name + "' replace.log")
+	a.wait("cat replace.log; grep -q 'waiting for member' replace.log")
 	m.run(c.replaceSteps().start)
 	finish()
 }
