@@ -13,7 +13,7 @@
 //   - The example names and addresses become those of the machines.
 //   - A disk becomes a bind mount from a volume. The mount depends on a service that the test can delay or fail.
 //   - `make build` and `$EDITOR` are left out: the test builds the program and edits the settings.
-//   - `latchkey health` is repeated until it passes.
+//   - `latchkey health` is repeated until it passes, and `member replace` gets a longer --timeout.
 //
 // After each step, every member must have exactly the acknowledged writes, or after a restore those of the snapshot.
 package systemd

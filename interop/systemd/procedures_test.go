@@ -80,7 +80,7 @@ func (c *cluster) join(m *machine, replace string) {
 	a.run("rm -f replace.log")
 	second := *a
 	second.connect()
-	finish := second.background(strings.TrimSpace(replace) + " 2>&1 | tee replace.log")
+	finish := second.background(strings.TrimSpace(replace) + " --timeout=2m 2>&1 | tee replace.log")
 	a.wait("cat replace.log; grep -q 'waiting for member' replace.log")
 	m.run(c.replaceSteps().start)
 	finish()
