@@ -15,8 +15,17 @@ groups:
             {{- else }}{{ $labels.instance }} often renews its session late, and may lose its locks{{ end }}
           description: "Work under a lost hold may have been cut short. Look for pauses of the process and for network trouble, or raise SessionTTL."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#hold-lost
+      # The leader may export no metrics, like a caller of the agent. So while a candidate reaches the cluster and the console
+      # reads the elections, the rule in recipes.yaml decides.
       - alert: LatchkeyElectionHasNoLeader
-        expr: sum by (name) (latchkey_client_held{recipe="election"}) == 0 and sum by (name) (latchkey_client_waiting{recipe="election"}) > 0
+        expr: |
+          sum by (name) (latchkey_client_held{recipe="election"}) == 0 and sum by (name) (latchkey_client_waiting{recipe="election"}) > 0
+          unless on (name) (
+            latchkey_client_waiting{recipe="election"} > 0
+            and on (job, instance) latchkey_client_sessions > latchkey_client_suspect_sessions
+            and on () (latchkey_sample_success{source="locks"} == 1 unless ignoring (source) latchkey_sample_restricted == 1)
+            unless on (job, instance, name) rate(latchkey_client_retried_errors_total{recipe="election"}[2m]) > 0
+          )
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -104,3 +104,33 @@ tests:
               description: "Add consumers, or raise the TTL, the retention or the limits of the dead letters."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped
       - {eval_time: 25m, alertname: LatchkeyWorkDropped}
+  # The leader is not scraped. The alert needs a reason to doubt the console or the candidate; each lasts for five minutes.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_held{recipe="election",name="a",instance="1"}', values: 0x70}
+      - {series: 'latchkey_client_waiting{recipe="election",name="a",instance="1"}', values: 1x70}
+      - {series: 'latchkey_client_sessions{instance="1"}', values: 1x9 0x4 1x55}
+      - {series: 'latchkey_client_suspect_sessions{instance="1"}', values: 0x19 1x4 0x45}
+      - {series: 'latchkey_client_retried_errors_total{recipe="election",name="a",instance="1"}', values: 0x29 1+1x4 5x35}
+      - {series: 'latchkey_sample_restricted{instance="c"}', values: 0x39 1x4 0x14 stale}
+      - {series: 'latchkey_sample_success{instance="c",source="locks"}', values: 1x49 0x4 1x4 stale}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: LatchkeyElectionHasNoLeader}
+      - eval_time: 14m
+        alertname: LatchkeyElectionHasNoLeader
+        exp_alerts: &leaderless
+          - exp_labels: {severity: critical, name: a}
+            exp_annotations:
+              summary: "election a has candidates, and no scraped process leads"
+              description: "The console shows the leader. If there is none, check the candidates' health checks and the cluster."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#election-leaderless
+      - {eval_time: 19m, alertname: LatchkeyElectionHasNoLeader}
+      - {eval_time: 24m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
+      - {eval_time: 29m, alertname: LatchkeyElectionHasNoLeader}
+      - {eval_time: 34m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
+      - {eval_time: 39m, alertname: LatchkeyElectionHasNoLeader}
+      - {eval_time: 44m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
+      - {eval_time: 49m, alertname: LatchkeyElectionHasNoLeader}
+      - {eval_time: 54m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
+      - {eval_time: 59m, alertname: LatchkeyElectionHasNoLeader}
+      - {eval_time: 64m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
