@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/assert"
@@ -19,7 +21,11 @@ import (
 // mayBeEmpty has the titles of the panels for what does not run here, with the reason.
 var mayBeEmpty = map[string]string{
 	"Quotas of prefixes in use": "no prefix has a quota by default",
+	"Calls that failed":         "there may be none",
 }
+
+// mostlyZero has the titles of the panels that show only trouble.
+var mostlyZero = []string{"Calls that failed", "Dead letters", "Losses by cause", "Retried errors"}
 
 var labelValues = regexp.MustCompile(`^label_values\((.+), *(\w+)\)$`)
 
@@ -78,6 +84,12 @@ func checkPanels(t *testing.T, m monitor, run period, panels []panel, variables 
 				assert.Contains(t, variables, name, p.Title)
 				return variables[name]
 			})
+			if slices.Contains(mostlyZero, p.Title) {
+				for _, s := range m.queryRange(t, "("+expr+") > 0", run) {
+					shown := time.Duration(len(s.Values)) * scrapeInterval
+					assert.Less(t, shown, run.to.Sub(run.from)/2, "how long %q shows %s", p.Title, s.Metric)
+				}
+			}
 			if hasNumber(m.queryRange(t, expr, run)) {
 				continue
 			}

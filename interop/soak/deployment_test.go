@@ -175,7 +175,7 @@ func (d *deployment) failDependency(t *testing.T) {
 	began := time.Now()
 	path := filepath.Join(d.dir, failureFile)
 	assert.NoError(t, os.WriteFile(path, nil, 0o644))
-	time.Sleep(5 * time.Second)
+	pause(t.Context(), 5*time.Second)
 	assert.NoError(t, os.Remove(path))
 	d.note(t, failure, "the mail server", began)
 }

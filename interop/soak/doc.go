@@ -2,7 +2,8 @@
 //
 //	go test -tags=deployment -v -timeout=90m ./soak -duration=1h
 //
-// It needs Linux, python3, node, and Prometheus in $PROMETHEUS or PATH.
+// It needs Linux, python3, node, and Prometheus in $PROMETHEUS or PATH. It uses about a quarter of a core, and needs a machine
+// that is not overloaded: members that wait for a processor lose their leader, and the checks report that.
 //
 // # What runs
 //
@@ -21,7 +22,7 @@
 //   - Each acknowledged job and message is handled, no lock or election has two holders, and no activity stops.
 //   - Keys, leases, watchers, goroutines, file descriptors and memory level off. This needs a run of an hour or more.
 //     The agent and the console export no count of goroutines, so a leak of those shows only in their memory.
-//   - Each query of deploy/grafana is valid and returns data.
+//   - Each query of deploy/grafana is valid and returns data, and the panels for failures are mostly at zero.
 //
 // A failed check does not end the run. The logs, the ledger and Prometheus's data are kept in _artifacts.
 package soak

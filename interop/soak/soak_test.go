@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ import (
 )
 
 var (
-	duration = flag.Duration("duration", time.Hour, "how long the fleet works; at least 3m")
+	duration = flag.Duration("duration", time.Hour, "how long the fleet works; at least 5m")
 	program  = flag.String("latchkey", "", "the program of the members, agents and console; built from this tree if empty")
 )
 
@@ -40,7 +41,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestOrdinaryLife(t *testing.T) {
-	require.GreaterOrEqual(t, *duration, 3*time.Minute, "-duration")
+	require.GreaterOrEqual(t, *duration, 5*time.Minute, "-duration")
 	dir, err := filepath.Abs(filepath.Join("_artifacts", time.Now().Format("20060102-150405")))
 	require.NoError(t, err)
 	require.NoError(t, os.MkdirAll(dir, 0o755))
@@ -67,14 +68,15 @@ func TestOrdinaryLife(t *testing.T) {
 	t.Run("levels", func(t *testing.T) { checkLevels(t, prom, levels, run) })
 	t.Run("console", func(t *testing.T) { checkConsole(t, findings, d.events) })
 	t.Run("work", func(t *testing.T) { checkWork(t, d, run) })
-	t.Run("shutdown", d.stopFleet)
 	t.Run("logs", func(t *testing.T) { checkLogs(t, d) })
+	t.Run("shutdown", d.stopFleet)
 }
 
 // followSchedule restarts the members early, which leaves their new processes time to level off.
 func followSchedule(t *testing.T, d *deployment, run period) {
 	for step := 1; step < steps; step++ {
-		time.Sleep(time.Until(run.at(float64(step) / steps)))
+		pause(t.Context(), time.Until(run.at(float64(step)/steps)))
+		logPressure(t)
 		switch step {
 		case 2:
 			d.restartMembers(t)
@@ -84,6 +86,14 @@ func followSchedule(t *testing.T, d *deployment, run period) {
 		if *duration >= time.Hour || step%3 == 0 {
 			d.deploy(t)
 		}
+	}
+}
+
+// logPressure tells the effects of a busy machine from those of a fault, if the kernel has the figures.
+func logPressure(t *testing.T) {
+	if data, err := os.ReadFile("/proc/pressure/cpu"); err == nil {
+		line, _, _ := strings.Cut(string(data), "\n")
+		t.Logf("%s CPU pressure: %s", time.Now().Format(time.TimeOnly), line)
 	}
 }
 

@@ -38,13 +38,15 @@ type warning struct {
 	text string // begins with its source
 }
 
-// expected has the warnings that are true reports of an event, and for how long after it they may come.
+// expected has the warnings that an event explains, and for how long after it they may come.
 var expected = []struct {
 	kind    eventKind
 	after   time.Duration
 	pattern *regexp.Regexp
 }{
 	{deploy, 10 * time.Second, regexp.MustCompile(`^(python|node)-steady: .*; retrying$`)}, // their agent restarts
+	// Work or a lock that arrives just as a worker stops is given back unused, but the clients log that as a loss.
+	{deploy, 0, regexp.MustCompile(`^(python|node)-deployed: .*(was lost|is no longer held).*response has ended`)},
 	{founding, 10 * time.Second, peerAway},
 	{restart, 10 * time.Second, peerAway},
 	{restart, 10 * time.Second, regexp.MustCompile(`^overview: critical Member m\d does not respond`)},
