@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
+	"github.com/latchkey-go/latchkey/interop/internal/manual"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -46,11 +46,9 @@ const nginxTTL = 30 * time.Second
 
 // nginxExample returns the manual's block of a language for grpc_pass, with the test's addresses in place of the manual's.
 func nginxExample(t *testing.T, language string, addresses map[string]string) string {
-	page, err := os.ReadFile("../../docs/etcd.md")
-	require.NoError(t, err)
-	match := regexp.MustCompile("(?s)### nginx's `grpc_pass`.*?```" + language + "\n(.*?)```").FindSubmatch(page)
-	require.NotNil(t, match, language)
-	block := string(match[1])
+	blocks := manual.Read(t, "../../docs/etcd.md").Find(t, "nginx's `grpc_pass`").Blocks(language)
+	require.Len(t, blocks, 1, language)
+	block := blocks[0]
 	var pairs []string
 	for from, to := range addresses {
 		require.Contains(t, block, from)
