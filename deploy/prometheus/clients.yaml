@@ -23,7 +23,7 @@ groups:
           unless on (name) (
             latchkey_client_waiting{recipe="election"} > 0
             and on (job, instance) latchkey_client_sessions > latchkey_client_suspect_sessions
-            and on () (latchkey_sample_success{source="locks"} == 1 unless ignoring (source) latchkey_sample_restricted == 1)
+            and on () (min(latchkey_sample_success{source="locks"}) == 1 unless on () latchkey_sample_restricted == 1)
             unless on (job, instance, name) rate(latchkey_client_retried_errors_total{recipe="election"}[2m]) > 0
           )
         for: 2m

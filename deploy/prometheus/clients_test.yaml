@@ -114,6 +114,7 @@ tests:
       - {series: 'latchkey_client_retried_errors_total{recipe="election",name="a",instance="1"}', values: 0x29 1+1x4 5x35}
       - {series: 'latchkey_sample_restricted{instance="c"}', values: 0x39 1x4 0x14 stale}
       - {series: 'latchkey_sample_success{instance="c",source="locks"}', values: 1x49 0x4 1x4 stale}
+      - {series: 'latchkey_sample_success{instance="d",source="locks"}', values: 1x59 stale}
     alert_rule_test:
       - {eval_time: 9m, alertname: LatchkeyElectionHasNoLeader}
       - eval_time: 14m
