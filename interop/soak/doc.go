@@ -18,7 +18,7 @@
 // # What is checked
 //
 //   - No alert fires, all rules are evaluated without an error, and all targets are scraped.
-//   - The console and the logs warn only of a process that is restarting, and of the failing dependency.
+//   - The console and the logs warn only of a process that is restarting, the failing dependency, and the full history.
 //   - Each acknowledged job and message is handled, no lock or election has two holders, and no activity stops.
 //   - Keys, leases, watchers, goroutines, file descriptors and memory level off. This needs a run of an hour or more.
 //     The agent and the console export no count of goroutines, so a leak of those shows only in their memory.

@@ -27,7 +27,7 @@ var slack = map[string]float64{
 	"etcd_debugging_mvcc_watcher_total": 3,
 	"latchkey_leases":                   2,
 	"latchkey_live_bytes":               0,
-	"latchkey_history_bytes":            0,
+	"latchkey_history_bytes":            16 << 20, // rises and falls between compactions
 	"go_goroutines":                     5,
 	"go_memstats_next_gc_bytes":         1 << 20, // follows the live heap
 	residentMemory:                      4 << 20,

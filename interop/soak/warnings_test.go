@@ -47,6 +47,8 @@ var expected = []struct {
 	{deploy, 10 * time.Second, regexp.MustCompile(`^(python|node)-steady: .*; retrying$`)}, // their agent restarts
 	// Work or a lock that arrives just as a worker stops is given back unused, but the clients log that as a loss.
 	{deploy, 0, regexp.MustCompile(`^(python|node)-deployed: .*(was lost|is no longer held).*response has ended`)},
+	// A party that gives up in Enter just as the barrier starts counts as lost.
+	{deploy, 5 * time.Second, regexp.MustCompile(`^go-steady: .*meet failed.*a member was lost`)},
 	{founding, 10 * time.Second, peerAway},
 	{restart, 10 * time.Second, peerAway},
 	{restart, 10 * time.Second, regexp.MustCompile(`^overview: critical Member m\d does not respond`)},
@@ -63,6 +65,9 @@ var (
 )
 
 func (w warning) isExpected(events []event) bool {
+	if strings.Contains(w.text, "history is compacted earlier than auto-compaction-retention asks") {
+		return true // see bodySize
+	}
 	for _, rule := range expected {
 		for _, e := range events {
 			// Some logs have only whole seconds.
