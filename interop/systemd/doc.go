@@ -1,6 +1,6 @@
 // Package systemd runs the files of deploy/systemd under Debian's systemd, with the commands of the manual.
 //
-//	go test -tags=deployment -timeout=30m ./systemd
+//	go test -tags=deployment -timeout=60m ./systemd
 //
 // It needs Docker, apt with current package lists, and the git history, from which it takes each earlier release's
 // program, unit and manual.
