@@ -11,6 +11,7 @@ const (
 	runbookLearner         runbookEntry = "learner-not-promoted"
 	runbookSlowMember      runbookEntry = "slow-member"
 	runbookStoreFull       runbookEntry = "store-full"
+	runbookDiskFull        runbookEntry = "disk-full"
 	runbookPrefixFull      runbookEntry = "prefix-full"
 	runbookCorruption      runbookEntry = "corruption"
 	runbookFileDescriptors runbookEntry = "file-descriptors"
