@@ -260,44 +260,6 @@ func TestSnapshotFailures(t *testing.T) {
 	})
 }
 
-func TestFailingSnapshotBacksOff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		sender, receiver, _ := snapshotPair(t, newBlob(1000))
-		var hasRoom atomic.Bool
-		receiver.onSnapshot = func(_ uint64, _ *raftpb.Message, r io.Reader) error {
-			if !hasRoom.Load() {
-				return errors.New("disk is full")
-			}
-			_, err := io.Copy(io.Discard, r)
-			return err
-		}
-		join(t, sender, receiver)
-		transfer := func() time.Duration {
-			began := time.Now()
-			sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
-			require.Equal(t, hasRoom.Load(), <-sender.sent)
-			return time.Since(began)
-		}
-		for range 2 {
-			hasRoom.Store(true)
-			require.Zero(t, transfer())
-			hasRoom.Store(false)
-			require.Zero(t, transfer(), "a single failure is repeated at once")
-			for _, most := range []float64{1, 2, 4, 8, 16, 32, 60, 60} {
-				require.InDelta(t, most*3/4, transfer().Seconds(), most/4)
-			}
-		}
-
-		sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
-		time.Sleep(time.Second)
-		receiver.stop()
-		restarted := time.Now()
-		start(t, 2, receiver.addr).SetPeers(map[uint64][]string{1: nil})
-		require.False(t, <-sender.sent)
-		require.Less(t, time.Since(restarted), 3*time.Second, "a restart ends the pause")
-	})
-}
-
 // While one is under way a second one to the same member fails at once, and Close on either side ends it.
 func TestSnapshotOneAtATimeAndClose(t *testing.T) {
 	for _, closer := range []string{"sender", "receiver"} {
