@@ -3,8 +3,8 @@ package admission
 import (
 	"context"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -17,7 +17,7 @@ const (
 
 // account is what one user holds.
 type account struct {
-	*admit.Account
+	*fairshare.Account
 	user      string // empty if it is not a user's
 	anonymous bool   // of the callers that need a login and have none
 	// The events of its open streams, and those that its ended streams have left queued.
@@ -27,22 +27,22 @@ type account struct {
 }
 
 // holdMax returns the most that one call can hold of a kind of memory.
-func (a *account) holdMax(k admit.Kind) int64 {
-	if k == admit.Events {
+func (a *account) holdMax(k fairshare.Kind) int64 {
+	if k == fairshare.Events {
 		return a.messageMax
 	}
 	return a.callMax
 }
 
 // clamp lowers an estimate to what fits beside other holds, so that a small budget still serves the largest message.
-func (a *account) clamp(k admit.Kind, cost int64) int64 { return min(cost, a.holdMax(k)/2) }
+func (a *account) clamp(k fairshare.Kind, cost int64) int64 { return min(cost, a.holdMax(k)/2) }
 
-func (b *Budget) newAccount(cfg admit.AccountConfig) *account {
+func (b *Budget) newAccount(cfg fairshare.AccountConfig) *account {
 	a := &account{Account: b.pool.NewAccount(cfg)}
-	a.callMax = min(a.Max(admit.Calls), b.cfg.Bytes)
-	a.messageMax = min(a.Max(admit.Events), b.cfg.Bytes)
-	a.events.held = a.Hold(admit.Events)
-	a.endedEvents.held = a.Hold(admit.Streams)
+	a.callMax = min(a.Max(fairshare.Calls), b.cfg.Bytes)
+	a.messageMax = min(a.Max(fairshare.Events), b.cfg.Bytes)
+	a.events.held = a.Hold(fairshare.Events)
+	a.endedEvents.held = a.Hold(fairshare.Streams)
 	return a
 }
 
@@ -51,7 +51,7 @@ func (b *Budget) userAccount(name string) *account {
 	if a, ok := b.users.Load(name); ok {
 		return a.(*account)
 	}
-	created := b.newAccount(admit.AccountConfig{Name: name})
+	created := b.newAccount(fairshare.AccountConfig{Name: name})
 	created.user = name
 	a, _ := b.users.LoadOrStore(name, created)
 	return a.(*account)

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -55,8 +55,8 @@ type Member interface {
 // It is safe for concurrent use.
 type Budget struct {
 	cfg    Config
-	pool   *admit.Pool
-	caps   admit.Amounts
+	pool   *fairshare.Pool
+	caps   fairshare.Amounts
 	opened atomic.Pointer[Member] // nil until Open
 
 	users sync.Map // user name to *account
@@ -76,10 +76,10 @@ type Budget struct {
 func New(cfg Config) *Budget {
 	cfg.Bytes = min(cfg.Bytes, bytesMax)
 	b := &Budget{cfg: cfg, caps: capacities(cfg), queuing: make(chan struct{}, 1)}
-	b.pool = admit.New(admit.Config{Caps: b.caps, CallsMin: callsMessagesMin * int64(cfg.MessageBytes), Logger: cfg.Logger})
-	b.allClients = b.newAccount(admit.AccountConfig{Name: allClientsName, Sole: true})
-	b.unidentified = b.newAccount(admit.AccountConfig{Name: unidentifiedName})
-	b.anonymous = b.newAccount(admit.AccountConfig{Name: anonymousName, Ceiling: anonymousCeiling(cfg)})
+	b.pool = fairshare.New(fairshare.Config{Caps: b.caps, CallsMin: callsMessagesMin * int64(cfg.MessageBytes), Logger: cfg.Logger})
+	b.allClients = b.newAccount(fairshare.AccountConfig{Name: allClientsName, Sole: true})
+	b.unidentified = b.newAccount(fairshare.AccountConfig{Name: unidentifiedName})
+	b.anonymous = b.newAccount(fairshare.AccountConfig{Name: anonymousName, Ceiling: anonymousCeiling(cfg)})
 	b.anonymous.anonymous = true
 	b.inProcess = newClientConn(nil)
 	return b

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // callOn returns a call of all clients that holds nothing.
 func callOn(ctx context.Context, b *Budget, cc *clientConn) *call {
-	c := &call{Context: ctx, budget: b, conn: cc, weight: grpcWeight, held: b.allClients.Hold(admit.Calls)}
+	c := &call{Context: ctx, budget: b, conn: cc, weight: grpcWeight, held: b.allClients.Hold(fairshare.Calls)}
 	c.account.Store(b.allClients)
 	return c
 }
@@ -86,8 +86,8 @@ func TestWaitingBodiesAreChargedForWhatTheyMayHaveReceived(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := New(Config{Bytes: 1 << 20, MessageBytes: 2 << 20})
 		ctx, cancel := context.WithCancel(t.Context())
-		hog := b.anonymous.Hold(admit.Calls)
-		hog.Resize(b.anonymous.Max(admit.Calls))
+		hog := b.anonymous.Hold(fairshare.Calls)
+		hog.Resize(b.anonymous.Max(fairshare.Calls))
 		for _, bytes := range []int64{1 << 10, 512 << 10} {
 			_, body := b.NewBody(ctx, "")
 			go func() { _ = body.Resize(bytes, 0) }()
@@ -138,7 +138,7 @@ func TestWaitingCallsAreChargedForTheBytesReceived(t *testing.T) {
 		conn.received.Add(calls * StreamWindowBytes) // twice as much as there is room for
 		time.Sleep(10 * measureInterval)
 		refused := len(outcomes)
-		require.InDelta(t, calls-b.allClients.Max(admit.Streams)/cc.unreadCallBytes(), refused, 2)
+		require.InDelta(t, calls-b.allClients.Max(fairshare.Streams)/cc.unreadCallBytes(), refused, 2)
 		for range refused {
 			require.ErrorIs(t, <-outcomes, errCallsFull)
 		}
@@ -154,12 +154,12 @@ func TestNewcomerCallsBesideUsersFullOfStreams(t *testing.T) {
 	const messageBytes = 2 << 20
 	b := New(Config{Bytes: 8 << 20, MessageBytes: messageBytes})
 	for _, user := range []string{"a", "b", "c"} {
-		streams := b.userAccount(user).Hold(admit.Streams)
+		streams := b.userAccount(user).Hold(fairshare.Streams)
 		for room := true; room; {
 			room = streams.Grow(streamBytes)
 		}
 	}
 	newcomer := b.userAccount("d")
-	call := newcomer.Hold(admit.Calls)
-	require.True(t, call.TryTake(newcomer.clamp(admit.Calls, requestWeight*messageBytes)))
+	call := newcomer.Hold(fairshare.Calls)
+	require.True(t, call.TryTake(newcomer.clamp(fairshare.Calls, requestWeight*messageBytes)))
 }

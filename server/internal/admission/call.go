@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -34,15 +34,15 @@ type call struct {
 	account atomic.Pointer[account] // an anonymous caller's is replaced once its login is known
 	caller  auth.Identity           // the zero value unless it is the value of CallerKey
 	weight  int64                   // of its responses
-	kind    admit.Kind              // of memory that they take
+	kind    fairshare.Kind          // of memory that they take
 	// waitMax, unless zero, limits each of its waits for the pool.
 	waitMax time.Duration
 	// detached says that no response takes over the hold, because an interceptor has hidden the call from its handler.
 	detached bool
 
-	receiveBuffer admit.Hold // for a request that is being received
-	held          admit.Hold // for its request and its response
-	unfinished    bool       // it counts in conn.receiving
+	receiveBuffer fairshare.Hold // for a request that is being received
+	held          fairshare.Hold // for its request and its response
+	unfinished    bool           // it counts in conn.receiving
 	requestBytes  int64
 	in            incoming
 	out           outgoing
@@ -84,7 +84,7 @@ func (c *call) begin(ctx context.Context, b *Budget, weight int64) {
 		c.caller = caller
 	}
 	c.account.Store(a)
-	c.held = a.Hold(admit.Calls)
+	c.held = a.Hold(fairshare.Calls)
 }
 
 // paying returns the call that pays for what the handler of ctx does.

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 )
 
@@ -32,7 +32,7 @@ func (c *call) chargeConnection(a *account, method string) error {
 	if limit == nil {
 		return nil
 	}
-	return a.Refuse(admit.Connections, 1, status.Errorf(listener.RefusalCode(method),
+	return a.Refuse(fairshare.Connections, 1, status.Errorf(listener.RefusalCode(method),
 		"%v, and a user gets four fifths of what the others leave; %s: close unused clients, or raise the limit",
 		limit, c.budget.connectionHolders()))
 }
@@ -87,7 +87,7 @@ func (b *Budget) connectionHolders() string {
 	var holders []holder
 	for _, each := range b.users.Range {
 		a, _ := each.(*account)
-		if held := a.Held(admit.Connections); held > 0 {
+		if held := a.Held(fairshare.Connections); held > 0 {
 			holders = append(holders, holder{a.user, held})
 		}
 	}

@@ -1,4 +1,4 @@
-// Package admission charges clients' calls, streams and connections to the accounts of package admit. It decides who pays,
+// Package admission charges clients' calls, streams and connections to the accounts of package fairshare. It decides who pays,
 // when a call waits or is refused, and when a stalled client is disconnected.
 //
 //	gRPC call ----> receive queue -> Call -.
@@ -107,7 +107,7 @@
 //  3. Every hold has one owner, which releases it or hands it on. The last owner of a message's hold is its connection, which
 //     releases it when gRPC frees the message, when the garbage collector shows that gRPC has lost it, or when it closes.
 //  4. The raft loop, the applier and a pipe's receiver do not wait for the memory or the turn of a call.
-//  5. Every refusal is counted and logged by admit.Account.Refuse, except that of an anonymous pipe in a half-full account.
+//  5. Every refusal is counted and logged by fairshare.Account.Refuse, except that of an anonymous pipe in a half-full account.
 //
 // # Assumptions about grpc-go
 //

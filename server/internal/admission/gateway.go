@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // renewalBytesMax is the memory up to which a request that renews leases is never refused: some hundred renewals.
@@ -76,17 +76,17 @@ func (b *Body) Resize(textBytes, parts int64) error {
 	if b.lasting && b.keep(a, cost) {
 		return nil
 	}
-	held := a.Hold(admit.Calls)
+	held := a.Hold(fairshare.Calls)
 	held.Absorb(&c.held)
 	c.held = held
 	// The part that was read is there once so far, and the client may fill a window.
 	resident := min(cost, max(held.Amount()/requestWeight, StreamWindowBytes))
-	return c.acquire(&c.held, a.clamp(admit.Calls, cost), resident, errCallsFull)
+	return c.acquire(&c.held, a.clamp(fairshare.Calls, cost), resident, errCallsFull)
 }
 
 // keep charges the request as part of its stream, and reports whether it fits.
 func (b *Body) keep(a *account, cost int64) bool {
-	kept := a.Hold(admit.Streams)
+	kept := a.Hold(fairshare.Streams)
 	if b.renews && !a.anonymous && cost <= renewalBytesMax {
 		kept.Resize(cost)
 	} else if !kept.Grow(cost) {
@@ -111,7 +111,7 @@ func (b *Body) MakeRenewing() {
 }
 
 // abort ends the request of a stream that is not read. Any goroutine may call it, and again.
-func (b *Body) abort(k admit.Kind, unwritten int64) {
+func (b *Body) abort(k fairshare.Kind, unwritten int64) {
 	if b.call.Err() == nil {
 		b.cancel(b.call.account.Load().Refuse(k, unwritten, errUnread))
 	}

@@ -3,7 +3,7 @@ package admission
 import (
 	"cmp"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 )
 
@@ -38,17 +38,17 @@ const (
 )
 
 // capacities returns the caps of the pool.
-func capacities(cfg Config) admit.Amounts {
+func capacities(cfg Config) fairshare.Amounts {
 	calls := max(cfg.Bytes, callsMessagesMin*int64(cfg.MessageBytes))
 	streams := max(calls, streamsBytesMin)
-	return admit.Amounts{
-		admit.Calls:       calls + calls/4, // of which one user gets four fifths
-		admit.Streams:     streams,
-		admit.Events:      streams / 2,
-		admit.Work:        workCapacity,
-		admit.Watches:     int64(cmp.Or(cfg.Watches, DefaultWatches)),
-		admit.Leases:      int64(cmp.Or(cfg.Leases, DefaultLeases)),
-		admit.Connections: int64(cmp.Or(cfg.Connections, listener.DefaultConnections)),
+	return fairshare.Amounts{
+		fairshare.Calls:       calls + calls/4, // of which one user gets four fifths
+		fairshare.Streams:     streams,
+		fairshare.Events:      streams / 2,
+		fairshare.Work:        workCapacity,
+		fairshare.Watches:     int64(cmp.Or(cfg.Watches, DefaultWatches)),
+		fairshare.Leases:      int64(cmp.Or(cfg.Leases, DefaultLeases)),
+		fairshare.Connections: int64(cmp.Or(cfg.Connections, listener.DefaultConnections)),
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -31,13 +31,13 @@ type PipeCall struct {
 	account      *account
 	requestBytes int64
 
-	held    admit.Hold // for its request and its response
-	owed    int64      // the memory that Run has to wait for
-	waiting admit.Hold // from PrepareRun until Run has that memory
+	held    fairshare.Hold // for its request and its response
+	owed    int64          // the memory that Run has to wait for
+	waiting fairshare.Hold // from PrepareRun until Run has that memory
 
 	// Only for a write without a goroutine.
-	turn     admit.Hold
-	lease    admit.Hold
+	turn     fairshare.Hold
+	lease    fairshare.Hold
 	response *reservation // nil if it returns no keys
 }
 
@@ -58,13 +58,13 @@ func (c *PipeCall) Admit(ctx context.Context, pipe *Stream, method string, r *la
 	}
 	cost := pipeCallBytes + requestWeight*c.requestBytes + int64(len(r.Token)) + structs
 	if a.anonymous && cost > anonymousRequestBytes {
-		return caller, a.Refuse(admit.Calls, cost, b.loginError(ctx, r.Token))
+		return caller, a.Refuse(fairshare.Calls, cost, b.loginError(ctx, r.Token))
 	}
 	if err := b.checkStructs(a, structs); err != nil {
 		return caller, err
 	}
-	cost = a.clamp(admit.Calls, cost)
-	c.held = a.Hold(admit.Calls)
+	cost = a.clamp(fairshare.Calls, cost)
+	c.held = a.Hold(fairshare.Calls)
 	if !c.held.TryTake(cost) {
 		c.owed = cost
 	}
@@ -88,14 +88,14 @@ func (c *PipeCall) TryWrite(request proto.Message, tryView func() (*state.View, 
 		return nil, false
 	}
 	work, known := estimate(request, c.requestBytes, func() *state.View { return c.pipe.budget.recentView(tryView) })
-	c.turn = c.account.Hold(admit.Work)
+	c.turn = c.account.Hold(fairshare.Work)
 	if !known || !c.turn.TryTake(work) {
 		return nil, false
 	}
 	if keys == 0 {
 		return nil, true
 	}
-	c.response = c.account.reserve(admit.Calls, grpcWeight, c.held.Amount())
+	c.response = c.account.reserve(fairshare.Calls, grpcWeight, c.held.Amount())
 	c.response.noRetry = true
 	return c.response, true
 }
@@ -152,7 +152,7 @@ func (c *PipeCall) Run(ctx context.Context, handler func(context.Context) (proto
 // Respond hands the call's memory to the next message that pipe sends. Only the pipe's sender calls it.
 func (c *PipeCall) Respond(pipe *Stream) {
 	if pipe.held.Amount() == 0 {
-		pipe.held = pipe.account.Load().Hold(admit.Calls)
+		pipe.held = pipe.account.Load().Hold(fairshare.Calls)
 	}
 	pipe.held.Absorb(&c.held)
 }

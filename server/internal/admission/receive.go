@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // receiveOne receives the only request of a call into m with recv. Until the request is complete its size is unknown, so
@@ -20,7 +20,7 @@ func (c *call) receiveOne(m any, by admitter, recv func(any) error) error {
 		return err
 	}
 	defer queue.leave()
-	c.receiveBuffer = a.Hold(admit.Calls)
+	c.receiveBuffer = a.Hold(fairshare.Calls)
 	if err := c.acquire(&c.receiveBuffer, int64(c.budget.cfg.MessageBytes), cc.unreadCallBytes(), errCallsFull); err != nil {
 		return err
 	}
@@ -82,11 +82,11 @@ func (c *call) admitRequest(encodedBytes, structBytes int64) (err error) {
 }
 
 // payRequest exchanges the buffer that a request was received in, if any, for its cost.
-func (c *call) payRequest(a *account, cost, encodedBytes int64, refusal error) (admit.Hold, error) {
-	h := a.Hold(admit.Calls)
+func (c *call) payRequest(a *account, cost, encodedBytes int64, refusal error) (fairshare.Hold, error) {
+	h := a.Hold(fairshare.Calls)
 	h.Absorb(&c.receiveBuffer)
 	resident := waitingCallBytes + c.conn.extraBytes + 2*encodedBytes // as it was received, and in one piece
-	err := c.acquire(&h, a.clamp(admit.Calls, cost), resident, refusal)
+	err := c.acquire(&h, a.clamp(fairshare.Calls, cost), resident, refusal)
 	return h, err
 }
 
@@ -100,7 +100,7 @@ func (c *call) accountFor(cost, structBytes int64) (*account, error) {
 		}
 		a = c.current()
 		if a.anonymous {
-			return nil, a.Refuse(admit.Calls, cost, c.budget.loginError(c.Context, ""))
+			return nil, a.Refuse(fairshare.Calls, cost, c.budget.loginError(c.Context, ""))
 		}
 	}
 	return a, c.budget.checkStructs(a, structBytes)
@@ -109,7 +109,7 @@ func (c *call) accountFor(cost, structBytes int64) (*account, error) {
 // checkStructs refuses a request that has too many parts for any state of the budget.
 func (b *Budget) checkStructs(a *account, structBytes int64) error {
 	if limit := max(b.cfg.Bytes/8, structBytesMin); structBytes > limit {
-		return a.Refuse(admit.Calls, structBytes, status.Errorf(codes.InvalidArgument,
+		return a.Refuse(fairshare.Calls, structBytes, status.Errorf(codes.InvalidArgument,
 			"etcdserver: request is too large: its parts take %d bytes when decoded, and the limit is %d", structBytes, limit))
 	}
 	return nil

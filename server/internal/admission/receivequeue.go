@@ -3,7 +3,7 @@ package admission
 import (
 	"sync"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // receiveQueue is where one account's calls on one connection wait to be received. Only a few at a time go on to the pool, so
@@ -21,16 +21,16 @@ type receiveQueue struct {
 	waiting  int64
 	buffered int64
 	mark     int64 // conn.undecoded when buffered was last updated
-	held     admit.Hold
+	held     fairshare.Hold
 }
 
 // queueOf returns the receive queue of an account on a connection.
 func (b *Budget) queueOf(cc *clientConn, a *account) *receiveQueue {
 	q, ok := cc.queues.Load(a)
 	if !ok {
-		slots := receiveSlots(a.Max(admit.Calls), int64(b.cfg.MessageBytes))
+		slots := receiveSlots(a.Max(fairshare.Calls), int64(b.cfg.MessageBytes))
 		q, _ = cc.queues.LoadOrStore(a, &receiveQueue{
-			budget: b, conn: cc, held: a.Hold(admit.Streams),
+			budget: b, conn: cc, held: a.Hold(fairshare.Streams),
 			slots: make(chan struct{}, slots), evict: make(chan struct{}),
 		})
 	}
@@ -59,7 +59,7 @@ func (q *receiveQueue) enter(c *call) error {
 	if err := c.Err(); err != nil {
 		return contextStatus(err)
 	}
-	return c.account.Load().Refuse(admit.Streams, waitingCallBytes, errCallsFull)
+	return c.account.Load().Refuse(fairshare.Streams, waitingCallBytes, errCallsFull)
 }
 
 func (q *receiveQueue) leave() { <-q.slots }

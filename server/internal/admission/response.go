@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -45,12 +45,12 @@ func (b *Budget) ReserveResponse(ctx context.Context, bytes int64) error {
 // more.
 type reservation struct {
 	account       *account
-	kind          admit.Kind
+	kind          fairshare.Kind
 	weight, limit int64
 
 	mu      sync.Mutex // protects the fields below: the applier may charge a write whose caller has left
 	used    int64      // what was charged, weighted
-	held    admit.Hold
+	held    fairshare.Hold
 	state   state.Charged
 	noRetry bool // the response cannot be built again, so its size is of no use
 }
@@ -61,7 +61,7 @@ func (c *call) reserve() *reservation {
 }
 
 // reserve begins a reservation for a call that holds some memory already.
-func (a *account) reserve(k admit.Kind, weight, held int64) *reservation {
+func (a *account) reserve(k fairshare.Kind, weight, held int64) *reservation {
 	return &reservation{account: a, kind: k, weight: weight, limit: a.holdMax(k) - held, held: a.Hold(k)}
 }
 
@@ -91,7 +91,7 @@ func (r *reservation) charged() int64 {
 }
 
 // close grants nothing more. It returns what was charged, and the memory.
-func (r *reservation) close() (used int64, held admit.Hold) {
+func (r *reservation) close() (used int64, held fairshare.Hold) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.state = state.Refused

@@ -3,7 +3,7 @@ package admission
 import (
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // This file has the decisions about calls and streams, as pure functions.
@@ -99,11 +99,11 @@ const (
 
 // decideSend decides how a stream gets cost bytes of a kind. A stream that holds memory for a step must not wait. A short
 // message never waits for other streams. Nor does a pipe's, which is of Calls: the responses behind it may hold the memory.
-func decideSend(kind admit.Kind, cost int64, holdsStep bool) sendAction {
+func decideSend(kind fairshare.Kind, cost int64, holdsStep bool) sendAction {
 	switch {
 	case holdsStep:
 		return sendAtOnce
-	case kind == admit.Events && cost > shortMessageBytes:
+	case kind == fairshare.Events && cost > shortMessageBytes:
 		return sendInTurn
 	default:
 		return sendAfterOwn

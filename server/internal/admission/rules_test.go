@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -18,7 +18,7 @@ func TestLimits(t *testing.T) {
 		{1, 10 * mib, 64 * mib, 32 * mib, 16 * mib, 1},
 	} {
 		cfg := Config{Bytes: c.bytes, MessageBytes: 2 * mib}
-		assert.Equal(t, admit.Amounts{c.calls, c.streams, c.events, 4_000_000, 1_000_000, 1_000_000, 20_000}, capacities(cfg))
+		assert.Equal(t, fairshare.Amounts{c.calls, c.streams, c.events, 4_000_000, 1_000_000, 1_000_000, 20_000}, capacities(cfg))
 		assert.Equal(t, c.anonymous, anonymousCeiling(cfg))
 		assert.Equal(t, c.slots, receiveSlots(c.calls, 2*mib))
 	}
@@ -71,15 +71,15 @@ func TestDecideOpen(t *testing.T) {
 
 func TestDecideSend(t *testing.T) {
 	for _, c := range []struct {
-		kind      admit.Kind
+		kind      fairshare.Kind
 		cost      int64
 		holdsStep bool
 		want      sendAction
 	}{
-		{admit.Events, 16 << 10, false, sendAfterOwn},
-		{admit.Events, 16<<10 + 1, false, sendInTurn},
-		{admit.Events, 1 << 20, true, sendAtOnce},
-		{admit.Calls, 1 << 20, false, sendAfterOwn},
+		{fairshare.Events, 16 << 10, false, sendAfterOwn},
+		{fairshare.Events, 16<<10 + 1, false, sendInTurn},
+		{fairshare.Events, 1 << 20, true, sendAtOnce},
+		{fairshare.Calls, 1 << 20, false, sendAfterOwn},
 	} {
 		assert.Equal(t, c.want, decideSend(c.kind, c.cost, c.holdsStep), "%+v", c)
 	}
@@ -102,10 +102,10 @@ func TestNeedsReceipt(t *testing.T) {
 
 func TestResponseToAWriteWhileCallsIsFull(t *testing.T) {
 	b := New(Config{Bytes: 64 << 20})
-	full := b.allClients.Hold(admit.Calls)
-	full.Resize(b.allClients.Max(admit.Calls))
+	full := b.allClients.Hold(fairshare.Calls)
+	full.Resize(b.allClients.Max(fairshare.Calls))
 	for bytes, want := range map[int64]state.Charged{64 << 10: state.Granted, 64<<10 + 1: state.Refused} {
-		r := b.allClients.reserve(admit.Calls, grpcWeight, 0)
+		r := b.allClients.reserve(fairshare.Calls, grpcWeight, 0)
 		r.noRetry = true
 		assert.Equal(t, want, r.Charge(bytes), "%d bytes", bytes)
 	}

@@ -6,12 +6,12 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // messageCost is what a message costs until it is written.
 type messageCost struct {
-	held     admit.Hold
+	held     fairshare.Hold
 	response bool // to a request, unlike the events of a watch
 
 	// Only for a message of a stream.
@@ -33,19 +33,19 @@ func (c *messageCost) release() {
 // ended reports whether the message is of a stream, other than a pipe, that has ended. gRPC keeps it until the client reads
 // or cancels the stream.
 func (c *messageCost) ended() bool {
-	return c.stream != nil && c.stream.kind == admit.Events && c.stream.Err() != nil
+	return c.stream != nil && c.stream.kind == fairshare.Events && c.stream.Err() != nil
 }
 
 // moveToStreams charges the message as part of its stream, so that other streams get its memory for events. It reports whether
 // it fits. A quarter of the memory for streams stays free for new ones.
 func (c *messageCost) moveToStreams() bool {
-	if c.held.Kind() == admit.Streams {
+	if c.held.Kind() == fairshare.Streams {
 		return true
 	}
 	a := c.stream.account.Load()
 	bytes := c.held.Amount() + a.endedEvents.missing(c.events)
-	kept := a.Hold(admit.Streams)
-	if a.Held(admit.Streams)+bytes > a.Max(admit.Streams)/4*3 || !kept.Grow(bytes) {
+	kept := a.Hold(fairshare.Streams)
+	if a.Held(fairshare.Streams)+bytes > a.Max(fairshare.Streams)/4*3 || !kept.Grow(bytes) {
 		return false
 	}
 	kept.Resize(c.held.Amount())

@@ -3,7 +3,7 @@ package admission
 import (
 	"sync"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // sharedEvents are the encoded events that an account's unwritten messages refer to. Each is charged once, however many
@@ -11,7 +11,7 @@ import (
 type sharedEvents struct {
 	mu         sync.Mutex    // protects the fields below
 	references map[*byte]int // by the event's first byte
-	held       admit.Hold
+	held       fairshare.Hold
 }
 
 // missing returns the size of those events that are not charged yet.

@@ -1,7 +1,7 @@
 package admission
 
 import (
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // This file has the decisions about stalled clients, as pure functions.
@@ -49,7 +49,7 @@ func (p sendProgress) next(sent uint64, hasOld bool) sendProgress {
 
 // unreadFacts describes a message that more than stalledSweeps have found unwritten.
 type unreadFacts struct {
-	kind      admit.Kind
+	kind      fairshare.Kind
 	unary     bool // it has no stream
 	response  bool // it is not the events of a watch
 	unmovable bool // its stream has ended, and it does not fit the memory for streams
@@ -62,7 +62,7 @@ type unreadFacts struct {
 // connection frees a unary response, a pipe's responses, or an ended stream's messages that do not fit the memory for streams.
 func decideUnread(p sendProgress, responseBytes int64, m unreadFacts) stallAction {
 	// A large response may take long, so only events count as unread while their connection makes progress.
-	events := m.kind == admit.Events && !m.response
+	events := m.kind == fairshare.Events && !m.response
 	needed := m.blamed && (events || p.stalled > 0)
 	overdue := m.response && p.stalled >= unreadSweeps && responseBytes >= unreadBytes
 	switch {
@@ -70,7 +70,7 @@ func decideUnread(p sendProgress, responseBytes int64, m unreadFacts) stallActio
 		return leaveAlone
 	case m.unary:
 		return closeConnection
-	case p.ending >= endedSweeps && (m.unmovable || m.kind == admit.Calls):
+	case p.ending >= endedSweeps && (m.unmovable || m.kind == fairshare.Calls):
 		return closeConnection
 	default:
 		return endStream

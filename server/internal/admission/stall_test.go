@@ -5,15 +5,15 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 func TestDecideUnread(t *testing.T) {
-	events := unreadFacts{kind: admit.Events}
-	leftover := unreadFacts{kind: admit.Events, unmovable: true}
-	chunk := unreadFacts{kind: admit.Events, response: true}
-	pipe := unreadFacts{kind: admit.Calls, response: true}
-	unary := unreadFacts{kind: admit.Calls, response: true, unary: true}
+	events := unreadFacts{kind: fairshare.Events}
+	leftover := unreadFacts{kind: fairshare.Events, unmovable: true}
+	chunk := unreadFacts{kind: fairshare.Events, response: true}
+	pipe := unreadFacts{kind: fairshare.Calls, response: true}
+	unary := unreadFacts{kind: fairshare.Calls, response: true, unary: true}
 	blamed := func(m unreadFacts) unreadFacts {
 		m.blamed = true
 		return m

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -38,10 +38,10 @@ type Stream struct {
 	unwritten atomic.Int64  // bytes of its tracked messages
 	written   chan struct{} // capacity 1: unwritten has fallen
 
-	mu       sync.Mutex // protects the fields below: a receiver may outlive the handler
-	open     admit.Hold // for being open
-	unread   int64      // the part of open for an anonymous caller's next message
-	received admit.Hold
+	mu       sync.Mutex     // protects the fields below: a receiver may outlive the handler
+	open     fairshare.Hold // for being open
+	unread   int64          // the part of open for an anonymous caller's next message
+	received fairshare.Hold
 	ended    bool
 }
 
@@ -81,7 +81,7 @@ func (b *Budget) serveStream(ss grpc.ServerStream, info *grpc.StreamServerInfo, 
 	s.ctx = streamContext{&s.call, s}
 	s.caller = auth.Identity{}                                   // each new watch, and each request on a pipe, is identified by itself
 	if info.FullMethod != latchkeyv1.Pipe_Carry_FullMethodName { // a pipe's messages are the responses of calls
-		s.kind = admit.Events
+		s.kind = fairshare.Events
 		s.held = s.account.Load().Hold(s.kind)
 	}
 	if err := s.chargeConnection(s.account.Load(), info.FullMethod); err != nil {
@@ -125,14 +125,14 @@ func (s *Stream) admit(renews bool) error {
 	} else if a.anonymous && s.info.IsClientStream {
 		s.unread = int64(s.budget.cfg.MessageBytes)
 	}
-	s.open = a.Hold(admit.Streams)
+	s.open = a.Hold(fairshare.Streams)
 	s.openedAnonymously = a.anonymous
 	cost += s.unread
 	refusal := errStreamsFull
 	facts := openFacts{anonymous: a.anonymous, renews: renews, pipe: pipe}
 	if a.anonymous {
 		refusal = errAnonymousFull
-		facts.halfFull = a.Held(admit.Streams) >= a.Max(admit.Streams)/2
+		facts.halfFull = a.Held(fairshare.Streams) >= a.Max(fairshare.Streams)/2
 	}
 	switch decideOpen(facts) {
 	case openAlways:
@@ -141,7 +141,7 @@ func (s *Stream) admit(renews bool) error {
 		return refusal // not counted: no call fails, and the client gets its pipe after its login
 	case openIfFits:
 		if !s.open.Grow(cost) {
-			return a.Refuse(admit.Streams, cost, refusal)
+			return a.Refuse(fairshare.Streams, cost, refusal)
 		}
 	}
 	if a.anonymous && pipe {
@@ -160,7 +160,7 @@ func (s *Stream) moveTo(a *account) {
 	if a.anonymous || s.ended || s.open.Account() == a.Account {
 		return
 	}
-	open := a.Hold(admit.Streams)
+	open := a.Hold(fairshare.Streams)
 	if open.Grow(s.open.Amount() - s.unread) {
 		s.open.Release()
 		s.open = open
@@ -187,7 +187,7 @@ func (s *Stream) RecvMsg(m any) error {
 	if !s.info.IsClientStream {
 		return s.receiveOne(m, s, s.ServerStream.RecvMsg)
 	}
-	s.keep(admit.Hold{})
+	s.keep(fairshare.Hold{})
 	if s.openedAnonymously {
 		s.moveTo(s.current())
 	}
@@ -195,7 +195,7 @@ func (s *Stream) RecvMsg(m any) error {
 }
 
 // keep replaces the hold for the received message.
-func (s *Stream) keep(h admit.Hold) {
+func (s *Stream) keep(h fairshare.Hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.received.Release()
@@ -217,7 +217,7 @@ func (s *Stream) admitRequest(encodedBytes, structBytes int64) error {
 		return err
 	}
 	// While a message waits, so does all that follows it. So it is part of the stream if it fits.
-	kept := a.Hold(admit.Streams)
+	kept := a.Hold(fairshare.Streams)
 	if s.info.IsClientStream && kept.Grow(cost) {
 		s.keep(kept)
 		return nil

@@ -15,7 +15,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // unreadStream is a stream whose messages are never written.
@@ -64,19 +64,19 @@ func TestUnreadStreamStopsAndOthersGoOn(t *testing.T) {
 		send := func(s *Stream, bytes int) error {
 			return sendEvent(s, make([]byte, bytes))
 		}
-		require.NoError(t, send(slow, int(b.allClients.Max(admit.Events))/2))
+		require.NoError(t, send(slow, int(b.allClients.Max(fairshare.Events))/2))
 		stepped := make(chan error, 1)
 		go func() { stepped <- slow.BeginStep(false) }()
 		synctest.Wait()
 		require.Empty(t, stepped)
 
-		full := b.allClients.Hold(admit.Events)
-		full.Resize(b.allClients.Max(admit.Events) / 2)
+		full := b.allClients.Hold(fairshare.Events)
+		full.Resize(b.allClients.Max(fairshare.Events) / 2)
 		for range 3 {
 			require.NoError(t, send(quick, shortMessageBytes/2), "a short message needs no room")
 			read[len(read)-1].release()
 		}
-		call := b.allClients.Hold(admit.Calls)
+		call := b.allClients.Hold(fairshare.Calls)
 		require.True(t, call.TryTake(32<<20))
 		require.ErrorIs(t, send(quick, 1<<20), errStreamsFull)
 
@@ -88,7 +88,7 @@ func TestUnreadStreamStopsAndOthersGoOn(t *testing.T) {
 
 func TestRenewalsNeedNoRoom(t *testing.T) {
 	b := New(Config{Bytes: 64 << 20})
-	for _, k := range []admit.Kind{admit.Calls, admit.Streams, admit.Events} {
+	for _, k := range []fairshare.Kind{fairshare.Calls, fairshare.Streams, fairshare.Events} {
 		full := b.allClients.Hold(k)
 		full.Resize(b.allClients.Max(k))
 	}
@@ -114,8 +114,8 @@ func TestRenewalsNeedNoRoom(t *testing.T) {
 func TestPipeSendsRefusalsWithoutRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := New(Config{Bytes: 64 << 20})
-		full := b.anonymous.Hold(admit.Calls)
-		full.Resize(b.anonymous.Max(admit.Calls))
+		full := b.anonymous.Hold(fairshare.Calls)
+		full.Resize(b.anonymous.Max(fairshare.Calls))
 		refusals := new(latchkeyv1.Responses)
 		for range 1024 {
 			refusals.Responses = append(refusals.Responses, &latchkeyv1.Response{Message: errCallsFull.Error()})
@@ -159,7 +159,7 @@ func TestJSONRenewalsNeedNoRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := New(Config{Bytes: 64 << 20})
 		b.anonymous = b.allClients // the member does not serve yet
-		for _, k := range []admit.Kind{admit.Calls, admit.Streams, admit.Events} {
+		for _, k := range []fairshare.Kind{fairshare.Calls, fairshare.Streams, fairshare.Events} {
 			full := b.allClients.Hold(k)
 			full.Resize(b.allClients.Max(k))
 		}

@@ -5,7 +5,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 type sending struct {
 	// Of the messages since the last one that was tracked: their memory without shared events, and their size.
 	unpaid, untracked int64
-	step              admit.Hold // see BeginStep
+	step              fairshare.Hold // see BeginStep
 }
 
 // awaitWritten waits until fewer than bytes of the stream's tracked messages are unwritten.
@@ -52,8 +52,8 @@ func (s *Stream) BeginStep(readsArchive bool) error {
 		return err
 	}
 	a := s.account.Load()
-	s.step = a.Hold(admit.Events)
-	return s.take(&s.step, a.clamp(admit.Events, archiveStepBytes), errStreamsFull)
+	s.step = a.Hold(fairshare.Events)
+	return s.take(&s.step, a.clamp(fairshare.Events, archiveStepBytes), errStreamsFull)
 }
 
 // EndStep ends what BeginStep began. s may be nil.
@@ -154,7 +154,7 @@ type statusWriter interface{ WriteStatus(*status.Status) error }
 
 // abort ends a stream that is not read, from another goroutine than its handler's. A gRPC client gets the error after the
 // messages that are queued. It may be called again.
-func (s *Stream) abort(k admit.Kind) {
+func (s *Stream) abort(k fairshare.Kind) {
 	if body, ok := s.call.Context.Value(bodyKey{}).(*Body); ok {
 		body.abort(k, s.unwritten.Load())
 		return

@@ -3,7 +3,7 @@ package admission
 import (
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -44,18 +44,18 @@ func (b *Budget) measureQueues() {
 }
 
 // shortages tell for which memory accounts have waited a whole sweep.
-type shortages struct{ calls, events admit.Shortage }
+type shortages struct{ calls, events fairshare.Shortage }
 
 // blame reports whether a hold adds to a shortage.
-func (s shortages) blame(h *admit.Hold) bool {
-	if h.Kind() == admit.Events {
+func (s shortages) blame(h *fairshare.Hold) bool {
+	if h.Kind() == fairshare.Events {
 		return s.events.Blames(h.Account())
 	}
 	return s.calls.Blames(h.Account())
 }
 
 func (b *Budget) sweep() {
-	short := shortages{calls: b.pool.Starved(admit.Calls), events: b.pool.Starved(admit.Events)}
+	short := shortages{calls: b.pool.Starved(fairshare.Calls), events: b.pool.Starved(fairshare.Events)}
 	for _, m := range b.inProcess.age() {
 		if m.stream != nil && short.blame(&m.held) {
 			m.stream.abort(m.held.Kind())
@@ -126,7 +126,7 @@ func (b *Budget) sweepUnfinished(cc *clientConn, short shortages) (abort bool) {
 	a := cc.lastReceiver.Load()
 	switch decideUnfinished(cc.receiveProgress, short.calls.Blames(a.Account)) {
 	case closeConnection:
-		_ = a.Refuse(admit.Calls, unfinished*int64(b.cfg.MessageBytes), errStalled) // the client sees only the close
+		_ = a.Refuse(fairshare.Calls, unfinished*int64(b.cfg.MessageBytes), errStalled) // the client sees only the close
 		return true
 	case refuseQueued:
 		for _, q := range cc.queues.Range {

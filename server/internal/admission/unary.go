@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // Call is a unary call, and the context for its handler. One goroutine at a time uses it. It ends with Respond or Release.
@@ -35,7 +35,7 @@ func (b *Budget) Subcall(ctx context.Context, requestBytes int64) *Call {
 	}
 	a := parent.current()
 	c.account.Store(a)
-	c.held = a.Hold(admit.Calls)
+	c.held = a.Hold(fairshare.Calls)
 	c.conn = parent.conn
 	c.weight = parent.weight
 	c.waitMax = streamWaitMax

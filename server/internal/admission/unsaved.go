@@ -3,7 +3,7 @@ package admission
 import (
 	"sync"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // unsavedBytesMin is the size of the smallest write that is counted until it is in the checkpoint. Smaller ones do not
@@ -20,11 +20,11 @@ type unsaved struct {
 
 type unsavedWrite struct {
 	index uint64 // not below that of its entry
-	held  admit.Hold
+	held  fairshare.Hold
 }
 
 // keepUntilSaved takes the memory of an applied write of that many bytes out of its call's hold.
-func (b *Budget) keepUntilSaved(from *admit.Hold, bytes int64) {
+func (b *Budget) keepUntilSaved(from *fairshare.Hold, bytes int64) {
 	if bytes < unsavedBytesMin {
 		return
 	}

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -27,7 +27,7 @@ type Stats struct {
 func (b *Budget) Stats() Stats {
 	used := b.pool.Used()
 	return Stats{
-		CallBytes: used[admit.Calls] + used[admit.Events], StreamBytes: used[admit.Streams], Work: used[admit.Work],
+		CallBytes: used[fairshare.Calls] + used[fairshare.Events], StreamBytes: used[fairshare.Streams], Work: used[fairshare.Work],
 		Refusals: b.pool.Refusals(),
 	}
 }
@@ -50,8 +50,8 @@ func (b *Budget) Largest() []AccountUsage {
 	var all []AccountUsage
 	add := func(name string, a *account, leases int64) {
 		u := AccountUsage{
-			User: name, MemoryBytes: a.Held(admit.Calls) + a.Held(admit.Streams) + a.Held(admit.Events),
-			Watches: a.Held(admit.Watches), Leases: leases, Refusals: a.Refusals(),
+			User: name, MemoryBytes: a.Held(fairshare.Calls) + a.Held(fairshare.Streams) + a.Held(fairshare.Events),
+			Watches: a.Held(fairshare.Watches), Leases: leases, Refusals: a.Refusals(),
 		}
 		taken := a.user == "" && slices.ContainsFunc(all, func(other AccountUsage) bool { return other.User == name })
 		if u != (AccountUsage{User: name}) && !taken { // a user may have any name
@@ -82,7 +82,7 @@ func (b *Budget) Largest() []AccountUsage {
 func (b *Budget) largestPart(u AccountUsage) float64 {
 	return max(
 		float64(u.MemoryBytes)/float64(b.caps.Memory()),
-		float64(u.Watches)/float64(b.caps[admit.Watches]),
-		float64(u.Leases)/float64(b.caps[admit.Leases]),
+		float64(u.Watches)/float64(b.caps[fairshare.Watches]),
+		float64(u.Leases)/float64(b.caps[fairshare.Leases]),
 	)
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -32,7 +32,7 @@ func waitContext(ctx context.Context, waitMax time.Duration) (context.Context, c
 }
 
 // take adds n to h in its account's turn. A call that runs out of time gets the refusal.
-func (c *call) take(h *admit.Hold, n int64, refusal error) error {
+func (c *call) take(h *fairshare.Hold, n int64, refusal error) error {
 	if h.TryTake(n) {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (c *call) take(h *admit.Hold, n int64, refusal error) error {
 
 // acquire sets h to want bytes. No call holds that memory while it waits for more: it releases h, is charged
 // to Streams for the resident bytes that it still occupies, and waits for the whole. After an error h is empty.
-func (c *call) acquire(h *admit.Hold, want, resident int64, refusal error) error {
+func (c *call) acquire(h *fairshare.Hold, want, resident int64, refusal error) error {
 	switch has := h.Amount(); {
 	case want <= has:
 		h.Resize(want)
@@ -69,14 +69,14 @@ func (c *call) acquire(h *admit.Hold, want, resident int64, refusal error) error
 // moveToStreams charges what a call holds to Streams, or returns the refusal. As Calls, the memory of a call that
 // lasts would keep out the call that ends it.
 func (c *call) moveToStreams() error {
-	if c.held.Kind() != admit.Calls {
+	if c.held.Kind() != fairshare.Calls {
 		return nil
 	}
 	a := c.held.Account()
 	bytes := c.held.Amount()
-	kept := a.Hold(admit.Streams)
+	kept := a.Hold(fairshare.Streams)
 	if !kept.Grow(bytes) {
-		return a.Refuse(admit.Streams, bytes, errStreamsFull)
+		return a.Refuse(fairshare.Streams, bytes, errStreamsFull)
 	}
 	c.held.Release()
 	c.held = kept
@@ -85,20 +85,20 @@ func (c *call) moveToStreams() error {
 
 // beginWait releases h, and charges its account for the resident bytes of a call that is going to wait. One small such call is
 // part of what a connection costs, so that an account full of streams can still make calls.
-func (cc *clientConn) beginWait(h *admit.Hold, resident int64, refusal error) (admit.Hold, error) {
+func (cc *clientConn) beginWait(h *fairshare.Hold, resident int64, refusal error) (fairshare.Hold, error) {
 	defer h.Release()
-	waiting := h.Account().Hold(admit.Streams)
+	waiting := h.Account().Hold(fairshare.Streams)
 	first := cc.waiting.Add(1) == 1
 	if first && resident <= cc.unreadCallBytes() {
 		waiting.Resize(resident)
 	} else if !waiting.Grow(resident) {
 		cc.waiting.Add(-1)
-		return waiting, h.Account().Refuse(admit.Streams, resident, refusal)
+		return waiting, h.Account().Refuse(fairshare.Streams, resident, refusal)
 	}
 	return waiting, nil
 }
 
-func (cc *clientConn) endWait(waiting *admit.Hold) {
+func (cc *clientConn) endWait(waiting *fairshare.Hold) {
 	cc.waiting.Add(-1)
 	waiting.Release()
 }

@@ -5,14 +5,14 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // Watchers is the charge for the watchers of one stream. The stream's handler owns it.
 type Watchers struct {
 	stream *Stream // nil if nothing is charged
-	memory admit.Hold
-	count  admit.Hold
+	memory fairshare.Hold
+	count  fairshare.Hold
 }
 
 // NewWatchers returns an empty charge. s may be nil.
@@ -25,18 +25,18 @@ func (w *Watchers) Add(bytes int64) bool {
 		return true
 	}
 	a := w.stream.current() // after a login, the earlier watchers move to the user
-	memory := a.Hold(admit.Streams)
+	memory := a.Hold(fairshare.Streams)
 	memory.Absorb(&w.memory)
 	w.memory = memory
-	count := a.Hold(admit.Watches)
+	count := a.Hold(fairshare.Watches)
 	count.Absorb(&w.count)
 	w.count = count
 	if !w.memory.Grow(bytes) {
-		_ = a.Refuse(admit.Streams, bytes, errStreamsFull)
+		_ = a.Refuse(fairshare.Streams, bytes, errStreamsFull)
 		return false
 	}
 	if !w.count.Grow(1) {
-		_ = a.Refuse(admit.Watches, 1, errWatchesFull)
+		_ = a.Refuse(fairshare.Watches, 1, errWatchesFull)
 		return false
 	}
 	return true
@@ -45,7 +45,7 @@ func (w *Watchers) Add(bytes int64) bool {
 // NoteStreamLimit counts and logs that the watcher of the last Add was refused at the limit for one stream.
 func (w *Watchers) NoteStreamLimit() {
 	if w.stream != nil {
-		_ = w.count.Account().Refuse(admit.Watches, 1, errStreamWatchesFull)
+		_ = w.count.Account().Refuse(fairshare.Watches, 1, errStreamWatchesFull)
 	}
 }
 
@@ -71,9 +71,9 @@ func (b *Budget) AdmitWaiter(ctx context.Context, watches int) (release func(), 
 		return nil, err
 	}
 	a := c.current()
-	count := a.Hold(admit.Watches)
+	count := a.Hold(fairshare.Watches)
 	if !count.Grow(int64(watches)) {
-		return nil, a.Refuse(admit.Watches, int64(watches), rpctypes.ErrGRPCRequestTooManyRequests)
+		return nil, a.Refuse(fairshare.Watches, int64(watches), rpctypes.ErrGRPCRequestTooManyRequests)
 	}
 	return count.Release, nil
 }

@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -88,12 +88,12 @@ func estimate(request any, bytes int64, view func() *state.View) (work int64, kn
 
 // awaitTurn waits until the caller may do the work of a request, and refuses a transaction that does too much. The caller
 // releases the result, also after an error.
-func (c *call) awaitTurn(request any, write bool, view func() *state.View) (turn admit.Hold, _ error) {
+func (c *call) awaitTurn(request any, write bool, view func() *state.View) (turn fairshare.Hold, _ error) {
 	work, known := estimate(request, c.requestBytes, view)
 	if !write && work <= shortWork {
 		return turn, nil
 	}
-	turn = c.account.Load().Hold(admit.Work)
+	turn = c.account.Load().Hold(fairshare.Work)
 	if err := c.take(&turn, work, errWorkFull); err != nil || known {
 		return turn, err
 	}
@@ -103,14 +103,14 @@ func (c *call) awaitTurn(request any, write bool, view func() *state.View) (turn
 	turn.Resize(min(ops*state.WriteWork+c.requestBytes/bytesPerVisit+visits, turnWorkMax))
 	if txn, ok := request.(*pb.TxnRequest); ok && write && visits > turnWorkMax {
 		if err := v.CheckWork(txn); err != nil {
-			return turn, turn.Account().Refuse(admit.Work, visits, c.budget.member().WireError(err))
+			return turn, turn.Account().Refuse(fairshare.Work, visits, c.budget.member().WireError(err))
 		}
 	}
 	return turn, nil
 }
 
 // awaitWriteTurn is awaitTurn for a write to store.
-func (c *call) awaitWriteTurn(store Store, request any) (admit.Hold, error) {
+func (c *call) awaitWriteTurn(store Store, request any) (fairshare.Hold, error) {
 	return c.awaitTurn(request, true, func() *state.View {
 		return c.budget.recentView(func() (*state.View, bool) { return store.View(), true })
 	})

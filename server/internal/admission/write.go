@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -55,7 +55,7 @@ func (b *Budget) WriteReturning(ctx context.Context, store Store, request any, a
 	r.noRetry = true
 	err := c.write(ctx, store, request, func() error { return propose(r) })
 	if errors.Is(err, ErrResponseDropped) {
-		return r.account.Refuse(admit.Calls, r.charged(), err)
+		return r.account.Refuse(fairshare.Calls, r.charged(), err)
 	}
 	return err
 }

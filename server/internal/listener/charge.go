@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 const (
@@ -25,7 +25,7 @@ type Slot interface {
 	Settled() bool
 	// Charge has a user pay for the connection until it is closed, unless it is settled. If there is no room, the error
 	// names the limit, and the connection stays as it is for another attempt or another user. It never fails for root.
-	Charge(user *admit.Account, root bool) error
+	Charge(user *fairshare.Account, root bool) error
 }
 
 // SlotOf returns the connection of a gRPC call or an HTTP request; nil if it has not passed a Gate.
@@ -48,7 +48,7 @@ func SlotOf(ctx context.Context) Slot {
 func (s *slot) Settled() bool { return s.settled.Load() }
 
 // Charge implements Slot.
-func (s *slot) Charge(user *admit.Account, root bool) error {
+func (s *slot) Charge(user *fairshare.Account, root bool) error {
 	g := s.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -75,12 +75,12 @@ func (s *slot) limitError() error {
 }
 
 // takeShare charges the connection and gives it a place within the limits, or reports false. gate.mu is held.
-func (s *slot) takeShare(user *admit.Account) bool {
+func (s *slot) takeShare(user *fairshare.Account) bool {
 	g := s.gate
 	if !s.counted && g.hostFull(s.host) {
 		return false
 	}
-	s.charge = user.Hold(admit.Connections)
+	s.charge = user.Hold(fairshare.Connections)
 	if !s.charge.Grow(1) {
 		return false
 	}

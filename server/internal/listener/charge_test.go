@@ -8,22 +8,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // sharedGate is the gate of a member with authentication.
 type sharedGate struct {
 	*Gate
-	pool *admit.Pool
+	pool *fairshare.Pool
 }
 
 func newSharedGate(b Bounds) sharedGate {
 	b.HasUsers = func() bool { return true }
 	g := New(b, nil)
-	return sharedGate{g, admit.New(admit.Config{Caps: admit.Amounts{admit.Connections: int64(g.Capacity())}})}
+	return sharedGate{g, fairshare.New(fairshare.Config{Caps: fairshare.Amounts{fairshare.Connections: int64(g.Capacity())}})}
 }
 
-func (g sharedGate) newUser() *admit.Account { return g.pool.NewAccount(admit.AccountConfig{}) }
+func (g sharedGate) newUser() *fairshare.Account { return g.pool.NewAccount(fairshare.AccountConfig{}) }
 
 // connect returns a connection that has sent a request.
 func (g sharedGate) connect() *slot {
@@ -62,7 +62,7 @@ func TestUserTakesThePlaceOfTheOldestUnchargedConnection(t *testing.T) {
 			require.True(t, g.isOpen(s))
 			s.release()
 		}
-		require.Zero(t, user.Held(admit.Connections))
+		require.Zero(t, user.Held(fairshare.Connections))
 		require.Zero(t, g.Stats().Connections)
 	})
 }

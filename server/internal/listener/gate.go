@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/loglimit"
-	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
 
 // Bounds are the limits of a Gate. Zero fields have the defaults.
@@ -104,14 +104,14 @@ type slot struct {
 	settled atomic.Bool // see Slot
 
 	// Protected by gate.mu.
-	counted  bool          // it is within the limits
-	charge   admit.Hold    // in its user's account
-	queue    *list.List    // gate.uncharged, gate.overflow, gate.reserved or nil
-	queued   *list.Element // in queue
-	expiry   *time.Timer   // closes a connection that is refused or in the overflow
-	accepted time.Time     // or moved to the overflow
-	unused   *list.Element // in gate.unused; nil after the first request
-	reverify *time.Timer   // of the client's certificate; nil without one
+	counted  bool           // it is within the limits
+	charge   fairshare.Hold // in its user's account
+	queue    *list.List     // gate.uncharged, gate.overflow, gate.reserved or nil
+	queued   *list.Element  // in queue
+	expiry   *time.Timer    // closes a connection that is refused or in the overflow
+	accepted time.Time      // or moved to the overflow
+	unused   *list.Element  // in gate.unused; nil after the first request
+	reverify *time.Timer    // of the client's certificate; nil without one
 	released bool
 }
 

@@ -1,4 +1,4 @@
-// Package admit decides how much of a member each user gets. It has the pool, the accounts and the share rule, and knows
+// Package fairshare decides how much of a member each user gets. It has the pool, the accounts and the share rule, and knows
 // nothing of the protocols by which calls arrive.
 //
 // # The rule
@@ -23,4 +23,4 @@
 //  2. Waits end. A caller that waits for memory holds none but of Streams, which has no waiters, and a caller that holds work
 //     waits for nothing. A waiter that would not fit even if all but Streams were returned fails with [ErrNoRoom].
 //  3. Every hold has one owner, which releases it or hands it on.
-package admit
+package fairshare
