@@ -44,10 +44,10 @@ linters:
             - pkg: github.com/latchkey-go/latchkey
             - pkg: google.golang.org/grpc
         # As pure, but it uses the types of time, attempt and store.
-        group-recovery:
+        redelivery:
           list-mode: strict
           files:
-            - ${base-path}/recipes/pubsub/internal/recovery/*.go
+            - ${base-path}/recipes/pubsub/internal/redelivery/*.go
           allow:
             - errors
             - fmt

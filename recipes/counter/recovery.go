@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/recovery"
+	"github.com/latchkey-go/latchkey/internal/restoreclock"
 )
 
 // A cluster that is restored or forced raises its revision and its raft term to clocks, so the two show whether a key was
@@ -20,18 +20,18 @@ const (
 // recoveredSince reports whether a cluster at the revision now was restored or forced after the revision written. It
 // calls term only if the revisions cannot tell.
 func recoveredSince(written, now client.Revision, term func() (uint64, error)) (bool, error) {
-	if written == 0 || now < recovery.FirstClockRevision || now-written < leastJump {
+	if written == 0 || now < restoreclock.FirstClockRevision || now-written < leastJump {
 		return false, nil
 	}
-	if written < recovery.FirstClockRevision {
+	if written < restoreclock.FirstClockRevision {
 		return true, nil
 	}
 	t, err := term()
 	if err != nil {
 		return false, err
 	}
-	recoveredAt := client.Revision(t * recovery.RevisionsPerTerm)
-	if recoveredAt < recovery.FirstClockRevision || now >= recovery.FirstMicrosecondRevision {
+	recoveredAt := client.Revision(t * restoreclock.RevisionsPerTerm)
+	if recoveredAt < restoreclock.FirstClockRevision || now >= restoreclock.FirstMicrosecondRevision {
 		return now-written >= leastJumpWithoutTerm, nil
 	}
 	return recoveredAt-written >= leastJump, nil

@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/recovery"
+	"github.com/latchkey-go/latchkey/internal/restoreclock"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -110,7 +110,7 @@ func (s *Sequence) start(tx *client.Tx, stored number) (int64, error) {
 	}
 	last := max(stored.value, s.end)
 	// This shows a recovery also if the key is missing, or an older client has written it since.
-	lostOwnBlock := stored.value < s.end && s.epoch != c.Epoch() && now >= recovery.FirstClockRevision
+	lostOwnBlock := stored.value < s.end && s.epoch != c.Epoch() && now >= restoreclock.FirstClockRevision
 	if recovered || lostOwnBlock {
 		return jump(last, stored.rev, now)
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/recovery"
+	"github.com/latchkey-go/latchkey/internal/restoreclock"
 )
 
 // A cluster that is restored or forced must issue no revision, and so no fencing token, that its predecessor has issued.
@@ -31,14 +31,14 @@ type revisionClock struct {
 }
 
 var (
-	// standardClock stays below recovery.FirstMicrosecondRevision until 2057.
-	standardClock = revisionClock{epoch: clockEpoch, unit: recovery.RevisionUnit, bump: 1}
+	// standardClock stays below restoreclock.FirstMicrosecondRevision until 2057.
+	standardClock = revisionClock{epoch: clockEpoch, unit: restoreclock.RevisionUnit, bump: 1}
 	// microsecondClock is that of 0.3.0. Revisions cannot go down, so its stores keep it.
 	microsecondClock = revisionClock{epoch: time.Unix(0, 0), unit: time.Microsecond, bump: 100_000}
 )
 
 func clockOf(revision int64) revisionClock {
-	if revision >= recovery.FirstMicrosecondRevision {
+	if revision >= restoreclock.FirstMicrosecondRevision {
 		return microsecondClock
 	}
 	return standardClock
@@ -54,7 +54,7 @@ func ClockRevision(revision int64, now time.Time) int64 {
 }
 
 // FollowsClock reports whether a revision is large enough to descend from a reading of the clock.
-func FollowsClock(revision int64) bool { return revision >= recovery.FirstClockRevision }
+func FollowsClock(revision int64) bool { return revision >= restoreclock.FirstClockRevision }
 
 // AheadOfClock reports whether the clock cannot protect a store at revision: it is behind, or not set.
 func AheadOfClock(revision int64, now time.Time) bool { return revision > ClockRevision(revision, now) }
@@ -85,10 +85,10 @@ func NextTerm(term uint64, now time.Time) uint64 {
 	if ClockRevision(0, now) == 0 {
 		return term
 	}
-	return max(term, uint64(now.Sub(clockEpoch)/recovery.TermUnit))
+	return max(term, uint64(now.Sub(clockEpoch)/restoreclock.TermUnit))
 }
 
 // TermFollowsClock reports whether a term descends from one that NextTerm took from the clock.
 func TermFollowsClock(term uint64) bool {
-	return term >= recovery.FirstClockRevision/recovery.RevisionsPerTerm
+	return term >= restoreclock.FirstClockRevision/restoreclock.RevisionsPerTerm
 }

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
 // blockedTick is how often a consumer checks whether its partition is blocked.
@@ -12,7 +12,7 @@ const blockedTick = time.Second
 
 // reportBlocked keeps Cursor.Blocked current until the consumer stops (R1).
 func (c *consumer) reportBlocked() {
-	var report recovery.Blocked
+	var report redelivery.Blocked
 	for backoff.Sleep(c.reading, blockedTick) {
 		blocked := report.Update(time.Now(), c.member.slots(), c.describeWindow())
 		c.setBlocked(blocked)
@@ -20,14 +20,14 @@ func (c *consumer) reportBlocked() {
 }
 
 // describeWindow returns the state of the window.
-func (c *consumer) describeWindow() recovery.Window {
+func (c *consumer) describeWindow() redelivery.Window {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	keys := make([]recovery.Key, len(c.window.deliveries))
+	keys := make([]redelivery.Key, len(c.window.deliveries))
 	for i, d := range c.window.deliveries {
-		keys[i] = recovery.Key{Began: d.queue.began, Failing: d.queue.failing}
+		keys[i] = redelivery.Key{Began: d.queue.began, Failing: d.queue.failing}
 	}
-	return recovery.Window{Full: c.window.full, Ready: len(c.ready) > 0, Unfinished: keys}
+	return redelivery.Window{Full: c.window.full, Ready: len(c.ready) > 0, Unfinished: keys}
 }
 
 // setBlocked stores and logs a change of Cursor.Blocked.

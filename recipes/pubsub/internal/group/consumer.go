@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -69,7 +69,7 @@ type consumer struct {
 	queues    map[uint64]*queue   // by the hash of their key
 	ready     []*delivery         // first in their queues, and wait for a slot; by offset
 	running   map[*Call]time.Time // since when
-	handover  recovery.Handover
+	handover  redelivery.Handover
 	resumed   chan struct{} // nil unless the handover has paused the partition; closed when that ends
 	leaving   []*delivery   // wait for another member; see awaitSuccessor
 	succeeded bool          // a message has, without a commit, since the last snapshot
@@ -232,7 +232,7 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			}
 			skip := from.Handled(m.Offset) || !c.member.gets(m, placement)
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
-				d.suspicion = recovery.Suspect
+				d.suspicion = redelivery.Suspect
 				suspects--
 			}
 			if !c.awaitDispatch(d, skip) {

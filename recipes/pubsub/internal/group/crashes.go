@@ -7,16 +7,16 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-func (r *runner) crashPolicy() recovery.CrashPolicy {
-	return recovery.CrashPolicy{MaxCrashes: r.MaxCrashes}
+func (r *runner) crashPolicy() redelivery.CrashPolicy {
+	return redelivery.CrashPolicy{MaxCrashes: r.MaxCrashes}
 }
 
 // plan returns how to call a message. The caller holds mu, or handles the message.
-func (c *consumer) plan(d *delivery) recovery.Plan {
+func (c *consumer) plan(d *delivery) redelivery.Plan {
 	return c.member.crashPolicy().Plan(d.crashes, d.suspicion)
 }
 
@@ -42,7 +42,7 @@ func (c *consumer) awaitCrashes(d *delivery) error {
 
 // awaitSurvival delays a last call. It returns ErrLeft if the consumer stops.
 func (c *consumer) awaitSurvival(d *delivery) error {
-	wait := recovery.SurvivalTime(c.started.Sub(time.UnixMilli(d.published)))
+	wait := redelivery.SurvivalTime(c.started.Sub(time.UnixMilli(d.published)))
 	c.member.log.Warn("message was running in several crashes; it waits, and then runs while other handlers pause",
 		"offset", d.offset, "crashes", d.crashes.Count, "wait", wait.Round(time.Second))
 	for time.Since(c.started) < wait {
@@ -82,7 +82,7 @@ func (c *consumer) callAsPlanned(ds []*delivery) (*Call, error) {
 }
 
 // markedCall makes a call that the cursor counts as a crash until it has ended (C2, C5). enter waits for the client's gate.
-func (c *consumer) markedCall(ds []*delivery, plan recovery.Plan, enter func() (leave func())) (*Call, error) {
+func (c *consumer) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (leave func())) (*Call, error) {
 	permit := c.member.probation.admit(c.reading, plan, func() { c.freeSlot(ds[0]) })
 	if permit == nil {
 		return &Call{}, ErrLeft
@@ -117,7 +117,7 @@ func (c *consumer) mark(ds []*delivery) {
 	}
 }
 
-func (c *consumer) unmark(ds []*delivery, plan recovery.Plan) {
+func (c *consumer) unmark(ds []*delivery, plan redelivery.Plan) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range ds {
@@ -133,7 +133,7 @@ type lastCalls struct {
 }
 
 // lastCall is markedCall while the client's other handlers pause (C6).
-func (c *consumer) lastCall(d *delivery, plan recovery.Plan) (*Call, error) {
+func (c *consumer) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
 	c.freeSlot(d)
 	calls := client.Local[lastCalls](c.member.topic.Client)
 	calls.once.Do(func() { calls.turn = make(chan struct{}, 1) })
@@ -142,8 +142,8 @@ func (c *consumer) lastCall(d *delivery, plan recovery.Plan) (*Call, error) {
 	case <-c.reading.Done():
 		return &Call{}, ErrLeft
 	}
-	endTurn := attempt.ReleaseWithin(recovery.LastCallLimit(d.timeout), func() { <-calls.turn })
+	endTurn := attempt.ReleaseWithin(redelivery.LastCallLimit(d.timeout), func() { <-calls.turn })
 	defer endTurn()
-	isolate := func() (leave func()) { return c.member.gate.Isolate(c.reading, recovery.IsolationLimit(d.timeout)) }
+	isolate := func() (leave func()) { return c.member.gate.Isolate(c.reading, redelivery.IsolationLimit(d.timeout)) }
 	return c.markedCall([]*delivery{d}, plan, isolate)
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
 // handOver takes one step towards giving up the partition (P1 to P4).
@@ -18,28 +18,28 @@ func (c *consumer) handOver(urgent bool) {
 	now := time.Now()
 	partition := c.describePartition(now, urgent)
 	switch c.handover.Step(now, m.peers(), m.slots(), partition) {
-	case recovery.Continue:
+	case redelivery.Continue:
 		c.resumeCalls()
-	case recovery.Pause:
+	case redelivery.Pause:
 		if c.resumed == nil {
 			c.resumed = make(chan struct{})
 		}
-	case recovery.Postpone:
+	case redelivery.Postpone:
 		m.log.Warn("partition stays with this member until its running handlers have returned",
 			"partition", c.partition, "running_for", slices.Max(partition.Running))
 		c.resumeCalls()
-	case recovery.Release:
+	case redelivery.Release:
 		c.stopReading()
 	}
 }
 
 // describePartition returns the state of the partition. The caller holds mu.
-func (c *consumer) describePartition(now time.Time, urgent bool) recovery.Partition {
-	p := recovery.Partition{
+func (c *consumer) describePartition(now time.Time, urgent bool) redelivery.Partition {
+	p := redelivery.Partition{
 		OwnedFor:        now.Sub(c.started),
 		Adopted:         c.adopted,
 		MayHaveTimeouts: c.slot == nil || len(c.window.found.TimedOutIn) > 0,
-		Unfinished:      make([]recovery.Message, len(c.window.deliveries)),
+		Unfinished:      make([]redelivery.Message, len(c.window.deliveries)),
 		Urgent:          urgent,
 	}
 	for i, d := range c.window.deliveries {
@@ -55,7 +55,7 @@ func (c *consumer) describePartition(now time.Time, urgent bool) recovery.Partit
 func (c *consumer) cancelHandover() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.handover = recovery.Handover{}
+	c.handover = redelivery.Handover{}
 	c.resumeCalls()
 }
 

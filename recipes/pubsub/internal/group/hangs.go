@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -19,14 +19,14 @@ func (c *consumer) awaitHangs(d *delivery) error {
 	m := c.member
 	began := time.Now()
 	for c.hangsAnywhere(d) {
-		switch recovery.AfterHangs(m.peers(), m.slots(), c.describe(d), time.Since(began)) {
-		case recovery.Call:
+		switch redelivery.AfterHangs(m.peers(), m.slots(), c.describe(d), time.Since(began)) {
+		case redelivery.Call:
 			return nil
-		case recovery.Fail:
+		case redelivery.Fail:
 			return errHanging
-		case recovery.Pass:
+		case redelivery.Pass:
 			m.load.pass()
-		case recovery.Wait:
+		case redelivery.Wait:
 		}
 		if !c.sleep(d, memberTick) {
 			return ErrLeft
@@ -41,8 +41,8 @@ func (c *consumer) hangsAnywhere(d *delivery) bool {
 }
 
 // describe returns the state of a message. The caller holds mu, or handles the message.
-func (c *consumer) describe(d *delivery) recovery.Message {
-	return recovery.Message{
+func (c *consumer) describe(d *delivery) redelivery.Message {
+	return redelivery.Message{
 		Offset:      d.offset,
 		Timeout:     d.timeout,
 		Failures:    d.failures,

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -101,9 +101,9 @@ func (m *member) follow(ctx context.Context, join *presence.Join, out chan<- *Me
 }
 
 // peers returns the group as the member has last seen it.
-func (m *member) peers() recovery.Peers {
+func (m *member) peers() redelivery.Peers {
 	s := m.seen.Load()
-	return recovery.Peers{Run: m.RunID, Members: s.Members, Hashed: s.hashed}
+	return redelivery.Peers{Run: m.RunID, Members: s.Members, Hashed: s.hashed}
 }
 
 // info returns the value that the member's key should have.

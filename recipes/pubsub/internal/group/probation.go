@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
 // probation admits the marked calls of a member (C5). It is safe for concurrent use.
@@ -20,8 +20,8 @@ type probation struct {
 
 func newProbation() *probation {
 	return &probation{
-		running:  semaphore.NewWeighted(recovery.MarkedCallsMax),
-		starting: semaphore.NewWeighted(recovery.MarkedCallsMax),
+		running:  semaphore.NewWeighted(redelivery.MarkedCallsMax),
+		starting: semaphore.NewWeighted(redelivery.MarkedCallsMax),
 	}
 }
 
@@ -35,7 +35,7 @@ type permit struct {
 
 // admit waits until a marked call may start. It returns nil if ctx ends first. Otherwise end must follow.
 // It calls beforeWait each time that it has to wait.
-func (p *probation) admit(ctx context.Context, plan recovery.Plan, beforeWait func()) *permit {
+func (p *probation) admit(ctx context.Context, plan redelivery.Plan, beforeWait func()) *permit {
 	releaseRunning := acquireTokens(ctx, p.running, plan.RunsAlone, beforeWait)
 	if releaseRunning == nil {
 		return nil
@@ -52,8 +52,8 @@ func (p *probation) admit(ctx context.Context, plan recovery.Plan, beforeWait fu
 func (p *permit) start(timeout time.Duration) {
 	calls := p.probation.calls.Add(1)
 	p.timers = []*time.Timer{
-		time.AfterFunc(recovery.ProbationTime(int(calls)), p.releaseStarting),
-		time.AfterFunc(recovery.MarkedCallLimit(timeout), p.releaseRunning),
+		time.AfterFunc(redelivery.ProbationTime(int(calls)), p.releaseStarting),
+		time.AfterFunc(redelivery.MarkedCallLimit(timeout), p.releaseRunning),
 	}
 }
 
@@ -75,7 +75,7 @@ func (p *permit) end() {
 func acquireTokens(ctx context.Context, tokens *semaphore.Weighted, alone bool, beforeWait func()) (release func()) {
 	n := int64(1)
 	if alone {
-		n = recovery.MarkedCallsMax
+		n = redelivery.MarkedCallsMax
 	}
 	if !tokens.TryAcquire(n) {
 		beforeWait()

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
 // The calls arrive in order and at the same time, and each runs for an hour.
@@ -47,7 +47,7 @@ func TestProbationStartsCallsInOrder(t *testing.T) {
 					if c.cancelAfter > 0 {
 						time.AfterFunc(c.cancelAfter, cancel)
 					}
-					plan := recovery.Plan{Marked: true, StartsAlone: c.startsAlone, RunsAlone: c.runsAlone}
+					plan := redelivery.Plan{Marked: true, StartsAlone: c.startsAlone, RunsAlone: c.runsAlone}
 					permit := p.admit(ctx, plan, func() { waited[i] = true })
 					if permit == nil {
 						return

@@ -59,7 +59,7 @@ func (c *consumer) pause(d *delivery, pause time.Duration) bool {
 	return c.reading.Err() == nil && (pause <= 0 || c.sleep(d, pause))
 }
 
-// attempt calls the handler for one message, unless that has crashed or hung too often. Package recovery lists the steps.
+// attempt calls the handler for one message, unless that has crashed or hung too often. Package redelivery lists the steps.
 func (c *consumer) attempt(d *delivery) (*Call, error) {
 	err := c.awaitCrashes(d)
 	if err == nil {

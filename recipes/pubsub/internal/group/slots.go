@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
 // load is what a member knows about the use of its slots.
@@ -18,27 +18,27 @@ type load struct {
 	passed  atomic.Pointer[time.Time] // when a message that hangs here last waited for its partition to move
 
 	// Owned by the member's goroutine.
-	progress recovery.Progress
+	progress redelivery.Progress
 	warned   bool // that the member is busy
 }
 
 // returned records a call's duration.
 func (l *load) returned(took time.Duration) {
 	before := time.Duration(l.slowest.Load())
-	l.slowest.Store(int64(recovery.Slowest(before, took)))
+	l.slowest.Store(int64(redelivery.Slowest(before, took)))
 }
 
-// pass makes the member give up its partitions for recovery.PassTime.
+// pass makes the member give up its partitions for redelivery.PassTime.
 func (l *load) pass() { l.passed.Store(new(time.Now())) }
 
 func (l *load) passing() bool {
 	passed := l.passed.Load()
-	return passed != nil && time.Since(*passed) < recovery.PassTime
+	return passed != nil && time.Since(*passed) < redelivery.PassTime
 }
 
 // slots returns the state of the member's slots.
-func (r *runner) slots() recovery.Slots {
-	return recovery.Slots{
+func (r *runner) slots() redelivery.Slots {
+	return redelivery.Slots{
 		Batches:   r.BatchMax > 0,
 		Timeout:   r.Timeout,
 		Healthy:   r.pool.Abandoned() == 0,

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -24,6 +24,6 @@ func StalledSince(ctx context.Context, t *store.Topic, progress *store.Progress,
 	if claim, owned := members.Owners[oldest.Partition]; owned {
 		owner = new(members.Members[claim.Member])
 	}
-	pending := recovery.Pending(now, oldest, progress.Cursor(oldest.Partition), owner)
+	pending := redelivery.Pending(now, oldest, progress.Cursor(oldest.Partition), owner)
 	return attempt.StalledSince(now, succeeded, []attempt.Pending{pending}), nil
 }

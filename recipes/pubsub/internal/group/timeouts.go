@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
 // successorFor returns the member that should try a message which has timed out in this one, or "". The caller holds mu,
@@ -23,7 +23,7 @@ func (c *consumer) awaitSuccessor(d *delivery) error {
 		return nil
 	}
 	c.setLeaving(d, true)
-	deadline := time.Now().Add(recovery.SuccessorLimit(d.timeout, c.member.slots().StallTimeout()))
+	deadline := time.Now().Add(redelivery.SuccessorLimit(d.timeout, c.member.slots().StallTimeout()))
 	for c.successorFor(d) != "" && time.Now().Before(deadline) {
 		if !c.sleep(d, memberTick) {
 			return ErrLeft // the message stays in leaving, for claimForSuccessor

@@ -8,7 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/recovery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -44,15 +44,15 @@ type delivery struct {
 	attempted bool // this consumer has made an attempt
 	history
 	lastError string // of an attempt by this consumer
-	suspicion recovery.Suspicion
+	suspicion redelivery.Suspicion
 	marked    bool // the cursor counts the current call as a crash
 }
 
 // history is what a cursor stores about the attempts of an unhandled message.
 type history struct {
 	failures int
-	crashes  recovery.Crashes
-	timeouts recovery.Timeouts
+	crashes  redelivery.Crashes
+	timeouts redelivery.Timeouts
 	repeats  int   // see attempt.Repeated
 	retryAt  int64 // when the next attempt is due, in Unix milliseconds
 	delay    int64 // in milliseconds, if the handler has chosen retryAt
@@ -114,7 +114,7 @@ func (w *window) add(d *delivery) bool {
 		o := d.offset.String()
 		d.history = history{
 			failures: c.Failures[o],
-			crashes:  recovery.Crashes{Count: c.Crashes[o], Runs: c.CrashedIn[o]},
+			crashes:  redelivery.Crashes{Count: c.Crashes[o], Runs: c.CrashedIn[o]},
 			timeouts: c.TimedOutIn[o],
 			repeats:  c.Repeats[o],
 			retryAt:  c.Retries[o],

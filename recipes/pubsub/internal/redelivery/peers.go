@@ -1,4 +1,4 @@
-package recovery
+package redelivery
 
 import "github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 

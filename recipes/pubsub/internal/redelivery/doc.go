@@ -1,4 +1,4 @@
-// Package recovery decides what a member of a consumer group does when handlers crash the process, time out or hang.
+// Package redelivery decides what a member of a consumer group does when handlers crash the process, time out or hang.
 // It has no clock, goroutine or client. Package group passes in the facts and the time, and carries out the decisions.
 //
 //	              .-------------------------- the attempt has failed ------------------------.
@@ -163,4 +163,4 @@
 // Members of earlier releases ignore fields of member keys and cursors that 1, 2, 4 and 5 need, which then hold only
 // among the others. Such a member is a successor only if its key says that it adopts claims. With a member of 0.1.0,
 // partitions are assigned by hash: T2, H2 and H5 never apply, and the second case of P4 needs only the pause limit.
-package recovery
+package redelivery

@@ -1,7 +1,7 @@
-// Package recovery defines the clocks at which a restored or forced cluster continues its revisions and raft terms. The
+// Package restoreclock defines the clocks at which a restored or forced cluster continues its revisions and raft terms. The
 // server sets them, and sequences detect a recovery from them. Stored data depends on these values, so they cannot change.
 // See "Revisions after a recovery" in docs/operations.md.
-package recovery
+package restoreclock
 
 import "time"
 
