@@ -38,7 +38,7 @@ race: ## run the tests under the race detector
 	go test -race ./...
 
 sim: ## run simulation seeds: make sim SEEDS=2000, or one of them: make sim SEED=17
-	go test ./server/internal/sim -count=1 -timeout=0 $(if $(SEED),-v -seed=$(SEED),-seeds=$(SEEDS) -first=$(FIRST))
+	go test ./server/internal/testing/sim -count=1 -timeout=0 $(if $(SEED),-v -seed=$(SEED),-seeds=$(SEEDS) -first=$(FIRST))
 
 fuzz: ## fuzz what reads bytes from outside: make fuzz FUZZ_TIMES=10 is ten times as long
 	.ci/run fuzz

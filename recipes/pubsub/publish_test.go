@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/recipes/internal/leasepool/leasetest"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+	"github.com/latchkey-go/latchkey/recipes/internal/testing/leasetest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/server"

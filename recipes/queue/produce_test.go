@@ -16,7 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/recipes/internal/leasepool/leasetest"
+	"github.com/latchkey-go/latchkey/recipes/internal/testing/leasetest"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"

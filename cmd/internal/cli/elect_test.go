@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 )
 
 func TestElectCommand(t *testing.T) {

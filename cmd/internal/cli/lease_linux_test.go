@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"

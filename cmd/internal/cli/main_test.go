@@ -9,7 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 

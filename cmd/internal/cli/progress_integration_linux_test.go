@@ -5,7 +5,7 @@ package cli
 import (
 	"testing"
 
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 )
 
 // hold runs a command line with a command that lasts until release is called.

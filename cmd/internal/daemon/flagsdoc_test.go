@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 )
 
 const flagsHead = "# Flags of latchkey server\n\n" +

@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/recipes/internal/offlinetest"
+	"github.com/latchkey-go/latchkey/recipes/internal/testing/offlinetest"
 )
 
 // lasting returns a cleanup that takes d.

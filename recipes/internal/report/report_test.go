@@ -8,7 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/recipes/internal/offlinetest"
+	"github.com/latchkey-go/latchkey/recipes/internal/testing/offlinetest"
 )
 
 var testRecipe = &Recipe{Name: hooks.Lock}

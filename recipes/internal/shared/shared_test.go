@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/recipes/internal/offlinetest"
+	"github.com/latchkey-go/latchkey/recipes/internal/testing/offlinetest"
 )
 
 func valueOf[T any](r Ref[T]) *T {

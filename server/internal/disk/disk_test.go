@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
+	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 )
 
 // TestFileSystems holds both file systems to what FS promises to a program whose machine stays up.

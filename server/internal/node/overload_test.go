@@ -13,9 +13,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/api"
-	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
+	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
+	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 

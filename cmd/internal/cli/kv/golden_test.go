@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
 )
 
 // TestOutput prints one of each answer in each form; testdata has the result.

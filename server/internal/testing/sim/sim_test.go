@@ -40,7 +40,7 @@ func run(t *testing.T, seed uint64, o Options) Report {
 func check(t *testing.T, seed uint64, o Options, r Report) {
 	t.Helper()
 	if r.Err != nil {
-		t.Errorf("seed %d, after %v: %v\noptions: %+v\ncounts: %v\nreplay: go test ./server/internal/sim -run %s -seed=%d",
+		t.Errorf("seed %d, after %v: %v\noptions: %+v\ncounts: %v\nreplay: go test ./server/internal/testing/sim -run %s -seed=%d",
 			seed, r.Time, r.Err, o, r.Counts, t.Name(), seed)
 	}
 }

@@ -18,9 +18,9 @@
 // it. [Run] of the same seed and [Options] gives the same events in the same order, which Report.Trace proves. Raft
 // draws its election timeouts from crypto/rand; the caller makes that deterministic with testing/cryptotest.
 //
-//	go test ./server/internal/sim                      a sample of seeds and mutants; -tags=integration has all mutants
-//	go test ./server/internal/sim -run TestSeeds -seeds=2000 -first=1 -v
-//	go test ./server/internal/sim -run TestSeeds -seed=360 -v
+//	go test ./server/internal/testing/sim                      a sample of seeds and mutants; -tags=integration has all mutants
+//	go test ./server/internal/testing/sim -run TestSeeds -seeds=2000 -first=1 -v
+//	go test ./server/internal/testing/sim -run TestSeeds -seed=360 -v
 //
 // # Faults
 //
@@ -80,7 +80,7 @@
 // real there, with the decision to found or join. The operator keeps to the manual's limits of
 // detection: it rolls back only to copies that are older than the peers' records.
 //
-//	go test ./server/internal/sim -run TestMistakes -seeds=2000 -v
+//	go test ./server/internal/testing/sim -run TestMistakes -seeds=2000 -v
 //
 // Besides each member's own part of durable, its oracles are:
 //
@@ -101,6 +101,6 @@
 // frequent, and sets Options.TrustClaims, so that the harm itself must show. The second command tells which ordinary
 // seeds find a mutant that way.
 //
-//	LATCHKEY_TEST_FULL=1 go test ./server/internal/sim -run TestMutants -v -hunt
-//	go test ./server/internal/sim -run TestSeeds -seeds=500 -mutant=EarlyVoteRequest -trust
+//	LATCHKEY_TEST_FULL=1 go test ./server/internal/testing/sim -run TestMutants -v -hunt
+//	go test ./server/internal/testing/sim -run TestSeeds -seeds=500 -mutant=EarlyVoteRequest -trust
 package sim

@@ -29,7 +29,7 @@ var (
 func TestTableIsComplete(t *testing.T) {
 	var found []string
 	for _, recipe := range []string{"queue", "pubsub"} {
-		for name, f := range exported.Funcs(t, "../../../recipes/"+recipe) {
+		for name, f := range exported.Funcs(t, "../../../../recipes/"+recipe) {
 			delivers := slices.ContainsFunc(f.Params, handlerParam.MatchString) || slices.ContainsFunc(f.Results, deliveryResult.MatchString)
 			if delivers && slices.Contains(f.Params, "context.Context") {
 				found = append(found, recipe+"."+name)
@@ -51,7 +51,7 @@ var functionParam = regexp.MustCompile(`^(func\(ctx context\.Context, |Action$)`
 func TestHoldsAreComplete(t *testing.T) {
 	var found, listed []string
 	for _, recipe := range []string{"lock", "election", "membership", "barrier"} {
-		for name, f := range exported.Funcs(t, "../../../recipes/"+recipe) {
+		for name, f := range exported.Funcs(t, "../../../../recipes/"+recipe) {
 			if slices.ContainsFunc(f.Params, functionParam.MatchString) {
 				found = append(found, recipe+"."+name)
 			}
@@ -70,7 +70,7 @@ var handleResult = regexp.MustCompile(`\*(\w*Held\w*|Permit|Leadership|Inside|Pa
 func TestHandlesAreComplete(t *testing.T) {
 	var found, listed []string
 	for _, recipe := range []string{"lock", "election", "barrier", "queue"} {
-		for name, f := range exported.Funcs(t, "../../../recipes/"+recipe) {
+		for name, f := range exported.Funcs(t, "../../../../recipes/"+recipe) {
 			if slices.ContainsFunc(f.Results, handleResult.MatchString) {
 				found = append(found, recipe+"."+name)
 			}
@@ -84,7 +84,7 @@ func TestHandlesAreComplete(t *testing.T) {
 
 // agentRoutes returns the agent's paths that end with a name, without that.
 func agentRoutes(t *testing.T) (routes []string) {
-	text, err := os.ReadFile("../../../agent/openapi.json")
+	text, err := os.ReadFile("../../../../agent/openapi.json")
 	require.NoError(t, err)
 	var spec struct{ Paths map[string]json.RawMessage }
 	require.NoError(t, json.Unmarshal(text, &spec))

@@ -48,7 +48,7 @@ type roleRow struct {
 
 // manualRoles returns the table's rows by their first cell.
 func manualRoles(t *testing.T) map[string]roleRow {
-	page, err := os.ReadFile("../../../docs/security.md")
+	page, err := os.ReadFile("../../../../docs/security.md")
 	require.NoError(t, err)
 	table := regexp.MustCompile(`\| Recipe \| Grants .*\n.*\n((?:\|.*\n)+)`).FindSubmatch(page)
 	require.NotNil(t, table)

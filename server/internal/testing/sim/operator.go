@@ -7,11 +7,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 )
 
 // operatorHosts is how many hosts a run with Mistakes has: the founders, and others to add.

@@ -7,12 +7,12 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
