@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/health"
+	"github.com/latchkey-go/latchkey/internal/clientutil/health"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/readable"
+	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 )
 
 const (

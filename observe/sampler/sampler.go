@@ -30,8 +30,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 	"github.com/latchkey-go/latchkey/internal/memo"
-	"github.com/latchkey-go/latchkey/internal/readable"
 )
 
 const (

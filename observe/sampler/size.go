@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/readable"
+	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/readable"
+	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 )
 
 // surveyWait is how long a survey waits for the scan, which may take minutes at first.

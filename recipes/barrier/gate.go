@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -105,7 +105,7 @@ func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
 	}
-	if g.session == nil && lastfailure.DeferredInPanic() {
+	if g.session == nil && panicstack.DeferredInPanic() {
 		return refuseInPanic(g.client, g.name)
 	}
 	holds, name := g.holds()

@@ -7,10 +7,10 @@ import (
 	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -130,7 +130,7 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
-	if lastfailure.DeferredInPanic() {
+	if panicstack.DeferredInPanic() {
 		return 0, refuseInPanic(l.client, l.name)
 	}
 	ctx, cancel := retry.Bounded(ctx, l.client)

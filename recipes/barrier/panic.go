@@ -4,16 +4,16 @@ import (
 	"context"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 )
 
 // failIfPanicking comes first in each call that tells the other members that work is finished. If the caller is panicking,
 // it fails an active member instead, and returns an error.
 func (m *member) failIfPanicking(ctx context.Context) error {
-	if m.ctx.Err() != nil || !lastfailure.Panicking() {
+	if m.ctx.Err() != nil || !panicstack.Panicking() {
 		return nil
 	}
-	if err := m.fail(ctx, lastfailure.ErrPanicked); err != nil {
+	if err := m.fail(ctx, panicstack.ErrPanicked); err != nil {
 		return err
 	}
 	return context.Cause(m.ctx)
@@ -23,5 +23,5 @@ func (m *member) failIfPanicking(ctx context.Context) error {
 // discards its error.
 func refuseInPanic(c *client.Client, name string) error {
 	reporter.For(c, name).Log.Warn("Open or CountDown was refused during a panic; the waiters keep waiting")
-	return lastfailure.ErrPanicked
+	return panicstack.ErrPanicked
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -167,10 +167,10 @@ func (l *Leadership[T]) Resign(ctx context.Context) error {
 
 // resign is Resign, but returns as soon as ctx has ended.
 func (l *Leadership[T]) resign(ctx context.Context) error {
-	failed := l.ctx.Err() == nil && lastfailure.Panicking()
+	failed := l.ctx.Err() == nil && panicstack.Panicking()
 	err := l.claim.Release(ctx)
 	if failed && err == nil {
-		l.election.recordFailure(ctx, lastfailure.ErrPanicked)
+		l.election.recordFailure(ctx, panicstack.ErrPanicked)
 	}
 	if err != nil && !errors.Is(err, ErrLost) {
 		return fmt.Errorf("resign from election %q: %w", l.election.name, err)

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -132,7 +132,7 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 // as handled when the loop asks for the next one. It does nothing after a Tx that was refused. If it is deferred
 // directly, a panic skips it.
 func (m *Msg[T]) Done() {
-	if m.cursor != nil && !lastfailure.DeferredInPanic() {
+	if m.cursor != nil && !panicstack.DeferredInPanic() {
 		m.cursor.Done()
 	}
 }

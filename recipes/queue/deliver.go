@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
@@ -59,7 +59,7 @@ func (d *Delivery[T]) Context() context.Context { return d.ctx }
 // attempt. On a full store Ack waits. If ctx or the worker's session ends while the completion is being written, the
 // error also matches [client.ErrUncertain]. A transaction that reaches no member within RequestTimeout fails.
 func (d *Delivery[T]) Ack(ctx context.Context) error {
-	if lastfailure.DeferredInPanic() {
+	if panicstack.DeferredInPanic() {
 		return d.Finish(ctx, errAckInPanic)
 	}
 	return d.Finish(ctx, nil)
@@ -72,10 +72,10 @@ func (d *Delivery[T]) Ack(ctx context.Context) error {
 // ctx may be the delivery's own context, or one that has already ended. If Ack, or Finish with nil, is deferred directly,
 // a panic fails the attempt. A deferred function that calls them must check for a panic itself.
 func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
-	if result == nil && lastfailure.DeferredInPanic() {
+	if result == nil && panicstack.DeferredInPanic() {
 		result = errAckInPanic
 	}
-	if result == nil && !d.closed.Load() && lastfailure.Panicking() {
+	if result == nil && !d.closed.Load() && panicstack.Panicking() {
 		d.log.Warn("job is acknowledged during a panic; if its work is not finished, call Finish with an error", "job", d.ID)
 	}
 	result = callback.Checked(result)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/health"
+	"github.com/latchkey-go/latchkey/internal/clientutil/health"
 )
 
 // clusterCheck is the verdict on the cluster, with what its two output formats need.

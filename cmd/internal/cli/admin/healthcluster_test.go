@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/health"
+	"github.com/latchkey-go/latchkey/internal/clientutil/health"
 )
 
 func responseOf(endpoint string, id uint64) probe {

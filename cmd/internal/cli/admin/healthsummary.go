@@ -5,7 +5,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/health"
+	"github.com/latchkey-go/latchkey/internal/clientutil/health"
 )
 
 // clusterSummary is what the health of each endpoint does not show.

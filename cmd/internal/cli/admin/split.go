@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/health"
+	"github.com/latchkey-go/latchkey/internal/clientutil/health"
 )
 
 // checkNotSplit is health.CheckOneCluster, and also finds members that share an id. Ids are hashes of the peer URLs, so members

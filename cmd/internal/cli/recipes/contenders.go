@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/internal/readable"
 )
 
 // contendedNames reads contendedPage keys at once without their values, and contendedBatch doubtful ones with them.

@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
 )
 
 // failedByItself reports whether a command's exit code is a failure that no signal to this process explains.

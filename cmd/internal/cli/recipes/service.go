@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 

@@ -1,4 +1,6 @@
-package lastfailure
+// Package panicstack finds out from the call stack whether a panic has started a deferred call. The result depends on the
+// depth of the caller, so moving a call of this package into a helper changes it.
+package panicstack
 
 import (
 	"errors"
