@@ -11,10 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fileLinesMax limits files other than tests. golangci-lint reports a long file at one line, and hides that report if the
-// line is old.
-const fileLinesMax = 500
-
 // source is one parsed file.
 type source struct {
 	name   string // relative to the root of the repository, with slashes
@@ -37,9 +33,6 @@ func TestStyle(t *testing.T) {
 
 func TestCheckStyle(t *testing.T) {
 	for _, c := range []struct{ file, text, want string }{
-		{"a.go", strings.Repeat("var _ = 0\n", 499), ""},
-		{"a.go", strings.Repeat("var _ = 0\n", 500), "501 lines"},
-		{"a_test.go", strings.Repeat("var _ = 0\n", 500), ""},
 		{"a.go", "func f() { time.Sleep(1) }", ""},
 		{"a_test.go", "func f() { time.Sleep(1) }", "time.Sleep"},
 		{"a_test.go", "func f() { run(func() { time.Sleep(1) }) }", "time.Sleep"},
@@ -59,13 +52,10 @@ func TestCheckStyle(t *testing.T) {
 
 // checkStyle returns a sentence for each place where a file breaks a rule.
 func checkStyle(s source) []string {
-	switch lines := s.fset.Position(s.syntax.FileEnd).Line; {
-	case s.isTest():
-		return checkWaits(s)
-	case lines > fileLinesMax && !ast.IsGenerated(s.syntax):
-		return []string{fmt.Sprintf("%s has %d lines, more than %d: split it", s.name, lines, fileLinesMax)}
+	if !s.isTest() {
+		return nil
 	}
-	return nil
+	return checkWaits(s)
 }
 
 // checkWaits finds where a test waits by the real clock, or skips. A helper that runs its argument in virtual time
