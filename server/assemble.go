@@ -2,7 +2,11 @@ package server
 
 import (
 	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/backup"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
@@ -11,8 +15,43 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
+
+// server holds the parts of one member. It implements [Server], and what the rpc services need.
+type server struct {
+	// Immutable after Start.
+	cfg            Config
+	log            *slog.Logger
+	identity       wal.Identity
+	requestTimeout time.Duration
+	listeners      listeners
+	dir            *datadir.Dir
+
+	store        *node.Store
+	scheduler    *node.Goroutines
+	node         *node.Node
+	cluster      *cluster.Cluster
+	lessor       *lease.Lessor
+	alarms       maintenance.Alarms
+	quota        *maintenance.Quota
+	checkpointer *maintenance.Checkpointer
+	checker      *maintenance.Checker
+	quarantine   *maintenance.Quarantine
+	watchdog     *maintenance.Watchdog
+	backups      *backup.Scheduler // nil if none are configured
+	peers        *peer.Transport
+	hub          *watch.Hub
+	api          apiServers
+	inProcess    lazyClient
+	security     security
+
+	metrics   metrics
+	installed atomic.Int64 // snapshots of other members
+	lifecycle
+}
 
 // assemble connects the parts. Only the watch hub and the connections to the peers run afterwards.
 func (s *server) assemble(rec *datadir.Recovered) error {
@@ -72,6 +111,14 @@ func (s *server) assembleNode(log replica.Recovered) (err error) {
 		},
 	}.WithGuard(s.dir.Guard))
 	return err
+}
+
+// commandLimit is the size of the largest command that every member can receive.
+func (s *server) commandLimit() int {
+	if s.cluster.Version() < state.ClusterVersion2 {
+		return min(s.cfg.MaxRequestBytes, peer.MaxCommandBytesV1)
+	}
+	return s.cfg.MaxRequestBytes
 }
 
 func (s *server) assembleCluster(rec *datadir.Recovered) {

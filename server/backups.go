@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/backup"
 	"github.com/latchkey-go/latchkey/server/internal/state"
-	"github.com/latchkey-go/latchkey/server/internal/web"
 )
 
 // Backups configures the snapshots that a member writes by itself. Its zero value writes none.
@@ -89,18 +87,4 @@ func (s *server) writeBackup(ctx context.Context, path string) error {
 		return err
 	}
 	return s.dir.WriteBackup(ctx, path)
-}
-
-func (s *server) collectBackups(e web.Emitter) {
-	if s.backups == nil {
-		return
-	}
-	st := s.backups.Status()
-	age := math.Inf(1)
-	if st.Exists {
-		age = st.Age.Seconds()
-	}
-	e.Gauge("latchkey_backup_age_seconds", "Age of this member's newest backup; +Inf if it has none.", age)
-	e.Gauge("latchkey_backup_interval_seconds", "The configured time between backups.", s.cfg.Backups.Interval.Seconds())
-	e.Counter("latchkey_backup_failures_total", "Attempts to write a backup that failed.", float64(st.Failures))
 }

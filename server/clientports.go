@@ -2,22 +2,13 @@ package server
 
 import (
 	"context"
-	"math"
 	"net"
 	"net/http"
 	"sync"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/health"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/reflection"
-	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
-	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
-	"google.golang.org/grpc/stats"
 
-	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/admission"
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
@@ -35,31 +26,6 @@ const (
 	// streamWorkers is how many goroutines gRPC keeps for handlers, whose stacks then need not grow for each call.
 	streamWorkers = 128
 )
-
-// Extensions let a program that embeds a member serve its own API on the client
-// port, and see the calls of the member's.
-type Extensions struct {
-	// RegisterServices adds gRPC services. The member's users and roles do not
-	// apply to them. Like the member's own, they are reachable once it has joined,
-	// or has data and finds no quorum.
-	RegisterServices func(*grpc.Server)
-	// UnaryInterceptors and StreamInterceptors surround every call, the first one
-	// outermost: those of added services, requests on a pipe, and calls of the
-	// JSON gateway too. They run before the member checks permissions.
-	UnaryInterceptors  []grpc.UnaryServerInterceptor
-	StreamInterceptors []grpc.StreamServerInterceptor
-	// StatsHandler, such as otelgrpc's, sees every RPC. Of requests on a pipe and unary
-	// calls of the JSON gateway it sees TagRPC, Begin and End.
-	StatsHandler stats.Handler
-	// ServerOptions are added to those of the gRPC server; they must not set
-	// credentials or a codec. With any of them the member offers no pipe, so that
-	// each request is an RPC that they see. They do not apply to the JSON gateway.
-	ServerOptions []grpc.ServerOption
-	// HTTPHandlers are served beside the member's own routes, by http.ServeMux
-	// pattern, wherever those are. A pattern that conflicts with them is an error.
-	// Their routes respond with 503 until Start returns.
-	HTTPHandlers map[string]http.Handler
-}
 
 // apiServers is where clients' calls come in.
 type apiServers struct {
@@ -116,27 +82,11 @@ func (s *server) serveClientPorts() error {
 	return nil
 }
 
-// assembleAPI registers the services. It fails if a method is registered that the permission table does not know.
-func (s *server) assembleAPI() error {
-	s.registerServices(s.api.grpc)
-	if err := auth.CheckMethods(s.api.registry.Methods()); err != nil {
-		return err
-	}
-	if register := s.cfg.Extensions.RegisterServices; register != nil {
-		register(s.api.grpc)
-	}
-	return nil
-}
-
 // admit lets gRPC connections and calls of the JSON gateway in. It may be called again.
 func (f *apiServers) admit() {
 	f.registry.Open()
 	f.local.Open(f.registry)
 	f.clients.OpenGRPC()
-}
-
-func (l Limits) maxStreams() uint32 {
-	return uint32(min(int64(l.StreamsPerConnection), math.MaxUint32))
 }
 
 func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
@@ -164,68 +114,6 @@ func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 		options = append(options, grpc.StatsHandler(admission.PlainStats(h)))
 	}
 	return append(options, cfg.Extensions.ServerOptions...)
-}
-
-// registerServices registers the member's own services.
-func (s *server) registerServices(g *grpc.Server) {
-	f, ext := &s.api, s.cfg.Extensions
-	readiness := rpc.Readiness{Member: s}
-	timings := rpc.Timings(s.metrics.latencies.ofRequest)
-	intercept := timings.Around(rpc.Chain(readiness.Unary, contentionCodes(f.guard.Unary)))
-	unary, stream := intercept, rpc.ChainStreams(readiness.Stream, f.guard.Stream)
-	if f.audit != nil { // outside the permission check for unary calls, and inside it for streams, where it wraps each message
-		unary, stream = rpc.Chain(f.audit.Unary, unary), rpc.ChainStreams(stream, f.audit.Stream)
-	}
-	r := rpc.NewRegistry(g, rpc.RegistryConfig{
-		Unary: unary, Stream: stream, OuterUnary: ext.UnaryInterceptors, OuterStream: ext.StreamInterceptors,
-		Budget: f.budget, Guard: f.guard, Member: s,
-		Observe:    s.metrics.calls,
-		OuterStats: ext.StatsHandler,
-	})
-	f.registry = r
-
-	kv := rpc.NewKV(s, f.guard, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.budget)
-	f.lease = rpc.NewLease(s, s.lessor, s, f.guard, f.budget)
-	watching := rpc.WatchConfig{
-		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
-		Guard: f.guard, FirstInLine: s.store.FirstInLine,
-	}
-	if f.audit != nil {
-		watching.Decided = f.audit.Watch
-	}
-	f.watches = rpc.NewWatch(s, watching)
-	pb.RegisterKVServer(r, kv)
-	pb.RegisterLeaseServer(r, f.lease)
-	pb.RegisterWatchServer(r, f.watches)
-	pb.RegisterClusterServer(r, rpc.NewCluster(s, s, s.cluster))
-	maintenance := rpc.NewMaintenance(s, s, s.checkpointer, s.cluster, s.log)
-	maintenance.Accounts = f.largestAccounts
-	pb.RegisterMaintenanceServer(r, maintenance)
-	pb.RegisterAuthServer(r, rpc.NewAuth(s, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
-	latchkeyv1.RegisterQuotasServer(r, rpc.NewQuotas(s, f.guard))
-	registerContention(r, s, kv, f.lease, intercept)
-	healthpb.RegisterHealthServer(r, health.NewServer())
-	reflectionv1.RegisterServerReflectionServer(r, reflection.NewServerV1(reflection.ServerOptions{Services: g}))
-	reflectionv1alpha.RegisterServerReflectionServer(r, reflection.NewServer(reflection.ServerOptions{Services: g}))
-
-	piping := rpc.PipeConfig{
-		Registry: r, KV: kv, Lease: f.lease, Guard: f.guard, Member: s, Stopping: s.stopping, Timings: timings,
-		RequestsMax: min(s.cfg.Limits.StreamsPerConnection, rpc.PipeRequestsMax),
-	}
-	if f.audit == nil && len(ext.UnaryInterceptors) == 0 && ext.StatsHandler == nil {
-		piping.Async = s
-	}
-	if f.pipes = rpc.NewPipe(piping); len(ext.ServerOptions) == 0 {
-		latchkeyv1.RegisterPipeServer(r, f.pipes)
-	}
-}
-
-// largestAccounts returns the budget's largest accounts to root, and nothing to other callers.
-func (f *apiServers) largestAccounts(ctx context.Context) []admission.AccountUsage {
-	if !f.guard.IsRoot(ctx) {
-		return nil
-	}
-	return f.budget.Largest()
 }
 
 // newSite makes what the member serves over plain HTTP.

@@ -2,13 +2,21 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
+	"slices"
+	"strings"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
+
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
@@ -104,6 +112,153 @@ type Config struct {
 
 	files disk.FS          // holds the WAL; tests inject faults
 	now   func() time.Time // tests replace time.Now
+}
+
+// Auth configures authentication. Whether it is enabled is part of the cluster's
+// replicated state, which AuthEnable changes.
+type Auth struct {
+	// Token is "simple", or "jwt" with etcd's options, as in
+	// "jwt,sign-method=RS256,pub-key=app.pub,priv-key=app.key,ttl=5m". Default
+	// "simple".
+	Token string
+	// TokenTTL is how long a simple token lives without being used. Default
+	// 5 minutes.
+	TokenTTL time.Duration
+	// BcryptCost is what hashing a password costs, 4 to 31. Default 10.
+	BcryptCost int
+
+	loopback bool // count the wrong passwords of loopback addresses too: in tests
+}
+
+func (a Auth) validate() error {
+	switch {
+	case a.TokenTTL < 0:
+		return fmt.Errorf("auth-token-ttl %s is negative", a.TokenTTL)
+	case a.BcryptCost < auth.CostMin || a.BcryptCost > auth.CostMax:
+		return fmt.Errorf("bcrypt-cost %d is not between %d and %d", a.BcryptCost, auth.CostMin, auth.CostMax)
+	}
+	return nil
+}
+
+// Audit configures the audit log: which user made which request, and its outcome.
+// Its zero value is none.
+type Audit struct {
+	// File gets a line, a JSON object, for each request that changes something or
+	// that was denied. It is appended to. While there is one,
+	// small requests cost a goroutine each.
+	File string
+	// Reads logs all other requests too.
+	Reads bool
+}
+
+// Web configures what the member serves over plain HTTP besides gRPC: the JSON
+// gateway, health, version and metrics.
+type Web struct {
+	// ListenMetricsURLs are more addresses for metrics and health alone.
+	ListenMetricsURLs []string
+	// ListenClientHTTPURLs, if not empty, take all plain HTTP off the
+	// ListenClientURLs, which then serve gRPC only.
+	ListenClientHTTPURLs []string
+	// DisableGateway switches the JSON gateway off.
+	DisableGateway bool
+	// CORS lists the origins whose pages may call the gateway; "*" for all.
+	// Default: none but the page's own.
+	CORS []string
+	// HostWhitelist lists the host names that HTTP requests may use on a
+	// listener without TLS; "*" for all. Default "*".
+	HostWhitelist []string
+	// ExtensiveMetrics adds histograms for each gRPC method.
+	ExtensiveMetrics bool
+	// Pprof serves Go's profiles under /debug/pprof.
+	Pprof bool
+}
+
+// Membership configures how the cluster's members may change.
+type Membership struct {
+	// LooseReconfigCheck allows changes that could cost the quorum.
+	LooseReconfigCheck bool
+	// MaxLearners limits the learners of the cluster. Default 1.
+	MaxLearners int
+	// ForceNewCluster makes this member the only one of a cluster with a new identity, keeping its data: the last
+	// resort when a majority is permanently lost. As after Restore, the revision jumps and all history is compacted.
+	// Start returns ErrClusterAlive if a quorum of the old members responds.
+	//
+	// It has no effect if the last Start had it too and the cluster has other members. To force again, first start
+	// without it, or delete the file member/FORCED in DataDir.
+	ForceNewCluster bool
+	// WaitForAllFounders keeps an empty member from founding a cluster until all members of InitialCluster have responded
+	// that they are empty too. Default: a majority suffices, so emptied members that reach no survivor found an empty cluster.
+	WaitForAllFounders bool
+	// MaxClusterVersion keeps the cluster's version from rising above it, so that
+	// members can still be rolled back to a build that supports no higher one.
+	// One member's setting is enough. Default: the highest that this build supports.
+	MaxClusterVersion int
+	// Discovery, or DNS, finds the members of a new cluster, instead of
+	// InitialCluster.
+	Discovery Discovery
+	DNS       DNS
+
+	resolver cluster.Resolver // net.DefaultResolver, except in tests
+}
+
+// validate uses etcd's error texts.
+func (m Membership) validate(initialCluster string) error {
+	set := 0
+	for _, is := range []bool{initialCluster != "", m.Discovery.wanted(), m.DNS.wanted()} {
+		if is {
+			set++
+		}
+	}
+	switch {
+	case set > 1:
+		return errors.New(`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`)
+	case m.DNS.Service != "" && !m.DNS.wanted():
+		return errors.New("discovery-srv-name is set without discovery-srv")
+	}
+	return m.Discovery.validate()
+}
+
+// Checks configures how a member monitors its disk and detects corruption.
+type Checks struct {
+	// CorruptInterval is how often the leader compares the members' data by
+	// HashKV, as etcd does. Default 0: never. The members' own check, by a
+	// hash of the whole state that the log carries, always runs.
+	CorruptInterval time.Duration
+	// InitialCorrupt compares this member's data with the others' before it
+	// serves.
+	InitialCorrupt bool
+	// StallTimeout is how long one sync of the WAL may take before the member
+	// ends. Default 30s, at least two election timeouts.
+	StallTimeout time.Duration
+
+	every    time.Duration // between the members' own checks; checkInterval, except in tests
+	slowDisk time.Duration // slowDiskMin, except in tests
+	hold     time.Duration // quotaHold, except in tests
+}
+
+// Extensions let a program that embeds a member serve its own API on the client
+// port, and see the calls of the member's.
+type Extensions struct {
+	// RegisterServices adds gRPC services. The member's users and roles do not
+	// apply to them. Like the member's own, they are reachable once it has joined,
+	// or has data and finds no quorum.
+	RegisterServices func(*grpc.Server)
+	// UnaryInterceptors and StreamInterceptors surround every call, the first one
+	// outermost: those of added services, requests on a pipe, and calls of the
+	// JSON gateway too. They run before the member checks permissions.
+	UnaryInterceptors  []grpc.UnaryServerInterceptor
+	StreamInterceptors []grpc.StreamServerInterceptor
+	// StatsHandler, such as otelgrpc's, sees every RPC. Of requests on a pipe and unary
+	// calls of the JSON gateway it sees TagRPC, Begin and End.
+	StatsHandler stats.Handler
+	// ServerOptions are added to those of the gRPC server; they must not set
+	// credentials or a codec. With any of them the member offers no pipe, so that
+	// each request is an RPC that they see. They do not apply to the JSON gateway.
+	ServerOptions []grpc.ServerOption
+	// HTTPHandlers are served beside the member's own routes, by http.ServeMux
+	// pattern, wherever those are. A pattern that conflicts with them is an error.
+	// Their routes respond with 503 until Start returns.
+	HTTPHandlers map[string]http.Handler
 }
 
 // Sockets are listeners that are bound ahead of Start, which closes them.
@@ -227,6 +382,13 @@ const (
 	quotaHold = 5 * time.Second
 )
 
+// SpaceLimits returns the quota and the limit of history that are in force for a configuration, in bytes. A negative
+// quota is none.
+func (c Config) SpaceLimits() (quota, history int64) {
+	c = c.withDefaults()
+	return c.QuotaBytes, historyLimit(c)
+}
+
 func historyLimit(c Config) int64 { return maintenance.HistoryLimit(c.HistoryBytes, c.QuotaBytes) }
 
 func (c Config) validateURLs() error {
@@ -252,3 +414,27 @@ func (c Config) validateURLs() error {
 	}
 	return nil
 }
+
+// listsPeers reports whether the settings tell an Empty member of others to ask.
+func (c Config) listsPeers() bool {
+	listed, _ := cluster.Parse(c.InitialCluster) // nil if there is none
+	return len(listed) > 1 || c.Membership.Discovery.wanted() || c.Membership.DNS.wanted()
+}
+
+// hasNewPeerAddress reports whether the system has chosen the peer port, so that no other member can know it.
+func (c Config) hasNewPeerAddress() bool {
+	return c.Sockets.Peer != nil || !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool { return !strings.HasSuffix(u, ":0") })
+}
+
+// errorLog is the handler of a member without Config.Logger. It passes on errors alone.
+type errorLog struct{ slog.Handler }
+
+func (h errorLog) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelError && h.Handler.Enabled(ctx, level)
+}
+
+func (h errorLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return errorLog{h.Handler.WithAttrs(attrs)}
+}
+
+func (h errorLog) WithGroup(name string) slog.Handler { return errorLog{h.Handler.WithGroup(name)} }

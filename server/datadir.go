@@ -7,12 +7,71 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// listsPeers reports whether the settings tell an Empty member of others to ask.
-func (c Config) listsPeers() bool {
-	listed, _ := cluster.Parse(c.InitialCluster) // nil if there is none
-	return len(listed) > 1 || c.Membership.Discovery.wanted() || c.Membership.DNS.wanted()
+// refuseBesideEtcd stops a member that would found an empty cluster in its default directory while etcd's default
+// directory for the same name holds data. c is the configuration as given, without defaults.
+func refuseBesideEtcd(c Config) error {
+	if c.DataDir != "" || c.InitialClusterState == "existing" {
+		return nil
+	}
+	c = c.withDefaults()
+	etcd := c.Name + ".etcd"
+	if datadir.HasMember(c.DataDir) || !datadir.HasMember(etcd) {
+		return nil
+	}
+	advice := "take a snapshot of etcd and run `latchkey snapshot restore`"
+	if datadir.IsUsable(etcd) {
+		advice = "start with data-dir " + etcd
+	}
+	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
+		etcd, c.DataDir, advice, c.DataDir)
+}
+
+// open opens the data directory, and bootstraps the member if it is new.
+func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
+	m := s.cfg.Membership
+	if (m.Discovery.wanted() || m.DNS.wanted()) && datadir.HasMember(s.cfg.DataDir) {
+		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
+	}
+	s.dir, rec, err = datadir.Open(datadir.Config{
+		Path: s.cfg.DataDir, FS: s.cfg.files, ListsPeers: s.cfg.listsPeers(), Force: s.forceCheck(ctx), Logger: s.log,
+		Bootstrap: func(known []state.Member) (datadir.Seed, error) { return s.bootstrap(ctx, known) }, Founders: cluster.Founders,
+		QuotaBytes: s.cfg.QuotaBytes,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkRestored(ctx, rec); err != nil {
+		return nil, errors.Join(err, s.dir.Close())
+	}
+	return rec, nil
+}
+
+// bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
+func (s *server) bootstrap(ctx context.Context, known []state.Member) (datadir.Seed, error) {
+	c, m := s.cfg, s.cfg.Membership
+	b := cluster.BootstrapConfig{
+		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},
+		Existing: c.InitialClusterState == "existing", Known: known, PeersBound: c.Sockets.Peer != nil,
+		DNS:       m.DNS.records(),
+		Discovery: cluster.Discovery{Token: m.Discovery.Token, Endpoints: m.Discovery.Endpoints, Connect: m.Discovery.client},
+		Resolver:  m.resolver, Network: s.peerNetwork(), Logger: s.log,
+	}
+	seed, err := b.Bootstrap(ctx)
+	s.cfg.InitialCluster = b.InitialCluster
+	return seed, err
+}
+
+// forceCheck returns the check that precedes ForceNewCluster, or nil without that setting.
+func (s *server) forceCheck(ctx context.Context) func(identity.Self) error {
+	if !s.cfg.Membership.ForceNewCluster {
+		return nil
+	}
+	c := cluster.ForceConfig{Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, Network: s.peerNetwork(), Logger: s.log}
+	return func(self identity.Self) error { return c.CheckForce(ctx, self) }
 }
 
 // checkRestored refuses a restored directory that was made for another member or cluster than the settings describe.

@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"log/slog"
 	"slices"
@@ -14,8 +13,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
-	"github.com/latchkey-go/latchkey/server/internal/datadir"
-	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // Discovery lets the members of a new cluster find each other through another
@@ -93,42 +90,10 @@ type DNS struct {
 
 func (d DNS) wanted() bool { return d.Domain != "" }
 
-// validate uses etcd's error texts.
-func (m Membership) validate(initialCluster string) error {
-	set := 0
-	for _, is := range []bool{initialCluster != "", m.Discovery.wanted(), m.DNS.wanted()} {
-		if is {
-			set++
-		}
-	}
-	switch {
-	case set > 1:
-		return errors.New(`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`)
-	case m.DNS.Service != "" && !m.DNS.wanted():
-		return errors.New("discovery-srv-name is set without discovery-srv")
-	}
-	return m.Discovery.validate()
-}
-
 // Defaults of Discovery, as in etcd.
 const (
 	discoveryDialTimeout    = 2 * time.Second
 	discoveryRequestTimeout = 5 * time.Second
 )
-
-// bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
-func (s *server) bootstrap(ctx context.Context, known []state.Member) (datadir.Seed, error) {
-	c, m := s.cfg, s.cfg.Membership
-	b := cluster.BootstrapConfig{
-		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},
-		Existing: c.InitialClusterState == "existing", Known: known, PeersBound: c.Sockets.Peer != nil,
-		DNS:       m.DNS.records(),
-		Discovery: cluster.Discovery{Token: m.Discovery.Token, Endpoints: m.Discovery.Endpoints, Connect: m.Discovery.client},
-		Resolver:  m.resolver, Network: s.peerNetwork(), Logger: s.log,
-	}
-	seed, err := b.Bootstrap(ctx)
-	s.cfg.InitialCluster = b.InitialCluster
-	return seed, err
-}
 
 func (d DNS) records() cluster.DNS { return cluster.DNS{Domain: d.Domain, Service: d.Service} }

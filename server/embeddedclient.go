@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"sync"
 
@@ -74,4 +75,12 @@ func (s *server) newClient() *client.Client {
 		panic(fmt.Sprintf("server: client of %v: %v", conf.Endpoints, err)) // the addresses are those it listens on
 	}
 	return c
+}
+
+// clientLogger returns the logger of the member's own client: Config.Logger, or nil for the client's default.
+func (s *server) clientLogger() *slog.Logger {
+	if _, isDefault := s.log.Handler().(errorLog); isDefault {
+		return nil
+	}
+	return s.log
 }

@@ -2,16 +2,46 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"log/slog"
 	"math"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 )
+
+// Limits restricts the resources that clients may use. Zero fields have the
+// defaults; none can be switched off.
+type Limits struct {
+	// Connections limits the clients' connections of the member, and
+	// ConnectionsPerHost those from one address that is not loopback.
+	// Defaults 20,000 and no separate limit. With authentication, a user gets four
+	// fifths of what the others leave of Connections, and root is never refused.
+	Connections, ConnectionsPerHost int
+	// StreamsPerConnection limits a connection's concurrent calls. Default: no
+	// limit, as in etcd. A pipe carries at most 1,024 at once.
+	StreamsPerConnection int
+	// WatchesPerStream and Watches limit the watchers of a stream, and of the
+	// member. Defaults 250,000 and 1,000,000. With authentication, a user gets four
+	// fifths of what the others leave of Watches, of Leases and of the memory.
+	WatchesPerStream, Watches int
+	// Leases limits the leases of the cluster, as this member sees it; further
+	// grants are refused. Default 1,000,000.
+	Leases int
+	// ResponseBytes is the memory for calls in flight, with their requests and responses,
+	// again for open streams and watches, and half of it for unread events. A call that
+	// does not fit waits until its deadline, and is then refused with ResourceExhausted.
+	// Clients can make a member hold three times as much in all. Default 1 GiB.
+	ResponseBytes int64
+	// HandshakeTimeout limits a connection's TLS handshake and its first bytes.
+	// Default 10s.
+	HandshakeTimeout time.Duration
+	// KeepAliveMinTime is the least time between a client's pings. Default 1s.
+	KeepAliveMinTime time.Duration
+	// KeepAliveInterval is the silence after which a gRPC client is pinged, and
+	// KeepAliveTimeout how long it then has to respond. Defaults 2h and 20s.
+	KeepAliveInterval, KeepAliveTimeout time.Duration
+}
 
 // Defaults of Limits that no other package defines.
 const (
@@ -67,35 +97,6 @@ func (l Limits) validate() error {
 	return nil
 }
 
-// newGate creates the limits of client connections. It stays below the limit of open files, because a member that runs
-// out of file descriptors cannot write its WAL.
-func (s *server) newGate() *listener.Gate {
-	l := s.cfg.Limits
-	connections, origin := l.Connections, "--max-connections"
-	overflow := listener.DefaultOverflow
-	files, limited := disk.OpenFilesLimit()
-	if limited {
-		connections, overflow = fitFiles(l.Connections, int(min(files, math.MaxInt32)))
-	}
-	if connections < l.Connections {
-		origin = "--max-connections, lowered to fit ulimit -n"
-		level := slog.LevelWarn
-		if l.Connections == listener.DefaultConnections { // the user did not set the limit
-			level = slog.LevelDebug
-		}
-		s.log.Log(context.Background(), level, "accepting fewer client connections than configured: raise the limit of open files (ulimit -n)",
-			"configured", l.Connections, "accepted", connections, "open files", files)
-	}
-	return listener.New(listener.Bounds{
-		Connections: connections, Origin: origin, PerHost: l.ConnectionsPerHost, HandshakeTimeout: l.HandshakeTimeout,
-		Overflow: overflow,
-		HasUsers: func() bool { return s.api.budget.HasUsers() }, // the budget exists once connections are accepted
-	}, s.log)
-}
-
-// fitFiles divides a limit of open files between up to wanted connections and the gate's overflow.
-func fitFiles(wanted, files int) (connections, overflow int) {
-	available := max(files-reservedFiles, 1) + overflowMin
-	overflow = min(max(available-wanted, files/overflowDivisor, overflowMin), listener.DefaultOverflow)
-	return min(wanted, available-overflow), overflow
+func (l Limits) maxStreams() uint32 {
+	return uint32(min(int64(l.StreamsPerConnection), math.MaxUint32))
 }

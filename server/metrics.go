@@ -1,10 +1,13 @@
 package server
 
 import (
+	"math"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 
@@ -239,4 +242,36 @@ func (s *server) collectClients(e web.Emitter) {
 			}
 		}
 	}
+}
+
+func (s *server) collectQuotas(e web.Emitter) {
+	for _, q := range s.store.Quotas() {
+		label := prefixLabel(q.Prefix)
+		e.Gauge("latchkey_prefix_quota_used_bytes", "What counts against the quota of a prefix.", float64(q.Used), "prefix", label)
+		e.Gauge("latchkey_prefix_quota_limit_bytes", "Quota of a prefix.", float64(q.Limit), "prefix", label)
+	}
+	refusals := s.store.Totals().Counts.QuotaRefusals
+	e.Counter("latchkey_prefix_quota_refusals_total", "Writes in the cluster that the quota of a prefix refused.", float64(refusals))
+}
+
+// prefixLabel returns a label value of its own for each prefix. One that is not UTF-8, or two that are equal, would fail the scrape.
+func prefixLabel(prefix string) string {
+	if utf8.ValidString(prefix) && !strings.HasPrefix(prefix, `"`) {
+		return prefix
+	}
+	return strconv.Quote(prefix)
+}
+
+func (s *server) collectBackups(e web.Emitter) {
+	if s.backups == nil {
+		return
+	}
+	st := s.backups.Status()
+	age := math.Inf(1)
+	if st.Exists {
+		age = st.Age.Seconds()
+	}
+	e.Gauge("latchkey_backup_age_seconds", "Age of this member's newest backup; +Inf if it has none.", age)
+	e.Gauge("latchkey_backup_interval_seconds", "The configured time between backups.", s.cfg.Backups.Interval.Seconds())
+	e.Counter("latchkey_backup_failures_total", "Attempts to write a backup that failed.", float64(st.Failures))
 }

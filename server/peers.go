@@ -5,16 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
-	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -123,38 +119,3 @@ func (s *server) adopt(m *state.Machine) {
 }
 
 func hex(id uint64) string { return fmt.Sprintf("%x", id) }
-
-func (s *server) refuseLostData(reason error) {
-	if err := s.dir.MarkDataLost(reason); err != nil {
-		s.log.Error("cannot mark the data directory", "err", err)
-	}
-	s.fail(fmt.Errorf("%w: %w", ErrDataLost, reason))
-}
-
-func (s *server) recordRemoval(reason error) {
-	close(s.removal)
-	if err := s.dir.MarkRemoved(reason); err != nil {
-		s.log.Error("cannot mark the data directory", "err", err)
-	}
-}
-
-func (s *server) removed(reason error, applied bool) {
-	if applied { // the last checkpoint has the removal too
-		s.graceful.Store(true)
-	}
-	s.fail(fmt.Errorf("%w: %w", ErrRemoved, reason))
-}
-
-// hasNewPeerAddress reports whether the system has chosen the peer port, so that no other member can know it.
-func (c Config) hasNewPeerAddress() bool {
-	return c.Sockets.Peer != nil || !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool { return !strings.HasSuffix(u, ":0") })
-}
-
-// forceCheck returns the check that precedes ForceNewCluster, or nil without that setting.
-func (s *server) forceCheck(ctx context.Context) func(identity.Self) error {
-	if !s.cfg.Membership.ForceNewCluster {
-		return nil
-	}
-	c := cluster.ForceConfig{Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, Network: s.peerNetwork(), Logger: s.log}
-	return func(self identity.Self) error { return c.CheckForce(ctx, self) }
-}

@@ -115,29 +115,3 @@ func Restore(c RestoreConfig) (Restored, error) {
 		LiveBytes: out.Size.Live, HistoryBytes: out.Size.History, AheadOfClock: datadir.AheadOfClock(out.Revision, time.Now()),
 	}, nil
 }
-
-// SpaceLimits returns the quota and the limit of history that are in force for a configuration, in bytes. A negative
-// quota is none.
-func (c Config) SpaceLimits() (quota, history int64) {
-	c = c.withDefaults()
-	return c.QuotaBytes, historyLimit(c)
-}
-
-// refuseBesideEtcd stops a member that would found an empty cluster in its default directory while etcd's default
-// directory for the same name holds data. c is the configuration as given, without defaults.
-func refuseBesideEtcd(c Config) error {
-	if c.DataDir != "" || c.InitialClusterState == "existing" {
-		return nil
-	}
-	c = c.withDefaults()
-	etcd := c.Name + ".etcd"
-	if datadir.HasMember(c.DataDir) || !datadir.HasMember(etcd) {
-		return nil
-	}
-	advice := "take a snapshot of etcd and run `latchkey snapshot restore`"
-	if datadir.IsUsable(etcd) {
-		advice = "start with data-dir " + etcd
-	}
-	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
-		etcd, c.DataDir, advice, c.DataDir)
-}

@@ -3,77 +3,15 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"math/rand/v2"
-	"net"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/server/internal/backup"
-	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
-	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
-	"github.com/latchkey-go/latchkey/server/internal/lease"
-	"github.com/latchkey-go/latchkey/server/internal/maintenance"
-	"github.com/latchkey-go/latchkey/server/internal/node"
-	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
-	"github.com/latchkey-go/latchkey/server/internal/wal"
-	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
-
-// server holds the parts of one member. It implements [Server], and what the rpc services need.
-type server struct {
-	// Immutable after Start.
-	cfg            Config
-	log            *slog.Logger
-	identity       wal.Identity
-	requestTimeout time.Duration
-	listeners      listeners
-	dir            *datadir.Dir
-
-	store        *node.Store
-	scheduler    *node.Goroutines
-	node         *node.Node
-	cluster      *cluster.Cluster
-	lessor       *lease.Lessor
-	alarms       maintenance.Alarms
-	quota        *maintenance.Quota
-	checkpointer *maintenance.Checkpointer
-	checker      *maintenance.Checker
-	quarantine   *maintenance.Quarantine
-	watchdog     *maintenance.Watchdog
-	backups      *backup.Scheduler // nil if none are configured
-	peers        *peer.Transport
-	hub          *watch.Hub
-	api          apiServers
-	inProcess    lazyClient
-	security     security
-
-	metrics   metrics
-	installed atomic.Int64 // snapshots of other members
-	lifecycle
-}
-
-// lifecycle is how a member ends: stopped is cancelled, with the reason, by Stop,
-// Kill or a fatal error; shutdown then ends everything and closes done.
-type lifecycle struct {
-	stopped   context.Context
-	end       context.CancelCauseFunc
-	graceful  atomic.Bool
-	stopOnce  sync.Once
-	drainOnce sync.Once
-	removal   chan struct{} // closed when the member knows that it was removed
-	stopping  chan struct{} // closed when streams are to end
-	loaded    chan struct{} // closed once all parts exist; until then HTTP handlers must not use them
-	ready     chan struct{} // closed once the member has joined and published its addresses
-	done      chan struct{} // closed when nothing of the member runs any more
-	workers   sync.WaitGroup
-}
 
 func start(ctx context.Context, cfg Config) (*server, error) {
 	if err := cfg.Validate(); err != nil {
@@ -131,26 +69,6 @@ func (s *server) abandonStart(err error) {
 // wait for the log, as in etcd.
 const requestTimeoutBase = 5 * time.Second
 
-// open opens the data directory, and bootstraps the member if it is new.
-func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
-	m := s.cfg.Membership
-	if (m.Discovery.wanted() || m.DNS.wanted()) && datadir.HasMember(s.cfg.DataDir) {
-		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
-	}
-	s.dir, rec, err = datadir.Open(datadir.Config{
-		Path: s.cfg.DataDir, FS: s.cfg.files, ListsPeers: s.cfg.listsPeers(), Force: s.forceCheck(ctx), Logger: s.log,
-		Bootstrap: func(known []state.Member) (datadir.Seed, error) { return s.bootstrap(ctx, known) }, Founders: cluster.Founders,
-		QuotaBytes: s.cfg.QuotaBytes,
-	})
-	if err != nil {
-		return nil, err
-	}
-	if err := s.checkRestored(ctx, rec); err != nil {
-		return nil, errors.Join(err, s.dir.Close())
-	}
-	return rec, nil
-}
-
 // run starts the member's goroutines; shutdown ends them.
 func (s *server) run(rec recovered) {
 	s.cluster.StartRaft()
@@ -171,20 +89,6 @@ func (s *server) run(rec recovered) {
 		s.workers.Go(func() { s.served(l, s.peers.Serve(l, endpoint.IsSecure(s.cfg.ListenPeerURLs[i]))) })
 	}
 	go s.shutdown()
-}
-
-// served ends the member if a listener has failed.
-func (s *server) served(l net.Listener, err error) {
-	if err != nil {
-		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
-	}
-}
-
-// fail stops the member at once, after an error that it cannot recover from. Nothing
-// is flushed and nothing is acknowledged after it.
-func (s *server) fail(err error) {
-	s.log.Error("stopping after a fatal error", "err", err, checkpoint.PanicStack(err))
-	s.end(err)
 }
 
 // joinRetry is the pause before a member tries to join again.
@@ -224,4 +128,51 @@ func (s *server) join() {
 			backoff.Sleep(s.stopped, joinRetry)
 		}
 	}
+}
+
+// A member serves more as its start proceeds:
+//
+//	listening   /livez and /metrics. gRPC connections get no greeting, so clients of any language use the other members.
+//	loaded      also Extensions.HTTPHandlers. The store and all other parts exist only from here on.
+//	joined      everything. The member has applied its own publication, and so all that the cluster held before.
+//
+// A member that finds no quorum does not join. If it has data, admitOperators lets connections in nevertheless, and
+// rpc.Readiness refuses every call but an inspection.
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// recovered is what admitOperators needs to know of the data directory.
+type recovered struct {
+	committed uint64 // the index up to which the WAL is applied without a leader
+	restored  bool   // it holds a snapshot, and has never run
+}
+
+func summarize(rec *datadir.Recovered) recovered {
+	return recovered{committed: rec.CommitIndex(), restored: rec.Stored.Restored()}
+}
+
+// admitOperators opens the client ports of a member that has data and no quorum. It returns when they are open.
+func (s *server) admitOperators(rec recovered) {
+	for backoff.Sleep(s.stopped, s.cfg.ElectionTimeout) && !s.Joined() {
+		if isClosed(s.node.Leaderless()) && s.hasData(rec) {
+			s.log.Warn("no quorum: until it has joined, this member serves only status, snapshots and inspection")
+			s.api.admit()
+			return
+		}
+	}
+}
+
+// hasData reports whether the store holds the cluster's data as of some time at which this member served it. A member
+// that was interrupted while it first caught up has only a part, and its own publication is not in it.
+func (s *server) hasData(rec recovered) bool {
+	published := func(m state.Member) bool { return m.ID == s.identity.MemberID && len(m.ClientURLs) > 0 }
+	return s.store.Applied() >= rec.committed && !s.checker.Alarmed() &&
+		(rec.restored || slices.ContainsFunc(s.store.Members(), published))
 }

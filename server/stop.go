@@ -3,30 +3,37 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 )
+
+// lifecycle is how a member ends: stopped is cancelled, with the reason, by Stop,
+// Kill or a fatal error; shutdown then ends everything and closes done.
+type lifecycle struct {
+	stopped   context.Context
+	end       context.CancelCauseFunc
+	graceful  atomic.Bool
+	stopOnce  sync.Once
+	drainOnce sync.Once
+	removal   chan struct{} // closed when the member knows that it was removed
+	stopping  chan struct{} // closed when streams are to end
+	loaded    chan struct{} // closed once all parts exist; until then HTTP handlers must not use them
+	ready     chan struct{} // closed once the member has joined and published its addresses
+	done      chan struct{} // closed when nothing of the member runs any more
+	workers   sync.WaitGroup
+}
 
 // drainTimeout limits how long a graceful stop waits for requests in flight.
 const drainTimeout = time.Second
 
 // handOverMin is how long a graceful stop allows for the leadership transfer even if its context has ended.
 const handOverMin = 2 * time.Second
-
-func (s *server) Ready() <-chan struct{} { return s.ready }
-
-func (s *server) Done() <-chan struct{} { return s.done }
-
-func (s *server) Err() error {
-	select {
-	case <-s.done:
-		return context.Cause(s.stopped)
-	default:
-		return nil
-	}
-}
 
 func (s *server) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
@@ -84,6 +91,41 @@ func (s *server) drainWhenRemoved() {
 func (s *server) Kill() {
 	s.end(ErrKilled)
 	<-s.done
+}
+
+// fail stops the member at once, after an error that it cannot recover from. Nothing
+// is flushed and nothing is acknowledged after it.
+func (s *server) fail(err error) {
+	s.log.Error("stopping after a fatal error", "err", err, checkpoint.PanicStack(err))
+	s.end(err)
+}
+
+// served ends the member if a listener has failed.
+func (s *server) served(l net.Listener, err error) {
+	if err != nil {
+		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
+	}
+}
+
+func (s *server) refuseLostData(reason error) {
+	if err := s.dir.MarkDataLost(reason); err != nil {
+		s.log.Error("cannot mark the data directory", "err", err)
+	}
+	s.fail(fmt.Errorf("%w: %w", ErrDataLost, reason))
+}
+
+func (s *server) recordRemoval(reason error) {
+	close(s.removal)
+	if err := s.dir.MarkRemoved(reason); err != nil {
+		s.log.Error("cannot mark the data directory", "err", err)
+	}
+}
+
+func (s *server) removed(reason error, applied bool) {
+	if applied { // the last checkpoint has the removal too
+		s.graceful.Store(true)
+	}
+	s.fail(fmt.Errorf("%w: %w", ErrRemoved, reason))
 }
 
 // shutdown waits for the member's end and then stops its parts from the outside in: clients, peers, watches, the node,

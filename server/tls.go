@@ -2,42 +2,55 @@ package server
 
 import (
 	"cmp"
-	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"path/filepath"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
-	"github.com/latchkey-go/latchkey/server/internal/listener"
-	"github.com/latchkey-go/latchkey/server/internal/peer"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
 
-// security holds the TLS policies and the connection limits.
-type security struct {
-	clients, members *secure.Policy // nil without a certificate
-	gate             *listener.Gate // of clients
-	monitors         *listener.Gate // of the metrics listeners, so that many clients cannot lock monitoring out
-}
-
-// expiries returns when the certificates in force expire. The names of their uses are part of the API.
-func (s *security) expiries() (list []rpc.CertificateExpiry) {
-	add := func(side string, p *secure.Policy) {
-		if p == nil {
-			return
-		}
-		e := p.Expiry()
-		list = append(list, rpc.CertificateExpiry{Use: side, At: e.Certificate},
-			rpc.CertificateExpiry{Use: side + "-outgoing", At: e.ClientCertificate}, rpc.CertificateExpiry{Use: side + "-ca", At: e.CA})
-	}
-	add("clients", s.clients)
-	add("members", s.members)
-	return slices.DeleteFunc(list, func(c rpc.CertificateExpiry) bool { return c.At.IsZero() })
+// TLS says how connections of one kind, of clients or of members, are secured.
+// Its zero value is no TLS. Certificate, key, CA and revocation list are read
+// again when their files change, without a restart.
+type TLS struct {
+	// CertFile and KeyFile are this member's certificate chain and key, as PEM.
+	CertFile, KeyFile string
+	// ClientCertFile and ClientKeyFile are what the member presents on outgoing
+	// connections. Default: CertFile and KeyFile.
+	ClientCertFile, ClientKeyFile string
+	// TrustedCAFile holds the authorities whose certificates are accepted.
+	TrustedCAFile string
+	// ClientCertAuth requires and verifies a certificate on incoming connections.
+	// Setting TrustedCAFile, CRLFile, AllowedCN or AllowedHostnames does so too.
+	ClientCertAuth bool
+	// CRLFile lists revoked certificates, as PEM or DER.
+	CRLFile string
+	// AllowedCN and AllowedHostnames, if not empty, list the common names, and
+	// the names in the certificate, of which the other side must present one.
+	AllowedCN, AllowedHostnames []string
+	// AllowedURIs, if not empty, list the identities, such as
+	// "spiffe://trust.domain/latchkey/a", of which the certificate of the other
+	// side must have one, whichever side connects; one that ends in "/" stands
+	// for all with one segment more. For members only; setting it requires
+	// certificates.
+	AllowedURIs []string
+	// SkipClientSANVerification accepts members whose certificate does not
+	// name the address that they connect from.
+	SkipClientSANVerification bool
+	// Auto generates a self-signed certificate, valid for SelfSignedYears, in the
+	// data directory. It encrypts; it proves nothing about the other side.
+	Auto bool
+	// SelfSignedYears is how long the certificate of Auto is valid. Default 1.
+	SelfSignedYears int
+	// MinVersion and MaxVersion are "TLS1.2" or "TLS1.3". Defaults: TLS1.2 and
+	// no limit.
+	MinVersion, MaxVersion string
+	// CipherSuites are the names, as in crypto/tls, of the suites that TLS 1.2
+	// may use. Default: Go's own choice.
+	CipherSuites []string
 }
 
 // settings converts t. flag is the prefix of its flags; Auto generates a certificate for urls in dir.
@@ -108,92 +121,4 @@ func (c Config) validateTLS() error {
 		return s.Check()
 	}
 	return cmp.Or(check(c.clientSecurity(), c.clientURLs()), check(c.peerSecurity(), c.peerURLs()))
-}
-
-// loadSecurity creates the connection limits, and reads or generates the certificates that are needed.
-func (s *server) loadSecurity() (err error) {
-	s.security.gate = s.newGate()
-	s.security.monitors = listener.New(listener.Bounds{
-		Connections: monitorsMax, Origin: "on --listen-metrics-urls", HandshakeTimeout: s.cfg.Limits.HandshakeTimeout,
-	}, s.log)
-	if urls := s.cfg.clientURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
-		if s.security.clients, err = s.loadPolicy(s.cfg.clientSecurity(), urls); err != nil {
-			return err
-		}
-	}
-	if urls := s.cfg.peerURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
-		s.security.members, err = s.loadPolicy(s.cfg.peerSecurity(), urls)
-		return err
-	}
-	// A member that listens without TLS still connects to members that have switched to it. It may never need the
-	// certificate, so an unusable one does not stop it.
-	if s.security.members, err = s.loadPolicy(s.cfg.peerSecurity(), nil); err != nil {
-		s.log.Warn("cannot connect to members that use TLS", "err", err)
-	}
-	return nil
-}
-
-// loadPolicy returns nil if no certificate is configured. It warns about those of urls that do not use TLS.
-func (s *server) loadPolicy(settings secure.Settings, urls []string) (*secure.Policy, error) {
-	if !settings.Configured() {
-		return nil, nil
-	}
-	if settings.CertFile != "" && settings.Auto.Dir != "" {
-		s.log.Warn("a certificate is configured, so none is generated", "ignored", settings.Flag+"auto-tls")
-	}
-	for _, u := range urls {
-		if !endpoint.IsSecure(u) {
-			s.log.Warn("the URL does not use TLS: its connections are neither encrypted nor asked for a certificate", "url", u)
-		}
-	}
-	settings.Logger = s.log
-	return secure.New(settings)
-}
-
-// guard adds TLS and connection limits to the listeners that were opened for the distinct ones of urls.
-func (s *server) guard(g *listener.Gate, open []net.Listener, urls []string) {
-	each := endpoint.Distinct(urls)
-	for i, l := range open {
-		switch u := each[min(i, len(each)-1)]; {
-		case slices.ContainsFunc(urls, func(v string) bool { return endpoint.Shared(u, v) }):
-			open[i] = g.Listen(l, listener.Both, s.security.clients.Server())
-		case endpoint.IsSecure(u):
-			open[i] = g.Listen(l, listener.Secure, s.security.clients.Server())
-		default:
-			open[i] = g.Listen(l, listener.Plain, nil)
-		}
-	}
-}
-
-// dialTLS returns the client's side of the TLS handshake with a member.
-func dialTLS(p *secure.Policy) func(context.Context, net.Conn, string) (net.Conn, error) {
-	return func(ctx context.Context, c net.Conn, name string) (net.Conn, error) {
-		t := tls.Client(c, p.Client(name))
-		return t, t.HandshakeContext(ctx)
-	}
-}
-
-// peerTLS returns the TLS handshakes for peer connections.
-func (s *server) peerTLS() peer.Network {
-	p := s.security.members
-	if p == nil {
-		return peer.Network{}
-	}
-	hooks := peer.Network{Client: dialTLS(p)}
-	if !slices.ContainsFunc(s.cfg.ListenPeerURLs, endpoint.IsSecure) {
-		return hooks
-	}
-	conf := p.Server()
-	hooks.Server = func(ctx context.Context, c net.Conn) (net.Conn, error) {
-		t := tls.Server(c, conf)
-		if err := t.HandshakeContext(ctx); err != nil {
-			return nil, err
-		}
-		shown := t.ConnectionState().PeerCertificates
-		if len(shown) == 0 || s.cfg.PeerTLS.SkipClientSANVerification || c.LocalAddr().Network() == "unix" {
-			return t, nil
-		}
-		return t, secure.CheckAddress(ctx, net.DefaultResolver, shown[0], c.RemoteAddr().String())
-	}
-	return hooks
 }

@@ -8,8 +8,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-func (s *server) Cluster() string { return cluster.Format(s.Members()) }
-
 // quotaWarnPercent is the share of the quota above which a start warns.
 const quotaWarnPercent = 80
 

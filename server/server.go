@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 )
 
 // Server is one running member. All methods are safe for concurrent use.
@@ -99,3 +100,28 @@ func (s *Server) ClusterVersion() int { return s.info.ClusterVersion() }
 // InstalledCheckpoints returns how many snapshots from the leader this member
 // has installed since it started, because its log was too far behind.
 func (s *Server) InstalledCheckpoints() int64 { return s.info.InstalledCheckpoints() }
+
+func (s *server) Ready() <-chan struct{} { return s.ready }
+
+func (s *server) Done() <-chan struct{} { return s.done }
+
+func (s *server) Err() error {
+	select {
+	case <-s.done:
+		return context.Cause(s.stopped)
+	default:
+		return nil
+	}
+}
+
+func (s *server) ID() uint64 { return s.identity.MemberID }
+
+func (s *server) HasLeader() bool { return s.node.Leader() != 0 }
+
+func (s *server) WaitLeader(ctx context.Context) (uint64, error) { return s.node.WaitLeader(ctx) }
+
+func (s *server) Cluster() string { return cluster.Format(s.Members()) }
+
+func (s *server) ClusterVersion() int { return int(s.cluster.Version()) }
+
+func (s *server) InstalledCheckpoints() int64 { return s.installed.Load() }
