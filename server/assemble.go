@@ -6,6 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/backend"
 	"github.com/latchkey-go/latchkey/server/internal/backup"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
@@ -15,12 +18,13 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
-// server holds the parts of one member. It implements [Server], and what the rpc services need.
+// server holds the parts of one member. It implements [Server].
 type server struct {
 	// Immutable after Start.
 	cfg            Config
@@ -44,6 +48,9 @@ type server struct {
 	backups      *backup.Scheduler // nil if none are configured
 	peers        *peer.Transport
 	hub          *watch.Hub
+	backend      *backend.Store
+	member       *backend.Member
+	health       backend.Health
 	api          apiServers
 	inProcess    lazyClient
 	security     security
@@ -57,7 +64,7 @@ type server struct {
 func (s *server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
 	s.store, s.scheduler = node.NewStore(rec.Machine), node.NewGoroutines(s.cfg.now)
-	if err := s.assembleAuth(); err != nil {
+	if err := s.assembleTokens(); err != nil {
 		return err
 	}
 	if err := s.openAudit(); err != nil {
@@ -87,6 +94,7 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	s.hub = watch.NewHub(watch.Config{
 		Archive: s.checkpointer.Archive(), StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
 	}, rec.Machine.History(), rec.Machine.CompactRevision())
+	s.assembleBackend()
 
 	rec.Machine.TakeLeaseEvents()
 	s.adopt(rec.Machine)
@@ -132,7 +140,7 @@ func (s *server) assembleCluster(rec *datadir.Recovered) {
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
 		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout,
 		Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Network: s.peerNetwork(),
-		Propose: s.Propose, ProposeAsMember: s.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
+		Propose: s.propose, ProposeAsMember: s.proposeAsMember, DataLost: s.refuseLostData, Logger: s.log,
 		RecordRemoval: s.recordRemoval, Removed: s.removed, Fail: s.fail, FallBack: s.fallBack,
 		RoundTrip: func(member string, seconds float64) { s.metrics.roundTrip(member).Observe(seconds) },
 	})
@@ -163,7 +171,7 @@ func (s *server) assembleMaintenance() error {
 	})
 	s.checker = maintenance.NewChecker(maintenance.CheckerConfig{
 		MemberID: s.identity.MemberID, Interval: checks.every, HashInterval: checks.CorruptInterval, Initial: checks.InitialCorrupt,
-		RequestTimeout: s.requestTimeout, Node: s.node, Propose: s.Propose, Call: s.peers.Call,
+		RequestTimeout: s.requestTimeout, Node: s.node, Propose: s.propose, Call: s.peers.Call,
 		Store: s.store, Alarms: &s.alarms, Checkpointer: s.checkpointer, Damage: s.dir.Checkpoint.Damage,
 		Ready: s.ready, Fail: s.fail, Logger: s.log,
 	})
@@ -176,6 +184,61 @@ func (s *server) assembleMaintenance() error {
 		Now: s.cfg.now, Fail: s.fail, Logger: s.log,
 	})
 	return nil
+}
+
+func (s *server) assembleBackend() {
+	name := commonName
+	if !s.cfg.ClientTLS.ClientCertAuth {
+		name = func(context.Context) string { return "" }
+	}
+	users := &backend.Auth{State: s.store, Raft: s.node}
+	s.api.guard = rpc.NewGuard(users, s.api.tokens, s.cfg.requestLimits(), name, s.log)
+	s.member = backend.NewMember(backend.MemberConfig{
+		ClusterID:      s.identity.ClusterID,
+		MemberID:       s.identity.MemberID,
+		Raft:           s.node,
+		Cluster:        s.cluster,
+		State:          s.store,
+		Hub:            s.hub,
+		Joined:         s.ready,
+		Stopping:       s.stopping,
+		Stopped:        s.stopped,
+		QuotaBytes:     s.cfg.QuotaBytes,
+		CheckpointSize: s.dir.Checkpoint.Size,
+		Certificates:   s.security.expiries,
+		Backups:        s.backups,
+		BackupInterval: s.cfg.Backups.Interval,
+	})
+	s.backend = backend.NewStore(backend.StoreConfig{
+		Log:            s.node,
+		State:          s.store,
+		Guard:          s.api.guard,
+		Quota:          s.quota,
+		SaveCheckpoint: s.checkpointer.Save,
+		ClusterVersion: s.cluster.Version,
+		FillHeader:     s.member.FillHeader,
+	})
+}
+
+// propose and proposeAsMember are for the parts that are made before the backend.
+func (s *server) propose(ctx context.Context, c state.Command) (proto.Message, error) {
+	return s.backend.Propose(ctx, c)
+}
+
+func (s *server) proposeAsMember(ctx context.Context, c state.Command) (proto.Message, error) {
+	return s.backend.ProposeAsMember(ctx, c)
+}
+
+// attachMonitoring gives the parts to the probes and the metrics, which have been served without them.
+func (s *server) attachMonitoring() {
+	s.health.Attach(backend.HealthConfig{
+		MemberID:         s.identity.MemberID,
+		Member:           s.member,
+		State:            s.store,
+		Log:              s.node,
+		Alarms:           s.alarms.List,
+		CheckpointDamage: s.dir.Checkpoint.Damage,
+	})
 }
 
 // applied passes each applied batch to the parts that follow the machine.

@@ -80,7 +80,7 @@ func TestDoubtfulMemberWritesNoBackup(t *testing.T) {
 		require.NoError(t, os.Remove(path))
 
 		noMajority := state.Alarm{Type: pb.AlarmType_CORRUPT}
-		_, err := members[1].Propose(ctx, noMajority.Raise())
+		_, err := members[1].backend.Propose(ctx, noMajority.Raise())
 		require.NoError(t, err)
 		require.ErrorContains(t, members[1].writeBackup(ctx, path), "CORRUPT")
 

@@ -72,7 +72,7 @@ func TestResponseBudget(t *testing.T) {
 		require.Equal(t, codes.Unknown, status.Code(err))
 		require.ErrorContains(t, err, "the write was applied")
 		for _, each := range members {
-			view, err := each.Read(ctx)
+			view, err := each.backend.Read(ctx)
 			require.NoError(t, err)
 			require.NotNil(t, view.Get("written"))
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
@@ -119,8 +120,8 @@ func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 // newSite makes what the member serves over plain HTTP.
 func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
-		Node: webNode{s}, Metrics: s.metrics.web, Logger: s.log,
-		Versions: web.Versions{Server: etcdVersion, Cluster: clusterVersion, Storage: storageVersion}, Loaded: s.loaded, Ready: s.ready,
+		Node: &s.health, Metrics: s.metrics.web, Logger: s.log,
+		Versions: web.Versions{Server: api.EtcdVersion, Cluster: api.EtcdClusterVersion, Storage: api.EtcdStorageVersion}, Loaded: s.loaded, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {

@@ -438,3 +438,7 @@ func (h errorLog) WithAttrs(attrs []slog.Attr) slog.Handler {
 }
 
 func (h errorLog) WithGroup(name string) slog.Handler { return errorLog{h.Handler.WithGroup(name)} }
+
+func (c Config) requestLimits() rpc.Limits {
+	return rpc.Limits{RequestBytes: c.MaxRequestBytes, TxnOps: c.MaxTxnOps}
+}

@@ -17,7 +17,7 @@ import (
 )
 
 func putOn(ctx context.Context, m *server, key, value string) error {
-	_, err := m.Propose(ctx, state.Command{
+	_, err := m.backend.Propose(ctx, state.Command{
 		Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte(key), Value: []byte(value)},
 	})
 	return err
@@ -255,7 +255,7 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 		m := soleMember(ctx, t, Config{DataDir: t.TempDir()})
 		m.checker.Dismiss(1)
 		accusation := state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: m.ID()}}
-		_, err := m.Propose(ctx, accusation)
+		_, err := m.backend.Propose(ctx, accusation)
 		require.NoError(t, err)
 		require.Len(t, m.alarms.List(), 1)
 		require.NoError(t, m.checkpointer.Save(ctx))
@@ -269,7 +269,7 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 		require.NoError(t, m.stopped.Err())
 		require.Len(t, m.alarms.List(), 1)
 
-		_, _ = m.Propose(ctx, accusation) // the next one counts
+		_, _ = m.backend.Propose(ctx, accusation) // the next one counts
 		<-m.Done()
 		require.ErrorIs(t, m.Err(), ErrDiverged)
 	})

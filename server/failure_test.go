@@ -68,7 +68,7 @@ func TestFailedSyncEndsTheMember(t *testing.T) {
 		}
 		m := soleMember(ctx, t, cfg)
 		put := func(m *server, key string) error {
-			_, err := m.Propose(ctx, state.Command{
+			_, err := m.backend.Propose(ctx, state.Command{
 				Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte(key), Value: []byte("v")},
 			})
 			return err
@@ -99,7 +99,7 @@ func TestFailedSyncEndsTheMember(t *testing.T) {
 		ctx, cancel = context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		m = soleMember(ctx, t, cfg)
-		view, err := m.Read(ctx)
+		view, err := m.backend.Read(ctx)
 		require.NoError(t, err)
 		for i := range 20 {
 			require.NotNil(t, view.Get(fmt.Sprint("before", i)))

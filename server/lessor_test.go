@@ -69,10 +69,10 @@ func grantMany(t *testing.T, ctx context.Context, m *server, leases int, ttl int
 		wg.Go(func() {
 			for i := c; i < leases; i += callers {
 				id := int64(i + 1)
-				_, err := m.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
+				_, err := m.backend.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
 				if err == nil {
 					put := &pb.PutRequest{Key: fmt.Appendf(nil, "lease/%06d", i), Lease: id}
-					_, err = m.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
+					_, err = m.backend.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
 				}
 				if err != nil {
 					t.Errorf("lease %d: %v", i, err)
@@ -134,10 +134,10 @@ func TestManyLeasesEndTogether(t *testing.T) {
 			Pace(t, puts)
 			start := time.Now()
 			put := &pb.PutRequest{Key: []byte("beat"), Value: []byte("x")}
-			_, err := m.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
+			_, err := m.backend.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
 			require.NoError(t, err)
 			slowest, puts = max(slowest, time.Since(start)), puts+1
-			view, err := m.Read(ctx)
+			view, err := m.backend.Read(ctx)
 			require.NoError(t, err)
 			left, err := view.Range(all)
 			require.NoError(t, err)
@@ -155,7 +155,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 		require.Less(t, time.Since(ended), 15*time.Second)
 		require.Less(t, slowest, testrun.Size(5*time.Second, time.Second))
 		for _, each := range []*server{m, members[(leader+2)%3]} {
-			_, err := each.Read(ctx) // waits until the follower has applied what the leader has
+			_, err := each.backend.Read(ctx) // waits until the follower has applied what the leader has
 			require.NoError(t, err)
 			require.Empty(t, each.lessor.Leases())
 		}

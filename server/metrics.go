@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
@@ -24,7 +25,7 @@ type metrics struct {
 	latencies              latencies
 	roundTrip              func(member ...string) web.Histogram
 	calls                  func(kind, service, method string, took time.Duration) // nil unless metrics are extensive
-	slow, reads            atomic.Int64
+	slow                   atomic.Int64
 	granted, revoked       atomic.Int64 // leases
 }
 
@@ -72,9 +73,9 @@ func (m *metrics) leases(events []state.LeaseEvent) {
 // collect reports the values of one scrape.
 func (s *server) collect(e web.Emitter) {
 	e.Gauge("latchkey_build_info", "The version of Latchkey that the member runs.", 1, "version", release.Version)
-	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.", flag(s.Joined()))
-	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(webNode{s}.HasLeader()))
-	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
+	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.", flag(s.health.Joined()))
+	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(s.health.HasLeader()))
+	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", api.EtcdVersion)
 	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
 	if free, err := disk.FreeBytes(s.cfg.DataDir); err == nil {
 		e.Gauge("latchkey_disk_free_bytes", "Space that the member may still fill on the file system of its data directory.", float64(free))
@@ -130,7 +131,7 @@ func (s *server) collectRaft(e web.Emitter) {
 	e.Counter("etcd_server_slow_read_indexes_total", "Times that reads have waited half an election timeout for a read index.", float64(raft.Reads.Slow))
 	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(s.metrics.slow.Load()))
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(s.identity.MemberID))
-	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
+	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1, "cluster_version", strings.TrimSuffix(api.EtcdClusterVersion, ".0"))
 	e.Gauge("latchkey_cluster_version", "The cluster version: the highest that all members support.", float64(s.cluster.Version()))
 	e.Gauge("latchkey_raft_term", "The term.", float64(s.node.Term()))
 	e.Counter("latchkey_checkpoints_installed_total", "Snapshots from the leader that were installed.", float64(s.installed.Load()))
@@ -140,7 +141,7 @@ func (s *server) collectStore(e web.Emitter) {
 	totals := s.store.Totals()
 	size, counts := totals.Size, totals.Counts
 	renewed, expired := s.lessor.Stats()
-	leases, auth := s.store.LeaseCounts().All(), s.Auth().Revision()
+	leases, auth := s.store.LeaseCounts().All(), s.store.Auth().Revision()
 	total, used := s.dir.Checkpoint.Size()
 	e.Gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint.", float64(total))
 	e.Gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of what the checkpoint holds.", float64(used))
@@ -148,7 +149,7 @@ func (s *server) collectStore(e web.Emitter) {
 	e.Counter("etcd_mvcc_put_total", "Puts that were applied.", float64(counts.Puts))
 	e.Counter("etcd_mvcc_delete_total", "Keys that were deleted.", float64(counts.Deletes))
 	e.Counter("etcd_mvcc_txn_total", "Transactions that were applied.", float64(counts.Txns))
-	e.Counter("etcd_mvcc_range_total", "Reads that were served.", float64(s.metrics.reads.Load()))
+	e.Counter("etcd_mvcc_range_total", "Reads that were served.", float64(s.backend.Reads()))
 	e.Counter("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values that were put.", float64(counts.PutBytes))
 	e.Gauge("etcd_debugging_mvcc_keys_total", "Keys.", float64(size.Keys))
 	e.Gauge("etcd_debugging_mvcc_current_revision", "The revision.", float64(s.store.Revision()))

@@ -30,7 +30,7 @@ func requireHealthy(ctx context.Context, t *testing.T, m *server, want bool) {
 		code, body := httpGet(t, ctx, m, path)
 		require.Equal(t, want, code == http.StatusOK, "%s: %s", path, body)
 	}
-	status, err := rpc.NewMaintenance(m, m, nil, nil, m.log).Status(ctx, nil)
+	status, err := rpc.NewMaintenance(m.backend, m.member, nil, nil, m.log).Status(ctx, nil)
 	require.NoError(t, err)
 	require.Equal(t, want, !bytes.Contains(fmt.Append(nil, status.Errors), []byte("CORRUPT")), status.Errors)
 }
@@ -137,7 +137,7 @@ func TestSoleMemberWithCorruptCheckpointServesOn(t *testing.T) {
 		until(ctx, t, "the alarm was raised", m.checker.Alarmed)
 		requireHealthy(ctx, t, m, false)
 
-		_, err = m.Propose(ctx, m.alarms.List()[0].Clear())
+		_, err = m.backend.Propose(ctx, m.alarms.List()[0].Clear())
 		require.NoError(t, err)
 		until(ctx, t, "the alarm was raised again", m.checker.Alarmed)
 		require.NoError(t, putOn(ctx, m, "later", "v"))
@@ -183,7 +183,7 @@ func TestAlarmsThatNoComparisonCanClear(t *testing.T) {
 		cfg := Config{DataDir: t.TempDir(), Checks: Checks{every: 20 * time.Millisecond}}
 		m := soleMember(ctx, t, cfg)
 		raise := func(member uint64) {
-			_, err := m.Propose(ctx, state.Alarm{Type: pb.AlarmType_CORRUPT, Member: member}.Raise())
+			_, err := m.backend.Propose(ctx, state.Alarm{Type: pb.AlarmType_CORRUPT, Member: member}.Raise())
 			require.NoError(t, err)
 		}
 		require.NoError(t, putOn(ctx, m, "k", "v"))

@@ -116,11 +116,11 @@ func (s *server) Err() error {
 
 func (s *server) ID() uint64 { return s.identity.MemberID }
 
-func (s *server) HasLeader() bool { return s.node.Leader() != 0 }
+func (s *server) HasLeader() bool { return s.member.HasLeader() }
 
 func (s *server) WaitLeader(ctx context.Context) (uint64, error) { return s.node.WaitLeader(ctx) }
 
-func (s *server) Cluster() string { return cluster.Format(s.Members()) }
+func (s *server) Cluster() string { return cluster.Format(s.store.Members()) }
 
 func (s *server) ClusterVersion() int { return int(s.cluster.Version()) }
 

@@ -33,23 +33,15 @@ func (s *server) confirmedIdentity() uint64 {
 	return 0
 }
 
-// assembleAuth creates the token store and the permission guard.
-func (s *server) assembleAuth() error {
-	var err error
+func (s *server) assembleTokens() (err error) {
 	s.api.tokens, err = auth.NewTokens(auth.Config{
-		Spec: s.cfg.Auth.Token, ClusterID: s.identity.ClusterID, TTL: s.cfg.Auth.TokenTTL, Logger: s.log,
+		Spec:        s.cfg.Auth.Token,
+		ClusterID:   s.identity.ClusterID,
+		TTL:         s.cfg.Auth.TokenTTL,
 		Incarnation: s.confirmedIdentity,
+		Logger:      s.log,
 	})
-	if err != nil {
-		return err
-	}
-	name := commonName
-	if !s.cfg.ClientTLS.ClientCertAuth {
-		name = func(context.Context) string { return "" }
-	}
-	limits := rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}
-	s.api.guard = rpc.NewGuard(s, s.api.tokens, limits, name, s.log)
-	return nil
+	return err
 }
 
 // commonName returns the common name of the client's verified certificate. A call of the JSON gateway has none.
@@ -76,7 +68,10 @@ func (s *server) openAudit() (err error) {
 		return nil
 	}
 	s.api.audit, err = audit.Open(audit.Config{
-		File: s.cfg.Audit.File, Reads: s.cfg.Audit.Reads, Who: s.api.guard.Who, Logger: s.log,
+		File:   s.cfg.Audit.File,
+		Reads:  s.cfg.Audit.Reads,
+		Who:    func(ctx context.Context) string { return s.api.guard.Who(ctx) },
+		Logger: s.log,
 	})
 	return err
 }
@@ -91,7 +86,7 @@ func (f *apiServers) closeAudit() error {
 
 // assembleAPI registers the services. It fails if a method is registered that the permission table does not know.
 func (s *server) assembleAPI() error {
-	s.registerServices(s.api.grpc)
+	s.registerServices()
 	if err := auth.CheckMethods(s.api.registry.Methods()); err != nil {
 		return err
 	}
@@ -102,57 +97,96 @@ func (s *server) assembleAPI() error {
 }
 
 // registerServices registers the member's own services.
-func (s *server) registerServices(g *grpc.Server) {
-	f, ext := &s.api, s.cfg.Extensions
-	readiness := rpc.Readiness{Member: s}
+func (s *server) registerServices() {
+	guard := s.api.guard
+	readiness := rpc.Readiness{Member: s.member}
 	timings := rpc.Timings(s.metrics.latencies.ofRequest)
-	intercept := timings.Around(rpc.Chain(readiness.Unary, contentionCodes(f.guard.Unary)))
-	unary, stream := intercept, rpc.ChainStreams(readiness.Stream, f.guard.Stream)
-	if f.audit != nil { // outside the permission check for unary calls, and inside it for streams, where it wraps each message
-		unary, stream = rpc.Chain(f.audit.Unary, unary), rpc.ChainStreams(stream, f.audit.Stream)
-	}
-	r := rpc.NewRegistry(g, rpc.RegistryConfig{
-		Unary: unary, Stream: stream, OuterUnary: ext.UnaryInterceptors, OuterStream: ext.StreamInterceptors,
-		Budget: f.budget, Guard: f.guard, Member: s,
-		Observe:    s.metrics.calls,
-		OuterStats: ext.StatsHandler,
-	})
-	f.registry = r
+	unary := timings.Around(rpc.Chain(readiness.Unary, contentionCodes(guard.Unary)))
+	r := s.newRegistry(unary, rpc.ChainStreams(readiness.Stream, guard.Stream))
+	s.api.registry = r
 
-	kv := rpc.NewKV(s, f.guard, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.budget)
-	f.lease = rpc.NewLease(s, s.lessor, s, f.guard, f.budget)
-	watching := rpc.WatchConfig{
-		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
-		Guard: f.guard, FirstInLine: s.store.FirstInLine,
-	}
-	if f.audit != nil {
-		watching.Decided = f.audit.Watch
-	}
-	f.watches = rpc.NewWatch(s, watching)
+	kv := rpc.NewKV(s.backend, guard, s.cfg.requestLimits(), s.api.budget)
+	s.api.lease = rpc.NewLease(s.backend, s.lessor, s.member, guard, s.api.budget)
+	s.api.watches = s.newWatchService()
+	maintenance := rpc.NewMaintenance(s.backend, s.member, s.checkpointer, s.cluster, s.log)
+	maintenance.Accounts = s.api.largestAccounts
 	pb.RegisterKVServer(r, kv)
-	pb.RegisterLeaseServer(r, f.lease)
-	pb.RegisterWatchServer(r, f.watches)
-	pb.RegisterClusterServer(r, rpc.NewCluster(s, s, s.cluster))
-	maintenance := rpc.NewMaintenance(s, s, s.checkpointer, s.cluster, s.log)
-	maintenance.Accounts = f.largestAccounts
+	pb.RegisterLeaseServer(r, s.api.lease)
+	pb.RegisterWatchServer(r, s.api.watches)
+	pb.RegisterClusterServer(r, rpc.NewCluster(s.backend, s.member, s.cluster))
 	pb.RegisterMaintenanceServer(r, maintenance)
-	pb.RegisterAuthServer(r, rpc.NewAuth(s, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
-	latchkeyv1.RegisterQuotasServer(r, rpc.NewQuotas(s, f.guard))
-	registerContention(r, s, kv, f.lease, intercept)
-	healthpb.RegisterHealthServer(r, health.NewServer())
-	reflectionv1.RegisterServerReflectionServer(r, reflection.NewServerV1(reflection.ServerOptions{Services: g}))
-	reflectionv1alpha.RegisterServerReflectionServer(r, reflection.NewServer(reflection.ServerOptions{Services: g}))
+	pb.RegisterAuthServer(r, rpc.NewAuth(s.backend, guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
+	latchkeyv1.RegisterQuotasServer(r, rpc.NewQuotas(s.backend, guard))
 
-	piping := rpc.PipeConfig{
-		Registry: r, KV: kv, Lease: f.lease, Guard: f.guard, Member: s, Stopping: s.stopping, Timings: timings,
+	// The KV and lease calls of the lock and election services are checked like a client's.
+	asCaller := rpc.AsCaller{Intercept: unary, KV: kv, Lease: s.api.lease}
+	locks := &contention.Service{KV: asCaller, Access: asCaller, Renewer: s.lessor, Member: s.member, Logger: s.log}
+	v3lockpb.RegisterLockServer(r, locks)
+	v3electionpb.RegisterElectionServer(r, locks)
+
+	healthpb.RegisterHealthServer(r, health.NewServer())
+	reflected := reflection.ServerOptions{Services: s.api.grpc}
+	reflectionv1.RegisterServerReflectionServer(r, reflection.NewServerV1(reflected))
+	reflectionv1alpha.RegisterServerReflectionServer(r, reflection.NewServer(reflected))
+
+	s.api.pipes = s.newPipeService(kv, timings)
+	if len(s.cfg.Extensions.ServerOptions) == 0 {
+		latchkeyv1.RegisterPipeServer(r, s.api.pipes)
+	}
+}
+
+// newRegistry adds the audit log and the extensions to the member's own interceptors.
+func (s *server) newRegistry(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor) *rpc.Registry {
+	if s.api.audit != nil {
+		// It is outside the permission check for unary calls, and inside it for streams, where it wraps each message.
+		unary = rpc.Chain(s.api.audit.Unary, unary)
+		stream = rpc.ChainStreams(stream, s.api.audit.Stream)
+	}
+	ext := s.cfg.Extensions
+	return rpc.NewRegistry(s.api.grpc, rpc.RegistryConfig{
+		Unary:       unary,
+		Stream:      stream,
+		OuterUnary:  ext.UnaryInterceptors,
+		OuterStream: ext.StreamInterceptors,
+		OuterStats:  ext.StatsHandler,
+		Budget:      s.api.budget,
+		Guard:       s.api.guard,
+		Member:      s.member,
+		Observe:     s.metrics.calls,
+	})
+}
+
+func (s *server) newWatchService() *rpc.Watch {
+	cfg := rpc.WatchConfig{
+		RequestBytes:     s.cfg.MaxRequestBytes,
+		ProgressInterval: s.cfg.WatchProgressInterval,
+		Guard:            s.api.guard,
+		FirstInLine:      s.store.FirstInLine,
+		Logger:           s.log,
+	}
+	if s.api.audit != nil {
+		cfg.Decided = s.api.audit.Watch
+	}
+	return rpc.NewWatch(s.member, cfg)
+}
+
+func (s *server) newPipeService(kv *rpc.KV, timings rpc.Timings) *rpc.Pipe {
+	cfg := rpc.PipeConfig{
+		Registry:    s.api.registry,
+		KV:          kv,
+		Lease:       s.api.lease,
+		Guard:       s.api.guard,
+		Member:      s.member,
+		Stopping:    s.stopping,
+		Timings:     timings,
 		RequestsMax: min(s.cfg.Limits.StreamsPerConnection, rpc.PipeRequestsMax),
 	}
-	if f.audit == nil && len(ext.UnaryInterceptors) == 0 && ext.StatsHandler == nil {
-		piping.Async = s
+	ext := s.cfg.Extensions
+	intercepted := s.api.audit != nil || len(ext.UnaryInterceptors) > 0 || ext.StatsHandler != nil
+	if !intercepted { // only then can a request do without a goroutine
+		cfg.Async = s.backend
 	}
-	if f.pipes = rpc.NewPipe(piping); len(ext.ServerOptions) == 0 {
-		latchkeyv1.RegisterPipeServer(r, f.pipes)
-	}
+	return rpc.NewPipe(cfg)
 }
 
 // largestAccounts returns the budget's largest accounts to root, and nothing to other callers.
@@ -163,19 +197,11 @@ func (f *apiServers) largestAccounts(ctx context.Context) []admission.AccountUsa
 	return f.budget.Largest()
 }
 
-// registerContention registers the lock and the election service. Their KV and
-// lease calls go through the same interceptor as a client's.
-func registerContention(r grpc.ServiceRegistrar, s *server, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
-	own := rpc.AsCaller{Intercept: intercept, KV: kv, Lease: lease}
-	c := &contention.Service{KV: own, Access: own, Renewer: s.lessor, Member: s, Logger: s.log}
-	v3lockpb.RegisterLockServer(r, c)
-	v3electionpb.RegisterElectionServer(r, c)
-}
-
 // contentionCodes gives a lock or election call that next denies the status code
 // that etcd returns, whose services get the error from their own KV calls.
 func contentionCodes(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
-	locks, elections := "/"+v3lockpb.Lock_ServiceDesc.ServiceName+"/", "/"+v3electionpb.Election_ServiceDesc.ServiceName+"/"
+	locks := "/" + v3lockpb.Lock_ServiceDesc.ServiceName + "/"
+	elections := "/" + v3electionpb.Election_ServiceDesc.ServiceName + "/"
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		resp, err := next(ctx, req, info, handler)
 		if err != nil && (strings.HasPrefix(info.FullMethod, locks) || strings.HasPrefix(info.FullMethod, elections)) {

@@ -85,7 +85,7 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 			require.EqualValues(t, ttl, got)
 		}
 	}
-	view, err := follower.Read(ctx)
+	view, err := follower.backend.Read(ctx)
 	require.NoError(t, err)
 	require.NotNil(t, view.Get("lease/000000"))
 	_, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte("stuck"), Serializable: true})
@@ -96,7 +96,7 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 	require.Equal(t, http.StatusOK, code)
 
 	// A lease whose grant the leader has not applied is not reported as gone.
-	_, err = follower.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}})
+	_, err = follower.backend.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}})
 	require.NoError(t, err)
 	time.AfterFunc(300*time.Millisecond, disks[at].resume) // longer than a renewal usually waits for the applier
 	got, err := follower.lessor.Renew(ctx, 2)

@@ -73,6 +73,7 @@ const requestTimeoutBase = 5 * time.Second
 func (s *server) run(rec recovered) {
 	s.cluster.StartRaft()
 	s.scheduler.Start()
+	s.attachMonitoring()
 	close(s.loaded)
 	s.workers.Go(s.checkpointer.Run)
 	s.workers.Go(func() { s.checker.Run(s.stopped) })
@@ -106,7 +107,7 @@ func (s *server) join() {
 		return
 	}
 	for s.stopped.Err() == nil { // AwaitFounding also returns for a member that has ended, and that must not publish itself
-		_, err := s.Propose(s.stopped, state.Command{Kind: state.KindMember, Request: &me})
+		_, err := s.backend.Propose(s.stopped, state.Command{Kind: state.KindMember, Request: &me})
 		switch {
 		case err == nil:
 			if err := s.checker.CheckInitially(s.stopped); err != nil {
@@ -160,7 +161,7 @@ func summarize(rec *datadir.Recovered) recovered {
 
 // admitOperators opens the client ports of a member that has data and no quorum. It returns when they are open.
 func (s *server) admitOperators(rec recovered) {
-	for backoff.Sleep(s.stopped, s.cfg.ElectionTimeout) && !s.Joined() {
+	for backoff.Sleep(s.stopped, s.cfg.ElectionTimeout) && !s.member.Joined() {
 		if isClosed(s.node.Leaderless()) && s.hasData(rec) {
 			s.log.Warn("no quorum: until it has joined, this member serves only status, snapshots and inspection")
 			s.api.admit()

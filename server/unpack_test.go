@@ -26,7 +26,7 @@ func TestStoppedMemberLeavesRowsOfEtcd(t *testing.T) {
 				put := &pb.PutRequest{Key: fmt.Append(nil, i)}
 				txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 			}
-			_, err := members[0].Propose(t.Context(), state.Command{Kind: state.KindTxn, Request: txn})
+			_, err := members[0].backend.Propose(t.Context(), state.Command{Kind: state.KindTxn, Request: txn})
 			require.NoError(t, err)
 		}
 		rows := func(m *server) (n int) {

@@ -8,6 +8,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// The versions of etcd that a member reports.
+const (
+	// EtcdVersion is that of the API. Clients switch features on by it.
+	EtcdVersion = "3.7.3"
+	// EtcdClusterVersion is the one that the members have agreed to serve.
+	EtcdClusterVersion = "3.7.0"
+	// EtcdStorageVersion is that of the checkpoint's schema.
+	EtcdStorageVersion = "3.7.0"
+)
+
 // Completion is told an outcome, once.
 type Completion interface {
 	// Done is called on the goroutine that has the outcome, which may serve
