@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
+	"github.com/latchkey-go/latchkey/server/internal/metrics"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -55,7 +56,7 @@ type server struct {
 	inProcess    lazyClient
 	security     security
 
-	metrics   metrics
+	metrics   *metrics.Metrics
 	installed atomic.Int64 // snapshots of other members
 	lifecycle
 }
@@ -106,7 +107,7 @@ func (s *server) assembleNode(log replica.Recovered) (err error) {
 	s.node, err = node.New(s.stopped, node.Config{
 		ID: s.identity.MemberID, Log: log, Store: s.store, WAL: s.dir.WAL, Transport: s.peers, Scheduler: s.scheduler,
 		HeartbeatInterval: s.cfg.HeartbeatInterval, ElectionTimeout: s.cfg.ElectionTimeout, RequestTimeout: s.requestTimeout,
-		SlowWrite: s.cfg.Checks.slowDisk, CommandLimit: s.commandLimit, Apply: s.metrics.latencies.apply, Logger: s.log,
+		SlowWrite: s.cfg.Checks.slowDisk, CommandLimit: s.commandLimit, Apply: s.metrics.Latencies.Apply, Logger: s.log,
 		Hooks: node.Hooks{
 			Lead:    func(term uint64) { s.lessor.Lead(term) },
 			Watched: func() bool { return s.hub.Stats().Watchers > 0 },
@@ -114,7 +115,7 @@ func (s *server) assembleNode(log replica.Recovered) (err error) {
 			Woke:    func() bool { return s.hub.Woke() },
 
 			AuthEvents: s.api.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
-			SyncTook: s.metrics.walSync.Observe, ApplyTook: s.metrics.applyTook,
+			SyncTook: s.metrics.WALSync.Observe, ApplyTook: s.metrics.ApplyTook,
 			SlowWrite: func(w node.SlowWrite) { s.watchdog.Observe(w) },
 		},
 	}.WithGuard(s.dir.Guard))
@@ -142,7 +143,7 @@ func (s *server) assembleCluster(rec *datadir.Recovered) {
 		Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Network: s.peerNetwork(),
 		Propose: s.propose, ProposeAsMember: s.proposeAsMember, DataLost: s.refuseLostData, Logger: s.log,
 		RecordRemoval: s.recordRemoval, Removed: s.removed, Fail: s.fail, FallBack: s.fallBack,
-		RoundTrip: func(member string, seconds float64) { s.metrics.roundTrip(member).Observe(seconds) },
+		RoundTrip: s.metrics.RoundTripTook,
 	})
 }
 
@@ -167,7 +168,7 @@ func (s *server) assembleMaintenance() error {
 			s.api.budget.Checkpointed(at.Index)
 		},
 		OnInterval: func() { s.hub.Age() },
-		SaveTook:   s.metrics.commit.Observe, Fail: s.fail, Stopped: s.stopped.Done(),
+		SaveTook:   s.metrics.CheckpointCommit.Observe, Fail: s.fail, Stopped: s.stopped.Done(),
 	})
 	s.checker = maintenance.NewChecker(maintenance.CheckerConfig{
 		MemberID: s.identity.MemberID, Interval: checks.every, HashInterval: checks.CorruptInterval, Initial: checks.InitialCorrupt,
@@ -239,6 +240,33 @@ func (s *server) attachMonitoring() {
 		Alarms:           s.alarms.List,
 		CheckpointDamage: s.dir.Checkpoint.Damage,
 	})
+	s.metrics.Attach(metrics.Parts{
+		MemberID:       s.identity.MemberID,
+		Node:           s.node,
+		Cluster:        s.cluster,
+		Peers:          s.peers,
+		Installed:      s.installed.Load,
+		Store:          s.store,
+		Reads:          s.backend.Reads,
+		Lessor:         s.lessor,
+		Hub:            s.hub,
+		WAL:            s.dir.WAL,
+		Checkpoint:     s.dir.Checkpoint,
+		Alarms:         &s.alarms,
+		Quota:          s.quota,
+		QuotaBytes:     s.cfg.QuotaBytes,
+		Checker:        s.checker,
+		Watchdog:       s.watchdog,
+		Backups:        s.backups,
+		BackupInterval: s.cfg.Backups.Interval,
+		Clients:        s.api.clients,
+		ClientGate:     s.security.gate,
+		MonitorGate:    s.security.monitors,
+		Certificates:   s.security.expiries,
+		Budget:         s.api.budget,
+		Registry:       s.api.registry,
+		Audit:          s.api.audit,
+	})
 }
 
 // applied passes each applied batch to the parts that follow the machine.
@@ -246,7 +274,7 @@ func (s *server) applied(b node.Batch) {
 	if b.Membership != nil {
 		s.cluster.Follow(b.Membership)
 	}
-	s.metrics.leases(b.Leases)
+	s.metrics.CountLeases(b.Leases)
 	s.hub.Publish(b.Events, b.Compact)
 	s.checkpointer.NoteApplied(b.Bytes)
 	if s.alarms.Follow(b, s.log) {

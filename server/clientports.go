@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
+	"github.com/latchkey-go/latchkey/server/internal/metrics"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
@@ -49,7 +50,7 @@ type apiServers struct {
 // serveClientPorts starts the servers of the client ports, before the data directory is opened: see admit.go.
 func (s *server) serveClientPorts() error {
 	f, limits := &s.api, s.cfg.Limits
-	s.metrics.init(s)
+	s.metrics = metrics.New(metrics.Config{DataDir: s.cfg.DataDir, Extensive: s.cfg.Web.ExtensiveMetrics, Member: &s.health})
 	ext := s.cfg.Extensions
 	f.local = rpc.NewLocal()
 	f.budget = admission.New(admission.Config{
@@ -120,7 +121,7 @@ func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 // newSite makes what the member serves over plain HTTP.
 func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
-		Node: &s.health, Metrics: s.metrics.web, Logger: s.log,
+		Node: &s.health, Metrics: s.metrics.Web, Logger: s.log,
 		Versions: web.Versions{Server: api.EtcdVersion, Cluster: api.EtcdClusterVersion, Storage: api.EtcdStorageVersion}, Loaded: s.loaded, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}

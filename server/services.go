@@ -100,7 +100,7 @@ func (s *server) assembleAPI() error {
 func (s *server) registerServices() {
 	guard := s.api.guard
 	readiness := rpc.Readiness{Member: s.member}
-	timings := rpc.Timings(s.metrics.latencies.ofRequest)
+	timings := rpc.Timings(s.metrics.Latencies.OfRequest)
 	unary := timings.Around(rpc.Chain(readiness.Unary, contentionCodes(guard.Unary)))
 	r := s.newRegistry(unary, rpc.ChainStreams(readiness.Stream, guard.Stream))
 	s.api.registry = r
@@ -152,7 +152,7 @@ func (s *server) newRegistry(unary grpc.UnaryServerInterceptor, stream grpc.Stre
 		Budget:      s.api.budget,
 		Guard:       s.api.guard,
 		Member:      s.member,
-		Observe:     s.metrics.calls,
+		Observe:     s.metrics.CallTook,
 	})
 }
 

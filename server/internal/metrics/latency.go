@@ -1,4 +1,4 @@
-package server
+package metrics
 
 import (
 	"reflect"
@@ -49,23 +49,24 @@ var etcdOperations = map[reflect.Type]string{
 	reflect.TypeFor[state.ClusterVersion]():                "ClusterVersionSet",
 }
 
-// latencies are etcd's histograms of requests and of their application. The maps are immutable.
-type latencies struct {
+// Latencies are etcd's histograms of requests and of their application. The maps are immutable.
+type Latencies struct {
 	requests, commands map[reflect.Type]rpc.Timing
 	readOnlyTxn        rpc.Timing
 }
 
-func newLatencies(m *web.Metrics) latencies {
+func newLatencies(m *web.Metrics) Latencies {
 	requests := m.Histograms("etcd_server_request_duration_seconds", "Duration of requests, by type.",
 		web.Doubling(0.001, 14), "type", "success")
 	commands := m.Histograms("etcd_server_apply_duration_seconds", "Duration of applying one request to the store.",
 		web.Doubling(0.0001, 20), "version", "op", "success")
-	l := latencies{
+	l := Latencies{
 		requests: make(map[reflect.Type]rpc.Timing), commands: make(map[reflect.Type]rpc.Timing),
 		readOnlyTxn: timing(requests, "ReadonlyTxn"),
 	}
 	for request, name := range etcdOperations {
-		l.requests[request], l.commands[request] = timing(requests, name), timing(commands, "v3", name)
+		l.requests[request] = timing(requests, name)
+		l.commands[request] = timing(commands, "v3", name)
 	}
 	return l
 }
@@ -85,17 +86,18 @@ func timing(family func(labels ...string) web.Histogram, labels ...string) rpc.T
 	}
 }
 
-// ofRequest implements rpc.Timings.
-func (l latencies) ofRequest(request any) rpc.Timing {
+// OfRequest implements rpc.Timings.
+func (l Latencies) OfRequest(request any) rpc.Timing {
 	if txn, ok := request.(*pb.TxnRequest); ok && state.IsReadOnly(txn) {
 		return l.readOnlyTxn
 	}
 	return l.requests[reflect.TypeOf(request)]
 }
 
-// apply is node.Apply that times each command, with one reading of the clock.
-func (l latencies) apply(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
-	began, before := time.Now(), time.Duration(0)
+// Apply is node.Apply that times each command, with one reading of the clock.
+func (l Latencies) Apply(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
+	began := time.Now()
+	var before time.Duration
 	return m.ApplyEach(e.Index, e.Term, commands, func(c state.Command, err error) {
 		after := time.Since(began)
 		if observe := l.commands[reflect.TypeOf(c.Request)]; observe != nil {
