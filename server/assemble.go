@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/audit"
+	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/backend"
 	"github.com/latchkey-go/latchkey/server/internal/backup"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
@@ -101,6 +103,39 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	s.adopt(rec.Machine)
 	s.logSettings(rec.Machine)
 	return s.assembleAPI()
+}
+
+func (s *server) assembleTokens() (err error) {
+	s.api.tokens, err = auth.NewTokens(auth.Config{
+		Spec:        s.cfg.Auth.Token,
+		ClusterID:   s.identity.ClusterID,
+		TTL:         s.cfg.Auth.TokenTTL,
+		Incarnation: s.confirmedIdentity,
+		Logger:      s.log,
+	})
+	return err
+}
+
+// confirmedIdentity returns the cluster's identity, or zero while this member is not sure of it.
+func (s *server) confirmedIdentity() uint64 {
+	if r := s.dir.Guard.Record(); r.Confirmed() {
+		return uint64(r.ID)
+	}
+	return 0
+}
+
+// openAudit opens the audit log, if one is configured.
+func (s *server) openAudit() (err error) {
+	if s.cfg.Audit.File == "" {
+		return nil
+	}
+	s.api.audit, err = audit.Open(audit.Config{
+		File:   s.cfg.Audit.File,
+		Reads:  s.cfg.Audit.Reads,
+		Who:    func(ctx context.Context) string { return s.api.guard.Who(ctx) },
+		Logger: s.log,
+	})
+	return err
 }
 
 func (s *server) assembleNode(log replica.Recovered) (err error) {

@@ -84,13 +84,6 @@ func (s *server) serveClientPorts() error {
 	return nil
 }
 
-// admit lets gRPC connections and calls of the JSON gateway in. It may be called again.
-func (f *apiServers) admit() {
-	f.registry.Open()
-	f.local.Open(f.registry)
-	f.clients.OpenGRPC()
-}
-
 func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 	limits := cfg.Limits
 	options := []grpc.ServerOption{
@@ -137,6 +130,13 @@ func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	return web.New(cfg)
 }
 
+// admit lets gRPC connections and calls of the JSON gateway in. It may be called again.
+func (f *apiServers) admit() {
+	f.registry.Open()
+	f.local.Open(f.registry)
+	f.clients.OpenGRPC()
+}
+
 // leave lets the requests of clients be answered, and sends the clients away.
 func (f *apiServers) leave(ctx context.Context) {
 	var wg sync.WaitGroup
@@ -160,4 +160,20 @@ func (f *apiServers) stop() {
 	f.pipes.Wait()
 	f.watches.Wait()
 	f.lease.Wait()
+}
+
+// largestAccounts returns the budget's largest accounts to root, and nothing to other callers.
+func (f *apiServers) largestAccounts(ctx context.Context) []admission.AccountUsage {
+	if !f.guard.IsRoot(ctx) {
+		return nil
+	}
+	return f.budget.Largest()
+}
+
+// closeAudit closes the audit log, after the last request has ended.
+func (f *apiServers) closeAudit() error {
+	if f.audit == nil {
+		return nil
+	}
+	return f.audit.Close()
 }

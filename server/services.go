@@ -18,71 +18,10 @@ import (
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
-	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/contention"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
-
-// confirmedIdentity returns the cluster's identity, or zero while this member is not sure of it.
-func (s *server) confirmedIdentity() uint64 {
-	if r := s.dir.Guard.Record(); r.Confirmed() {
-		return uint64(r.ID)
-	}
-	return 0
-}
-
-func (s *server) assembleTokens() (err error) {
-	s.api.tokens, err = auth.NewTokens(auth.Config{
-		Spec:        s.cfg.Auth.Token,
-		ClusterID:   s.identity.ClusterID,
-		TTL:         s.cfg.Auth.TokenTTL,
-		Incarnation: s.confirmedIdentity,
-		Logger:      s.log,
-	})
-	return err
-}
-
-// commonName returns the common name of the client's verified certificate. A call of the JSON gateway has none.
-func commonName(ctx context.Context) string {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return ""
-	}
-	info, ok := p.AuthInfo.(credentials.TLSInfo)
-	if !ok || len(metadata.ValueFromIncomingContext(ctx, "grpcgateway-accept")) > 0 {
-		return ""
-	}
-	for _, chain := range info.State.VerifiedChains {
-		if len(chain) > 0 {
-			return chain[0].Subject.CommonName
-		}
-	}
-	return ""
-}
-
-// openAudit opens the audit log, if one is configured.
-func (s *server) openAudit() (err error) {
-	if s.cfg.Audit.File == "" {
-		return nil
-	}
-	s.api.audit, err = audit.Open(audit.Config{
-		File:   s.cfg.Audit.File,
-		Reads:  s.cfg.Audit.Reads,
-		Who:    func(ctx context.Context) string { return s.api.guard.Who(ctx) },
-		Logger: s.log,
-	})
-	return err
-}
-
-// closeAudit closes the audit log, after the last request has ended.
-func (f *apiServers) closeAudit() error {
-	if f.audit == nil {
-		return nil
-	}
-	return f.audit.Close()
-}
 
 // assembleAPI registers the services. It fails if a method is registered that the permission table does not know.
 func (s *server) assembleAPI() error {
@@ -189,14 +128,6 @@ func (s *server) newPipeService(kv *rpc.KV, timings rpc.Timings) *rpc.Pipe {
 	return rpc.NewPipe(cfg)
 }
 
-// largestAccounts returns the budget's largest accounts to root, and nothing to other callers.
-func (f *apiServers) largestAccounts(ctx context.Context) []admission.AccountUsage {
-	if !f.guard.IsRoot(ctx) {
-		return nil
-	}
-	return f.budget.Largest()
-}
-
 // contentionCodes gives a lock or election call that next denies the status code
 // that etcd returns, whose services get the error from their own KV calls.
 func contentionCodes(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
@@ -209,4 +140,22 @@ func contentionCodes(next grpc.UnaryServerInterceptor) grpc.UnaryServerIntercept
 		}
 		return resp, err
 	}
+}
+
+// commonName returns the common name of the client's verified certificate. A call of the JSON gateway has none.
+func commonName(ctx context.Context) string {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return ""
+	}
+	info, ok := p.AuthInfo.(credentials.TLSInfo)
+	if !ok || len(metadata.ValueFromIncomingContext(ctx, "grpcgateway-accept")) > 0 {
+		return ""
+	}
+	for _, chain := range info.State.VerifiedChains {
+		if len(chain) > 0 {
+			return chain[0].Subject.CommonName
+		}
+	}
+	return ""
 }
