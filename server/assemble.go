@@ -27,18 +27,26 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
-// server holds the parts of one member. It implements [Server].
+// server holds the parts of one member. It implements [Server]. No part is replaced after Start.
 type server struct {
-	// Immutable after Start.
 	cfg            Config
 	log            *slog.Logger
-	identity       wal.Identity
 	requestTimeout time.Duration
-	listeners      listeners
-	dir            *datadir.Dir
+	lifecycle
 
+	// These exist when the ports open.
+	security  *security
+	listeners listeners
+	api       apiServers
+	health    backend.Health
+	metrics   *metrics.Metrics
+
+	// These exist once loaded is closed.
+	dir          *datadir.Dir
+	identity     wal.Identity
 	store        *node.Store
 	scheduler    *node.Goroutines
+	peers        *peer.Transport
 	node         *node.Node
 	cluster      *cluster.Cluster
 	lessor       *lease.Lessor
@@ -47,26 +55,24 @@ type server struct {
 	checkpointer *maintenance.Checkpointer
 	checker      *maintenance.Checker
 	quarantine   *maintenance.Quarantine
-	watchdog     *maintenance.Watchdog
 	backups      *backup.Scheduler // nil if none are configured
-	peers        *peer.Transport
+	watchdog     *maintenance.Watchdog
 	hub          *watch.Hub
-	backend      *backend.Store
 	member       *backend.Member
-	health       backend.Health
-	api          apiServers
-	inProcess    lazyClient
-	security     security
+	backend      *backend.Store
 
-	metrics   *metrics.Metrics
+	inProcess lazyClient
 	installed atomic.Int64 // snapshots of other members
-	lifecycle
 }
 
 // assemble connects the parts. Only the watch hub and the connections to the peers run afterwards.
+//
+// Parts call each other in both directions. A part reaches one that is made after it through a function that reads the
+// field of s only when it is called.
 func (s *server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
-	s.store, s.scheduler = node.NewStore(rec.Machine), node.NewGoroutines(s.cfg.now)
+	s.store = node.NewStore(rec.Machine)
+	s.scheduler = node.NewGoroutines(s.cfg.now)
 	if err := s.assembleTokens(); err != nil {
 		return err
 	}

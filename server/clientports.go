@@ -29,27 +29,29 @@ const (
 	streamWorkers = 128
 )
 
-// apiServers is where clients' calls come in.
+// apiServers has the servers of the client ports, and the services behind them.
 type apiServers struct {
 	clients *listener.Server
 	http    *listener.Server // plain HTTP on addresses of its own
 	metrics *listener.Server // metrics and health
+	grpc    *grpc.Server
+	local   *rpc.Local
+	budget  *admission.Budget
 
-	grpc     *grpc.Server
+	// These exist once the member is loaded.
+	tokens   *auth.Tokens
+	guard    *rpc.Guard
+	audit    *audit.Log // nil for none
 	registry *rpc.Registry
-	local    *rpc.Local
 	watches  *rpc.Watch
 	lease    *rpc.Lease
 	pipes    *rpc.Pipe
-	budget   *admission.Budget
-	guard    *rpc.Guard
-	tokens   *auth.Tokens
-	audit    *audit.Log // nil for none
 }
 
-// serveClientPorts starts the servers of the client ports, before the data directory is opened: see admit.go.
+// serveClientPorts starts the servers of the client ports, before the data directory is opened.
 func (s *server) serveClientPorts() error {
-	f, limits := &s.api, s.cfg.Limits
+	f := &s.api
+	limits := s.cfg.Limits
 	s.metrics = metrics.New(metrics.Config{DataDir: s.cfg.DataDir, Extensive: s.cfg.Web.ExtensiveMetrics, Member: &s.health})
 	ext := s.cfg.Extensions
 	f.local = rpc.NewLocal()
@@ -75,7 +77,8 @@ func (s *server) serveClientPorts() error {
 		}
 		return server
 	}
-	f.http, f.metrics = serve(nil, site, s.listeners.http), serve(nil, monitoring, s.listeners.metrics)
+	f.http = serve(nil, site, s.listeners.http)
+	f.metrics = serve(nil, monitoring, s.listeners.metrics)
 	if len(s.listeners.http) > 0 {
 		site = nil
 	}
@@ -130,15 +133,15 @@ func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	return web.New(cfg)
 }
 
-// admit lets gRPC connections and calls of the JSON gateway in. It may be called again.
-func (f *apiServers) admit() {
+// open lets gRPC connections and calls of the JSON gateway in. It may be called again.
+func (f *apiServers) open() {
 	f.registry.Open()
 	f.local.Open(f.registry)
 	f.clients.OpenGRPC()
 }
 
-// leave lets the requests of clients be answered, and sends the clients away.
-func (f *apiServers) leave(ctx context.Context) {
+// drain tells clients to reconnect, and waits for their requests in flight.
+func (f *apiServers) drain(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, each := range []*listener.Server{f.http, f.metrics, f.clients} {
 		wg.Go(func() { each.Shutdown(ctx) })

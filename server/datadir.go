@@ -30,8 +30,8 @@ func refuseBesideEtcd(c Config) error {
 		etcd, c.DataDir, advice, c.DataDir)
 }
 
-// open opens the data directory, and bootstraps the member if it is new.
-func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
+// openDir opens the data directory, and bootstraps the member if it is new.
+func (s *server) openDir(ctx context.Context) (rec *datadir.Recovered, err error) {
 	m := s.cfg.Membership
 	if (m.Discovery.wanted() || m.DNS.wanted()) && datadir.HasMember(s.cfg.DataDir) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
@@ -52,7 +52,8 @@ func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 
 // bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
 func (s *server) bootstrap(ctx context.Context, known []state.Member) (datadir.Seed, error) {
-	c, m := s.cfg, s.cfg.Membership
+	c := s.cfg
+	m := s.cfg.Membership
 	b := cluster.BootstrapConfig{
 		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},
 		Existing: c.InitialClusterState == "existing", Known: known, PeersBound: c.Sockets.Peer != nil,

@@ -14,10 +14,21 @@
 //
 // This package is the configuration, Start and Stop, and the wiring of the parts below internal/:
 //
-//	listener -> rpc -> node -> wal, peer
-//	                    '----> state -> watch, lease, cluster, maintenance -> checkpoint
+//	listener -> rpc -> backend -> node -> wal, peer
+//	                               '----> state -> watch, lease, cluster, maintenance -> checkpoint
 //
 // datadir opens the files before any of them runs. Package node describes the commit pipeline.
+//
+// # Start
+//
+// A member serves more as its start proceeds:
+//
+//	listening   /livez and /metrics. gRPC connections get no greeting, so clients of any language use the other members.
+//	loaded      also Extensions.HTTPHandlers. The store and all other parts exist, and Start returns.
+//	joined      everything. The member has applied its own publication, and so all that the cluster held before.
+//
+// A member that finds no quorum does not join. If it has data, it accepts connections nevertheless, and serves only
+// status, snapshots and inspection.
 //
 // # What a response means
 //

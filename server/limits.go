@@ -50,13 +50,6 @@ const (
 	defaultKeepAliveInterval    = 2 * time.Hour
 	defaultKeepAliveTimeout     = 20 * time.Second
 	defaultKeepAliveMinTime     = time.Second
-	// reservedFiles is how many file descriptors are kept for the WAL, the checkpoint, peers and listeners.
-	reservedFiles = 256
-	// Of a low limit of open files, the gate's overflow gets one in overflowDivisor. reservedFiles includes overflowMin.
-	overflowDivisor = 32
-	overflowMin     = 32
-	// monitorsMax limits the connections of the metrics listeners.
-	monitorsMax = 128
 )
 
 // withDefaults fills in the zero fields.

@@ -59,7 +59,7 @@ type virtualListener interface {
 
 // peerNetwork returns how the member connects to other members: through the network that it listens on.
 func (s *server) peerNetwork() peer.Network {
-	network := s.peerTLS()
+	network := s.security.peerTLS(s.cfg)
 	if l, ok := s.cfg.Sockets.Peer.(virtualListener); ok {
 		network.Dial = l.DialVirtual
 	}

@@ -16,41 +16,58 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
 
-// security holds the TLS policies and the connection limits.
+const (
+	// reservedFiles is how many file descriptors are kept for the WAL, the checkpoint, peers and listeners.
+	reservedFiles = 256
+	// Of a low limit of open files, the gate's overflow gets one in overflowDivisor. reservedFiles includes overflowMin.
+	overflowDivisor = 32
+	overflowMin     = 32
+	// monitorsMax limits the connections of the metrics listeners.
+	monitorsMax = 128
+)
+
+// security holds the TLS policies and the connection limits. It is immutable.
 type security struct {
 	clients, members *secure.Policy // nil without a certificate
 	gate             *listener.Gate // of clients
 	monitors         *listener.Gate // of the metrics listeners, so that many clients cannot lock monitoring out
 }
 
-// loadSecurity creates the connection limits, and reads or generates the certificates that are needed.
-func (s *server) loadSecurity() (err error) {
-	s.security.gate = s.newGate()
-	s.security.monitors = listener.New(listener.Bounds{
-		Connections: monitorsMax, Origin: "on --listen-metrics-urls", HandshakeTimeout: s.cfg.Limits.HandshakeTimeout,
-	}, s.log)
-	if urls := s.cfg.clientURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
-		if s.security.clients, err = s.loadPolicy(s.cfg.clientSecurity(), urls); err != nil {
-			return err
+// loadSecurity creates the connection limits, and reads or generates the certificates that are needed. hasUsers is
+// called only once connections are accepted.
+func loadSecurity(cfg Config, hasUsers func() bool, log *slog.Logger) (*security, error) {
+	s := &security{gate: newGate(cfg.Limits, hasUsers, log)}
+	s.monitors = listener.New(listener.Bounds{
+		Connections: monitorsMax, Origin: "on --listen-metrics-urls", HandshakeTimeout: cfg.Limits.HandshakeTimeout,
+	}, log)
+	var err error
+	if urls := cfg.clientURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
+		s.clients, err = loadPolicy(cfg.clientSecurity(), urls, log)
+		if err != nil {
+			return nil, err
 		}
 	}
-	if urls := s.cfg.peerURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
-		s.security.members, err = s.loadPolicy(s.cfg.peerSecurity(), urls)
-		return err
+	if urls := cfg.peerURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
+		s.members, err = loadPolicy(cfg.peerSecurity(), urls, log)
+		if err != nil {
+			return nil, err
+		}
+		return s, nil
 	}
 	// A member that listens without TLS still connects to members that have switched to it. It may never need the
 	// certificate, so an unusable one does not stop it.
-	if s.security.members, err = s.loadPolicy(s.cfg.peerSecurity(), nil); err != nil {
-		s.log.Warn("cannot connect to members that use TLS", "err", err)
+	s.members, err = loadPolicy(cfg.peerSecurity(), nil, log)
+	if err != nil {
+		log.Warn("cannot connect to members that use TLS", "err", err)
 	}
-	return nil
+	return s, nil
 }
 
 // newGate creates the limits of client connections. It stays below the limit of open files, because a member that runs
 // out of file descriptors cannot write its WAL.
-func (s *server) newGate() *listener.Gate {
-	l := s.cfg.Limits
-	connections, origin := l.Connections, "--max-connections"
+func newGate(l Limits, hasUsers func() bool, log *slog.Logger) *listener.Gate {
+	connections := l.Connections
+	origin := "--max-connections"
 	overflow := listener.DefaultOverflow
 	files, limited := disk.OpenFilesLimit()
 	if limited {
@@ -62,14 +79,14 @@ func (s *server) newGate() *listener.Gate {
 		if l.Connections == listener.DefaultConnections { // the user did not set the limit
 			level = slog.LevelDebug
 		}
-		s.log.Log(context.Background(), level, "accepting fewer client connections than configured: raise the limit of open files (ulimit -n)",
+		log.Log(context.Background(), level, "accepting fewer client connections than configured: raise the limit of open files (ulimit -n)",
 			"configured", l.Connections, "accepted", connections, "open files", files)
 	}
 	return listener.New(listener.Bounds{
 		Connections: connections, Origin: origin, PerHost: l.ConnectionsPerHost, HandshakeTimeout: l.HandshakeTimeout,
 		Overflow: overflow,
-		HasUsers: func() bool { return s.api.budget.HasUsers() }, // the budget exists once connections are accepted
-	}, s.log)
+		HasUsers: hasUsers,
+	}, log)
 }
 
 // fitFiles divides a limit of open files between up to wanted connections and the gate's overflow.
@@ -80,19 +97,19 @@ func fitFiles(wanted, files int) (connections, overflow int) {
 }
 
 // loadPolicy returns nil if no certificate is configured. It warns about those of urls that do not use TLS.
-func (s *server) loadPolicy(settings secure.Settings, urls []string) (*secure.Policy, error) {
+func loadPolicy(settings secure.Settings, urls []string, log *slog.Logger) (*secure.Policy, error) {
 	if !settings.Configured() {
 		return nil, nil
 	}
 	if settings.CertFile != "" && settings.Auto.Dir != "" {
-		s.log.Warn("a certificate is configured, so none is generated", "ignored", settings.Flag+"auto-tls")
+		log.Warn("a certificate is configured, so none is generated", "ignored", settings.Flag+"auto-tls")
 	}
 	for _, u := range urls {
 		if !endpoint.IsSecure(u) {
-			s.log.Warn("the URL does not use TLS: its connections are neither encrypted nor asked for a certificate", "url", u)
+			log.Warn("the URL does not use TLS: its connections are neither encrypted nor asked for a certificate", "url", u)
 		}
 	}
-	settings.Logger = s.log
+	settings.Logger = log
 	return secure.New(settings)
 }
 
@@ -111,15 +128,22 @@ func (s *security) expiries() (list []rpc.CertificateExpiry) {
 	return slices.DeleteFunc(list, func(c rpc.CertificateExpiry) bool { return c.At.IsZero() })
 }
 
-// guard adds TLS and connection limits to the listeners that were opened for the distinct ones of urls.
-func (s *server) guard(g *listener.Gate, open []net.Listener, urls []string) {
+// protect adds TLS and connection limits to all listeners but the peers'.
+func (s *security) protect(l listeners, cfg Config) {
+	s.wrap(s.gate, l.client, cfg.ListenClientURLs)
+	s.wrap(s.gate, l.http, cfg.Web.ListenClientHTTPURLs)
+	s.wrap(s.monitors, l.metrics, cfg.Web.ListenMetricsURLs)
+}
+
+// wrap replaces the listeners that were opened for the distinct ones of urls.
+func (s *security) wrap(g *listener.Gate, open []net.Listener, urls []string) {
 	each := endpoint.Distinct(urls)
 	for i, l := range open {
 		switch u := each[min(i, len(each)-1)]; {
 		case slices.ContainsFunc(urls, func(v string) bool { return endpoint.Shared(u, v) }):
-			open[i] = g.Listen(l, listener.Both, s.security.clients.Server())
+			open[i] = g.Listen(l, listener.Both, s.clients.Server())
 		case endpoint.IsSecure(u):
-			open[i] = g.Listen(l, listener.Secure, s.security.clients.Server())
+			open[i] = g.Listen(l, listener.Secure, s.clients.Server())
 		default:
 			open[i] = g.Listen(l, listener.Plain, nil)
 		}
@@ -127,13 +151,13 @@ func (s *server) guard(g *listener.Gate, open []net.Listener, urls []string) {
 }
 
 // peerTLS returns the TLS handshakes for peer connections.
-func (s *server) peerTLS() peer.Network {
-	p := s.security.members
+func (s *security) peerTLS(cfg Config) peer.Network {
+	p := s.members
 	if p == nil {
 		return peer.Network{}
 	}
 	hooks := peer.Network{Client: dialTLS(p)}
-	if !slices.ContainsFunc(s.cfg.ListenPeerURLs, endpoint.IsSecure) {
+	if !slices.ContainsFunc(cfg.ListenPeerURLs, endpoint.IsSecure) {
 		return hooks
 	}
 	conf := p.Server()
@@ -143,7 +167,7 @@ func (s *server) peerTLS() peer.Network {
 			return nil, err
 		}
 		shown := t.ConnectionState().PeerCertificates
-		if len(shown) == 0 || s.cfg.PeerTLS.SkipClientSANVerification || c.LocalAddr().Network() == "unix" {
+		if len(shown) == 0 || cfg.PeerTLS.SkipClientSANVerification || c.LocalAddr().Network() == "unix" {
 			return t, nil
 		}
 		return t, secure.CheckAddress(ctx, net.DefaultResolver, shown[0], c.RemoteAddr().String())

@@ -101,6 +101,8 @@ func (s *Server) ClusterVersion() int { return s.info.ClusterVersion() }
 // has installed since it started, because its log was too far behind.
 func (s *Server) InstalledCheckpoints() int64 { return s.info.InstalledCheckpoints() }
 
+// The methods below implement control and info. Stop, Kill and Client are in stop.go and embeddedclient.go.
+
 func (s *server) Ready() <-chan struct{} { return s.ready }
 
 func (s *server) Done() <-chan struct{} { return s.done }

@@ -13,6 +13,11 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
+// requestTimeoutBase, plus two election timeouts, is how long a request may
+// wait for the log, as in etcd.
+const requestTimeoutBase = 5 * time.Second
+
+// start returns once the member is loaded. It joins in the background.
 func start(ctx context.Context, cfg Config) (*server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -20,27 +25,11 @@ func start(ctx context.Context, cfg Config) (*server, error) {
 	if err := refuseBesideEtcd(cfg); err != nil {
 		return nil, err
 	}
-	cfg = cfg.withDefaults()
-	s := &server{cfg: cfg, log: cfg.Logger.With("member", cfg.Name)}
-	s.requestTimeout = requestTimeoutBase + 2*cfg.ElectionTimeout
-	s.stopped, s.end = context.WithCancelCause(context.Background())
-	s.loaded, s.ready = make(chan struct{}), make(chan struct{})
-	s.removal, s.stopping, s.done = make(chan struct{}), make(chan struct{}), make(chan struct{})
-	if err := s.loadSecurity(); err != nil {
+	s := newServer(cfg.withDefaults())
+	if err := s.openPorts(ctx); err != nil {
 		return nil, err
 	}
-	var err error
-	if s.listeners, err = listen(ctx, cfg); err != nil {
-		return nil, err
-	}
-	s.guard(s.security.gate, s.listeners.client, cfg.ListenClientURLs)
-	s.guard(s.security.gate, s.listeners.http, cfg.Web.ListenClientHTTPURLs)
-	s.guard(s.security.monitors, s.listeners.metrics, cfg.Web.ListenMetricsURLs)
-	if err := s.serveClientPorts(); err != nil {
-		s.listeners.close()
-		return nil, err
-	}
-	rec, err := s.open(ctx)
+	rec, err := s.openDir(ctx)
 	if err != nil {
 		s.abandonStart(err)
 		return nil, err
@@ -57,6 +46,42 @@ func start(ctx context.Context, cfg Config) (*server, error) {
 	return s, nil
 }
 
+func newServer(cfg Config) *server {
+	stopped, end := context.WithCancelCause(context.Background())
+	return &server{
+		cfg:            cfg,
+		log:            cfg.Logger.With("member", cfg.Name),
+		requestTimeout: requestTimeoutBase + 2*cfg.ElectionTimeout,
+		lifecycle: lifecycle{
+			loaded:   make(chan struct{}),
+			ready:    make(chan struct{}),
+			removal:  make(chan struct{}),
+			stopping: make(chan struct{}),
+			stopped:  stopped,
+			end:      end,
+			done:     make(chan struct{}),
+		},
+	}
+}
+
+// openPorts binds all ports, and serves those of clients and monitors.
+func (s *server) openPorts(ctx context.Context) (err error) {
+	s.security, err = loadSecurity(s.cfg, func() bool { return s.api.budget.HasUsers() }, s.log)
+	if err != nil {
+		return err
+	}
+	s.listeners, err = listen(ctx, s.cfg)
+	if err != nil {
+		return err
+	}
+	s.security.protect(s.listeners, s.cfg)
+	if err := s.serveClientPorts(); err != nil {
+		s.listeners.close()
+		return err
+	}
+	return nil
+}
+
 // abandonStart closes the sockets of a member that cannot start.
 func (s *server) abandonStart(err error) {
 	s.end(err)
@@ -64,10 +89,6 @@ func (s *server) abandonStart(err error) {
 	s.listeners.close()
 	s.workers.Wait()
 }
-
-// requestTimeoutBase, plus two election timeouts, is how long a request may
-// wait for the log, as in etcd.
-const requestTimeoutBase = 5 * time.Second
 
 // run starts the member's goroutines; shutdown ends them.
 func (s *server) run(rec recovered) {
@@ -85,7 +106,7 @@ func (s *server) run(rec recovered) {
 	s.workers.Go(s.api.budget.Run)
 	s.workers.Go(s.join)
 	s.workers.Go(s.drainWhenRemoved)
-	s.workers.Go(func() { s.admitOperators(rec) })
+	s.workers.Go(func() { s.openWithoutQuorum(rec) })
 	for i, l := range s.listeners.peer {
 		s.workers.Go(func() { s.served(l, s.peers.Serve(l, endpoint.IsSecure(s.cfg.ListenPeerURLs[i]))) })
 	}
@@ -118,7 +139,7 @@ func (s *server) join() {
 			}
 			s.cluster.RaiseVersion()
 			close(s.ready)
-			s.api.admit()
+			s.api.open()
 			s.checker.CheckAlarm()
 			s.cluster.RunUpgrader()
 			return
@@ -131,25 +152,7 @@ func (s *server) join() {
 	}
 }
 
-// A member serves more as its start proceeds:
-//
-//	listening   /livez and /metrics. gRPC connections get no greeting, so clients of any language use the other members.
-//	loaded      also Extensions.HTTPHandlers. The store and all other parts exist only from here on.
-//	joined      everything. The member has applied its own publication, and so all that the cluster held before.
-//
-// A member that finds no quorum does not join. If it has data, admitOperators lets connections in nevertheless, and
-// rpc.Readiness refuses every call but an inspection.
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-// recovered is what admitOperators needs to know of the data directory.
+// recovered is what openWithoutQuorum needs to know of the data directory.
 type recovered struct {
 	committed uint64 // the index up to which the WAL is applied without a leader
 	restored  bool   // it holds a snapshot, and has never run
@@ -159,12 +162,13 @@ func summarize(rec *datadir.Recovered) recovered {
 	return recovered{committed: rec.CommitIndex(), restored: rec.Stored.Restored()}
 }
 
-// admitOperators opens the client ports of a member that has data and no quorum. It returns when they are open.
-func (s *server) admitOperators(rec recovered) {
+// openWithoutQuorum opens the client ports of a member that has data and no quorum. It returns when they are open.
+// rpc.Readiness then refuses every call but an inspection.
+func (s *server) openWithoutQuorum(rec recovered) {
 	for backoff.Sleep(s.stopped, s.cfg.ElectionTimeout) && !s.member.Joined() {
 		if isClosed(s.node.Leaderless()) && s.hasData(rec) {
 			s.log.Warn("no quorum: until it has joined, this member serves only status, snapshots and inspection")
-			s.api.admit()
+			s.api.open()
 			return
 		}
 	}
@@ -176,4 +180,13 @@ func (s *server) hasData(rec recovered) bool {
 	published := func(m state.Member) bool { return m.ID == s.identity.MemberID && len(m.ClientURLs) > 0 }
 	return s.store.Applied() >= rec.committed && !s.checker.Alarmed() &&
 		(rec.restored || slices.ContainsFunc(s.store.Members(), published))
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }

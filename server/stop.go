@@ -74,7 +74,7 @@ func (s *server) drain() {
 		ctx, cancel := context.WithTimeout(s.stopped, drainTimeout)
 		defer cancel()
 		close(s.stopping)
-		s.api.leave(ctx)
+		s.api.drain(ctx)
 	})
 }
 
