@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 // poolIdle is how long a pool outlives its last caller, who is likely to ask for more work.
@@ -44,7 +46,7 @@ type pool struct {
 	ctx        context.Context // ends when the pool is idle or a worker fails
 	cancel     context.CancelCauseFunc
 	deliveries chan *delivery
-	arrived    chan struct{} // capacity 1: waiting has grown
+	arrived    wakeup.Signal // waiting has grown
 
 	callers int // that wait or hold a delivery
 	waiting int
@@ -58,7 +60,7 @@ func (ps *pools) join(key poolKey, s source) *pool {
 	defer ps.mu.Unlock()
 	p := ps.byKey[key]
 	if p == nil {
-		p = &pool{pools: ps, key: key, source: s, deliveries: make(chan *delivery), arrived: make(chan struct{}, 1)}
+		p = &pool{pools: ps, key: key, source: s, deliveries: make(chan *delivery), arrived: wakeup.New()}
 		p.ctx, p.cancel = context.WithCancelCause(context.Background())
 		p.idle = time.AfterFunc(poolIdle, p.expire)
 		if ps.byKey == nil {
@@ -68,10 +70,7 @@ func (ps *pools) join(key poolKey, s source) *pool {
 	}
 	p.callers++
 	p.waiting++
-	select {
-	case p.arrived <- struct{}{}:
-	default:
-	}
+	p.arrived.Notify()
 	p.growLocked()
 	return p
 }

@@ -1,6 +1,8 @@
 // Package wakeup has the signal that tells a goroutine to check its state again.
 package wakeup
 
+import "context"
+
 // Signal holds at most one pending notification, which one receive takes. The sender changes the state and then calls
 // Notify; the receiver receives and then reads the state. In that order no change is missed.
 //
@@ -15,5 +17,15 @@ func (s Signal) Notify() {
 	select {
 	case s <- struct{}{}:
 	default:
+	}
+}
+
+// Wait takes a notification and returns true, or returns false when ctx ends. If both are possible, it does either.
+func (s Signal) Wait(ctx context.Context) bool {
+	select {
+	case <-s:
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }

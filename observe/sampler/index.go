@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 const (
@@ -52,7 +53,7 @@ func (c *catalog) incomplete() error {
 type index struct {
 	interval time.Duration
 	readable func(context.Context) ([]readable.Span, error)
-	wake     chan struct{}
+	wake     wakeup.Signal
 
 	// Only run uses these.
 	scanner   scanner
@@ -71,7 +72,7 @@ func newIndex(c *client.Client, t *tasks, interval time.Duration, allowed func(c
 	return &index{
 		interval: interval, readable: allowed, scanner: scanner{client: c},
 		vacancies: vacancies{client: c, leaders: leaders{client: c, tasks: t}, successors: successors{client: c, tasks: t}},
-		wake:      make(chan struct{}, 1), published: make(chan struct{}),
+		wake:      wakeup.New(), published: make(chan struct{}),
 	}
 }
 
@@ -152,10 +153,7 @@ func (x *index) get(ctx context.Context) *catalog {
 		if !outdated && (waited || last.expires.IsZero() || !last.expired()) {
 			return last
 		}
-		select {
-		case x.wake <- struct{}{}:
-		default:
-		}
+		x.wake.Notify()
 		var slow <-chan time.Time
 		if !outdated {
 			slow = time.After(scanWait)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 const (
@@ -42,7 +43,7 @@ type failure struct {
 // or stream has failed. If none does, it reports the outage, dials again and tries the advertised URLs.
 type monitor struct {
 	pool    *Pool
-	wake    chan struct{}           // capacity 1: check now
+	wake    wakeup.Signal           // check now
 	demand  atomic.Bool             // a caller has failed since the monitor last looked for other members
 	failure atomic.Pointer[failure] // of the last round; nil if a member responded
 	denial  atomic.Pointer[failure] // of the last round in which a member responded; nil if it succeeded
@@ -94,7 +95,7 @@ func (p *Pool) Why() error {
 // callerFailed records that a caller could not use an endpoint.
 func (m *monitor) callerFailed() {
 	m.demand.Store(true)
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 // run checks until the pool is closed.

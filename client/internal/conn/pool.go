@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 // drainTimeout is how long requests in flight may continue at an endpoint that was removed.
@@ -55,7 +56,7 @@ func New(cfg Config) (*Pool, error) {
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.identity = &identity{pool: p, prober: prober{p.transport, cfg.Errors}, pin: pin, surveying: make(chan struct{}, 1)}
 	p.leader = newLeaderTracker(p)
-	p.monitor = &monitor{pool: p, wake: make(chan struct{}, 1)}
+	p.monitor = &monitor{pool: p, wake: wakeup.New()}
 	if err := p.SetEndpoints(cfg.Endpoints); err != nil {
 		p.cancel()
 		return nil, err
@@ -234,7 +235,7 @@ func (p *Pool) Pick(ctx context.Context) (*Endpoint, error) {
 	}
 	p.waiting.Add(1)
 	defer p.waiting.Add(-1)
-	notify(p.monitor.wake)
+	p.monitor.wake.Notify()
 	for {
 		changed := p.changes() // before looking, so that no change is missed
 		if ep := p.Ready(false); ep != nil {
@@ -328,14 +329,6 @@ func (p *Pool) failures() error {
 	}
 	slices.Sort(why) // the order of the endpoints is random
 	return errors.New(strings.Join(why, "; "))
-}
-
-// notify signals a channel of capacity 1 without blocking.
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // acquire takes a lock that is a channel of capacity 1. The error is a gRPC status.

@@ -70,7 +70,7 @@ func (r *Renewer) receive(ctx context.Context, a *attempt) {
 	if a.failed = true; failure != nil {
 		r.failure = failure
 	}
-	r.wakeUp()
+	r.wake.Notify()
 }
 
 // receiveFrom opens a stream and handles its responses until it fails.
@@ -85,7 +85,7 @@ func (r *Renewer) receiveFrom(ctx context.Context, a *attempt, member Member) er
 		return err
 	}
 	defer stream.Close()
-	r.wakeUp()
+	r.wake.Notify()
 	for {
 		resp, err := stream.Recv()
 		if err != nil {

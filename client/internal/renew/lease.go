@@ -53,7 +53,7 @@ func (l *Lease) State() (State, time.Duration) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.wakeUp()
+	r.wake.Notify()
 	now = r.cfg.Now()
 	r.updateLocked(l, now)
 	if l.lost.Load() {
@@ -68,7 +68,7 @@ func (l *Lease) RenewNow() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l.dueAt = r.cfg.Now().Mono
-	r.wakeUp()
+	r.wake.Notify()
 }
 
 // End stops renewing the lease, unless it has ended already.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 const (
@@ -32,7 +34,7 @@ const (
 // Renewer renews leases. It is safe for concurrent use.
 type Renewer struct {
 	cfg  Config
-	wake chan struct{} // capacity 1: something has changed
+	wake wakeup.Signal // something has changed
 
 	mu       sync.Mutex // protects what follows, and the renewal state of each lease
 	leases   map[int64]*Lease
@@ -47,14 +49,7 @@ type Renewer struct {
 
 // New returns a Renewer. It has no goroutine and no stream while it has no leases.
 func New(cfg Config) *Renewer {
-	return &Renewer{cfg: cfg, wake: make(chan struct{}, 1), leases: make(map[int64]*Lease)}
-}
-
-func (r *Renewer) wakeUp() {
-	select {
-	case r.wake <- struct{}{}:
-	default: // a signal is pending
-	}
+	return &Renewer{cfg: cfg, wake: wakeup.New(), leases: make(map[int64]*Lease)}
 }
 
 // Add starts renewing a lease that has just been granted. The owner may be called before Add returns.
@@ -73,7 +68,7 @@ func (r *Renewer) Add(id int64, d Deadline, owner Owner) (*Lease, error) {
 	l.deadline.Store(&d)
 	r.running, r.leases[id] = true, l
 	r.retryAt = 0 // the pause that suits longer TTLs may outlast this one
-	r.wakeUp()
+	r.wake.Notify()
 	return l, nil
 }
 
@@ -139,7 +134,7 @@ func (r *Renewer) endLocked(l *Lease, reason, cause error) {
 	delete(r.leases, l.id)
 	r.lost--
 	l.owner.Ended()
-	r.wakeUp()
+	r.wake.Notify()
 }
 
 // loseLocked makes the lease Lost, and returns whether its owner wants to keep it.
@@ -308,7 +303,7 @@ func (r *Renewer) acknowledge(a *attempt, resp *pb.LeaseKeepAliveResponse) {
 	l.deadline.Store(d)
 	l.dueAt = l.sentAt.Mono + renewalInterval(d.TTL)
 	r.updateLocked(l, now)
-	r.wakeUp()
+	r.wake.Notify()
 }
 
 // ackDeadlineLocked is when an outstanding renewal is given up, on the monotonic clock. Each failure doubles the timeout,

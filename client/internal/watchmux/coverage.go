@@ -45,7 +45,7 @@ func (m *Mux[E]) advanceCoveredLocked(rev int64) {
 			w.progressed(rev)
 		case !w.spare:
 			m.ask = true
-			notify(m.wake)
+			m.wake.Notify()
 		}
 	}
 }

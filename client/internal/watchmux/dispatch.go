@@ -48,13 +48,13 @@ func (m *Mux[E]) createdLocked(resp *pb.WatchResponse) error {
 		return fmt.Errorf("server created watch %d, which was not requested", resp.WatchId)
 	}
 	if len(m.pending) > 0 || m.ask || s.ids == idsAssigned {
-		notify(m.wake) // the send loop may have waited for this response
+		m.wake.Notify() // the send loop may have waited for this response
 	}
 	w := c.watch
 	if w.state != creating || w.id != c.id {
 		if !resp.Canceled {
 			s.cancels = append(s.cancels, resp.WatchId)
-			notify(m.wake)
+			m.wake.Notify()
 		}
 		return nil
 	}

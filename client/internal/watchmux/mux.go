@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 const (
@@ -24,8 +26,8 @@ var (
 // Mux runs watches on one stream. It is safe for concurrent use.
 type Mux[E any] struct {
 	cfg   Config[E]
-	wake  chan struct{} // capacity 1: there may be something to send
-	moved chan struct{} // capacity 1: see Moved
+	wake  wakeup.Signal // there may be something to send
+	moved wakeup.Signal // see Moved
 
 	warnProgress, warnCompaction sync.Once
 
@@ -43,14 +45,14 @@ type Mux[E any] struct {
 // New returns a Mux. It has no goroutine and no stream while it has no watches.
 func New[E any](cfg Config[E]) *Mux[E] {
 	return &Mux[E]{
-		cfg: cfg, wake: make(chan struct{}, 1), moved: make(chan struct{}, 1),
+		cfg: cfg, wake: wakeup.New(), moved: wakeup.New(),
 		all: make(map[*Watch[E]]struct{}), spares: make(map[Request]*Watch[E]), stream: newStreamState[E](),
 	}
 }
 
 // Add starts a watch, which the caller must Remove. With outages set, WakeForOutage wakes it.
 func (m *Mux[E]) Add(req Request, outages bool) (*Watch[E], error) {
-	w := &Watch[E]{req: req, outages: outages, next: req.From, taken: req.From - 1, wake: make(chan struct{}, 1)}
+	w := &Watch[E]{req: req, outages: outages, next: req.From, taken: req.From - 1, wake: wakeup.New()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.all) >= WatchesMax {
@@ -77,7 +79,7 @@ func (m *Mux[E]) Remove(w *Watch[E]) {
 	}
 	m.detachLocked(w)
 	delete(m.all, w)
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 // Start reports whether a server has confirmed w or w has ended, and returns its first revision if it was confirmed. It must
@@ -113,11 +115,11 @@ func (m *Mux[E]) AskProgress() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ask = m.running
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 // Moved makes the watches move to another member if theirs is no longer in use.
-func (m *Mux[E]) Moved() { notify(m.moved) }
+func (m *Mux[E]) Moved() { m.moved.Notify() }
 
 // WakeForOutage wakes the watches whose consumers report outages.
 func (m *Mux[E]) WakeForOutage() {
@@ -146,7 +148,7 @@ func (m *Mux[E]) end(err error, selected func(*Watch[E]) bool) {
 		m.detachLocked(s)
 	}
 	m.dropSparesLocked()
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 func (m *Mux[E]) failLocked(w *Watch[E], err error) {
@@ -162,7 +164,7 @@ func (m *Mux[E]) scheduleLocked(w *Watch[E]) {
 		m.pending = slices.DeleteFunc(m.pending, func(w *Watch[E]) bool { _, live := m.all[w]; return !live })
 	}
 	m.pending = append(m.pending, w)
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 // detachLocked takes a watch off the stream. One that is still creating is canceled when the server tells its id.
@@ -173,7 +175,7 @@ func (m *Mux[E]) detachLocked(w *Watch[E]) {
 		if w.spare {
 			delete(m.spares, w.spareKey())
 		}
-		notify(m.wake)
+		m.wake.Notify()
 	}
 	w.state = detached
 }

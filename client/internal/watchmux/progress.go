@@ -67,7 +67,7 @@ func (m *Mux[E]) checkVersion(ctx context.Context, member Member) {
 	if p.lookup = lookupFailed; err == nil {
 		p.lookup, p.reliable = lookupDone, reliable
 	}
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 // NoProgress returns why progress requests have no effect on the current stream, or "" if no reason is known.

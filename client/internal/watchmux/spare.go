@@ -72,7 +72,7 @@ func (m *Mux[E]) sweepSpares() {
 		return
 	}
 	m.sweep = nil
-	notify(m.wake)
+	m.wake.Notify()
 }
 
 // dropSparesLocked forgets all spares. They do not move to another stream.

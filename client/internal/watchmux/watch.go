@@ -2,6 +2,8 @@ package watchmux
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 // state is where a watch stands with the current stream.
@@ -17,7 +19,7 @@ const (
 type Watch[E any] struct {
 	req     Request       // immutable
 	outages bool          // immutable: see Mux.WakeForOutage
-	wake    chan struct{} // capacity 1: the queue or err has changed
+	wake    wakeup.Signal // the queue or err has changed
 
 	// Protected by Mux.mu.
 	state       state
@@ -40,14 +42,7 @@ type Watch[E any] struct {
 func (w *Watch[E]) Wait() { <-w.wake }
 
 // Wake ends the current or next Wait.
-func (w *Watch[E]) Wake() { notify(w.wake) }
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // a signal is pending
-	}
-}
+func (w *Watch[E]) Wake() { w.wake.Notify() }
 
 // push queues a batch that does not count against QueueBytesMax.
 func (w *Watch[E]) push(b Batch[E]) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -66,7 +67,7 @@ type Budget struct {
 	conns     sync.Map      // a connection's context to *clientConn
 	inProcess *clientConn   // of the JSON gateway
 	queues    sync.Map      // the set of the *receiveQueue at which calls wait
-	queuing   chan struct{} // capacity 1: queues has grown
+	queuing   wakeup.Signal // queues has grown
 
 	recent  atomic.Pointer[recentView]
 	unsaved unsaved
@@ -75,7 +76,7 @@ type Budget struct {
 // New returns a budget. Run must be called.
 func New(cfg Config) *Budget {
 	cfg.Bytes = min(cfg.Bytes, bytesMax)
-	b := &Budget{cfg: cfg, caps: capacities(cfg), queuing: make(chan struct{}, 1)}
+	b := &Budget{cfg: cfg, caps: capacities(cfg), queuing: wakeup.New()}
 	b.pool = fairshare.New(fairshare.Config{Caps: b.caps, CallsMin: callsMessagesMin * int64(cfg.MessageBytes), Logger: cfg.Logger})
 	b.allClients = b.newAccount(fairshare.AccountConfig{Name: allClientsName, Sole: true})
 	b.unidentified = b.newAccount(fairshare.AccountConfig{Name: unidentifiedName})
@@ -104,11 +105,3 @@ func (b *Budget) HasUsers() bool {
 
 // MessageBytes returns Config.MessageBytes.
 func (b *Budget) MessageBytes() int { return b.cfg.MessageBytes }
-
-// signal wakes the receiver of a channel of capacity 1.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -71,7 +71,7 @@ func (q *receiveQueue) count(change int64) (paid bool) {
 	if q.waiting == 0 {
 		q.mark = q.conn.undecoded()
 		q.budget.queues.Store(q, nil)
-		signal(q.budget.queuing)
+		q.budget.queuing.Notify()
 	}
 	q.waiting += change
 	if q.waiting == 0 {

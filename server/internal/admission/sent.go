@@ -26,7 +26,7 @@ func (c *messageCost) release() {
 	if c.stream != nil {
 		c.shared.refer(c.events, -1)
 		c.stream.unwritten.Add(-c.bytes)
-		signal(c.stream.written)
+		c.stream.written.Notify()
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/fairshare"
 )
@@ -36,7 +37,7 @@ type Stream struct {
 
 	sending
 	unwritten atomic.Int64  // bytes of its tracked messages
-	written   chan struct{} // capacity 1: unwritten has fallen
+	written   wakeup.Signal // unwritten has fallen
 
 	mu       sync.Mutex     // protects the fields below: a receiver may outlive the handler
 	open     fairshare.Hold // for being open
@@ -76,7 +77,7 @@ func (b *Budget) ServeStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 }
 
 func (b *Budget) serveStream(ss grpc.ServerStream, info *grpc.StreamServerInfo, weight int64, handler func(grpc.ServerStream) error) error {
-	s := &Stream{ServerStream: ss, info: info, written: make(chan struct{}, 1)}
+	s := &Stream{ServerStream: ss, info: info, written: wakeup.New()}
 	s.begin(ss.Context(), b, weight)
 	s.ctx = streamContext{&s.call, s}
 	s.caller = auth.Identity{}                                   // each new watch, and each request on a pipe, is identified by itself

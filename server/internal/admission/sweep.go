@@ -38,7 +38,7 @@ func (b *Budget) Run() {
 func (b *Budget) measureQueues() {
 	b.queues.Range(func(e, _ any) bool {
 		e.(*receiveQueue).measure()
-		signal(b.queuing)
+		b.queuing.Notify()
 		return true
 	})
 }

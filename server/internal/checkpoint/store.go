@@ -14,6 +14,7 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -48,7 +49,7 @@ type Store struct {
 	// Immutable.
 	path    string
 	options *bolt.Options // also of an installed file
-	damaged chan struct{} // capacity 1: a read has found corruption
+	damaged wakeup.Signal // a read has found corruption
 
 	writing sync.Mutex   // held by Save, Install and Close
 	failed  error        // of the Save that failed, or ErrClosed; protected by writing
@@ -147,7 +148,7 @@ func openWith(path string, o *bolt.Options) (*Store, error) {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
 	return &Store{
-		path: path, options: o, damaged: make(chan struct{}, 1),
+		path: path, options: o, damaged: wakeup.New(),
 		meta: v.meta, pos: v.position, runs: v.runs, file: &file{db: db, refs: 1},
 	}, nil
 }
@@ -294,10 +295,7 @@ func (s *Store) noteDamage(f *file, err error) error {
 	defer s.mu.Unlock()
 	if f.damage == nil {
 		f.damage = err
-		select {
-		case s.damaged <- struct{}{}:
-		default:
-		}
+		s.damaged.Notify()
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
@@ -136,7 +137,7 @@ func New(stopped context.Context, cfg Config) *Cluster {
 	c.unknown, c.mismatched = make(chan uint64, 1), make(chan uint64, 1)
 	c.rejected, c.reject = context.WithCancel(context.Background())
 	c.admitted.Store(!cfg.Stored.Undecided())
-	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
+	c.pings = pings{wake: wakeup.New(), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
 	return c
 }
 

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 )
 
@@ -27,7 +28,7 @@ const (
 
 // pings is what the pings have shown, by member id.
 type pings struct {
-	wake chan struct{} // capacity 1: a peer may need its first ping
+	wake wakeup.Signal // a peer may need its first ping
 
 	mu       sync.Mutex // protects the rest
 	passed   map[uint64]bool
@@ -48,10 +49,7 @@ func (c *Cluster) passed(id uint64) bool {
 
 // Connected makes the prober ping the peers that have not responded since the start. It does not block.
 func (c *Cluster) Connected() {
-	select {
-	case c.pings.wake <- struct{}{}:
-	default:
-	}
+	c.pings.wake.Notify()
 }
 
 // probe pings until the member stops.

@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
@@ -47,7 +48,7 @@ type Checkpointer struct {
 	request chan chan error
 	unsaved atomic.Int64  // approximate bytes of the commands applied since the last checkpoint
 	jitter  atomic.Int64  // bytes, so that the members of a quorum do not all write at the same entry
-	full    chan struct{} // capacity 1: unsaved has reached its limit, or the file has versions left to remove
+	full    wakeup.Signal // unsaved has reached its limit, or the file has versions left to remove
 
 	mu sync.Mutex // held while the checkpoint file is written or replaced
 }
@@ -60,7 +61,7 @@ type saveRequest struct {
 
 // NewCheckpointer returns a Checkpointer that does not run yet.
 func NewCheckpointer(c CheckpointerConfig) *Checkpointer {
-	return &Checkpointer{cfg: c, request: make(chan chan error), full: make(chan struct{}, 1)}
+	return &Checkpointer{cfg: c, request: make(chan chan error), full: wakeup.New()}
 }
 
 // SaveLast writes the last checkpoint, after Run has returned, and leaves a file that etcd's tools read. What a large
@@ -85,10 +86,7 @@ func (k *Checkpointer) NoteApplied(bytes int64) {
 
 // saveEarly makes Run write the next checkpoint without waiting for the timer.
 func (k *Checkpointer) saveEarly() {
-	select {
-	case k.full <- struct{}{}:
-	default:
-	}
+	k.full.Notify()
 }
 
 // Run writes checkpoints until the member ends.

@@ -3,6 +3,8 @@ package node
 import (
 	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 // Scheduler is the driver's only source of time and concurrency: [Goroutines] in production, an event queue in the
@@ -40,7 +42,7 @@ func (g *Goroutines) Now() time.Time { return g.now() }
 
 // NewTask implements Scheduler. It must be called before Start.
 func (g *Goroutines) NewTask(_ string, step func()) Task {
-	t := &goroutine{step: step, wake: make(chan struct{}, 1), timer: time.NewTimer(time.Hour)}
+	t := &goroutine{step: step, wake: wakeup.New(), timer: time.NewTimer(time.Hour)}
 	t.Cancel()
 	g.tasks = append(g.tasks, t)
 	return t
@@ -71,15 +73,12 @@ func (g *Goroutines) Stop() {
 
 type goroutine struct {
 	step  func()
-	wake  chan struct{} // capacity 1
+	wake  wakeup.Signal
 	timer *time.Timer
 }
 
 func (t *goroutine) Wake() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	t.wake.Notify()
 }
 
 func (t *goroutine) WakeAfter(d time.Duration) { t.timer.Reset(d) }

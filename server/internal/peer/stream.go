@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 // directBytesMax bounds what Send writes itself, at once. Encoding and copying that much costs the caller some tens of
@@ -17,7 +19,7 @@ const directBytesMax = 64 << 10
 // once, unless something is before it. What the kernel does not take, and all that comes after it, is left to the
 // stream's sender, a goroutine that writes until nothing waits.
 type stream struct {
-	ready chan struct{} // wakes the sender; capacity 1, so that no wake-up is lost; never closed
+	ready wakeup.Signal // wakes the sender
 
 	mu    sync.Mutex  // protects all below, and is held while the caller of send writes
 	conn  *connection // nil while no session is up
@@ -27,7 +29,7 @@ type stream struct {
 	buf   []byte // of send, used again
 }
 
-func newStream() *stream { return &stream{ready: make(chan struct{}, 1)} }
+func newStream() *stream { return &stream{ready: wakeup.New()} }
 
 // send writes or queues ms, and returns how many messages were dropped.
 func (s *stream) send(c *counters, ms []*raftpb.Message) (dropped int) {
@@ -86,10 +88,7 @@ func (s *stream) wake() {
 		return
 	}
 	s.busy = true
-	select {
-	case s.ready <- struct{}{}:
-	default:
-	}
+	s.ready.Notify()
 }
 
 // expire drops what has waited long for a session, and returns how many messages it was.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 )
 
@@ -99,7 +100,8 @@ func (s *Maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamin
 		<-s.slots.taken
 		return wireError(err)
 	}
-	steps, cutOff := make(chan struct{}, 1), make(chan error, 1)
+	steps := wakeup.New()
+	cutOff := make(chan error, 1)
 	go func() {
 		err := s.slots.supervise(steps)
 		_ = snap.Close() // it was only read
@@ -130,7 +132,7 @@ func sendSnapshot(snap api.Snapshot, w *blobs) error {
 // blobs sends what is written to it in parts of at most snapshotBlobBytes.
 type blobs struct {
 	stream  grpc.ServerStreamingServer[pb.SnapshotResponse]
-	steps   chan<- struct{} // capacity 1: another snapshotStepBytes were sent
+	steps   wakeup.Signal // capacity 1: another snapshotStepBytes were sent
 	version string
 	left    int64 // bytes that are not sent yet
 	stepped int   // bytes since the last step
@@ -144,10 +146,7 @@ func (w *blobs) Write(p []byte) (int, error) {
 		}
 		if w.stepped += len(part); w.stepped >= snapshotStepBytes {
 			w.stepped = 0
-			select {
-			case w.steps <- struct{}{}:
-			default:
-			}
+			w.steps.Notify()
 		}
 	}
 	return len(p), nil

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/admission"
 )
 
@@ -84,8 +85,8 @@ type pipe struct {
 	call    *admission.Stream
 	ctx     context.Context
 	md      metadata.MD
-	wake    chan struct{} // capacity 1: finished has grown
-	drained chan struct{} // capacity 1: finished has been emptied
+	wake    wakeup.Signal // finished has grown
+	drained wakeup.Signal // finished has been emptied
 
 	mu       sync.Mutex           // protects the rest, and each call's cancel
 	calls    map[uint64]*pipeCall // that the client waits for
@@ -98,7 +99,7 @@ type pipe struct {
 func (s *Pipe) Carry(stream latchkeyv1.Pipe_CarryServer) error {
 	p := &pipe{
 		Pipe: s, stream: stream, ctx: stream.Context(), calls: make(map[uint64]*pipeCall),
-		wake: make(chan struct{}, 1), drained: make(chan struct{}, 1),
+		wake: wakeup.New(), drained: wakeup.New(),
 	}
 	p.call = admission.StreamOf(p.ctx)
 	if p.call == nil {
@@ -130,18 +131,11 @@ func (s *Pipe) Carry(stream latchkeyv1.Pipe_CarryServer) error {
 		batch, p.finished = p.finished, batch[:0]
 		done := halfClosed && len(p.calls) == 0
 		p.mu.Unlock()
-		signal(p.drained)
+		p.drained.Notify()
 		if err := p.send(batch); err != nil || done {
 			return err
 		}
 		clear(batch)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 
@@ -216,7 +210,7 @@ func (p *pipe) start(r *latchkeyv1.Request) error {
 	if c.unserved = c.err != nil; c.unserved {
 		p.finished = append(p.finished, c)
 		p.mu.Unlock()
-		signal(p.wake)
+		p.wake.Notify()
 		return nil
 	}
 	p.calls[r.Id] = c

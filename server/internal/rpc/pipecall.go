@@ -54,7 +54,7 @@ func (c *pipeCall) abandonLocked() {
 	if c.cancel != nil {
 		c.cancel()
 	}
-	signal(c.pipe.wake)
+	c.pipe.wake.Notify()
 }
 
 // finish queues the response. It does not block.
@@ -74,7 +74,7 @@ func (c *pipeCall) finish(response proto.Message, err error) {
 	if gone {
 		c.charge.Release()
 	} else {
-		signal(p.wake)
+		p.wake.Notify()
 	}
 }
 

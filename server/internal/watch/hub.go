@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -105,7 +106,7 @@ type Hub struct {
 	queues  sync.Pool // of *queue
 	counts  counts
 
-	wake    chan struct{} // capacity 1: a signal that is pending covers all that was published before it is taken
+	wake    wakeup.Signal // a signal that is pending covers all that was published before it is taken
 	done    chan struct{} // closed by Close
 	stopped sync.WaitGroup
 }
@@ -141,7 +142,7 @@ func newHub(c Config, history state.History, compact int64, l limits) *Hub {
 		waiting:           make(map[*Stream]int64),
 		limits:            l,
 		cache:             newCache(l),
-		wake:              make(chan struct{}, 1),
+		wake:              wakeup.New(),
 		done:              make(chan struct{}),
 	}
 	h.scratch.New = func() any { return new(scratch) }
@@ -184,10 +185,7 @@ func (h *Hub) Publish(history state.History, compact int64) {
 		}
 	}
 	// Who holds the mutex may have looked at the history before it was stored, so the dispatcher has to look again.
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+	h.wake.Notify()
 }
 
 // Age lets go of the encoded events that were published before the last call; a stream that still wants them reads the
@@ -328,13 +326,13 @@ func (h *Hub) wakeTouched(at int64) {
 	for _, s := range h.working.touched {
 		s.touched = false
 		h.woke.Store(true)
-		s.signal()
+		s.ready.Notify()
 	}
 	clear(h.working.touched)
 	h.working.touched = h.working.touched[:0]
 	for s, rev := range h.waiting {
 		if rev <= at {
-			s.signal()
+			s.ready.Notify()
 			delete(h.waiting, s)
 		}
 	}

@@ -263,7 +263,7 @@ func (s *Stream) report(sink Sink, upTo int64) error {
 	if upTo < floor {
 		s.progress = 1
 		if !s.hub.await(s, floor) {
-			s.signal()
+			s.ready.Notify()
 		}
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -74,7 +75,7 @@ type Stream struct {
 	ticking  int   // watchers that asked for periodic reports
 	closed   bool
 
-	ready   chan struct{} // capacity 1, so that a signal during a step is not lost
+	ready   wakeup.Signal // see Ready
 	touched bool          // owned by the dispatcher
 
 	mu    sync.Mutex
@@ -129,7 +130,7 @@ func (h *Hub) NewStream() *Stream {
 		hub:      h,
 		watchers: make(map[int64]*watcher),
 		live:     make(map[Range]*group),
-		ready:    make(chan struct{}, 1),
+		ready:    wakeup.New(),
 	}
 }
 
@@ -264,14 +265,14 @@ func (s *Stream) RequestProgress() {
 	}
 	s.progress++
 	s.asked = s.hub.Revision()
-	s.signal()
+	s.ready.Notify()
 }
 
 // Tick has the next step report progress to each watcher that asked for it and was sent nothing since the last tick.
 func (s *Stream) Tick() {
 	if s.ticking > 0 {
 		s.tick = true
-		s.signal()
+		s.ready.Notify()
 	}
 }
 
@@ -288,14 +289,6 @@ func (s *Stream) Close() {
 	s.hub.counts.lagging.Add(int64(-len(s.lagging)))
 	s.hub.counts.watchers.Add(int64(-len(s.watchers)))
 	s.hub.counts.streams.Add(-1)
-}
-
-// signal makes Ready's channel deliver.
-func (s *Stream) signal() {
-	select {
-	case s.ready <- struct{}{}:
-	default:
-	}
 }
 
 // goLive gives watchers, which have been sent everything below cursor, to the dispatcher. It returns the first revision
@@ -329,7 +322,7 @@ func (s *Stream) goLag(g *group, watchers ...*watcher) {
 	s.laggards.add(g)
 	s.lagging = append(s.lagging, g)
 	s.hub.counts.lagging.Add(1)
-	s.signal()
+	s.ready.Notify()
 }
 
 // push queues an event for a live group. Called by the dispatcher.

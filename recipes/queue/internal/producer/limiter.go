@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -36,7 +37,7 @@ type limiter struct {
 
 	mu       sync.Mutex              // protects reserved
 	reserved map[*staged]reservation // nil is the key of all jobs that are not staged
-	released chan struct{}           // capacity 1
+	released wakeup.Signal
 }
 
 // reservation is jobs that were admitted and may not be in the store yet.
@@ -48,7 +49,7 @@ type reservation struct {
 func newLimiter(limit int) *limiter {
 	return &limiter{
 		limit: limit, reserved: make(map[*staged]reservation),
-		watching: make(chan struct{}, 1), counting: make(chan struct{}, 1), released: make(chan struct{}, 1),
+		watching: make(chan struct{}, 1), counting: make(chan struct{}, 1), released: wakeup.New(),
 	}
 }
 
@@ -149,10 +150,7 @@ func (l *limiter) add(tx *staged, n int) {
 		return
 	}
 	delete(l.reserved, tx)
-	select {
-	case l.released <- struct{}{}:
-	default:
-	}
+	l.released.Notify()
 }
 
 // reservations returns how many jobs are staged in tx, and how many others are reserved.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -62,7 +63,7 @@ type Tally struct {
 // counts is what the tallies of one client and queue share.
 type counts struct {
 	key     string
-	changed chan struct{}
+	changed wakeup.Signal
 
 	mu            sync.Mutex // protects what follows
 	seconds       [tallySeconds]second
@@ -139,10 +140,7 @@ func (c *counts) add(failed, moved int) {
 
 // notify wakes a goroutine of Start.
 func (c *counts) notify() {
-	select {
-	case c.changed <- struct{}{}:
-	default:
-	}
+	c.changed.Notify()
 }
 
 // Start writes the changes in the background. stop writes the last ones, and waits for that.
@@ -233,5 +231,5 @@ func newTally(s *Store) *Tally {
 }
 
 func newCounts() *counts {
-	return &counts{key: schema.TallyPrefix + rand.Text(), changed: make(chan struct{}, 1), success: lastSuccess{next: time.Now().Add(successPeriod)}}
+	return &counts{key: schema.TallyPrefix + rand.Text(), changed: wakeup.New(), success: lastSuccess{next: time.Now().Add(successPeriod)}}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
@@ -31,7 +32,7 @@ type completer struct {
 	full         func(refusals int, err error) // reports a full store
 	respond      func([]*scheduler.Request, []*schema.Response)
 	waitForSpace func() bool // whether a full store is still waited for
-	wake         signal
+	wake         wakeup.Signal
 
 	mu     sync.Mutex           // protects queued
 	queued []*scheduler.Request // without a response, oldest first
@@ -44,7 +45,7 @@ func (c *completer) add(requests []*scheduler.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.queued = append(c.queued, requests...)
-	c.wake.send()
+	c.wake.Notify()
 }
 
 // run writes what is queued until ctx ends or an error ends the member.
@@ -52,7 +53,7 @@ func (c *completer) run(ctx context.Context) error {
 	again := func(err error) bool {
 		return retriable(err) && (!errors.Is(err, client.ErrNoSpace) || c.waitForSpace())
 	}
-	for c.wake.wait(ctx) {
+	for c.wake.Wait(ctx) {
 		refusals := 0
 		err := retry.While(ctx, again, func() error {
 			err := c.flush(ctx, func(*schema.Txn) bool { return true })

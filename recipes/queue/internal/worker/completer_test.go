@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -27,7 +28,7 @@ type fixture struct {
 func startCompleter(t *testing.T, fail func(keys []string) error) *fixture {
 	f := &fixture{written: make(chan []string, 100), result: make(chan error, 1)}
 	f.completer = &completer{
-		full: func(int, error) {}, wake: newSignal(), waitForSpace: func() bool { return true },
+		full: func(int, error) {}, wake: wakeup.New(), waitForSpace: func() bool { return true },
 		do: func(_ context.Context, txn schema.Txn) (*schema.Response, error) {
 			return &schema.Response{Results: make([]schema.Result, len(txn.Then))}, fail(writtenKeys(&txn))
 		},

@@ -85,7 +85,7 @@ func (j *job) passOn() {
 	due := time.Now().Add(attempt.RepeatDelay(j.item.Repeats))
 	j.repeat(errHangsHere)
 	j.claim.Settle(scheduler.End{Kind: scheduler.Retry, At: due.UnixMilli(), Free: true, Hung: true, Repeats: j.item.Repeats})
-	j.member.wake.send() // the next step writes that, and uses the slot
+	j.member.wake.Notify() // the next step writes that, and uses the slot
 }
 
 // bury makes a dead letter of a job whose workers have died too often. It is called on the loop.
@@ -295,7 +295,7 @@ func (j *job) awaitRetry(end *scheduler.End) bool {
 	keep := func() bool { return j.slot.Hung() && !m.stopping && j.ctx.Err() == nil && !j.claim.BelongsElsewhere() }
 	backoff := time.Until(time.UnixMilli(end.At))
 	due, kept := time.Now().Add(backoff), false
-	defer time.AfterFunc(backoff, m.wake.send).Stop()
+	defer time.AfterFunc(backoff, m.wake.Notify).Stop()
 	m.await(func() bool {
 		kept = keep()
 		return !kept || !m.paused && !time.Now().Before(due)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -145,7 +146,7 @@ func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *
 	m.ctx, m.cancel = context.WithCancelCause(client.WithReserve(context.Background()))
 	m.jobsCtx, m.cancelJobs = context.WithCancelCause(context.WithoutCancel(ctx))
 	m.completer = &completer{
-		do: queue.Do, leases: w.conf.Store.Leases, full: w.storeFull, respond: m.respond, wake: newSignal(),
+		do: queue.Do, leases: w.conf.Store.Leases, full: w.storeFull, respond: m.respond, wake: wakeup.New(),
 		waitForSpace: func() bool { return m.jobsCtx.Err() == nil }, // no longer than for the jobs
 	}
 	return m
@@ -338,7 +339,7 @@ func (m *member) step(alarm *time.Timer) {
 		m.expire(claim)
 	}
 	if len(plan.Restart)+len(plan.Bury)+len(plan.Expire) > 0 {
-		m.wake.send() // the next step continues with those
+		m.wake.Notify() // the next step continues with those
 	}
 	m.conf.Store.Tally.Move(plan.Moved)
 	m.submit(plan.Requests)

@@ -42,7 +42,7 @@ func (m *member) join(ctx context.Context) error {
 		return err
 	}
 	m.tasks.Go(func() {
-		for m.abandonedChanged.wait(m.ctx) {
+		for m.abandonedChanged.Wait(m.ctx) {
 			// The condition keeps a late request from creating the key again. The watch reports what is permanent.
 			_ = retry.Loop(m.ctx, nil, func() error {
 				_, err := m.queue.Txn().If(client.Exists(key)).Then(put()).Commit(m.ctx)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -80,35 +81,13 @@ type Worker struct {
 	buried   bool         // it has made a dead letter; it belongs to the current loop
 	wanted   atomic.Int64 // jobs that Want has asked for and that have not started
 
-	wake             signal // of the loop
-	abandonedChanged signal
-}
-
-// signal wakes one goroutine. Signals that it has not received yet are merged.
-type signal chan struct{}
-
-func newSignal() signal { return make(signal, 1) }
-
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-// wait returns true after a signal, and false if ctx ends first.
-func (s signal) wait(ctx context.Context) bool {
-	select {
-	case <-s:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	wake             wakeup.Signal // of the loop
+	abandonedChanged wakeup.Signal
 }
 
 // New returns a worker that has not joined the fleet yet.
 func New(conf Config) *Worker {
-	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: newSignal(), abandonedChanged: newSignal()}
+	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: wakeup.New(), abandonedChanged: wakeup.New()}
 	w.host, _ = os.Hostname() // only for display
 	w.gate = attempt.GateOf(conf.Client)
 	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
@@ -117,8 +96,8 @@ func New(conf Config) *Worker {
 		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
 		Hooks: conf.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Queue, Name: conf.Store.Name},
 		Changed: func() {
-			w.wake.send()
-			w.abandonedChanged.send()
+			w.wake.Notify()
+			w.abandonedChanged.Notify()
 		},
 	})
 	return w
@@ -127,7 +106,7 @@ func New(conf Config) *Worker {
 // Want asks a pulling worker for n more jobs. It is safe for concurrent use.
 func (w *Worker) Want(n int) {
 	w.wanted.Add(int64(n))
-	w.wake.send()
+	w.wake.Notify()
 }
 
 // Run works until ctx ends, drains, and returns nil. It joins the fleet again after each transient error. It must be
