@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 )
 
 // retryDelays is the pause before a request goes round the endpoints once more: short, as an election takes but a few
@@ -180,9 +181,8 @@ func (co *core) pause(ctx context.Context, attempt int) bool {
 
 // sleep waits. It returns false when ctx, or the client, ends first.
 func (co *core) sleep(ctx context.Context, d time.Duration) bool {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, co.ctx)
 	defer cancel()
-	defer context.AfterFunc(co.ctx, cancel)()
 	return backoff.Sleep(ctx, d)
 }
 

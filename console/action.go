@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 )
 
 const (
@@ -223,7 +224,8 @@ func parseAction(r *http.Request) (action, error) {
 func (c *Console) act(r *http.Request, a action) (outcome, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
-	defer context.AfterFunc(c.ctx, cancel)()
+	ctx, cancel = ctxjoin.WithCancel(ctx, c.ctx)
+	defer cancel()
 	// Authentication may have been enabled a moment ago.
 	c.visitors.auth.Forget()
 	v, err := c.visitorOf(ctx, r)

@@ -11,15 +11,16 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
 )
 
 // serveEvents sends a page now and whenever it has changed, until shutdown ends.
 func (c *Console) serveEvents(shutdown context.Context, w http.ResponseWriter, r *http.Request, name string) {
-	ctx, cancel := context.WithCancel(r.Context())
+	ctx, cancel := ctxjoin.WithCancel(r.Context(), c.ctx)
 	defer cancel()
-	defer context.AfterFunc(c.ctx, cancel)()
-	defer context.AfterFunc(shutdown, cancel)()
+	ctx, cancel = ctxjoin.WithCancel(ctx, shutdown)
+	defer cancel()
 	keep := c.countStream(r, 1) <= streamsMax
 	defer c.countStream(r, -1)
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
@@ -92,11 +93,10 @@ func (e *Election[T]) sessionEnded() bool { return e.session != nil && e.session
 
 // serve calls fn and gives the leadership up when it has returned. left is the error of leave.
 func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Leadership[T]) error) (result holder.Result, left error) {
-	work, cancel := context.WithCancelCause(l.values(ctx))
+	leading, cancelLeading := ctxjoin.WithCancelCause(l.values(ctx), l.ctx)
+	defer cancelLeading(nil)
+	work, cancel := ctxjoin.WithCancelCause(leading, l.asked)
 	defer cancel(nil)
-	for _, end := range []context.Context{l.ctx, l.asked} {
-		defer context.AfterFunc(end, func() { cancel(context.Cause(end)) })()
-	}
 	l.election.last.set(work, l.Valid)
 	release := func() {
 		left = l.leave(ctx)
@@ -131,9 +131,8 @@ func (e *Election[T]) recordFailure(ctx context.Context, cause error) {
 
 // pause waits before the next campaign, but not beyond the session, so that Run notices Close at once.
 func (l *Leadership[T]) pause(ctx context.Context, pace *holder.Pace, verdict holder.Verdict, lasted time.Duration) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, l.claim.Session().Context())
 	defer cancel()
-	defer context.AfterFunc(l.claim.Session().Context(), cancel)()
 	pace.Wait(ctx, verdict, lasted)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
@@ -178,9 +179,8 @@ func (h *hold) revokeMark(ctx context.Context) {
 // lease until the holder releases the lock.
 func (h *hold) renewMark() {
 	session := h.claim.Session()
-	ctx, cancel := context.WithCancel(session.RenewalContext())
+	ctx, cancel := ctxjoin.WithCancel(session.RenewalContext(), h.claim.Released())
 	defer cancel()
-	defer context.AfterFunc(h.claim.Released(), cancel)()
 	defer context.AfterFunc(h.claim.Context(), func() {
 		if session.Err() == nil {
 			cancel()

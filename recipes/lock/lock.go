@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -93,11 +94,9 @@ func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) err
 // do calls fn with a context that stems from ctx and ends with the handle, and
 // releases the handle when fn has returned.
 func (h *handle) do(ctx context.Context, fn func(ctx context.Context) error) error {
-	work, cancel := context.WithCancelCause(h.hold.values(ctx))
-	stop := context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })
+	work, cancel := ctxjoin.WithCancelCause(h.hold.values(ctx), h.ctx)
 	var failed, released error
 	release := func() {
-		stop()
 		cancel(context.Canceled)
 		released = h.finish(ctx)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -264,9 +265,8 @@ func (o *onceCall) early(now time.Time) time.Duration {
 // record writes the run of the holder h, unless another was recorded after the revision seen. It returns the lease that
 // it has granted, also with an error.
 func (o *onceCall) record(ctx context.Context, h *hold) (client.LeaseID, error) {
-	ctx, cancel := context.WithCancelCause(client.WithReserve(ctx))
+	ctx, cancel := ctxjoin.WithCancelCause(client.WithReserve(ctx), h.claim.Context())
 	defer cancel(nil)
-	defer context.AfterFunc(h.claim.Context(), func() { cancel(context.Cause(h.claim.Context())) })()
 	c, now := o.target.client, time.Now()
 	run := runRecord{Owner: o.target.opts.owner, At: now.UTC(), Period: o.period, Early: o.early(now)}
 	var lease, counter client.LeaseInfo

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -225,9 +226,8 @@ func (u *UpgradeableHeld) waitsForItself(ctx context.Context) bool {
 }
 
 func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision, written bool, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := ctxjoin.WithCancelCause(ctx, u.ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(u.ctx, func() { cancel(context.Cause(u.ctx)) })()
 	w := &upgrade{lock: u.lock, claim: u.hold.claim}
 	if err := w.write(ctx); err != nil {
 		return 0, false, err

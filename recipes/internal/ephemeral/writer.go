@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -59,9 +60,8 @@ func (w *writer) run(life context.Context) {
 		close(w.gone)
 		return
 	}
-	ctx, cancel := context.WithCancel(w.session.LeaseContext())
+	ctx, cancel := ctxjoin.WithCancel(w.session.LeaseContext(), life)
 	defer cancel()
-	defer context.AfterFunc(life, cancel)()
 	w.remove(ctx)
 	w.unclaim()
 	close(w.gone)
@@ -343,9 +343,8 @@ func (w *writer) warn(err error) {
 // awaitChange waits until the key differs from stored, or either context ends. It returns an error if the key cannot be
 // read or watched.
 func (w *writer) awaitChange(ctx, until context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, until)
 	defer cancel()
-	defer context.AfterFunc(until, cancel)()
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -225,9 +226,8 @@ func (c *Claim) Remaining() time.Duration {
 // for a context: the end of that is a loss, whatever the session is.
 func (c *Claim) States(ctx, life context.Context) iter.Seq[client.State] {
 	return func(yield func(client.State) bool) {
-		both, cancel := context.WithCancel(ctx)
+		both, cancel := ctxjoin.WithCancel(ctx, life)
 		defer cancel()
-		defer context.AfterFunc(life, cancel)()
 		for state := range c.spec.Session.States(both) {
 			if life.Err() != nil {
 				break

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
@@ -349,9 +350,8 @@ func (c *Cluster) commitRemoval(ctx context.Context, id uint64) ([]*pb.Member, e
 // removeSelf removes this member. The leader sends nothing to a removed member, so it may never see the commit; then
 // a peer's refusal of its next connection confirms the removal.
 func (c *Cluster) removeSelf(ctx context.Context) ([]*pb.Member, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, c.rejected)
 	defer cancel()
-	defer context.AfterFunc(c.rejected, cancel)()
 	id := c.cfg.Identity.MemberID
 	members, err := c.changeMembers(ctx, state.KindMemberRemove, &state.MemberChange{ID: id})
 	if err == nil || c.rejected.Err() == nil {

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -104,9 +105,8 @@ func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, 
 // askOnce asks the present leader, and gives up when another takes over: the old one may
 // be stalled or cut off.
 func (l *Lessor) askOnce(ctx context.Context, method byte, body []byte) ([]byte, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, l.cfg.Node.Tenure())
 	defer cancel()
-	defer context.AfterFunc(l.cfg.Node.Tenure(), cancel)()
 	switch leader := l.cfg.Node.Leader(); leader {
 	case 0:
 		return nil, api.ErrNoLeader

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -248,9 +249,8 @@ func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Ins
 ) {
 	defer close(k.ended)
 	defer k.lose(nil)
-	registering, cancel := context.WithCancelCause(ctx)
+	registering, cancel := ctxjoin.WithCancelCause(ctx, k.stop)
 	defer cancel(nil)
-	defer context.AfterFunc(k.stop, func() { cancel(context.Cause(k.stop)) })()
 	r, err := discovery.Register(registering, c, in, opts...)
 	k.registered <- err
 	if err != nil {

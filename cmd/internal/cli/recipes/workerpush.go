@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/push"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 )
 
 // probePauses separate the connections to a handler that is down.
@@ -16,9 +17,8 @@ var probePauses = backoff.Policy{Min: 100 * time.Millisecond, Max: 2 * time.Seco
 // post makes a task's request when the breaker allows it. If the breaker is open, the worker leaves after its last
 // request has ended, so that a pause aborts none. Until then other tasks wait here.
 func (w *worker) post(ctx, handler context.Context, joined membership, t task) error {
-	waiting, stop := context.WithCancel(ctx)
+	waiting, stop := ctxjoin.WithCancel(ctx, joined.ctx)
 	defer stop()
-	defer context.AfterFunc(joined.ctx, stop)()
 	w.leaveIfPaused(joined) // it may have left and joined for another reason meanwhile
 	defer w.leaveIfPaused(joined)
 	return w.breaker.Do(waiting, t.ID, func(waited bool) error {

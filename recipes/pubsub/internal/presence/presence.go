@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -30,9 +31,8 @@ func InSession(ctx context.Context, c *client.Client, given *client.Session, f f
 		}
 	}
 	defer lifecycle.Outlast(s)()
-	inner, cancel := context.WithCancelCause(ctx)
+	inner, cancel := ctxjoin.WithCancelCause(ctx, s.Context())
 	defer cancel(nil)
-	defer context.AfterFunc(s.Context(), func() { cancel(s.Err()) })()
 	err = f(inner, s)
 	switch lost := s.Err(); {
 	case ctx.Err() != nil, lost == nil && !errors.Is(err, ErrRejoin):

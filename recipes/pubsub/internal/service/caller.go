@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -109,9 +110,8 @@ func (c *Caller) Call(ctx context.Context, request []byte) (a Answer, _ error) {
 		return a, err
 	}
 	// The request's key ends with the session, and then no answer comes.
-	waiting, cancel := context.WithCancelCause(ctx)
+	waiting, cancel := ctxjoin.WithCancelCause(ctx, session.Context())
 	defer cancel(nil)
-	defer context.AfterFunc(session.Context(), func() { cancel(session.Err()) })()
 	for kv, err := range follow.Key(waiting, c.Client, c.Keys.answer(id), nil) {
 		if err != nil {
 			c.withdraw(ctx, session, id, false)

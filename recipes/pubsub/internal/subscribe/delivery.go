@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -26,9 +27,8 @@ type Delivery struct {
 
 // Commit runs fn in a transaction that also marks the message as handled. It waits while the store is full.
 func (m *Delivery) Commit(ctx context.Context, fn attempt.TxFunc) error {
-	waiting, cancel := context.WithCancel(ctx)
+	waiting, cancel := ctxjoin.WithCancel(ctx, m.ctx)
 	defer cancel()
-	defer context.AfterFunc(m.ctx, cancel)()
 	return m.refusal.Track(fn, func(fn attempt.TxFunc) error {
 		return attempt.AwaitSpace(waiting, m.repeat, func() error { return m.cursor.commit(ctx, m, fn) })
 	})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -107,9 +108,8 @@ func refuse(ctx context.Context, q *store.Queue, c *call, keys []schema.Result) 
 
 // send executes a batch. keys are its unique keys, if one is taken. repeated reports that it was sent more than once.
 func (w *writer) send(ctx context.Context, q *store.Queue, drafts []*schema.Draft) (v schema.Verdict, keys []schema.Result, repeated bool, err error) {
-	inSession, cancel := context.WithCancel(ctx)
+	inSession, cancel := ctxjoin.WithCancel(ctx, w.session.Context())
 	defer cancel()
-	defer context.AfterFunc(w.session.Context(), cancel)()
 	res, repeated, err := q.Commit(inSession, w.batches.Batch(drafts, q.Mod))
 	w.resent = w.resent || repeated
 	if err == nil {
