@@ -1,0 +1,104 @@
+# shellcheck shell=bash
+# Gets the programs that the stages of .ci/run need, which sources this file. Only this file installs packages on the machine.
+#
+# A function does nothing if its programs are there. Otherwise it gets them if it runs as root on Debian, and elsewhere
+# fails with what to install.
+
+# Updates the package lists, or fails with the message where packages cannot be installed.
+need_apt() {
+	if [[ $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then
+		echo "$1" >&2
+		return 1
+	fi
+	apt-get update -q
+}
+
+# install_packages MESSAGE PACKAGE... installs Debian packages.
+install_packages() {
+	need_apt "$1"
+	DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${@:2}"
+}
+
+# unpack MESSAGE PACKAGE... puts Debian packages into the directory $unpacked, until the stage ends. Installing them
+# would start their servers.
+unpack() {
+	need_apt "$1"
+	if [[ -z ${unpacked:-} ]]; then
+		unpacked=$(mktemp -d)
+		trap 'rm -rf "$unpacked"' EXIT
+	fi
+	local package
+	for package in "${@:2}"; do
+		(cd "$unpacked" && apt-get download -q "$package" && dpkg-deb -x "${package%%=*}"_*.deb .)
+	done
+}
+
+need_nginx() {
+	[[ -n ${NGINX:-} ]] || command -v nginx >/dev/null && return
+	unpack 'this stage needs nginx: set NGINX to its program' nginx
+	export NGINX=$unpacked/usr/sbin/nginx
+}
+
+# need_prometheus PROGRAM puts a program of Prometheus into the PATH.
+need_prometheus() {
+	command -v "$1" >/dev/null && return
+	unpack "this stage needs $1: install prometheus" prometheus
+	PATH=$unpacked/usr/bin:$PATH
+}
+
+need_haproxy() {
+	[[ -n ${HAPROXY:-} ]] || command -v haproxy >/dev/null && return
+	unpack 'this stage needs HAProxy: set HAPROXY to its program' haproxy liblua5.3-0 libopentracing-c-wrapper0 libopentracing1
+	export HAPROXY=$unpacked/haproxy
+	printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$(echo "$unpacked"/usr/lib/*-linux-gnu)" "$unpacked/usr/sbin/haproxy" >"$HAPROXY"
+	chmod +x "$HAPROXY"
+	"$HAPROXY" -v
+}
+
+# For examples/polyglot and the agent's manual.
+need_languages() {
+	command -v curl >/dev/null && command -v python3 >/dev/null && command -v node >/dev/null && return
+	install_packages 'the examples in other languages need curl, python3 and node' curl python3 nodejs
+}
+
+need_client_tools() {
+	local module missing=()
+	for module in build flake8 mypy pip setuptools wheel; do
+		/usr/bin/python3 -c "import $module" 2>/dev/null || missing+=("python3-$module")
+	done
+	[[ -x /usr/bin/eslint ]] || missing+=(eslint)
+	[[ -x /usr/bin/tsc ]] || missing+=(node-typescript)
+	command -v npm >/dev/null || missing+=(npm)
+	((${#missing[@]} > 0)) || return 0
+	install_packages "the checks of the clients need Debian's packages: install ${missing[*]}" "${missing[@]}"
+}
+
+# The race detector links C. A machine without a compiler gets one if it can.
+need_compiler() {
+	command -v "${CC:-cc}" >/dev/null && return
+	command -v gcc >/dev/null && return
+	install_packages 'the race detector needs a C compiler: install gcc' gcc libc6-dev
+}
+
+need_chromium() {
+	command -v chromium >/dev/null && return
+	install_packages 'the tests of the console need a browser: install chromium' chromium fonts-dejavu-core
+}
+
+need_old_etcd() {
+	[[ -n ${OLD_ETCD:-} ]] && return
+	unpack 'this stage needs etcd 3.4: set OLD_ETCD to its program' etcd-server
+	OLD_ETCD=$unpacked/usr/bin/etcd
+}
+
+# Sets node_types to the directory with Node's type declarations. Debian has them in its nodejs, which must not replace a
+# Node from elsewhere.
+need_node_types() {
+	node_types=/usr/share/nodejs/@types
+	[[ -d $node_types/node ]] && return
+	local message="tsc needs $node_types/node" version
+	need_apt "$message"
+	version=$(apt-cache madison nodejs | awk '/dfsg/ && !found { found = $3 } END { print found }')
+	unpack "$message" "nodejs=$version"
+	node_types=$unpacked$node_types
+}
