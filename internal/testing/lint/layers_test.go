@@ -39,7 +39,9 @@ func TestCheckLayers(t *testing.T) {
 	base := []Package{pkg("memo", "internal/memo"), pkg("console", "console", "internal/memo")}
 	for want, added := range map[string][]Package{
 		"": {
-			pkg("memo", "internal/memo", "client", "client/internal/conn", "api/latchkey/v1"),
+			pkg("health", "internal/clientutil/health", "client", "client/internal/conn", "api/latchkey/v1"),
+			pkg("sampler", "observe/sampler", "internal/clientutil/health"),
+			pkg("disktest", "server/internal/testing/disktest", "internal/testing/bubble"),
 			pkg("sweep", "tests/sweep", "server", "internal/testing/bubble"),
 			pkg("locktest", "recipes/lock/locktest", "internal/testing/bubble"),
 			pkg("server", "server", "server/internal/rpc"),
@@ -47,7 +49,18 @@ func TestCheckLayers(t *testing.T) {
 		"internal/memo: depends on recipes/lock, which is above client":          {pkg("memo", "internal/memo", "recipes/lock")},
 		"cmd/latchkey: depends on internal/testing/bubble, which is for tests":   {pkg("main", "cmd/latchkey", "internal/testing/bubble")},
 		"examples/latest: depends on internal/testing/ports, which is for tests": {pkg("main", "examples/latest", "internal/testing/ports")},
-		"server/internal/node: depends on server/internal/rpc, which calls it":   {pkg("node", "server/internal/node", "server/internal/rpc")},
+		"server/internal/node: depends on server/internal/rpc, which calls it": {
+			pkg("node", "server/internal/node", "server/internal/rpc"), pkg("server", "server", "server/internal/node"),
+		},
+		"internal/memo: depends on client, which imports internal; move the package to its user or to internal/clientutil": {
+			pkg("memo", "internal/memo", "client"),
+		},
+		"server: depends on server/internal/testing/sim, which is for tests": {
+			pkg("server", "server", "server/internal/testing/sim"),
+		},
+		"cmd/internal/clitest: no product code imports it; move it to internal/testing": {
+			pkg("clitest", "cmd/internal/clitest"),
+		},
 		"internal/helper: no product code imports it; move it to internal/testing": {
 			pkg("helper", "internal/helper"), pkg("locktest", "recipes/lock/locktest", "internal/helper"),
 		},
@@ -56,8 +69,8 @@ func TestCheckLayers(t *testing.T) {
 	}
 }
 
-// checkLayers returns a sentence for each dependency, direct or not, that runs against the layers, and for each package
-// of internal/ that only tests need.
+// checkLayers returns a sentence for each dependency, direct or not, that runs against the layers, and for each internal
+// package that only tests need.
 func checkLayers(packages []Package) (faults []string) {
 	used := make(map[string]bool) // by product code
 	for _, p := range packages {
@@ -78,7 +91,7 @@ func checkLayers(packages []Package) (faults []string) {
 	}
 	for _, p := range packages {
 		path := relative(p.ImportPath)
-		if strings.HasPrefix(path, "internal/") && !isTestMachinery(p) && !used[path] {
+		if isInternal(path) && !isTestMachinery(p) && !used[path] {
 			faults = append(faults, path+": no product code imports it; move it to internal/testing")
 		}
 	}
@@ -86,12 +99,15 @@ func checkLayers(packages []Package) (faults []string) {
 }
 
 // testDirs hold what only serves tests.
-var testDirs = []string{"tests", "internal/testing"}
+var testDirs = []string{"tests", "internal/testing", "cmd/internal/testing", "recipes/internal/testing", "server/internal/testing"}
 
-// isTestMachinery reports whether only tests import p: it is a library in tests or internal/testing, or named like locktest.
+func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }
+
+// isTestMachinery reports whether only tests import p: it is a library in testDirs, or an exported one like locktest.
 func isTestMachinery(p Package) bool {
 	path := relative(p.ImportPath)
-	return p.Name != "main" && (matchesPrefix(testDirs, path) || strings.HasSuffix(path, "test"))
+	isSuite := strings.HasSuffix(path, "test") && !isInternal(path)
+	return p.Name != "main" && (matchesPrefix(testDirs, path) || isSuite)
 }
 
 // whyForbidden returns why product code at path may not depend on dep, or "" if it may.
@@ -102,6 +118,8 @@ func whyForbidden(path, dep string) string {
 		return "is for tests"
 	case strings.HasPrefix(path, "internal/") && !matchesPrefix([]string{"api", "client", "internal"}, dep):
 		return "is above client"
+	case strings.HasPrefix(path, "internal/") && !strings.HasPrefix(path, "internal/clientutil/") && dep == "client":
+		return "imports internal; move the package to its user or to internal/clientutil"
 	case matchesPrefix(memberParts, path) && dep == "server/internal/rpc":
 		return "calls it"
 	}
