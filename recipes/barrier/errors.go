@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -100,3 +102,18 @@ func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 var reporter = &report.Recipe{Name: hooks.Barrier, Outcomes: []report.Outcome{
 	{Err: ErrBroken, Is: hooks.Broken}, {Err: ErrDeleted, Is: hooks.Deleted}, {Err: ErrLeft, Is: hooks.Canceled},
 }}
+
+// markUncertain adds client.ErrUncertain to the error of a call that has, or may have, taken effect.
+func markUncertain(err error) error {
+	if err == nil || errors.Is(err, client.ErrUncertain) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+}
+
+// refuseInPanic returns the error of a deferred call on a gate or latch, which cannot break. It also logs, because such a call
+// discards its error.
+func refuseInPanic(c *client.Client, name string) error {
+	reporter.For(c, name).Log.Warn("Open or CountDown was refused during a panic; the waiters keep waiting")
+	return panicstack.ErrPanicked
+}

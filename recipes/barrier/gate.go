@@ -262,3 +262,8 @@ func awaitKey(ctx context.Context, c *client.Client, conf follow.Config, what cl
 	}
 	return nil
 }
+
+// holds returns the client's holds, and the gate's name among them.
+func (g *Gate) holds() (holds *gateHolds, name string) {
+	return client.Local[gateHolds](g.client), g.client.Prefix() + g.name
+}

@@ -72,8 +72,3 @@ func (h *gateHolds) removeLocked(name string) {
 		delete(h.byName, name)
 	}
 }
-
-// holds returns the client's holds, and the gate's name among them.
-func (g *Gate) holds() (holds *gateHolds, name string) {
-	return client.Local[gateHolds](g.client), g.client.Prefix() + g.name
-}

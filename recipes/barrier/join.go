@@ -5,69 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
-
-// Arrival describes a completed generation. It is the same for all members, except for Index.
-type Arrival struct {
-	Generation uint64
-	// Index is the member's position in the order of arrival, from 0. Use it to divide work.
-	Index int
-	// Parties is how many took part.
-	Parties int
-	// Members are their names in the order of arrival, as given by WithMember.
-	Members []string
-	// Token is a fencing token: the revision at which the generation was complete,
-	// larger than that of every earlier one. All members have the same.
-	Token fence.Token
-}
-
-func newArrival(m *member, rec *record, rev client.Revision, t *trip) Arrival {
-	return Arrival{
-		Generation: rec.generation(), Index: m.index(t), Parties: len(t.Members), Token: fence.Token(rev),
-		Members: slices.Clone(m.watch.rosterOf(t).names),
-	}
-}
-
-// join returns a new member. That of a double barrier is inside by then.
-//
-// It first waits for the cleanups of earlier calls. The work runs in the background, so that a caller can give up while a
-// response is outstanding, and the key is removed when that response has arrived.
-func (b *base) join(ctx context.Context) (*member, error) {
-	scope := b.scope()
-	if err := scope.Settle(ctx); err != nil {
-		return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
-	}
-	sw, err := b.watch(ctx)
-	if err != nil {
-		return nil, err
-	}
-	j := &joiner{base: b, watch: sw}
-	stopLogging := j.logStalls()
-	defer stopLogging()
-	err = scope.Run(ctx, func() error {
-		defer sw.release()
-		if err := j.run(ctx); err != nil {
-			return err
-		}
-		return j.member.hold()
-	}, func(context.Context) { j.undo() })
-	if err == nil {
-		return j.member, nil
-	}
-	if obstacle := j.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
-		err = fmt.Errorf("%w: %w", *obstacle, err)
-	}
-	if stall := j.stall(); stall != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%w: %w", stall, err)
-	}
-	return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
-}
 
 // joiner is the background work of one base.join.
 type joiner struct {
@@ -223,78 +166,43 @@ func (j *joiner) awaitStart(ctx context.Context) error {
 	return nil
 }
 
-// take waits for a slot in a channel that counts them.
-func (sw *sharedWatch) take(ctx context.Context, slots chan<- struct{}) error {
-	select {
-	case slots <- struct{}{}:
-		return nil
-	case <-sw.ctx.Done():
-		return context.Cause(sw.ctx)
-	case <-ctx.Done():
-		return retry.Why(ctx)
+// stall returns why the join cannot succeed until a member calls Leave, or nil if that is not the case or is routine.
+func (j *joiner) stall() error {
+	if err := j.ownMember(); err != nil {
+		return err
 	}
-}
-
-// wasReset is the error for a phase that has ended without a trip.
-func (sw *sharedWatch) wasReset(phase uint64) error {
-	return &BrokenError{Name: sw.name, Generation: generationOf(sw.id.terms.Recipe, phase), Reason: reasonReset}
-}
-
-// errForgotten means that the record no longer says how a phase has ended.
-var errForgotten = fmt.Errorf("%w: the phase ended too long ago to tell whether it was completed", client.ErrUncertain)
-
-// verdict returns nil if a phase before that of rec was completed, and otherwise the error to report for it.
-func (sw *sharedWatch) verdict(rec *record, phase uint64) error {
-	switch rec.outcome(phase) {
-	case abandoned:
-		return sw.wasReset(phase)
-	case forgotten:
-		return errForgotten
-	case completed:
+	if v, _ := j.watch.current(); v.rec != nil && v.rec.Broken != nil {
+		return fmt.Errorf("generation %d is broken, and not all its members have left", v.rec.generation())
 	}
 	return nil
 }
 
-// admit waits until the barrier takes members, and returns the record that says so.
-// full says that the previous attempt found no free slot.
-func (sw *sharedWatch) admit(ctx context.Context, full bool) (view, error) {
-	if err := sw.take(ctx, sw.admitting); err != nil {
-		return view{}, err
+// ownMember returns an error that names a handle of this session for which the join waits, or nil. That is any handle of a
+// broken barrier, or one with the joiner's name in a full barrier. The error does not match ErrBroken, after which programs
+// join again at once.
+func (j *joiner) ownMember() error {
+	sw := j.watch
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	isBroken := sw.latest.rec == nil || sw.latest.rec.Broken != nil
+	if !isBroken && j.obstacle.Load() != &ErrFull {
+		return nil
 	}
-	sw.crowded.Store(full)
-	defer func() {
-		sw.crowded.Store(false)
-		<-sw.admitting
-	}()
-	for {
-		v, changed := sw.current()
-		if full || v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil {
-			var err error
-			if v, err = sw.read(ctx, countsOnly); err != nil {
-				return view{}, err
-			}
-		}
-		switch {
-		case (v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil) && v.present == 0:
-			if _, err := sw.restart(ctx, &v); err != nil {
-				return view{}, err
-			}
-			continue
-		case v.rev == 0:
-		case v.rec.terms != sw.id.terms:
-			return view{}, &ConflictError{Name: sw.name, Theirs: v.rec.String(), Ours: sw.id.terms.String()}
-		case v.rec.Broken != nil, v.rec.inside():
-		case v.rec.Acting != nil: // a newcomer could neither take over the action nor let the barrier restart
-		case full && v.present >= sw.id.terms.Parties:
-		default:
-			return v, nil
-		}
-		select {
-		case <-changed:
-		case <-sw.ctx.Done():
-			return view{}, context.Cause(sw.ctx)
-		case <-ctx.Done():
-			return view{}, retry.Why(ctx)
+	for _, m := range sw.members {
+		if m.release != nil && (isBroken || m.name == j.base.opts.name) {
+			return fmt.Errorf("member %q of this process has not left; a member must leave before it joins again", m.name)
 		}
 	}
+	return nil
+}
+
+// logStalls logs at once if the join waits for a broken member of this session, and any stall after the stop time.
+func (j *joiner) logStalls() (stop func() bool) {
+	log := func(stall error) {
+		if stall != nil {
+			reporter.For(j.base.client, j.base.name).Log.Warn("barrier admits no member until earlier ones have left", "reason", stall.Error())
+		}
+	}
+	log(j.ownMember())
+	return time.AfterFunc(j.watch.session.StopTime(), func() { log(j.stall()) }).Stop
 }

@@ -164,30 +164,6 @@ func (g *Registered) arrive(ctx context.Context, a *pendingArrival) error {
 	}
 }
 
-// confirmArrival returns nil if the member has arrived in a phase that is over. A phase is not completed without one of
-// its members, and a reset deletes their keys, so it has if its key is still there.
-func (m *member) confirmArrival(ctx context.Context, phase uint64) error {
-	sw := m.watch
-	ctx, cancel := sw.bind(ctx)
-	defer cancel()
-	err := retry.Do(ctx, func() error {
-		res, err := sw.txn().If(m.keyExists()).Else(client.OpGet(sw.keys.record)).Commit(ctx)
-		if err != nil || res.Succeeded {
-			return err
-		}
-		for _, kv := range res.Results[0].Get.KVs {
-			if rec, err := recordOf(sw.name, kv); err == nil && rec.outcome(phase) == abandoned {
-				return sw.wasReset(phase)
-			}
-		}
-		return sw.deleted()
-	})
-	if err != nil && sw.ctx.Err() != nil {
-		return context.Cause(sw.ctx)
-	}
-	return err
-}
-
 // ArriveAndDeregister ends the membership, so that other members no longer wait for it. If the member was already lost,
 // it returns that error. It treats ctx and a panic as [Party.Leave] does. It is a request.
 func (g *Registered) ArriveAndDeregister(ctx context.Context) error { return g.member.leave(ctx) }

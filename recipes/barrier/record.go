@@ -362,3 +362,14 @@ func (v *view) fresh(t terms) *record {
 	}
 	return next
 }
+
+// detailNeeded returns what must be read before the step of v is taken.
+func (v *view) detailNeeded() detail {
+	switch {
+	case v.isComplete() && v.hasRoster():
+		return withRoster
+	case v.step() == breakPhase && v.rec.inside():
+		return withFinished
+	}
+	return countsOnly
+}

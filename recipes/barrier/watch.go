@@ -12,26 +12,13 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
-
-// watchLinger is how long a shared watch outlives its last user, so that the next generation can use it again.
-const watchLinger = 10 * time.Second
-
-// watchID identifies a shared watch: the barrier's name with the client's namespace, and its members' session and terms.
-type watchID struct {
-	session *client.Session
-	name    string
-	terms   terms
-}
-
-// watches has the shared watches of this process. All barrier values of one name use the same one, so a process with many
-// members gets each event once.
-var watches = struct {
-	mu  sync.Mutex // protects all, and the refs and idle of each watch
-	all map[watchID]*sharedWatch
-}{all: make(map[watchID]*sharedWatch)}
 
 // sharedWatch is what the members of one session know of a barrier. It watches the record, which has every decision, and
 // the deletion of member keys, after which a step may be due. It does not watch arrivals: the transaction of each arrival
@@ -68,37 +55,6 @@ type sharedWatch struct {
 	roster    roster        // of the trip that a member asked for last
 }
 
-// openWatch returns the barrier's shared watch, which the caller must release. It waits until the watch is ready.
-func openWatch(ctx context.Context, c *client.Client, s *client.Session, name string, t terms) (*sharedWatch, error) {
-	id := watchID{session: s, name: c.Prefix() + name, terms: t}
-	watches.mu.Lock()
-	sw := watches.all[id]
-	if sw == nil {
-		sw = newWatch(c, id, name)
-		watches.all[id] = sw
-		if err := sw.spawn(sw.follow); err != nil {
-			sw.end(err)
-			sw.open()
-		}
-	}
-	sw.refs++
-	if sw.idle != nil {
-		sw.idle.Stop()
-	}
-	watches.mu.Unlock()
-	select {
-	case <-sw.ready:
-		if sw.ctx.Err() == nil {
-			return sw, nil
-		}
-		sw.release()
-		return nil, context.Cause(sw.ctx)
-	case <-ctx.Done():
-		sw.release()
-		return nil, retry.GaveUp(ctx, c)
-	}
-}
-
 func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 	sw := &sharedWatch{
 		id: id, client: c, session: id.session, name: name, keys: keysOf(name), epoch: c.Epoch(),
@@ -125,35 +81,6 @@ func (sw *sharedWatch) bind(ctx context.Context) (context.Context, context.Cance
 	}
 }
 
-// retain adds a user to a watch that has one.
-func (sw *sharedWatch) retain() *sharedWatch {
-	watches.mu.Lock()
-	defer watches.mu.Unlock()
-	sw.refs++
-	return sw
-}
-
-// release removes a user. The watch is closed when it has had none for watchLinger.
-func (sw *sharedWatch) release() {
-	watches.mu.Lock()
-	defer watches.mu.Unlock()
-	sw.refs--
-	if sw.refs > 0 {
-		return
-	}
-	sw.idle = time.AfterFunc(watchLinger, func() {
-		watches.mu.Lock()
-		unused := sw.refs == 0
-		if unused {
-			sw.forgetLocked()
-		}
-		watches.mu.Unlock()
-		if unused {
-			sw.fail(context.Canceled)
-		}
-	})
-}
-
 // spawn runs f on a goroutine that the session's client waits for when it is closed. f must return when the session ends.
 // If that client is closed already, spawn returns the loss of the members and does not call f.
 func (sw *sharedWatch) spawn(f func()) error {
@@ -175,39 +102,6 @@ func (sw *sharedWatch) fail(reason error) {
 		m.applyLocked(watchFailed{reason})
 	}
 	sw.announceLocked()
-}
-
-// forgetLocked removes the watch from the table, so that the next caller opens another.
-func (sw *sharedWatch) forgetLocked() {
-	if watches.all[sw.id] == sw {
-		delete(watches.all, sw.id)
-	}
-	sw.stop()
-	if sw.idle != nil {
-		sw.idle.Stop()
-	}
-}
-
-// announceLocked wakes all that wait for a change.
-func (sw *sharedWatch) announceLocked() {
-	close(sw.changed)
-	sw.changed = make(chan struct{})
-}
-
-// current returns the newest known record, and a channel that is closed when the record changes or a member key is deleted.
-func (sw *sharedWatch) current() (view, <-chan struct{}) {
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	return sw.latest, sw.changed
-}
-
-// learn remembers a record from a response. Members get records only from the watch, which skips none.
-func (sw *sharedWatch) learn(v view) {
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	if v.at > sw.latest.at {
-		sw.latest = view{rec: v.rec, rev: v.rev, at: v.at}
-	}
 }
 
 // follow watches the record until the shared watch is closed.
@@ -275,27 +169,6 @@ func (sw *sharedWatch) observeAll(events []client.Event) (err error) {
 		sw.observe(rec, ev.KV.ModRevision, ev.KV.ModRevision)
 	}
 	return nil
-}
-
-// observe tells the members of a change of the record at rev, which was seen at the
-// revision at; rec is nil when there is none.
-func (sw *sharedWatch) observe(rec *record, rev, at client.Revision) {
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	if rec == nil {
-		rev = 0
-	}
-	if at > sw.latest.at {
-		sw.latest = view{rec: rec, rev: rev, at: at}
-	}
-	sw.seen = view{rec: rec, rev: rev, at: at}
-	if sw.actionRun != nil && sw.actionRun.rev != rev && sw.actionRun.rev < at { // this may be from before the action began
-		sw.actionRun.end(ErrBroken)
-	}
-	for _, m := range sw.members {
-		m.applyLocked(recordSeen{sw.seen})
-	}
-	sw.announceLocked()
 }
 
 // followMembers watches the deletions of member keys after a revision, and takes the steps that they call for.
@@ -408,10 +281,209 @@ func (sw *sharedWatch) checkMembers() (client.Revision, error) {
 	return res.Revision, nil
 }
 
+// settle takes the steps that a view calls for, until none is due. With a nil view it reads one first. Any process may
+// take a step: each is a compare-and-swap of the record, so only one of them takes effect.
+func (sw *sharedWatch) settle(v *view) {
+	if err := sw.takeSteps(sw.ctx, v); err != nil {
+		sw.refuse(err)
+	}
+}
+
+// settleWithin is settle for a caller with a context. After an error a step may still be due.
+func (sw *sharedWatch) settleWithin(ctx context.Context, v *view) error {
+	ctx, cancel := sw.bind(ctx)
+	defer cancel()
+	return sw.takeSteps(ctx, v)
+}
+
+// settleLater settles in the background.
+func (sw *sharedWatch) settleLater() {
+	select {
+	case sw.unsettled <- struct{}{}:
+	default:
+	}
+}
+
+// settleOnRequest serves settleLater until the watch ends.
+func (sw *sharedWatch) settleOnRequest() {
+	for {
+		select {
+		case <-sw.unsettled:
+			sw.settle(nil)
+		case <-sw.ctx.Done():
+			return
+		}
+	}
+}
+
+func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
+	return retry.Loop(ctx, sw.logNoSpace, func() error {
+		for {
+			done, err := sw.tryStep(ctx, v)
+			v = nil
+			if done || err != nil {
+				return err
+			}
+		}
+	})
+}
+
+// tryStep takes the step that a view asks for. done is false when the barrier has
+// changed meanwhile, it is not known whether the step was taken, or another one follows.
+func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err error) {
+	if v == nil {
+		fresh, err := sw.read(ctx, countsOnly)
+		if err != nil {
+			return false, err
+		}
+		v = &fresh
+	}
+	if v.rev == 0 || v.rec.terms != sw.id.terms {
+		return true, nil // there is no record, or it has other terms
+	}
+	if v.rec.Acting != nil {
+		sw.perform(v)
+	}
+	if d := v.detailNeeded(); d != countsOnly {
+		fresh, err := sw.read(ctx, d)
+		if err != nil || fresh.rev != v.rev {
+			return false, err
+		}
+		v = &fresh
+	}
+	if v.isComplete() && v.vanished() > 0 {
+		if found, err := sw.deleteOrphan(ctx); found || err != nil {
+			return false, err
+		}
+	}
+	switch v.step() {
+	case advance:
+		return sw.advance(ctx, v)
+	case claim:
+		return sw.claim(ctx, v)
+	case breakPhase:
+		next := *v.rec
+		next.Broken = &broken{Reason: reasonLost}
+		done, err = sw.decide(ctx, v, &next, nil)
+		return done && v.present > 0, err // without members, no departure follows that would restart it
+	case restart:
+		return sw.restart(ctx, v)
+	case resetCounters:
+		next := *v.rec // written again, so that steps that rest on the old counters fail
+		return sw.decide(ctx, v, &next, sw.complete(v), client.OpDelete(sw.keys.all, client.Prefix()))
+	case stay:
+	}
+	return true, nil
+}
+
+// claim assigns the action to a member of this process, if one is in the trip. Otherwise another process does.
+func (sw *sharedWatch) claim(ctx context.Context, v *view) (done bool, err error) {
+	next := *v.rec
+	var more []client.Compare
+	if next.Acting == nil {
+		next.Acting = &acting{trip: *v.trip(sw.gathering())}
+		more = sw.complete(v)
+	}
+	m := sw.candidate(next.Acting.Members)
+	if m == nil {
+		return true, nil
+	}
+	next.Acting = &acting{By: m.id, trip: next.Acting.trip}
+	done, err = sw.decide(ctx, v, &next, append(more, m.keyExists()))
+	if done {
+		now, _ := sw.current()
+		sw.perform(&now)
+	}
+	return done, err
+}
+
+// perform runs the action if the record says that a member of this process must, and it
+// has not started yet. It also finds a claim whose response was lost.
+func (sw *sharedWatch) perform(v *view) {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	if v.rec == nil || v.rec.Acting == nil || sw.actionRun != nil && sw.actionRun.rev >= v.rev {
+		return
+	}
+	m := sw.members[v.rec.Acting.By]
+	if m == nil || m.state.ended != nil {
+		return
+	}
+	ctx, end := context.WithCancelCause(fence.NewContext(m.ctx, sw.name, fence.Token(v.rev)))
+	sw.actionRun = &actionRun{rev: v.rev, end: end}
+	returned := make(chan struct{})
+	if err := sw.spawn(func() { sw.run(ctx, m, v, returned) }); err != nil {
+		end(err)
+		return
+	}
+	m.actionReturned = returned
+}
+
+// run runs the action, and completes or breaks the phase, unless the record has changed meanwhile. It closes returned
+// when the action has returned.
+func (sw *sharedWatch) run(ctx context.Context, m *member, v *view, returned chan<- struct{}) {
+	t := v.rec.Acting.trip
+	trip := &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), watch: sw, rev: v.rev}
+	// Client.Close keeps the lease while the action runs, but does not wait forever for one that hangs.
+	err := callback.Within(sw.ctx, func(context.Context) error {
+		return sw.call(ctx, m.act, trip, returned)
+	})
+	if err != nil && (m.ctx.Err() != nil || sw.session.Err() != nil) {
+		return // it was interrupted, and has not failed: another member runs it once this one is gone
+	}
+	next := v.next(&t)
+	if err != nil {
+		failed := *v.rec
+		failed.Acting, failed.Broken = nil, &broken{Reason: naming.Truncate(err.Error(), reasonBytesMax), Action: true}
+		next = &failed
+	}
+	// All members wait for this, so even a refusal is retried. The only error is the end of the watch or its client.
+	_ = retry.Always(sw.ctx, nil, func() error {
+		_, err := sw.decide(sw.ctx, v, next, []client.Compare{m.keyExists()}, client.OpDelete(sw.keys.arrivals, client.Prefix()))
+		return err
+	})
+	sw.settle(nil)
+}
+
+// call calls an action, and logs the error of one that was interrupted.
+func (sw *sharedWatch) call(ctx context.Context, act Action, trip *Trip, returned chan<- struct{}) (err error) {
+	held := holder.Hold{Session: sw.session, Kind: "barrier", Name: sw.name, Release: func() { close(returned) }}
+	ended := holder.Call(ctx, held, func() {
+		err = callback.Run(func() error { return act(ctx, trip) })
+	})
+	if ended != nil {
+		return ended
+	}
+	if ctx.Err() != nil && holder.Noteworthy(ctx, err) {
+		reporter.For(sw.client, sw.name).Event("barrier's action has failed after its context ended", err)
+	}
+	return err
+}
+
 // deleted is the loss of a member whose key is gone.
 func (sw *sharedWatch) deleted() error { return sw.lost(ErrDeleted) }
 
 // lost returns the error of a member that is lost now.
 func (sw *sharedWatch) lost(reason error) error {
 	return &LostError{Name: sw.name, Reason: reason, At: time.Now()}
+}
+
+// wasReset is the error for a phase that has ended without a trip.
+func (sw *sharedWatch) wasReset(phase uint64) error {
+	return &BrokenError{Name: sw.name, Generation: generationOf(sw.id.terms.Recipe, phase), Reason: reasonReset}
+}
+
+// errForgotten means that the record no longer says how a phase has ended.
+var errForgotten = fmt.Errorf("%w: the phase ended too long ago to tell whether it was completed", client.ErrUncertain)
+
+// verdict returns nil if a phase before that of rec was completed, and otherwise the error to report for it.
+func (sw *sharedWatch) verdict(rec *record, phase uint64) error {
+	switch rec.outcome(phase) {
+	case abandoned:
+		return sw.wasReset(phase)
+	case forgotten:
+		return errForgotten
+	case completed:
+	}
+	return nil
 }

@@ -3,10 +3,10 @@ package barrier
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -19,6 +19,35 @@ const (
 	reasonReset   = "the barrier was reset"
 	reasonDeleted = "its state was deleted"
 )
+
+// keys are the names of a barrier's keys. A counter's value is its version: each write adds one.
+type keys struct {
+	record   string
+	all      string // prefix of all that follow
+	members  string // prefix; a leased key for each member
+	arrivals string // prefix; a leased key for each member that has arrived in this phase
+	finished string // prefix; a key without a lease for each member that has finished inside a double barrier that breaks
+	counters string // prefix of all that follow
+
+	joined    string // counts members
+	left      string // counts those that left in order or withdrew
+	withdrawn string // counts those that withdrew, if terms.countsWithdrawals
+	gaveUp    string // written by every other removal, so that each one changes a counter
+}
+
+func keysOf(name string) keys {
+	counters := name + layout.BarrierCountersDir
+	return keys{
+		record:   name + layout.BarrierSuffix,
+		all:      name + layout.BarrierDir,
+		members:  name + layout.BarrierMembersDir,
+		arrivals: name + layout.BarrierArrivalsDir,
+		finished: name + layout.BarrierFinishedDir,
+		counters: counters,
+
+		joined: counters + "came", left: counters + "left", withdrawn: counters + "withdrawn", gaveUp: counters + "gaveup",
+	}
+}
 
 // txn starts a transaction for the session's cluster: a restored or re-created one uses the same revisions again.
 func (sw *sharedWatch) txn() *client.Txn { return sw.client.Txn().InEpoch(sw.epoch) }
@@ -136,117 +165,11 @@ func (sw *sharedWatch) checkActor(ctx context.Context, v *view) error {
 	})
 }
 
-// settle takes the steps that a view calls for, until none is due. With a nil view it reads one first. Any process may
-// take a step: each is a compare-and-swap of the record, so only one of them takes effect.
-func (sw *sharedWatch) settle(v *view) {
-	if err := sw.takeSteps(sw.ctx, v); err != nil {
-		sw.refuse(err)
-	}
-}
-
-func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
-	return retry.Loop(ctx, sw.logNoSpace, func() error {
-		for {
-			done, err := sw.tryStep(ctx, v)
-			v = nil
-			if done || err != nil {
-				return err
-			}
-		}
-	})
-}
-
 // logNoSpace warns if a write is repeated because the store or the prefix is full.
 func (sw *sharedWatch) logNoSpace(err error) {
 	if errors.Is(err, client.ErrNoSpace) {
 		reporter.For(sw.client, sw.name).Warn("barrier waits for space", err)
 	}
-}
-
-// settleWithin is settle for a caller with a context. After an error a step may still be due.
-func (sw *sharedWatch) settleWithin(ctx context.Context, v *view) error {
-	ctx, cancel := sw.bind(ctx)
-	defer cancel()
-	return sw.takeSteps(ctx, v)
-}
-
-// settleLater settles in the background.
-func (sw *sharedWatch) settleLater() {
-	select {
-	case sw.unsettled <- struct{}{}:
-	default:
-	}
-}
-
-// settleOnRequest serves settleLater until the watch ends.
-func (sw *sharedWatch) settleOnRequest() {
-	for {
-		select {
-		case <-sw.unsettled:
-			sw.settle(nil)
-		case <-sw.ctx.Done():
-			return
-		}
-	}
-}
-
-// tryStep takes the step that a view asks for. done is false when the barrier has
-// changed meanwhile, it is not known whether the step was taken, or another one follows.
-func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err error) {
-	if v == nil {
-		fresh, err := sw.read(ctx, countsOnly)
-		if err != nil {
-			return false, err
-		}
-		v = &fresh
-	}
-	if v.rev == 0 || v.rec.terms != sw.id.terms {
-		return true, nil // there is no record, or it has other terms
-	}
-	if v.rec.Acting != nil {
-		sw.perform(v)
-	}
-	if d := v.detailNeeded(); d != countsOnly {
-		fresh, err := sw.read(ctx, d)
-		if err != nil || fresh.rev != v.rev {
-			return false, err
-		}
-		v = &fresh
-	}
-	if v.isComplete() && v.vanished() > 0 {
-		if found, err := sw.deleteOrphan(ctx); found || err != nil {
-			return false, err
-		}
-	}
-	switch v.step() {
-	case advance:
-		return sw.advance(ctx, v)
-	case claim:
-		return sw.claim(ctx, v)
-	case breakPhase:
-		next := *v.rec
-		next.Broken = &broken{Reason: reasonLost}
-		done, err = sw.decide(ctx, v, &next, nil)
-		return done && v.present > 0, err // without members, no departure follows that would restart it
-	case restart:
-		return sw.restart(ctx, v)
-	case resetCounters:
-		next := *v.rec // written again, so that steps that rest on the old counters fail
-		return sw.decide(ctx, v, &next, sw.complete(v), client.OpDelete(sw.keys.all, client.Prefix()))
-	case stay:
-	}
-	return true, nil
-}
-
-// detailNeeded returns what must be read before the step of v is taken.
-func (v *view) detailNeeded() detail {
-	switch {
-	case v.isComplete() && v.hasRoster():
-		return withRoster
-	case v.step() == breakPhase && v.rec.inside():
-		return withFinished
-	}
-	return countsOnly
 }
 
 // deleteOrphan deletes an arrival whose member's key was deleted by hand, and reports whether there was one. It would be
@@ -359,12 +282,4 @@ func (sw *sharedWatch) reset(ctx context.Context) error {
 		return markUncertain(err)
 	}
 	return err
-}
-
-// markUncertain adds client.ErrUncertain to the error of a call that has, or may have, taken effect.
-func markUncertain(err error) error {
-	if err == nil || errors.Is(err, client.ErrUncertain) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", client.ErrUncertain, err)
 }

@@ -1,0 +1,49 @@
+package barrier
+
+import (
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/fence"
+)
+
+// Arrival describes a completed generation. It is the same for all members, except for Index.
+type Arrival struct {
+	Generation uint64
+	// Index is the member's position in the order of arrival, from 0. Use it to divide work.
+	Index int
+	// Parties is how many took part.
+	Parties int
+	// Members are their names in the order of arrival, as given by WithMember.
+	Members []string
+	// Token is a fencing token: the revision at which the generation was complete,
+	// larger than that of every earlier one. All members have the same.
+	Token fence.Token
+}
+
+func newArrival(m *member, rec *record, rev client.Revision, t *trip) Arrival {
+	return Arrival{
+		Generation: rec.generation(), Index: m.index(t), Parties: len(t.Members), Token: fence.Token(rev),
+		Members: slices.Clone(m.watch.rosterOf(t).names),
+	}
+}
+
+// roster is the member list of a trip, indexed once for all members of a process.
+type roster struct {
+	trip  *trip
+	names []string
+	index map[string]int // by id
+}
+
+func (sw *sharedWatch) rosterOf(t *trip) roster {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	if sw.roster.trip != t {
+		sw.roster = roster{trip: t, names: make([]string, len(t.Members)), index: make(map[string]int, len(t.Members))}
+		for i, p := range t.Members {
+			sw.roster.names[i] = p.Name
+			sw.roster.index[p.ID] = i
+		}
+	}
+	return sw.roster
+}

@@ -1,0 +1,119 @@
+package barrier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+)
+
+// base is what the recipes with members have in common. Immutable.
+type base struct {
+	client *client.Client
+	name   string
+	terms  terms
+	opts   options
+	err    error // what is wrong with the arguments; each call returns it
+}
+
+func newBase(c *client.Client, name string, t terms, o options) base {
+	t.OnLoss, t.Action = o.onLoss, o.action != nil
+	b := base{client: c, name: name, terms: t, opts: o}
+	if t.Recipe != phaser && (t.Parties < 1 || t.Parties > partiesMax) {
+		b.err = fmt.Errorf("barrier %q: %w: %d; must be 1 to %d", name, ErrParties, t.Parties, partiesMax)
+	}
+	if t.Recipe == phaser && t.OnLoss == Wait {
+		b.err = fmt.Errorf("phaser %q: %w: %s; use Break or Shrink", name, ErrPolicy, t.OnLoss)
+	}
+	if t.OnLoss > Shrink {
+		b.err = fmt.Errorf("barrier %q: %w: %d; use Break, Wait or Shrink", name, ErrPolicy, t.OnLoss)
+	}
+	if t.Recipe == double && t.Action {
+		b.err = fmt.Errorf("barrier %q: %w: WithAction; only a cyclic barrier runs an action", name, ErrOption)
+	}
+	if err := naming.CheckContended(ErrName, name); err != nil {
+		b.err = err
+	}
+	return b
+}
+
+// Name returns the barrier's name.
+func (b *base) Name() string { return b.name }
+
+// scope returns the cleanups that earlier calls on the barrier's name have left.
+func (b *base) scope() lifecycle.Scope { return lifecycle.For(b.client, b.name) }
+
+// watch returns the barrier's shared watch, which the caller must release.
+func (b *base) watch(ctx context.Context) (*sharedWatch, error) {
+	if b.err != nil {
+		return nil, b.err
+	}
+	s := b.opts.session
+	if s == nil {
+		var err error
+		if s, err = lifecycle.Session(ctx, b.client, nil); err != nil {
+			return nil, fmt.Errorf("barrier %q: %w", b.name, err)
+		}
+	}
+	if err := s.Err(); err != nil {
+		return nil, &LostError{Name: b.name, Reason: err, At: time.Now()}
+	}
+	return openWatch(ctx, b.client, s, b.name, b.terms)
+}
+
+// Reset ends the generation with [ErrBroken] for all its members, and starts an empty one. It is for operators; a
+// broken barrier resets itself when all its members have left. After [client.ErrUncertain] a generation may have
+// been ended, and another call ends the next one too. It is a request.
+func (b *base) Reset(ctx context.Context) error {
+	ctx, cancel := retry.Bounded(ctx, b.client)
+	defer cancel()
+	if err := b.scope().Settle(ctx); err != nil {
+		return fmt.Errorf("reset barrier %q: %w", b.name, err)
+	}
+	sw, err := b.watch(ctx)
+	if err != nil {
+		return err
+	}
+	defer sw.release()
+	return sw.reset(ctx)
+}
+
+// join returns a new member. That of a double barrier is inside by then.
+//
+// It first waits for the cleanups of earlier calls. The work runs in the background, so that a caller can give up while a
+// response is outstanding, and the key is removed when that response has arrived.
+func (b *base) join(ctx context.Context) (*member, error) {
+	scope := b.scope()
+	if err := scope.Settle(ctx); err != nil {
+		return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
+	}
+	sw, err := b.watch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	j := &joiner{base: b, watch: sw}
+	stopLogging := j.logStalls()
+	defer stopLogging()
+	err = scope.Run(ctx, func() error {
+		defer sw.release()
+		if err := j.run(ctx); err != nil {
+			return err
+		}
+		return j.member.hold()
+	}, func(context.Context) { j.undo() })
+	if err == nil {
+		return j.member, nil
+	}
+	if obstacle := j.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
+		err = fmt.Errorf("%w: %w", *obstacle, err)
+	}
+	if stall := j.stall(); stall != nil && ctx.Err() != nil {
+		err = fmt.Errorf("%w: %w", stall, err)
+	}
+	return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
+}
