@@ -14,7 +14,7 @@ type Action func(ctx context.Context, t *Trip) error
 // Trip is the generation that an action completes.
 type Trip struct {
 	Arrival
-	watch *sharedWatch
+	store *store
 	rev   client.Revision
 }
 
@@ -24,11 +24,11 @@ var errReplaced = errors.New("another member has taken over the action")
 // Guard returns a transaction condition that is true until this run of the action ends or is superseded. Use it on the
 // barrier's cluster, in any namespace.
 func (t *Trip) Guard() client.Compare {
-	return client.ModRevision(t.watch.keys.record).Equal(t.rev).In(t.watch.client).AsHold()
+	return client.ModRevision(t.store.keys.record).Equal(t.rev).In(t.store.client).AsHold()
 }
 
 // Txn starts a transaction that commits only while this is the current run of the action. Otherwise Commit returns
 // [ErrLost].
 func (t *Trip) Txn() *client.GuardedTxn {
-	return t.watch.client.Guarded(&LostError{Name: t.watch.name, Reason: errReplaced}, t.Guard())
+	return t.store.client.Guarded(&LostError{Name: t.store.name, Reason: errReplaced}, t.Guard())
 }

@@ -80,7 +80,7 @@ func (b *base) Reset(ctx context.Context) error {
 		return err
 	}
 	defer sw.release()
-	return sw.reset(ctx)
+	return sw.store.reset(ctx)
 }
 
 // join returns a new member. That of a double barrier is inside by then.

@@ -37,7 +37,7 @@ func (j *joiner) run(ctx context.Context) error {
 	var lost error
 	trouble := func(err error) {
 		j.obstacle.Store(&err)
-		sw.logNoSpace(err)
+		sw.store.logNoSpace(err)
 	}
 	err := retry.Loop(ctx, trouble, func() error {
 		err := retry.While(ctx, func(err error) bool { return errors.Is(err, errMoved) }, func() error {
@@ -117,7 +117,7 @@ func (j *joiner) explain(ctx context.Context, err error) error {
 	sw := j.watch
 	switch {
 	case errors.Is(err, errMoved):
-		v, err := sw.read(ctx, countsOnly)
+		v, err := sw.store.read(ctx, countsOnly)
 		if err == nil && v.present == 0 {
 			_, err = sw.tryStep(ctx, &v) // ends the previous run
 		}

@@ -33,13 +33,13 @@ func (sw *sharedWatch) admit(ctx context.Context, full bool) (view, error) {
 		v, changed := sw.current()
 		if full || v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil {
 			var err error
-			if v, err = sw.read(ctx, countsOnly); err != nil {
+			if v, err = sw.store.read(ctx, countsOnly); err != nil {
 				return view{}, err
 			}
 		}
 		switch {
 		case (v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil) && v.present == 0:
-			if _, err := sw.restart(ctx, &v); err != nil {
+			if _, err := sw.store.restart(ctx, &v); err != nil {
 				return view{}, err
 			}
 			continue

@@ -25,6 +25,7 @@ import (
 // sends the requests, and turns their results into events for its memberState.
 type member struct {
 	watch      *sharedWatch
+	store      *store // that of watch
 	scope      lifecycle.Scope
 	id         string // "<lease>.<n>"; never used for another member
 	key        string
@@ -49,7 +50,7 @@ type member struct {
 func (sw *sharedWatch) newMember(ctx context.Context, b *base, phase uint64) *member {
 	id := layout.NumberedID(int64(sw.session.ID()), lastID.Add(1))
 	m := &member{
-		watch: sw.retain(), scope: b.scope(), id: id, key: sw.keys.members + id, arrivalKey: sw.keys.arrivals + id,
+		watch: sw.retain(), scope: b.scope(), id: id, store: sw.store, key: sw.store.keys.members + id, arrivalKey: sw.store.keys.arrivals + id,
 		name: b.opts.name, act: b.opts.action, exit: exit{done: make(chan struct{})},
 	}
 	m.ctx, m.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -171,12 +172,12 @@ func (m *member) create(v view) (view, error) {
 		if runs > 1 {
 			return errMoved
 		}
-		if sw.client.Epoch() != sw.epoch {
+		if sw.client.Epoch() != m.store.epoch {
 			return client.ErrClusterChanged
 		}
-		tx.If(client.ModRevision(sw.keys.record).Equal(v.rev))
+		tx.If(client.ModRevision(m.store.keys.record).Equal(v.rev))
 		creation = tx.Stage(m.creation())
-		for _, op := range sw.counts() {
+		for _, op := range m.store.counts() {
 			staged = append(staged, tx.Stage(op))
 		}
 		tx.AfterCommit(func(rev client.Revision) { created = rev })
@@ -199,21 +200,21 @@ func (m *member) create(v view) (view, error) {
 	for i, s := range staged {
 		results[i] = s.Result()
 		if results[i].Get == nil {
-			return sw.read(sw.ctx, countsOnly) // the write succeeded but its response was lost; read the counts again
+			return m.store.read(sw.ctx, countsOnly) // the write succeeded but its response was lost; read the counts again
 		}
 	}
 	after := view{rec: v.rec, rev: v.rev, at: created}
-	sw.count(&after, results)
+	m.store.count(&after, results)
 	return after, nil
 }
 
 // creation returns the writes of create. They are skipped after the end of a run, until its counters are deleted.
 func (m *member) creation() client.Op {
 	sw := m.watch
-	runHasEnded := []client.Compare{client.Exists(sw.keys.joined), client.Missing(sw.keys.members, client.Prefix())}
+	runHasEnded := []client.Compare{client.Exists(m.store.keys.joined), client.Missing(m.store.keys.members, client.Prefix())}
 	return client.OpTxn(runHasEnded, nil, []client.Op{
 		client.OpPut(m.key, m.value(), client.WithLease(sw.session.ID())),
-		client.OpPut(sw.keys.joined, []byte(m.id)),
+		client.OpPut(m.store.keys.joined, []byte(m.id)),
 	})
 }
 
@@ -249,7 +250,7 @@ func (m *member) arrive(ctx context.Context, a *pendingArrival) (arrived bool, e
 	ctx, cancel := m.watch.bind(ctx)
 	defer cancel()
 	var lost error
-	err = retry.Loop(ctx, m.watch.logNoSpace, func() (err error) {
+	err = retry.Loop(ctx, m.store.logNoSpace, func() (err error) {
 		for arrived, err = m.tryArrive(ctx, a); errors.Is(err, errMoved); {
 			arrived, err = m.tryArrive(ctx, a)
 		}
@@ -277,11 +278,11 @@ func (m *member) tryArrive(ctx context.Context, a *pendingArrival) (bool, error)
 	}
 	writes := []client.Op{client.OpPut(m.arrivalKey, m.value(), client.WithLease(sw.session.ID()))}
 	if v.rec.inside() && v.rec.OnLoss == Break {
-		writes = append(writes, client.OpPut(sw.keys.finished+m.id, nil))
+		writes = append(writes, client.OpPut(m.store.keys.finished+m.id, nil))
 	}
-	res, err := sw.txn().
-		If(client.ModRevision(sw.keys.record).Equal(v.rev), m.keyExists()).
-		Then(writes...).Then(sw.counts()...).
+	res, err := m.store.txn().
+		If(client.ModRevision(m.store.keys.record).Equal(v.rev), m.keyExists()).
+		Then(writes...).Then(m.store.counts()...).
 		Else(client.OpGet(m.key, client.CountOnly())).
 		Commit(ctx)
 	a.sent = a.sent || errors.Is(err, client.ErrUncertain) || err == nil && res.Succeeded
@@ -293,14 +294,14 @@ func (m *member) tryArrive(ctx context.Context, a *pendingArrival) (bool, error)
 		return false, err
 	case res.Succeeded:
 		after := view{rec: v.rec, rev: v.rev, at: res.Revision}
-		sw.count(&after, res.Results[len(writes):])
+		m.store.count(&after, res.Results[len(writes):])
 		if sw.settleWithin(ctx, &after) != nil {
 			sw.settleLater() // the other members wait for the step
 		}
 		return true, nil
 	}
 	// If the phase is over, a missing key is no loss: an earlier attempt was applied, and the phase's end deleted the key.
-	now, err := sw.read(ctx, countsOnly)
+	now, err := m.store.read(ctx, countsOnly)
 	switch {
 	case err != nil:
 		return false, err
@@ -360,7 +361,7 @@ func (m *member) confirmArrival(ctx context.Context, phase uint64) error {
 	ctx, cancel := sw.bind(ctx)
 	defer cancel()
 	err := retry.Do(ctx, func() error {
-		res, err := sw.txn().If(m.keyExists()).Else(client.OpGet(sw.keys.record)).Commit(ctx)
+		res, err := m.store.txn().If(m.keyExists()).Else(client.OpGet(m.store.keys.record)).Commit(ctx)
 		if err != nil || res.Succeeded {
 			return err
 		}
@@ -461,7 +462,7 @@ func (m *member) writeExit(s memberState) {
 // removeAfter removes a member that has not finished.
 func (m *member) removeAfter(kind exitKind) {
 	if kind == left {
-		m.remove(m.watch.keys.left)
+		m.remove(m.store.keys.left)
 		return
 	}
 	m.removeAsLost() // inside a double barrier, an orderly exit would tell the others that the work is done
@@ -556,7 +557,7 @@ func (m *member) awaitOthers(a pendingArrival, err error) error {
 	if a.sent && errors.Is(err, ErrLost) {
 		err = markUncertain(err)
 	}
-	m.remove(sw.keys.left)
+	m.remove(m.store.keys.left)
 	return err
 }
 
@@ -611,7 +612,7 @@ func (m *member) writeFailure(reason string) error {
 			}
 			rec.Acting = nil
 			rec.Broken = &broken{Reason: reason}
-			done, err := sw.decide(ctx, &view{rev: rev}, rec, []client.Compare{m.keyExists()})
+			done, err := m.store.decide(ctx, &view{rev: rev}, rec, []client.Compare{m.keyExists()})
 			uncertain = uncertain || errors.Is(err, client.ErrUncertain)
 			if done || err != nil {
 				return err
@@ -632,8 +633,8 @@ func (m *member) writeFailure(reason string) error {
 // readOwn reads the record, its revision, and whether the member's key exists. rec is nil if there is no valid record.
 func (m *member) readOwn(ctx context.Context) (rec *record, rev client.Revision, exists bool, err error) {
 	sw := m.watch
-	get := client.OpGet(sw.keys.record)
-	res, err := sw.txn().If(m.keyExists()).Then(get).Else(get).Commit(ctx)
+	get := client.OpGet(m.store.keys.record)
+	res, err := m.store.txn().If(m.keyExists()).Then(get).Else(get).Commit(ctx)
 	if err != nil {
 		return nil, 0, false, err
 	}
@@ -659,19 +660,19 @@ func (m *member) undoJoin() {
 // removeAsLost removes the member so that the loss policy applies.
 func (m *member) removeAsLost() {
 	if m.watch.id.terms.OnLoss == Wait { // which treats a loss like an orderly exit
-		m.remove(m.watch.keys.left)
+		m.remove(m.store.keys.left)
 		return
 	}
-	m.remove(m.watch.keys.gaveUp)
+	m.remove(m.store.keys.gaveUp)
 }
 
 // withdraw removes a joining member without any effect on the others. It returns false, and removes nothing, if a double
 // barrier has started with that member.
 func (m *member) withdraw() bool {
 	sw := m.watch
-	counters := []string{sw.keys.left}
+	counters := []string{m.store.keys.left}
 	if sw.id.terms.countsWithdrawals() {
-		counters = append(counters, sw.keys.withdrawn)
+		counters = append(counters, m.store.keys.withdrawn)
 	}
 	if sw.id.terms.Recipe != double || m.snapshot().created == 0 {
 		m.remove(counters...)
@@ -687,7 +688,7 @@ func (m *member) withdraw() bool {
 			if started {
 				return nil
 			}
-			res, err := sw.txn().If(m.keyExists(), client.ModRevision(sw.keys.record).Equal(rev)).Then(m.removal(counters)...).Commit(ctx)
+			res, err := m.store.txn().If(m.keyExists(), client.ModRevision(m.store.keys.record).Equal(rev)).Then(m.removal(counters)...).Commit(ctx)
 			if err != nil || res.Succeeded {
 				return err
 			}
@@ -715,7 +716,7 @@ func (m *member) remove(counters ...string) {
 	}
 	ctx := m.watch.session.LeaseContext()
 	err := retry.Always(ctx, nil, func() error { // fails only with the session
-		_, err := m.watch.txn().If(m.keyExists()).Then(m.removal(counters)...).Commit(ctx)
+		_, err := m.store.txn().If(m.keyExists()).Then(m.removal(counters)...).Commit(ctx)
 		return err
 	})
 	if err != nil {
@@ -741,7 +742,7 @@ func (m *member) deleteFinished() {
 
 // removal returns the writes of remove.
 func (m *member) removal(counters []string) []client.Op {
-	ops := []client.Op{client.OpDelete(m.key), client.OpDelete(m.arrivalKey), client.OpDelete(m.watch.keys.finished + m.id)}
+	ops := []client.Op{client.OpDelete(m.key), client.OpDelete(m.arrivalKey), client.OpDelete(m.store.keys.finished + m.id)}
 	for _, key := range counters {
 		ops = append(ops, client.OpPut(key, []byte(m.id)))
 	}

@@ -49,7 +49,7 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	defer sw.release()
-	v, err := sw.read(ctx, countsOnly)
+	v, err := sw.store.read(ctx, countsOnly)
 	if err != nil || v.rec == nil {
 		return 0, err
 	}

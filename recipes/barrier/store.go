@@ -20,6 +20,41 @@ const (
 	reasonDeleted = "its state was deleted"
 )
 
+// store reads and writes one barrier in the cluster. Its fields never change, so it has no lock, and any goroutine may
+// call it. It does not know the members of this process, which write their own keys with txn and counts.
+//
+// A change of the record has three steps:
+//
+//  1. read returns a view: the record and the counts at one revision.
+//  2. The caller chooses a write, usually by view.step.
+//  3. That write (advance, claim, endAction, breakPhase, restart, resetCounters) calls decide, a compare-and-swap.
+//
+// Invariants:
+//
+//  1. A write applies only if the record is still that of the view, so at most one applies for each record. The others
+//     change nothing, and return false without an error. The caller then reads again.
+//  2. A phase is completed only if no member has joined or left since the view; see complete. A restart applies only
+//     while there is no member key, and claim and endAction only while the acting member has its key.
+//  3. A transaction from txn fails once the client's epoch has changed, as after a restore.
+//  4. onRecord gets the result of each successful read and decide, before that call returns. It gets nothing for a
+//     write whose response was lost.
+//  5. read, memberKeys and reset repeat a request that gets no response, until ctx ends. The other writes make one
+//     attempt, and may have applied if they return client.ErrUncertain.
+type store struct {
+	client *client.Client
+	name   string // without the client's namespace
+	keys   keys
+	terms  terms  // of this process; the record may have others
+	epoch  uint64 // of the client; the session ends with it
+
+	// onRecord runs on the caller's goroutine, so its calls can be concurrent and out of order.
+	onRecord func(view)
+}
+
+func newStore(c *client.Client, name string, t terms, onRecord func(view)) *store {
+	return &store{client: c, name: name, keys: keysOf(name), terms: t, epoch: c.Epoch(), onRecord: onRecord}
+}
+
 // keys are the names of a barrier's keys. A counter's value is its version: each write adds one.
 type keys struct {
 	record   string
@@ -50,7 +85,7 @@ func keysOf(name string) keys {
 }
 
 // txn starts a transaction for the session's cluster: a restored or re-created one uses the same revisions again.
-func (sw *sharedWatch) txn() *client.Txn { return sw.client.Txn().InEpoch(sw.epoch) }
+func (s *store) txn() *client.Txn { return s.client.Txn().InEpoch(s.epoch) }
 
 // detail is what a read returns besides the record and the counts.
 type detail uint8
@@ -62,20 +97,20 @@ const (
 )
 
 // read reads the barrier in one transaction, and so at one revision.
-func (sw *sharedWatch) read(ctx context.Context, d detail) (view, error) {
-	ops := append([]client.Op{client.OpGet(sw.keys.record)}, sw.counts()...)
+func (s *store) read(ctx context.Context, d detail) (view, error) {
+	ops := append([]client.Op{client.OpGet(s.keys.record)}, s.counts()...)
 	details := len(ops)
 	switch d {
 	case withRoster:
-		ops = append(ops, client.OpGet(sw.gathering(), client.Prefix(),
-			client.Ascending(client.ByCreateRevision), client.Limit(sw.id.terms.Parties)))
+		ops = append(ops, client.OpGet(s.gathering(), client.Prefix(),
+			client.Ascending(client.ByCreateRevision), client.Limit(s.terms.Parties)))
 	case withFinished:
-		ops = append(ops, listKeys(sw.keys.finished), listKeys(sw.keys.members))
+		ops = append(ops, listKeys(s.keys.finished), listKeys(s.keys.members))
 	case countsOnly:
 	}
 	var res *client.TxnResult
 	err := retry.Do(ctx, func() (err error) {
-		res, err = sw.txn().Then(ops...).Commit(ctx)
+		res, err = s.txn().Then(ops...).Commit(ctx)
 		return err
 	})
 	if err != nil {
@@ -83,14 +118,14 @@ func (sw *sharedWatch) read(ctx context.Context, d detail) (view, error) {
 	}
 	v := view{at: res.Revision}
 	if kvs := res.Results[0].Get.KVs; len(kvs) > 0 {
-		if v.rec, err = recordOf(sw.name, kvs[0]); err != nil {
+		if v.rec, err = recordOf(s.name, kvs[0]); err != nil {
 			return view{}, err
 		}
 		v.rev = kvs[0].ModRevision
 	}
-	sw.count(&v, res.Results[1:])
+	s.count(&v, res.Results[1:])
 	if v.rec != nil && v.rec.Acting != nil {
-		if err := sw.checkActor(ctx, &v); err != nil {
+		if err := s.checkActor(ctx, &v); err != nil {
 			return view{}, err
 		}
 	}
@@ -98,16 +133,16 @@ func (sw *sharedWatch) read(ctx context.Context, d detail) (view, error) {
 	case v.rec == nil:
 	case d == withRoster:
 		kvs := res.Results[details].Get.KVs
-		v.countEarlierRuns(kvs, sw.gathering()) // it matters only if all members have arrived
+		v.countEarlierRuns(kvs, s.gathering()) // it matters only if all members have arrived
 		if v.earlierRuns > 0 && v.rec.Trip.Departed > 0 && v.present < v.need() {
-			log := reporter.For(sw.client, sw.name).Log
+			log := reporter.For(s.client, s.name).Log
 			log.Warn("barrier had shrunk, and needs more parties again because all its members are new", "present", v.present, "needed", v.need())
 		}
 		v.roster = kvs[:min(len(kvs), int(v.need()))]
 	case d == withFinished:
-		v.finishedGone = int64(len(sw.withoutMember(sw.keys.finished, res.Results[details].Get, res.Results[details+1].Get)))
+		v.finishedGone = int64(len(s.withoutMember(s.keys.finished, res.Results[details].Get, res.Results[details+1].Get)))
 	}
-	sw.learn(v)
+	s.onRecord(v)
 	return v, nil
 }
 
@@ -116,10 +151,10 @@ func listKeys(prefix string) client.Op {
 }
 
 // withoutMember returns the ids of the listed keys, which have the prefix, that have no key among members.
-func (sw *sharedWatch) withoutMember(prefix string, listed, members *client.GetResult) (ids []string) {
+func (s *store) withoutMember(prefix string, listed, members *client.GetResult) (ids []string) {
 	present := make(map[string]bool, len(members.KVs))
 	for _, kv := range members.KVs {
-		present[strings.TrimPrefix(kv.Key, sw.keys.members)] = true
+		present[strings.TrimPrefix(kv.Key, s.keys.members)] = true
 	}
 	for _, kv := range listed.KVs {
 		if id := strings.TrimPrefix(kv.Key, prefix); !present[id] {
@@ -130,70 +165,88 @@ func (sw *sharedWatch) withoutMember(prefix string, listed, members *client.GetR
 }
 
 // counts returns the reads whose results count takes.
-func (sw *sharedWatch) counts() []client.Op {
+func (s *store) counts() []client.Op {
 	return []client.Op{
-		client.OpGet(sw.keys.counters, client.Prefix()),
-		client.OpGet(sw.keys.members, client.Prefix(), client.CountOnly()),
-		client.OpGet(sw.keys.arrivals, client.Prefix(), client.CountOnly()),
+		client.OpGet(s.keys.counters, client.Prefix()),
+		client.OpGet(s.keys.members, client.Prefix(), client.CountOnly()),
+		client.OpGet(s.keys.arrivals, client.Prefix(), client.CountOnly()),
 	}
 }
 
 // count fills in the numbers of a view whose record is known.
-func (sw *sharedWatch) count(v *view, results []client.OpResult) {
-	v.setCounters(sw.keys, results[0].Get.KVs)
+func (s *store) count(v *view, results []client.OpResult) {
+	v.setCounters(s.keys, results[0].Get.KVs)
 	v.present, v.arrived = results[1].Get.Count, results[2].Get.Count
-	if sw.id.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
+	if s.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
 		v.arrived = v.present
 	}
 }
 
 // gathering returns the prefix of the keys from which a roster is made. Joining a double barrier is the arrival, so it has
 // no separate key.
-func (sw *sharedWatch) gathering() string {
-	if sw.id.terms.Recipe == double {
-		return sw.keys.members
+func (s *store) gathering() string {
+	if s.terms.Recipe == double {
+		return s.keys.members
 	}
-	return sw.keys.arrivals
+	return s.keys.arrivals
 }
 
 // checkActor reads whether the member that runs the action is gone. A member never returns, so that stays true.
-func (sw *sharedWatch) checkActor(ctx context.Context, v *view) error {
+func (s *store) checkActor(ctx context.Context, v *view) error {
 	return retry.Do(ctx, func() error {
-		res, err := sw.client.Get(ctx, sw.keys.members+v.rec.Acting.By, client.CountOnly())
+		res, err := s.client.Get(ctx, s.keys.members+v.rec.Acting.By, client.CountOnly())
 		v.actorGone = err == nil && res.Count == 0
 		return err
 	})
 }
 
+// memberKeys returns the set of member keys that belong to the lease, and the revision of that read.
+func (s *store) memberKeys(ctx context.Context, lease client.LeaseID) (map[string]bool, client.Revision, error) {
+	prefix := s.keys.members + layout.NumberedPrefix(int64(lease))
+	var res *client.GetResult
+	err := retry.Do(ctx, func() (err error) {
+		res, err = s.client.Get(ctx, prefix, client.Prefix(), client.KeysOnly())
+		return err
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	exists := make(map[string]bool, len(res.KVs))
+	for _, kv := range res.KVs {
+		exists[kv.Key] = true
+	}
+	return exists, res.Revision, nil
+}
+
 // logNoSpace warns if a write is repeated because the store or the prefix is full.
-func (sw *sharedWatch) logNoSpace(err error) {
+func (s *store) logNoSpace(err error) {
 	if errors.Is(err, client.ErrNoSpace) {
-		reporter.For(sw.client, sw.name).Warn("barrier waits for space", err)
+		reporter.For(s.client, s.name).Warn("barrier waits for space", err)
 	}
 }
 
 // deleteOrphan deletes an arrival whose member's key was deleted by hand, and reports whether there was one. It would be
 // counted in place of a member that has not arrived.
-func (sw *sharedWatch) deleteOrphan(ctx context.Context) (found bool, err error) {
-	res, err := sw.txn().Then(listKeys(sw.keys.members), listKeys(sw.keys.arrivals)).Commit(ctx)
+func (s *store) deleteOrphan(ctx context.Context) (found bool, err error) {
+	res, err := s.txn().Then(listKeys(s.keys.members), listKeys(s.keys.arrivals)).Commit(ctx)
 	if err != nil {
 		return false, err
 	}
-	orphans := sw.withoutMember(sw.keys.arrivals, res.Results[1].Get, res.Results[0].Get)
+	orphans := s.withoutMember(s.keys.arrivals, res.Results[1].Get, res.Results[0].Get)
 	if len(orphans) == 0 {
 		return false, nil
 	}
 	// Writing a counter invalidates every view that has counted the arrival: see complete.
-	key := sw.keys.arrivals + orphans[0]
-	_, err = sw.txn().If(client.Exists(key)).Then(client.OpDelete(key), client.OpPut(sw.keys.gaveUp, []byte(orphans[0]))).Commit(ctx)
+	key := s.keys.arrivals + orphans[0]
+	_, err = s.txn().If(client.Exists(key)).Then(client.OpDelete(key), client.OpPut(s.keys.gaveUp, []byte(orphans[0]))).Commit(ctx)
 	return true, err
 }
 
 // decide changes the record, if it is still that of the view and the further conditions hold.
-func (sw *sharedWatch) decide(ctx context.Context, v *view, next *record, more []client.Compare, ops ...client.Op) (done bool, err error) {
-	res, err := sw.txn().
-		If(append(more, client.ModRevision(sw.keys.record).Equal(v.rev))...).
-		Then(append(ops, client.OpPut(sw.keys.record, next.encode()))...).
+func (s *store) decide(ctx context.Context, v *view, next *record, more []client.Compare, ops ...client.Op) (done bool, err error) {
+	res, err := s.txn().
+		If(append(more, client.ModRevision(s.keys.record).Equal(v.rev))...).
+		Then(append(ops, client.OpPut(s.keys.record, next.encode()))...).
 		Commit(ctx)
 	if err != nil || !res.Succeeded {
 		return false, err
@@ -201,29 +254,66 @@ func (sw *sharedWatch) decide(ctx context.Context, v *view, next *record, more [
 	if v.rev == 0 {
 		next.created = res.Revision
 	}
-	sw.learn(view{rec: next, rev: res.Revision, at: res.Revision})
+	s.onRecord(view{rec: next, rev: res.Revision, at: res.Revision})
 	return true, nil
 }
 
 // restart starts a new phase, provided that there are still no members.
-func (sw *sharedWatch) restart(ctx context.Context, v *view) (done bool, err error) {
-	return sw.decide(ctx, v, v.fresh(sw.id.terms),
-		[]client.Compare{client.Missing(sw.keys.members, client.Prefix())},
-		client.OpDelete(sw.keys.all, client.Prefix()))
+func (s *store) restart(ctx context.Context, v *view) (done bool, err error) {
+	return s.decide(ctx, v, v.fresh(s.terms),
+		[]client.Compare{client.Missing(s.keys.members, client.Prefix())},
+		client.OpDelete(s.keys.all, client.Prefix()))
 }
 
 // advance ends a phase in which all have arrived.
-func (sw *sharedWatch) advance(ctx context.Context, v *view) (done bool, err error) {
-	t := v.trip(sw.gathering())
-	return sw.decide(ctx, v, v.next(t), sw.complete(v), sw.cleanup(v))
+func (s *store) advance(ctx context.Context, v *view) (done bool, err error) {
+	t := v.trip(s.gathering())
+	return s.decide(ctx, v, v.next(t), s.complete(v), s.cleanup(v))
+}
+
+// breakPhase breaks the phase because a member was lost.
+func (s *store) breakPhase(ctx context.Context, v *view) (done bool, err error) {
+	next := *v.rec
+	next.Broken = &broken{Reason: reasonLost}
+	return s.decide(ctx, v, &next, nil)
+}
+
+// resetCounters deletes all keys but the record, and keeps the phase.
+func (s *store) resetCounters(ctx context.Context, v *view) (done bool, err error) {
+	next := *v.rec // written again, so that steps that rest on the old counters fail
+	return s.decide(ctx, v, &next, s.complete(v), client.OpDelete(s.keys.all, client.Prefix()))
+}
+
+// actionTrip returns the trip whose action is due: that of an earlier claim, or else that of the view's roster.
+func (s *store) actionTrip(v *view) trip {
+	if v.rec.Acting != nil {
+		return v.rec.Acting.trip
+	}
+	return *v.trip(s.gathering())
+}
+
+// claim records which member runs the action. The first claim completes the phase; a later one only replaces the actor.
+func (s *store) claim(ctx context.Context, v *view, a *acting, actorExists client.Compare) (done bool, err error) {
+	var conditions []client.Compare
+	if v.rec.Acting == nil {
+		conditions = s.complete(v)
+	}
+	next := *v.rec
+	next.Acting = a
+	return s.decide(ctx, v, &next, append(conditions, actorExists))
+}
+
+// endAction writes the record that follows an action, and deletes the arrivals.
+func (s *store) endAction(ctx context.Context, v *view, next *record, actorExists client.Compare) (done bool, err error) {
+	return s.decide(ctx, v, next, []client.Compare{actorExists}, client.OpDelete(s.keys.arrivals, client.Prefix()))
 }
 
 // cleanup deletes what a phase leaves behind.
-func (sw *sharedWatch) cleanup(v *view) client.Op {
+func (s *store) cleanup(v *view) client.Op {
 	if v.rec.inside() || v.present == 0 {
-		return client.OpDelete(sw.keys.all, client.Prefix())
+		return client.OpDelete(s.keys.all, client.Prefix())
 	}
-	return client.OpDelete(sw.keys.arrivals, client.Prefix())
+	return client.OpDelete(s.keys.arrivals, client.Prefix())
 }
 
 // complete returns the conditions under which the members that a view has counted are still together. The caller also
@@ -241,8 +331,8 @@ func (sw *sharedWatch) cleanup(v *view) client.Op {
 // promises. The others learn of its loss as if it had died just after the trip.
 //
 // Up to comparesMax members, their keys are compared as well, so the trip fails if one has died.
-func (sw *sharedWatch) complete(v *view) []client.Compare {
-	out := []client.Compare{client.ModRevision(sw.keys.counters, client.Prefix()).Less(v.at + 1)}
+func (s *store) complete(v *view) []client.Compare {
+	out := []client.Compare{client.ModRevision(s.keys.counters, client.Prefix()).Less(v.at + 1)}
 	if len(v.roster) <= comparesMax {
 		for _, kv := range v.roster {
 			out = append(out, client.CreateRevision(kv.Key).Equal(kv.CreateRevision))
@@ -253,23 +343,23 @@ func (sw *sharedWatch) complete(v *view) []client.Compare {
 
 // reset breaks the current phase and starts the next without members. These are two writes, so that the members learn
 // that the barrier is broken before their keys are deleted.
-func (sw *sharedWatch) reset(ctx context.Context) error {
+func (s *store) reset(ctx context.Context) error {
 	var target *record // the record that the last attempt was to change
 	written := false
 	err := retry.Do(ctx, func() error {
 		for {
-			v, err := sw.read(ctx, countsOnly)
+			v, err := s.read(ctx, countsOnly)
 			if err != nil || v.rec == nil || target != nil && v.rec.abandons(target) {
 				return err
 			}
-			next, ops := v.fresh(v.rec.terms), []client.Op{client.OpDelete(sw.keys.all, client.Prefix())}
+			next, ops := v.fresh(v.rec.terms), []client.Op{client.OpDelete(s.keys.all, client.Prefix())}
 			target = v.rec
 			if target.Broken == nil || target.Broken.Reason != reasonReset {
 				breaking := *target
 				breaking.Broken, breaking.Acting = &broken{Reason: reasonReset}, nil
 				next, ops = &breaking, nil
 			}
-			done, err := sw.decide(ctx, &v, next, nil, ops...)
+			done, err := s.decide(ctx, &v, next, nil, ops...)
 			if err != nil || done && next.Broken == nil {
 				return err
 			}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -28,8 +27,7 @@ type sharedWatch struct {
 	client  *client.Client
 	session *client.Session
 	name    string // without the client's namespace
-	keys    keys
-	epoch   uint64 // of the client; the session ends with it
+	store   *store
 
 	ctx   context.Context // ends with the session, or when the watch is closed
 	end   context.CancelCauseFunc
@@ -57,10 +55,11 @@ type sharedWatch struct {
 
 func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 	sw := &sharedWatch{
-		id: id, client: c, session: id.session, name: name, keys: keysOf(name), epoch: c.Epoch(),
+		id: id, client: c, session: id.session, name: name,
 		ready: make(chan struct{}), changed: make(chan struct{}), members: make(map[string]*member),
 		admitting: make(chan struct{}, 1), unsettled: make(chan struct{}, 1),
 	}
+	sw.store = newStore(c, name, id.terms, sw.learn)
 	if id.terms.Parties > 0 {
 		sw.joining = make(chan struct{}, id.terms.Parties)
 	}
@@ -110,8 +109,8 @@ func (sw *sharedWatch) follow() {
 	defer workers.Wait()
 	workers.Go(sw.settleOnRequest)
 	var v view
-	conf := follow.Config{Key: sw.keys.record, Read: func(ctx context.Context) (_ *client.GetResult, err error) {
-		v, err = sw.read(ctx, countsOnly)
+	conf := follow.Config{Key: sw.store.keys.record, Read: func(ctx context.Context) (_ *client.GetResult, err error) {
+		v, err = sw.store.read(ctx, countsOnly)
 		return &client.GetResult{Revision: v.at}, err
 	}}
 	begin := sync.OnceFunc(func() {
@@ -175,7 +174,7 @@ func (sw *sharedWatch) observeAll(events []client.Event) (err error) {
 func (sw *sharedWatch) followMembers(rev client.Revision) {
 	checked := false
 	conf := follow.Config{
-		Key: sw.keys.members, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutPuts()},
+		Key: sw.store.keys.members, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutPuts()},
 		Read: func(context.Context) (*client.GetResult, error) {
 			at, err := sw.checkMembers()
 			checked = true
@@ -199,7 +198,7 @@ func (sw *sharedWatch) membersDeleted(events []client.Event) (due bool) {
 	var lost []*member
 	sw.mu.Lock()
 	for _, ev := range events {
-		m := sw.members[strings.TrimPrefix(ev.KV.Key, sw.keys.members)]
+		m := sw.members[strings.TrimPrefix(ev.KV.Key, sw.store.keys.members)]
 		switch {
 		case m == nil:
 		case m.state.exit == finished:
@@ -223,7 +222,7 @@ func (sw *sharedWatch) membersDeleted(events []client.Event) (due bool) {
 // deletionReason returns why member keys were deleted unexpectedly: by a reset, if the record's last change deleted them,
 // and otherwise by hand or with their lease.
 func (sw *sharedWatch) deletionReason(events []client.Event) error {
-	v, err := sw.read(sw.ctx, countsOnly)
+	v, err := sw.store.read(sw.ctx, countsOnly)
 	if err == nil && v.rec != nil && v.rec.Phase > 0 {
 		for _, ev := range events {
 			if ev.KV.ModRevision == v.rev {
@@ -256,18 +255,9 @@ func (sw *sharedWatch) tell(members []*member, e event) {
 // that were compacted, so it must find the deletion of every key that was created up to that revision. It therefore lists
 // the members after the response has arrived: one that joined during the request may be in the events that were missed.
 func (sw *sharedWatch) checkMembers() (client.Revision, error) {
-	ours := sw.keys.members + layout.NumberedPrefix(int64(sw.session.ID()))
-	var res *client.GetResult
-	err := retry.Do(sw.ctx, func() (err error) {
-		res, err = sw.client.Get(sw.ctx, ours, client.Prefix(), client.KeysOnly())
-		return err
-	})
+	exists, at, err := sw.store.memberKeys(sw.ctx, sw.session.ID())
 	if err != nil {
 		return 0, err
-	}
-	exists := make(map[string]bool, len(res.KVs))
-	for _, kv := range res.KVs {
-		exists[kv.Key] = true
 	}
 	var missing []*member
 	sw.mu.Lock()
@@ -277,8 +267,8 @@ func (sw *sharedWatch) checkMembers() (client.Revision, error) {
 		}
 	}
 	sw.mu.Unlock()
-	sw.tell(missing, keyMissing{at: res.Revision, reason: sw.deleted()})
-	return res.Revision, nil
+	sw.tell(missing, keyMissing{at: at, reason: sw.deleted()})
+	return at, nil
 }
 
 // settle takes the steps that a view calls for, until none is due. With a nil view it reads one first. Any process may
@@ -317,7 +307,7 @@ func (sw *sharedWatch) settleOnRequest() {
 }
 
 func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
-	return retry.Loop(ctx, sw.logNoSpace, func() error {
+	return retry.Loop(ctx, sw.store.logNoSpace, func() error {
 		for {
 			done, err := sw.tryStep(ctx, v)
 			v = nil
@@ -332,7 +322,7 @@ func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
 // changed meanwhile, it is not known whether the step was taken, or another one follows.
 func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err error) {
 	if v == nil {
-		fresh, err := sw.read(ctx, countsOnly)
+		fresh, err := sw.store.read(ctx, countsOnly)
 		if err != nil {
 			return false, err
 		}
@@ -345,32 +335,29 @@ func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err err
 		sw.perform(v)
 	}
 	if d := v.detailNeeded(); d != countsOnly {
-		fresh, err := sw.read(ctx, d)
+		fresh, err := sw.store.read(ctx, d)
 		if err != nil || fresh.rev != v.rev {
 			return false, err
 		}
 		v = &fresh
 	}
 	if v.isComplete() && v.vanished() > 0 {
-		if found, err := sw.deleteOrphan(ctx); found || err != nil {
+		if found, err := sw.store.deleteOrphan(ctx); found || err != nil {
 			return false, err
 		}
 	}
 	switch v.step() {
 	case advance:
-		return sw.advance(ctx, v)
+		return sw.store.advance(ctx, v)
 	case claim:
 		return sw.claim(ctx, v)
 	case breakPhase:
-		next := *v.rec
-		next.Broken = &broken{Reason: reasonLost}
-		done, err = sw.decide(ctx, v, &next, nil)
+		done, err = sw.store.breakPhase(ctx, v)
 		return done && v.present > 0, err // without members, no departure follows that would restart it
 	case restart:
-		return sw.restart(ctx, v)
+		return sw.store.restart(ctx, v)
 	case resetCounters:
-		next := *v.rec // written again, so that steps that rest on the old counters fail
-		return sw.decide(ctx, v, &next, sw.complete(v), client.OpDelete(sw.keys.all, client.Prefix()))
+		return sw.store.resetCounters(ctx, v)
 	case stay:
 	}
 	return true, nil
@@ -378,18 +365,12 @@ func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err err
 
 // claim assigns the action to a member of this process, if one is in the trip. Otherwise another process does.
 func (sw *sharedWatch) claim(ctx context.Context, v *view) (done bool, err error) {
-	next := *v.rec
-	var more []client.Compare
-	if next.Acting == nil {
-		next.Acting = &acting{trip: *v.trip(sw.gathering())}
-		more = sw.complete(v)
-	}
-	m := sw.candidate(next.Acting.Members)
+	t := sw.store.actionTrip(v)
+	m := sw.candidate(t.Members)
 	if m == nil {
 		return true, nil
 	}
-	next.Acting = &acting{By: m.id, trip: next.Acting.trip}
-	done, err = sw.decide(ctx, v, &next, append(more, m.keyExists()))
+	done, err = sw.store.claim(ctx, v, &acting{By: m.id, trip: t}, m.keyExists())
 	if done {
 		now, _ := sw.current()
 		sw.perform(&now)
@@ -423,7 +404,7 @@ func (sw *sharedWatch) perform(v *view) {
 // when the action has returned.
 func (sw *sharedWatch) run(ctx context.Context, m *member, v *view, returned chan<- struct{}) {
 	t := v.rec.Acting.trip
-	trip := &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), watch: sw, rev: v.rev}
+	trip := &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), store: sw.store, rev: v.rev}
 	// Client.Close keeps the lease while the action runs, but does not wait forever for one that hangs.
 	err := callback.Within(sw.ctx, func(context.Context) error {
 		return sw.call(ctx, m.act, trip, returned)
@@ -439,7 +420,7 @@ func (sw *sharedWatch) run(ctx context.Context, m *member, v *view, returned cha
 	}
 	// All members wait for this, so even a refusal is retried. The only error is the end of the watch or its client.
 	_ = retry.Always(sw.ctx, nil, func() error {
-		_, err := sw.decide(sw.ctx, v, next, []client.Compare{m.keyExists()}, client.OpDelete(sw.keys.arrivals, client.Prefix()))
+		_, err := sw.store.endAction(sw.ctx, v, next, m.keyExists())
 		return err
 	})
 	sw.settle(nil)
