@@ -2,6 +2,7 @@ package barrier
 
 import (
 	"slices"
+	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -24,7 +25,7 @@ type Arrival struct {
 func newArrival(m *member, rec *record, rev client.Revision, t *trip) Arrival {
 	return Arrival{
 		Generation: rec.generation(), Index: m.index(t), Parties: len(t.Members), Token: fence.Token(rev),
-		Members: slices.Clone(m.watch.rosterOf(t).names),
+		Members: slices.Clone(m.watch.rosters.of(t).names),
 	}
 }
 
@@ -35,15 +36,23 @@ type roster struct {
 	index map[string]int // by id
 }
 
-func (sw *sharedWatch) rosterOf(t *trip) roster {
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	if sw.roster.trip != t {
-		sw.roster = roster{trip: t, names: make([]string, len(t.Members)), index: make(map[string]int, len(t.Members))}
+// rosterCache keeps the roster that was asked for last, because all members ask for the same one. Trips are compared by
+// pointer. A roster never changes, and callers must not change it. The zero value is ready for use.
+type rosterCache struct {
+	mu   sync.Mutex // protects last
+	last roster
+}
+
+// of returns the roster of a trip.
+func (c *rosterCache) of(t *trip) roster {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last.trip != t {
+		c.last = roster{trip: t, names: make([]string, len(t.Members)), index: make(map[string]int, len(t.Members))}
 		for i, p := range t.Members {
-			sw.roster.names[i] = p.Name
-			sw.roster.index[p.ID] = i
+			c.last.names[i] = p.Name
+			c.last.index[p.ID] = i
 		}
 	}
-	return sw.roster
+	return c.last
 }

@@ -78,11 +78,11 @@ func (j *joiner) undo() {
 // try undoes the previous attempt and makes another. full says that the previous one returned errNoSlot.
 func (j *joiner) try(ctx context.Context, full bool) error {
 	sw := j.watch
-	if v, _ := sw.current(); full || sw.crowded.Load() || v.rec != nil && (v.rec.inside() || v.rec.Acting != nil) {
+	if v, _ := sw.tracker.current(); full || sw.crowded.Load() || v.rec != nil && (v.rec.inside() || v.rec.Acting != nil) {
 		j.obstacle.Store(&ErrFull)
 	}
 	j.undo()
-	j.member = sw.resume(ctx, j.base.opts.name)
+	j.member = sw.tracker.resume(ctx, j.base.opts.name)
 	if j.member != nil {
 		j.obstacle.Store(nil)
 		return j.awaitStart(ctx)
@@ -95,7 +95,7 @@ func (j *joiner) try(ctx context.Context, full bool) error {
 		return retry.GaveUp(ctx, sw.client)
 	}
 	j.obstacle.Store(nil)
-	j.member = sw.newMember(ctx, j.base, v.rec.Phase)
+	j.member = newMember(ctx, sw, j.base, v.rec.Phase)
 	after, err := j.member.create(v)
 	if err != nil {
 		return j.explain(ctx, err)
@@ -171,29 +171,21 @@ func (j *joiner) stall() error {
 	if err := j.ownMember(); err != nil {
 		return err
 	}
-	if v, _ := j.watch.current(); v.rec != nil && v.rec.Broken != nil {
+	if v, _ := j.watch.tracker.current(); v.rec != nil && v.rec.Broken != nil {
 		return fmt.Errorf("generation %d is broken, and not all its members have left", v.rec.generation())
 	}
 	return nil
 }
 
-// ownMember returns an error that names a handle of this session for which the join waits, or nil. That is any handle of a
-// broken barrier, or one with the joiner's name in a full barrier. The error does not match ErrBroken, after which programs
-// join again at once.
+// ownMember returns an error that names a handle of this session for which the join waits, or nil. The error does not
+// match ErrBroken, after which programs join again at once.
 func (j *joiner) ownMember() error {
-	sw := j.watch
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	isBroken := sw.latest.rec == nil || sw.latest.rec.Broken != nil
-	if !isBroken && j.obstacle.Load() != &ErrFull {
+	isFull := func() bool { return j.obstacle.Load() == &ErrFull }
+	m := j.watch.tracker.blockingMember(j.base.opts.name, isFull)
+	if m == nil {
 		return nil
 	}
-	for _, m := range sw.members {
-		if m.release != nil && (isBroken || m.name == j.base.opts.name) {
-			return fmt.Errorf("member %q of this process has not left; a member must leave before it joins again", m.name)
-		}
-	}
-	return nil
+	return fmt.Errorf("member %q of this process has not left; a member must leave before it joins again", m.name)
 }
 
 // logStalls logs at once if the join waits for a broken member of this session, and any stall after the stop time.

@@ -30,7 +30,7 @@ func (sw *sharedWatch) admit(ctx context.Context, full bool) (view, error) {
 		<-sw.admitting
 	}()
 	for {
-		v, changed := sw.current()
+		v, changed := sw.tracker.current()
 		if full || v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil {
 			var err error
 			if v, err = sw.store.read(ctx, countsOnly); err != nil {

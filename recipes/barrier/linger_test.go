@@ -16,7 +16,7 @@ import (
 func TestWatchLingers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := new(client.Client)
-		sw := &sharedWatch{id: watchID{name: "b"}, ready: make(chan struct{}), changed: make(chan struct{}), stop: func() bool { return true }}
+		sw := &sharedWatch{id: watchID{name: "b"}, ready: make(chan struct{}), tracker: newTracker("b"), stop: func() bool { return true }}
 		sw.ctx, sw.end = context.WithCancelCause(t.Context())
 		close(sw.ready)
 		watches.mu.Lock()

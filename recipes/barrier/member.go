@@ -37,7 +37,7 @@ type member struct {
 	cancel context.CancelCauseFunc
 	exit   exit
 
-	// Protected by watch.mu.
+	mu             *sync.Mutex // the tracker's, which all its members share; protects what follows
 	state          memberState
 	waitOver       chan struct{}   // closed when the open wait ends; nil while no goroutine needs it
 	actionReturned <-chan struct{} // closed when its latest action has returned; nil before the first
@@ -46,22 +46,23 @@ type member struct {
 	keepsContext   bool            // ErrLeft does not end ctx yet; see keepContext
 }
 
-// newMember returns a member that has no key yet, and waits for the end of a phase.
-func (sw *sharedWatch) newMember(ctx context.Context, b *base, phase uint64) *member {
+// newMember returns a member that has no key yet, and waits for the end of a phase. It retains sw until detach.
+func newMember(ctx context.Context, sw *sharedWatch, b *base, phase uint64) *member {
 	id := layout.NumberedID(int64(sw.session.ID()), lastID.Add(1))
+	sw.retain()
 	m := &member{
-		watch: sw.retain(), scope: b.scope(), id: id, store: sw.store, key: sw.store.keys.members + id, arrivalKey: sw.store.keys.arrivals + id,
-		name: b.opts.name, act: b.opts.action, exit: exit{done: make(chan struct{})},
+		watch:      sw,
+		store:      sw.store,
+		scope:      b.scope(),
+		id:         id,
+		key:        sw.store.keys.members + id,
+		arrivalKey: sw.store.keys.arrivals + id,
+		name:       b.opts.name,
+		act:        b.opts.action,
+		exit:       exit{done: make(chan struct{})},
 	}
 	m.ctx, m.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	sw.members[id] = m
-	m.state = memberState{barrier: sw.name, seen: sw.seen, due: phase}
-	if err := context.Cause(sw.ctx); err != nil {
-		m.applyLocked(watchFailed{err})
-	}
-	m.applyLocked(waitBegan{phase})
+	sw.tracker.add(sw.ctx, m, phase)
 	return m
 }
 
@@ -69,8 +70,8 @@ func (sw *sharedWatch) newMember(ctx context.Context, b *base, phase uint64) *me
 // barrier still counts, because the next generation waits only for its key.
 func (m *member) hold() error {
 	sw := m.watch
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if m.state.keyGone {
 		return nil
 	}
@@ -84,8 +85,8 @@ func (m *member) hold() error {
 
 // releaseHold undoes hold. It may be called again.
 func (m *member) releaseHold() {
-	m.watch.mu.Lock()
-	defer m.watch.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if m.release != nil {
 		m.release()
 		m.release = nil
@@ -95,20 +96,16 @@ func (m *member) releaseHold() {
 // detach removes the member from the shared watch, so that it gets no more events. It may be called again.
 func (m *member) detach() {
 	m.releaseHold()
-	sw := m.watch
-	sw.mu.Lock()
-	_, attached := sw.members[m.id]
-	delete(sw.members, m.id)
-	sw.mu.Unlock()
-	if attached {
-		sw.release()
+	wasAttached := m.watch.tracker.remove(m)
+	if wasAttached {
+		m.watch.release()
 	}
 }
 
 // apply applies an event, and returns the new state.
 func (m *member) apply(e event) memberState {
-	m.watch.mu.Lock()
-	defer m.watch.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.applyLocked(e)
 	return m.state
 }
@@ -127,19 +124,19 @@ func (m *member) applyLocked(e event) {
 }
 
 func (m *member) snapshot() memberState {
-	m.watch.mu.Lock()
-	defer m.watch.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	return m.state
 }
 
 // await returns the member's wait when it is over. One goroutine at a time may begin a wait and call await.
 func (m *member) await(ctx context.Context) (phaseWait, error) {
-	m.watch.mu.Lock()
+	m.mu.Lock()
 	if m.waitOver == nil && m.state.wait.open() {
 		m.waitOver = make(chan struct{})
 	}
 	over := m.waitOver
-	m.watch.mu.Unlock()
+	m.mu.Unlock()
 	if over != nil {
 		select {
 		case <-over:
@@ -272,7 +269,7 @@ func (m *member) arrive(ctx context.Context, a *pendingArrival) (arrived bool, e
 // tryArrive is one attempt of arrive. It returns errMoved if the record has changed.
 func (m *member) tryArrive(ctx context.Context, a *pendingArrival) (bool, error) {
 	sw := m.watch
-	v, _ := sw.current()
+	v, _ := sw.tracker.current()
 	if v.rec == nil || v.rec.Phase != a.phase || v.rec.Broken != nil {
 		return false, nil // the watch has ended the wait, or is about to
 	}
@@ -325,7 +322,7 @@ func (m *member) value() []byte {
 // phase returns the phase of the newest known record. If that is deleted or broken, it waits for the watch to end the member.
 func (m *member) phase(ctx context.Context) (uint64, error) {
 	for {
-		v, changed := m.watch.current()
+		v, changed := m.watch.tracker.current()
 		switch {
 		case m.ctx.Err() != nil:
 			return 0, context.Cause(m.ctx)
@@ -343,7 +340,7 @@ func (m *member) phase(ctx context.Context) (uint64, error) {
 
 // index returns the member's position in a trip, or -1.
 func (m *member) index(t *trip) int {
-	if i, ok := m.watch.rosterOf(t).index[m.id]; ok {
+	if i, ok := m.watch.rosters.of(t).index[m.id]; ok {
 		return i
 	}
 	return -1
@@ -380,8 +377,8 @@ func (m *member) confirmArrival(ctx context.Context, phase uint64) error {
 
 // runningAction returns a channel that is closed when the member's action has returned, or nil if none is running.
 func (m *member) runningAction() <-chan struct{} {
-	m.watch.mu.Lock()
-	defer m.watch.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	select {
 	case <-m.actionReturned:
 		return nil
@@ -517,8 +514,8 @@ func (m *member) finish(ctx context.Context) error {
 // keepContext keeps the context of a member that leaves until its phase is over. A context that derives from it would
 // otherwise end at once, and could no longer pass on a signal to the wait.
 func (m *member) keepContext() {
-	m.watch.mu.Lock()
-	defer m.watch.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.keepsContext = true
 }
 
@@ -568,7 +565,7 @@ func (m *member) fail(ctx context.Context, cause error) error {
 		reason = fmt.Sprintf("%s: %v", reason, cause)
 	}
 	own := &BrokenError{Name: m.watch.name, Reason: naming.Truncate(reason, reasonBytesMax)}
-	if v, _ := m.watch.current(); v.rec != nil {
+	if v, _ := m.watch.tracker.current(); v.rec != nil {
 		own.Generation = v.rec.generation()
 	}
 	s, err := m.requestExit(ctx, exitRequested{kind: failed, reason: own})
@@ -679,7 +676,7 @@ func (m *member) withdraw() bool {
 		return true
 	}
 	ctx := sw.session.Context()
-	v, _ := sw.current()
+	v, _ := sw.tracker.current()
 	rec, rev := v.rec, v.rev
 	started := false
 	err := retry.Always(ctx, nil, func() error { // fails only with the session
@@ -755,8 +752,8 @@ const reservedFor = 2 * time.Second
 // reserve keeps a member that is inside a double barrier and has no caller. Unless resume takes it within reservedFor, it
 // is removed as lost. reserve returns false, and does nothing, if the member has ended.
 func (m *member) reserve() bool {
-	m.watch.mu.Lock()
-	defer m.watch.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if !m.state.active() {
 		return false
 	}

@@ -83,7 +83,7 @@ func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 	}
 	defer sw.release()
 	for created := client.Revision(0); ; {
-		v, changed := sw.current()
+		v, changed := sw.tracker.current()
 		if created == 0 && v.rec != nil {
 			created = v.rec.created
 		}

@@ -36,7 +36,7 @@ func openWatch(ctx context.Context, c *client.Client, s *client.Session, name st
 		watches.all[id] = sw
 		if err := sw.spawn(sw.follow); err != nil {
 			sw.end(err)
-			sw.open()
+			sw.markReady()
 		}
 	}
 	sw.refs++

@@ -4,14 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
@@ -44,22 +41,18 @@ type sharedWatch struct {
 	idle *time.Timer // closes the watch
 	stop func() bool // unregisters from the session's context
 
-	mu        sync.Mutex // protects what follows, and the state of each member
-	latest    view       // the newest record from a response or an event; only rec, rev and at are set
-	seen      view       // the newest record that the members were given; likewise
-	members   map[string]*member
-	changed   chan struct{} // closed and replaced when the record changes or a member key is deleted
-	actionRun *actionRun    // the latest in this process
-	roster    roster        // of the trip that a member asked for last
+	readyOnce sync.Once
+	tracker   *tracker
+	rosters   rosterCache
 }
 
 func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 	sw := &sharedWatch{
 		id: id, client: c, session: id.session, name: name,
-		ready: make(chan struct{}), changed: make(chan struct{}), members: make(map[string]*member),
+		ready: make(chan struct{}), tracker: newTracker(name),
 		admitting: make(chan struct{}, 1), unsettled: make(chan struct{}, 1),
 	}
-	sw.store = newStore(c, name, id.terms, sw.learn)
+	sw.store = newStore(c, name, id.terms, sw.tracker.learn)
 	if id.terms.Parties > 0 {
 		sw.joining = make(chan struct{}, id.terms.Parties)
 	}
@@ -95,12 +88,7 @@ func (sw *sharedWatch) fail(reason error) {
 	sw.forgetLocked()
 	watches.mu.Unlock()
 	sw.end(reason)
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	for _, m := range sw.members {
-		m.applyLocked(watchFailed{reason})
-	}
-	sw.announceLocked()
+	sw.tracker.fail(reason)
 }
 
 // follow watches the record until the shared watch is closed.
@@ -116,7 +104,7 @@ func (sw *sharedWatch) follow() {
 	begin := sync.OnceFunc(func() {
 		// Take the steps that are due first, so that a new member is not told of losses from before its time.
 		sw.settle(&v)
-		sw.open()
+		sw.markReady()
 		at := v.at
 		workers.Go(func() { sw.followMembers(at) })
 	})
@@ -129,7 +117,7 @@ func (sw *sharedWatch) follow() {
 			return
 		}
 		if u.Reset {
-			sw.observe(v.rec, v.rev, v.at)
+			sw.tracker.observe(v.rec, v.rev, v.at)
 			begin()
 		}
 	}
@@ -142,18 +130,12 @@ func (sw *sharedWatch) refuse(err error) {
 	} else if sw.ctx.Err() == nil {
 		sw.fail(fmt.Errorf("barrier %q: %w", sw.name, err))
 	}
-	sw.open()
+	sw.markReady()
 }
 
-// open releases the callers that wait in openWatch.
-func (sw *sharedWatch) open() {
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	select {
-	case <-sw.ready:
-	default:
-		close(sw.ready)
-	}
+// markReady releases the callers that wait for ready. It may be called again.
+func (sw *sharedWatch) markReady() {
+	sw.readyOnce.Do(func() { close(sw.ready) })
 }
 
 // observeAll tells the members of each change of the record, in order.
@@ -165,7 +147,7 @@ func (sw *sharedWatch) observeAll(events []client.Event) (err error) {
 				return err
 			}
 		}
-		sw.observe(rec, ev.KV.ModRevision, ev.KV.ModRevision)
+		sw.tracker.observe(rec, ev.KV.ModRevision, ev.KV.ModRevision)
 	}
 	return nil
 }
@@ -191,32 +173,14 @@ func (sw *sharedWatch) followMembers(rev client.Revision) {
 	}
 }
 
-// membersDeleted tells the members whose keys were deleted, and reports whether a step may be due. None is if the deletions
-// are part of the transaction that ended a phase. The two watches can report that transaction in either order.
-func (sw *sharedWatch) membersDeleted(events []client.Event) (due bool) {
-	var phaseEnd client.Revision
-	var lost []*member
-	sw.mu.Lock()
-	for _, ev := range events {
-		m := sw.members[strings.TrimPrefix(ev.KV.Key, sw.store.keys.members)]
-		switch {
-		case m == nil:
-		case m.state.exit == finished:
-			phaseEnd = ev.KV.ModRevision
-		default:
-			lost = append(lost, m)
-		}
-	}
-	sw.announceLocked()
-	seen := sw.seen.rev
-	sw.mu.Unlock()
+// membersDeleted tells the members whose keys were deleted, and reports whether a step may be due.
+func (sw *sharedWatch) membersDeleted(events []client.Event) bool {
+	lost, due := sw.tracker.noteDeletions(events, sw.store.keys.members)
 	if len(lost) > 0 {
 		reason := sw.deletionReason(events)
 		sw.tell(lost, keyDeleted{reason})
 	}
-	return slices.ContainsFunc(events, func(ev client.Event) bool {
-		return ev.KV.ModRevision != phaseEnd && ev.KV.ModRevision != seen
-	})
+	return due
 }
 
 // deletionReason returns why member keys were deleted unexpectedly: by a reset, if the record's last change deleted them,
@@ -236,16 +200,7 @@ func (sw *sharedWatch) deletionReason(events []client.Event) error {
 
 // tell gives members an event about their keys, and detaches those whose keys are gone.
 func (sw *sharedWatch) tell(members []*member, e event) {
-	var gone []*member
-	sw.mu.Lock()
-	for _, m := range members {
-		m.applyLocked(e)
-		if m.state.keyGone {
-			gone = append(gone, m)
-		}
-	}
-	sw.announceLocked()
-	sw.mu.Unlock()
+	gone := sw.tracker.tell(members, e)
 	for _, m := range gone {
 		m.detach()
 	}
@@ -259,14 +214,7 @@ func (sw *sharedWatch) checkMembers() (client.Revision, error) {
 	if err != nil {
 		return 0, err
 	}
-	var missing []*member
-	sw.mu.Lock()
-	for _, m := range sw.members {
-		if !exists[m.key] {
-			missing = append(missing, m)
-		}
-	}
-	sw.mu.Unlock()
+	missing := sw.tracker.withoutKey(exists)
 	sw.tell(missing, keyMissing{at: at, reason: sw.deleted()})
 	return at, nil
 }
@@ -366,13 +314,13 @@ func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err err
 // claim assigns the action to a member of this process, if one is in the trip. Otherwise another process does.
 func (sw *sharedWatch) claim(ctx context.Context, v *view) (done bool, err error) {
 	t := sw.store.actionTrip(v)
-	m := sw.candidate(t.Members)
+	m := sw.tracker.candidate(t.Members)
 	if m == nil {
 		return true, nil
 	}
 	done, err = sw.store.claim(ctx, v, &acting{By: m.id, trip: t}, m.keyExists())
 	if done {
-		now, _ := sw.current()
+		now, _ := sw.tracker.current()
 		sw.perform(&now)
 	}
 	return done, err
@@ -381,23 +329,9 @@ func (sw *sharedWatch) claim(ctx context.Context, v *view) (done bool, err error
 // perform runs the action if the record says that a member of this process must, and it
 // has not started yet. It also finds a claim whose response was lost.
 func (sw *sharedWatch) perform(v *view) {
-	sw.mu.Lock()
-	defer sw.mu.Unlock()
-	if v.rec == nil || v.rec.Acting == nil || sw.actionRun != nil && sw.actionRun.rev >= v.rev {
-		return
-	}
-	m := sw.members[v.rec.Acting.By]
-	if m == nil || m.state.ended != nil {
-		return
-	}
-	ctx, end := context.WithCancelCause(fence.NewContext(m.ctx, sw.name, fence.Token(v.rev)))
-	sw.actionRun = &actionRun{rev: v.rev, end: end}
-	returned := make(chan struct{})
-	if err := sw.spawn(func() { sw.run(ctx, m, v, returned) }); err != nil {
-		end(err)
-		return
-	}
-	m.actionReturned = returned
+	sw.tracker.startAction(v, func(ctx context.Context, m *member, returned chan<- struct{}) error {
+		return sw.spawn(func() { sw.run(ctx, m, v, returned) })
+	})
 }
 
 // run runs the action, and completes or breaks the phase, unless the record has changed meanwhile. It closes returned
