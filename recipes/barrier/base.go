@@ -63,7 +63,7 @@ func (b *base) watch(ctx context.Context) (*sharedWatch, error) {
 	if err := s.Err(); err != nil {
 		return nil, &LostError{Name: b.name, Reason: err, At: time.Now()}
 	}
-	return openWatch(ctx, b.client, s, b.name, b.terms)
+	return watches.open(ctx, b.client, s, b.name, b.terms)
 }
 
 // Reset ends the generation with [ErrBroken] for all its members, and starts an empty one. It is for operators; a
@@ -79,7 +79,7 @@ func (b *base) Reset(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer sw.release()
+	defer watches.release(sw)
 	return sw.store.reset(ctx)
 }
 
@@ -100,7 +100,7 @@ func (b *base) join(ctx context.Context) (*member, error) {
 	stopLogging := j.logStalls()
 	defer stopLogging()
 	err = scope.Run(ctx, func() error {
-		defer sw.release()
+		defer watches.release(sw)
 		if err := j.run(ctx); err != nil {
 			return err
 		}

@@ -24,16 +24,13 @@ type joiner struct {
 // errNoSlot means that an attempt found all slots taken.
 var errNoSlot = errors.New("no free slot")
 
-// run tries until it has joined. At most as many goroutines of a process try at once as the barrier has parties, because
-// the others could only fail.
+// run takes a turn, and tries until it has joined.
 func (j *joiner) run(ctx context.Context) error {
 	sw := j.watch
-	if sw.joining != nil {
-		if err := j.awaitTurn(ctx); err != nil {
-			return err
-		}
-		defer func() { <-sw.joining }()
+	if err := j.awaitTurn(ctx); err != nil {
+		return err
 	}
+	defer sw.gate.endTurn()
 	var lost error
 	trouble := func(err error) {
 		j.obstacle.Store(&err)
@@ -58,13 +55,7 @@ func (j *joiner) run(ctx context.Context) error {
 
 // awaitTurn takes one of the process's turns to join. If it has to wait for one, the barrier is full.
 func (j *joiner) awaitTurn(ctx context.Context) error {
-	select {
-	case j.watch.joining <- struct{}{}:
-		return nil
-	default:
-	}
-	j.obstacle.Store(&ErrFull)
-	return j.watch.take(ctx, j.watch.joining)
+	return j.watch.gate.takeTurn(ctx, func() { j.obstacle.Store(&ErrFull) })
 }
 
 // undo removes the member of the latest attempt.
@@ -78,7 +69,7 @@ func (j *joiner) undo() {
 // try undoes the previous attempt and makes another. full says that the previous one returned errNoSlot.
 func (j *joiner) try(ctx context.Context, full bool) error {
 	sw := j.watch
-	if v, _ := sw.tracker.current(); full || sw.crowded.Load() || v.rec != nil && (v.rec.inside() || v.rec.Acting != nil) {
+	if full || sw.gate.seemsFull() {
 		j.obstacle.Store(&ErrFull)
 	}
 	j.undo()
@@ -87,7 +78,7 @@ func (j *joiner) try(ctx context.Context, full bool) error {
 		j.obstacle.Store(nil)
 		return j.awaitStart(ctx)
 	}
-	v, err := sw.admit(ctx, full)
+	v, err := sw.gate.admit(ctx, full)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 func TestEachJoinerWithoutATurnIsToldFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for range 5000 {
-			sw := &sharedWatch{ctx: t.Context(), joining: make(chan struct{}, 1)}
+			sw := &sharedWatch{gate: &joinGate{watchCtx: t.Context(), turns: make(chan struct{}, 1)}}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			joiners := []*joiner{{watch: sw}, {watch: sw}, {watch: sw}}
 			errs := make([]error, len(joiners))

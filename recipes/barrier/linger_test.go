@@ -16,7 +16,8 @@ import (
 func TestWatchLingers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := new(client.Client)
-		sw := &sharedWatch{id: watchID{name: "b"}, ready: make(chan struct{}), tracker: newTracker("b"), stop: func() bool { return true }}
+		sw := &sharedWatch{id: watchID{name: "b"}, ready: make(chan struct{}), tracker: newTracker("b")}
+		sw.registration.stop = func() bool { return true }
 		sw.ctx, sw.end = context.WithCancelCause(t.Context())
 		close(sw.ready)
 		watches.mu.Lock()
@@ -24,11 +25,11 @@ func TestWatchLingers(t *testing.T) {
 		watches.mu.Unlock()
 
 		for range 3 {
-			again, err := openWatch(t.Context(), c, nil, "b", terms{})
+			again, err := watches.open(t.Context(), c, nil, "b", terms{})
 			require.NoError(t, err)
 			require.Same(t, sw, again)
 			<-time.After(2 * watchLinger) // in use
-			sw.release()
+			watches.release(sw)
 			<-time.After(watchLinger - 1)
 			synctest.Wait()
 			require.NoError(t, sw.ctx.Err())

@@ -49,7 +49,7 @@ type member struct {
 // newMember returns a member that has no key yet, and waits for the end of a phase. It retains sw until detach.
 func newMember(ctx context.Context, sw *sharedWatch, b *base, phase uint64) *member {
 	id := layout.NumberedID(int64(sw.session.ID()), lastID.Add(1))
-	sw.retain()
+	watches.retain(sw)
 	m := &member{
 		watch:      sw,
 		store:      sw.store,
@@ -98,7 +98,7 @@ func (m *member) detach() {
 	m.releaseHold()
 	wasAttached := m.watch.tracker.remove(m)
 	if wasAttached {
-		m.watch.release()
+		watches.release(m.watch)
 	}
 }
 

@@ -48,7 +48,7 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer sw.release()
+	defer watches.release(sw)
 	v, err := sw.store.read(ctx, countsOnly)
 	if err != nil || v.rec == nil {
 		return 0, err
@@ -81,7 +81,7 @@ func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 	if err != nil {
 		return 0, err
 	}
-	defer sw.release()
+	defer watches.release(sw)
 	for created := client.Revision(0); ; {
 		v, changed := sw.tracker.current()
 		if created == 0 && v.rec != nil {

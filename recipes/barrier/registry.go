@@ -19,80 +19,107 @@ type watchID struct {
 	terms   terms
 }
 
-// watches has the shared watches of this process. All barrier values of one name use the same one, so a process with many
-// members gets each event once.
-var watches = struct {
-	mu  sync.Mutex // protects all, and the refs and idle of each watch
-	all map[watchID]*sharedWatch
-}{all: make(map[watchID]*sharedWatch)}
+// watches has the shared watches of this process.
+var watches = registry{all: make(map[watchID]*sharedWatch)}
 
-// openWatch returns the barrier's shared watch, which the caller must release. It waits until the watch is ready.
-func openWatch(ctx context.Context, c *client.Client, s *client.Session, name string, t terms) (*sharedWatch, error) {
+// registry gives all callers with the same watchID one shared watch, so that a process with many members gets each
+// event once. Another session, namespace, name or set of terms gets another watch.
+//
+//  1. open finds the watch or starts one, counts the caller as a user, and waits until the watch is ready.
+//  2. retain adds a user, one for each member, and release removes one.
+//  3. After the last release the watch lingers for watchLinger. An open in that time keeps it, and the next last
+//     release starts the whole time again. Otherwise it is forgotten, and fails with context.Canceled.
+//
+// Invariants:
+//
+//  1. The registry never closes a watch that has a user: it checks the count and forgets in one critical section.
+//  2. sharedWatch.fail forgets the watch at once, so the next open starts another. Its users still release it, which
+//     does not affect its successor.
+//  3. An open that fails leaves no user. If only its caller has given up, the watch continues, and lingers.
+//  4. A watch that cannot start, because the client is closed, stays until its session ends or it has lingered. Each
+//     open of it returns a *LostError.
+type registry struct {
+	mu  sync.Mutex // protects all, and the registration of each watch; see sharedWatch for the order
+	all map[watchID]*sharedWatch
+}
+
+// registration is the registry's state of one watch, protected by registry.mu. It is kept in the watch, because users
+// release a watch also after it was forgotten.
+type registration struct {
+	users int
+	idle  *time.Timer // closes the watch; nil until it first has no user
+	stop  func() bool // unregisters from the session's context
+}
+
+// open returns the barrier's shared watch, which the caller must release. It waits until the watch is ready.
+func (r *registry) open(ctx context.Context, c *client.Client, s *client.Session, name string, t terms) (*sharedWatch, error) {
 	id := watchID{session: s, name: c.Prefix() + name, terms: t}
-	watches.mu.Lock()
-	sw := watches.all[id]
+	r.mu.Lock()
+	sw := r.all[id]
 	if sw == nil {
 		sw = newWatch(c, id, name)
-		watches.all[id] = sw
-		if err := sw.spawn(sw.follow); err != nil {
-			sw.end(err)
-			sw.markReady()
-		}
+		r.all[id] = sw
+		sw.registration.stop = sw.start()
 	}
-	sw.refs++
-	if sw.idle != nil {
-		sw.idle.Stop()
+	sw.registration.users++
+	if sw.registration.idle != nil {
+		sw.registration.idle.Stop()
 	}
-	watches.mu.Unlock()
+	r.mu.Unlock()
 	select {
 	case <-sw.ready:
 		if sw.ctx.Err() == nil {
 			return sw, nil
 		}
-		sw.release()
+		r.release(sw)
 		return nil, context.Cause(sw.ctx)
 	case <-ctx.Done():
-		sw.release()
+		r.release(sw)
 		return nil, retry.GaveUp(ctx, c)
 	}
 }
 
 // retain adds a user to a watch that has one.
-func (sw *sharedWatch) retain() *sharedWatch {
-	watches.mu.Lock()
-	defer watches.mu.Unlock()
-	sw.refs++
-	return sw
+func (r *registry) retain(sw *sharedWatch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	sw.registration.users++
 }
 
 // release removes a user. The watch is closed when it has had none for watchLinger.
-func (sw *sharedWatch) release() {
-	watches.mu.Lock()
-	defer watches.mu.Unlock()
-	sw.refs--
-	if sw.refs > 0 {
+func (r *registry) release(sw *sharedWatch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	sw.registration.users--
+	if sw.registration.users > 0 {
 		return
 	}
-	sw.idle = time.AfterFunc(watchLinger, func() {
-		watches.mu.Lock()
-		unused := sw.refs == 0
+	sw.registration.idle = time.AfterFunc(watchLinger, func() {
+		r.mu.Lock()
+		unused := sw.registration.users == 0
 		if unused {
-			sw.forgetLocked()
+			r.forgetLocked(sw)
 		}
-		watches.mu.Unlock()
+		r.mu.Unlock()
 		if unused {
 			sw.fail(context.Canceled)
 		}
 	})
 }
 
-// forgetLocked removes the watch from the table, so that the next caller opens another.
-func (sw *sharedWatch) forgetLocked() {
-	if watches.all[sw.id] == sw {
-		delete(watches.all, sw.id)
+// forget removes the watch from the table, so that the next caller opens another.
+func (r *registry) forget(sw *sharedWatch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forgetLocked(sw)
+}
+
+func (r *registry) forgetLocked(sw *sharedWatch) {
+	if r.all[sw.id] == sw {
+		delete(r.all, sw.id)
 	}
-	sw.stop()
-	if sw.idle != nil {
-		sw.idle.Stop()
+	sw.registration.stop()
+	if sw.registration.idle != nil {
+		sw.registration.idle.Stop()
 	}
 }

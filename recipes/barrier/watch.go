@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -16,51 +15,75 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// sharedWatch is what the members of one session know of a barrier. It watches the record, which has every decision, and
-// the deletion of member keys, after which a step may be due. It does not watch arrivals: the transaction of each arrival
-// reads the counts, and the last member completes the phase. So a phase costs each process one event.
+// sharedWatch follows a barrier for the members of one session, and takes the steps that are due. It watches the
+// record, which has every decision, and the deletion of member keys, after which a step may be due. It does not watch
+// arrivals: the transaction of each arrival reads the counts, and the last member completes the phase. So a phase costs
+// each process one event.
+//
+//	registry ── opens ──► sharedWatch ── events ──► tracker ──► members
+//	                           │ steps                 ▲
+//	                           ▼                       │
+//	joinGate ── reads ─────► store ───── responses ────┘
+//
+// Its life has four stages:
+//
+//  1. follow reads the barrier and takes the steps that are due. Then the watch is ready.
+//  2. follow passes each record to the tracker, and followMembers each deletion. After a compaction they read instead.
+//  3. Steps are taken after a deletion, a join, an arrival and an action, each on its own goroutine and possibly at the
+//     same time. A new record alone causes none. An arrival that cannot take its step leaves it to settleOnRequest.
+//  4. fail removes the watch from the registry, ends ctx, and ends the members, in that order. It is called when the
+//     session ends, after a permanent error, and when the watch has lingered. A watch never starts again.
+//
+// The lock order is a turn of the joinGate, then joinGate.admitting, then one of registry.mu, tracker.mu and
+// rosterCache.mu. None of these three mutexes is held with another, or during a request or an action. The store reports
+// to the tracker, so it must not be called under tracker.mu. The watch itself has no lock.
 type sharedWatch struct {
 	id      watchID
 	client  *client.Client
 	session *client.Session
 	name    string // without the client's namespace
-	store   *store
 
-	ctx   context.Context // ends with the session, or when the watch is closed
-	end   context.CancelCauseFunc
-	ready chan struct{} // closed when the record has been read once, or cannot be read
+	store        *store
+	tracker      *tracker
+	gate         *joinGate
+	rosters      rosterCache
+	registration registration // only the registry uses it
 
-	unsettled chan struct{} // capacity 1: a step may be due, and no caller is taking it
-
-	// Joiners take turns, so that their cost does not grow with their number.
-	admitting chan struct{} // capacity 1: held in admit
-	joining   chan struct{} // capacity: the parties; held in joiner.run. Nil for a phaser
-	crowded   atomic.Bool   // the goroutine in admit waits for a free slot
-
-	refs int         // protected by watches.mu, as are the next two
-	idle *time.Timer // closes the watch
-	stop func() bool // unregisters from the session's context
+	ctx context.Context // ends with the session, or when the watch is closed
+	end context.CancelCauseFunc
 
 	readyOnce sync.Once
-	tracker   *tracker
-	rosters   rosterCache
+	ready     chan struct{} // closed when the record has been read once, or cannot be read
+
+	unsettled chan struct{} // a step may be due, and no caller is taking it
 }
 
 func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 	sw := &sharedWatch{
-		id: id, client: c, session: id.session, name: name,
-		ready: make(chan struct{}), tracker: newTracker(name),
-		admitting: make(chan struct{}, 1), unsettled: make(chan struct{}, 1),
-	}
-	sw.store = newStore(c, name, id.terms, sw.tracker.learn)
-	if id.terms.Parties > 0 {
-		sw.joining = make(chan struct{}, id.terms.Parties)
+		id:        id,
+		client:    c,
+		session:   id.session,
+		name:      name,
+		tracker:   newTracker(name),
+		ready:     make(chan struct{}),
+		unsettled: make(chan struct{}, 1),
 	}
 	sw.ctx, sw.end = context.WithCancelCause(context.Background())
-	sw.stop = context.AfterFunc(sw.session.Context(), func() {
+	sw.store = newStore(c, name, id.terms, sw.tracker.learn)
+	sw.gate = newJoinGate(sw.ctx, sw.store, sw.tracker.current)
+	return sw
+}
+
+// start starts follow, and makes the watch fail with its session until stop is called. The caller holds registry.mu.
+func (sw *sharedWatch) start() (stop func() bool) {
+	stop = context.AfterFunc(sw.session.Context(), func() {
 		sw.fail(sw.lost(sw.session.Err()))
 	})
-	return sw
+	if err := sw.spawn(sw.follow); err != nil {
+		sw.end(err)
+		sw.markReady()
+	}
+	return stop
 }
 
 // bind returns a context that ends with ctx or with the watch.
@@ -84,9 +107,7 @@ func (sw *sharedWatch) spawn(f func()) error {
 
 // fail closes the watch, and ends its members with the reason.
 func (sw *sharedWatch) fail(reason error) {
-	watches.mu.Lock()
-	sw.forgetLocked()
-	watches.mu.Unlock()
+	watches.forget(sw)
 	sw.end(reason)
 	sw.tracker.fail(reason)
 }
