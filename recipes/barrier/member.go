@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/giveup"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -244,7 +245,7 @@ type pendingArrival struct {
 // arrive writes the member's arrival, and completes the phase if it is the last. It returns false if the phase is over or
 // broken. A repeated or late request does no harm: it compares the record's revision and the member's key.
 func (m *member) arrive(ctx context.Context, a *pendingArrival) (arrived bool, err error) {
-	ctx, cancel := m.watch.bind(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, m.watch.ctx)
 	defer cancel()
 	var lost error
 	err = retry.Loop(ctx, m.store.logNoSpace, func() (err error) {
@@ -355,7 +356,7 @@ func (m *member) keyExists() client.Compare {
 // its members, and a reset deletes their keys, so it has if its key is still there.
 func (m *member) confirmArrival(ctx context.Context, phase uint64) error {
 	sw := m.watch
-	ctx, cancel := sw.bind(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, sw.ctx)
 	defer cancel()
 	err := retry.Do(ctx, func() error {
 		res, err := m.store.txn().If(m.keyExists()).Else(client.OpGet(m.store.keys.record)).Commit(ctx)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
@@ -55,7 +57,7 @@ type sharedWatch struct {
 	readyOnce sync.Once
 	ready     chan struct{} // closed when the record has been read once, or cannot be read
 
-	unsettled chan struct{} // a step may be due, and no caller is taking it
+	unsettled wakeup.Signal // a step may be due, and no caller is taking it
 }
 
 func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
@@ -66,7 +68,7 @@ func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 		name:      name,
 		tracker:   newTracker(name),
 		ready:     make(chan struct{}),
-		unsettled: make(chan struct{}, 1),
+		unsettled: wakeup.New(),
 	}
 	sw.ctx, sw.end = context.WithCancelCause(context.Background())
 	sw.store = newStore(c, name, id.terms, sw.tracker.learn)
@@ -84,16 +86,6 @@ func (sw *sharedWatch) start() (stop func() bool) {
 		sw.markReady()
 	}
 	return stop
-}
-
-// bind returns a context that ends with ctx or with the watch.
-func (sw *sharedWatch) bind(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(sw.ctx, cancel)
-	return ctx, func() {
-		stop()
-		cancel()
-	}
 }
 
 // spawn runs f on a goroutine that the session's client waits for when it is closed. f must return when the session ends.
@@ -250,18 +242,13 @@ func (sw *sharedWatch) settle(v *view) {
 
 // settleWithin is settle for a caller with a context. After an error a step may still be due.
 func (sw *sharedWatch) settleWithin(ctx context.Context, v *view) error {
-	ctx, cancel := sw.bind(ctx)
+	ctx, cancel := ctxjoin.WithCancel(ctx, sw.ctx)
 	defer cancel()
 	return sw.takeSteps(ctx, v)
 }
 
 // settleLater settles in the background.
-func (sw *sharedWatch) settleLater() {
-	select {
-	case sw.unsettled <- struct{}{}:
-	default:
-	}
-}
+func (sw *sharedWatch) settleLater() { sw.unsettled.Notify() }
 
 // settleOnRequest serves settleLater until the watch ends.
 func (sw *sharedWatch) settleOnRequest() {
