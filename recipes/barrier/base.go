@@ -22,7 +22,8 @@ type base struct {
 }
 
 func newBase(c *client.Client, name string, t terms, o options) base {
-	t.OnLoss, t.Action = o.onLoss, o.action != nil
+	t.OnLoss = o.onLoss
+	t.Action = o.action != nil
 	b := base{client: c, name: name, terms: t, opts: o}
 	if t.Recipe != phaser && (t.Parties < 1 || t.Parties > partiesMax) {
 		b.err = fmt.Errorf("barrier %q: %w: %d; must be 1 to %d", name, ErrParties, t.Parties, partiesMax)
@@ -56,7 +57,8 @@ func (b *base) watch(ctx context.Context) (*sharedWatch, error) {
 	s := b.opts.session
 	if s == nil {
 		var err error
-		if s, err = lifecycle.Session(ctx, b.client, nil); err != nil {
+		s, err = lifecycle.Session(ctx, b.client, nil)
+		if err != nil {
 			return nil, fmt.Errorf("barrier %q: %w", b.name, err)
 		}
 	}
@@ -85,8 +87,8 @@ func (b *base) Reset(ctx context.Context) error {
 
 // join returns a new member. That of a double barrier is inside by then.
 //
-// It first waits for the cleanups of earlier calls. The work runs in the background, so that a caller can give up while a
-// response is outstanding, and the key is removed when that response has arrived.
+// It first waits for the cleanups of earlier calls. The work runs in the background, so that a caller can give up while
+// a response is outstanding, and the key is removed when that response has arrived.
 func (b *base) join(ctx context.Context) (*member, error) {
 	scope := b.scope()
 	if err := scope.Settle(ctx); err != nil {

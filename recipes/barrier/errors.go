@@ -111,8 +111,8 @@ func markUncertain(err error) error {
 	return fmt.Errorf("%w: %w", client.ErrUncertain, err)
 }
 
-// refuseInPanic returns the error of a deferred call on a gate or latch, which cannot break. It also logs, because such a call
-// discards its error.
+// refuseInPanic returns the error of a deferred call on a gate or latch, which cannot break. It also logs, because such
+// a call discards its error.
 func refuseInPanic(c *client.Client, name string) error {
 	reporter.For(c, name).Log.Warn("Open or CountDown was refused during a panic; the waiters keep waiting")
 	return panicstack.ErrPanicked

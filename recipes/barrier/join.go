@@ -124,8 +124,8 @@ func (j *joiner) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// takePart takes the step that the new member makes due, and at a double barrier waits for the other parties. It takes no
-// step for a caller that has given up, which would start the generation with a member that is about to be removed.
+// takePart takes the step that the new member makes due, and at a double barrier waits for the other parties. It takes
+// no step for a caller that has given up, which would start the generation with a member that is about to be removed.
 func (j *joiner) takePart(ctx context.Context, v *view) error {
 	sw, m := j.watch, j.member
 	if ctx.Err() == nil {

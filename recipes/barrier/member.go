@@ -22,8 +22,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// member is one member of a barrier in this process, from before its key is created until the key is known to be gone. It
-// sends the requests, and turns their results into events for its memberState.
+// member is one member of a barrier in this process, from before its key is created until the key is known to be gone.
+// It sends the requests, and turns their results into events for its memberState.
 type member struct {
 	watch      *sharedWatch
 	store      *store // that of watch
@@ -67,8 +67,8 @@ func newMember(ctx context.Context, sw *sharedWatch, b *base, phase uint64) *mem
 	return m
 }
 
-// hold makes Close give the member its stop time, until the program gives it up or its key is gone. A member of a broken
-// barrier still counts, because the next generation waits only for its key.
+// hold makes Close give the member its stop time, until the program gives it up or its key is gone. A member of a
+// broken barrier still counts, because the next generation waits only for its key.
 func (m *member) hold() error {
 	sw := m.watch
 	m.mu.Lock()
@@ -216,11 +216,11 @@ func (m *member) creation() client.Op {
 	})
 }
 
-// findKey returns the create revision of the member's key, or missing if there is none. The other members would wait for a
-// key that no process has, so the read is repeated after any error until ctx ends.
+// findKey returns the create revision of the member's key, or missing if there is none. The other members would wait
+// for a key that no process has, so the read is repeated after any error until ctx ends.
 //
-// The marker of ExactlyOnce belongs to the client's default session. If that is lost, the request can no longer be applied,
-// but a key that it has created lives on with the member's session, which may be another.
+// The marker of ExactlyOnce belongs to the client's default session. If that is lost, the request can no longer be
+// applied, but a key that it has created lives on with the member's session, which may be another.
 func (m *member) findKey(ctx context.Context, missing error) (client.Revision, error) {
 	var res *client.GetResult
 	err := retry.Always(ctx, nil, func() (err error) {
@@ -242,14 +242,15 @@ type pendingArrival struct {
 	sent  bool // it was or may have been written
 }
 
-// arrive writes the member's arrival, and completes the phase if it is the last. It returns false if the phase is over or
-// broken. A repeated or late request does no harm: it compares the record's revision and the member's key.
+// arrive writes the member's arrival, and completes the phase if it is the last. It returns false if the phase is over
+// or broken. A repeated or late request does no harm: it compares the record's revision and the member's key.
 func (m *member) arrive(ctx context.Context, a *pendingArrival) (arrived bool, err error) {
 	ctx, cancel := ctxjoin.WithCancel(ctx, m.watch.ctx)
 	defer cancel()
 	var lost error
 	err = retry.Loop(ctx, m.store.logNoSpace, func() (err error) {
-		for arrived, err = m.tryArrive(ctx, a); errors.Is(err, errMoved); {
+		arrived, err = m.tryArrive(ctx, a)
+		for errors.Is(err, errMoved) {
 			arrived, err = m.tryArrive(ctx, a)
 		}
 		if errors.Is(err, ErrLost) {
@@ -320,7 +321,8 @@ func (m *member) value() []byte {
 	return b
 }
 
-// phase returns the phase of the newest known record. If that is deleted or broken, it waits for the watch to end the member.
+// phase returns the phase of the newest known record. If that is deleted or broken, it waits for the watch to end the
+// member.
 func (m *member) phase(ctx context.Context) (uint64, error) {
 	for {
 		v, changed := m.watch.tracker.current()
@@ -388,8 +390,8 @@ func (m *member) runningAction() <-chan struct{} {
 	}
 }
 
-// awaitAction waits until the member's action has returned: once the member's key is gone, another run can start. It waits
-// for at most a TTL, or after a failure for the stop time.
+// awaitAction waits until the member's action has returned: once the member's key is gone, another run can start. It
+// waits for at most a TTL, or after a failure for the stop time.
 func (m *member) awaitAction(returned <-chan struct{}, kind exitKind) {
 	session := m.watch.session
 	limit := session.TTL()
@@ -406,8 +408,8 @@ func (m *member) awaitAction(returned <-chan struct{}, kind exitKind) {
 	}
 }
 
-// failIfPanicking comes first in each call that tells the other members that work is finished. If the caller is panicking,
-// it fails an active member instead, and returns an error.
+// failIfPanicking comes first in each call that tells the other members that work is finished. If the caller is
+// panicking, it fails an active member instead, and returns an error.
 func (m *member) failIfPanicking(ctx context.Context) error {
 	if m.ctx.Err() != nil || !panicstack.Panicking() {
 		return nil
@@ -530,7 +532,7 @@ func (m *member) writeFinish(phase uint64) {
 		m.exit.err = m.awaitOthers(a, err)
 		m.cancel(ErrLeft) // after keepContext
 	}
-	if m.watch.spawn(conclude) != nil {
+	if err := m.watch.spawn(conclude); err != nil {
 		conclude() // the session has ended, so this returns at once
 	}
 }
@@ -583,8 +585,8 @@ func (m *member) fail(ctx context.Context, cause error) error {
 	return nil
 }
 
-// writeFailure breaks the current phase, provided that the member still has its key. The other members wait for this, so
-// it is repeated after any error until the session ends.
+// writeFailure breaks the current phase, provided that the member still has its key. The other members wait for this,
+// so it is repeated after any error until the session ends.
 func (m *member) writeFailure(reason string) error {
 	sw := m.watch
 	ctx := sw.session.Context()
@@ -643,14 +645,19 @@ func (m *member) readOwn(ctx context.Context) (rec *record, rev client.Revision,
 	return rec, rev, res.Succeeded, nil
 }
 
-// undoJoin removes a member that its caller never got. If a double barrier has started with it, the others rely on it to do
-// its share of the work, so it is reserved for a repeated call.
+// undoJoin removes a member that its caller never got. If a double barrier has started with it, the others rely on it
+// to do its share of the work, so it is reserved for a repeated call.
 func (m *member) undoJoin() {
 	m.releaseHold()
 	if m.watch.id.terms.Recipe != double {
 		m.apply(exitRequested{kind: left, reason: ErrLeft}) // so that it is not chosen to run the action
 	}
-	if !m.withdraw() && !m.reserve() {
+	withdrawn := m.withdraw()
+	if withdrawn {
+		return
+	}
+	reserved := m.reserve()
+	if !reserved {
 		m.removeAsLost()
 	}
 }
@@ -664,8 +671,8 @@ func (m *member) removeAsLost() {
 	m.remove(m.store.keys.gaveUp)
 }
 
-// withdraw removes a joining member without any effect on the others. It returns false, and removes nothing, if a double
-// barrier has started with that member.
+// withdraw removes a joining member without any effect on the others. It returns false, and removes nothing, if a
+// double barrier has started with that member.
 func (m *member) withdraw() bool {
 	sw := m.watch
 	counters := []string{m.store.keys.left}
@@ -691,7 +698,8 @@ func (m *member) withdraw() bool {
 				return err
 			}
 			var exists bool
-			if rec, rev, exists, err = m.readOwn(ctx); err != nil || !exists {
+			rec, rev, exists, err = m.readOwn(ctx)
+			if err != nil || !exists {
 				return err
 			}
 		}
@@ -722,8 +730,8 @@ func (m *member) remove(counters ...string) {
 	}
 }
 
-// deleteFinished deletes the leased keys of a member whose session has ended, once its action has returned. The other members
-// see a loss.
+// deleteFinished deletes the leased keys of a member whose session has ended, once its action has returned. The other
+// members see a loss.
 func (m *member) deleteFinished() {
 	sw := m.watch
 	_ = sw.client.Go(func(life context.Context) { // fails only after Close
@@ -750,8 +758,8 @@ func (m *member) removal(counters []string) []client.Op {
 // reservedFor is how long a member whose Enter gave up too late to withdraw waits for that call to be repeated.
 const reservedFor = 2 * time.Second
 
-// reserve keeps a member that is inside a double barrier and has no caller. Unless resume takes it within reservedFor, it
-// is removed as lost. reserve returns false, and does nothing, if the member has ended.
+// reserve keeps a member that is inside a double barrier and has no caller. Unless resume takes it within reservedFor,
+// it is removed as lost. reserve returns false, and does nothing, if the member has ended.
 func (m *member) reserve() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 // watchLinger is how long a shared watch outlives its last user, so that the next generation can use it again.
 const watchLinger = 10 * time.Second
 
-// watchID identifies a shared watch: the barrier's name with the client's namespace, and its members' session and terms.
+// watchID identifies a shared watch: the barrier's name with the client's namespace, and its members' session and
+// terms.
 type watchID struct {
 	session *client.Session
 	name    string

@@ -118,7 +118,8 @@ func (s *store) read(ctx context.Context, d detail) (view, error) {
 	}
 	v := view{at: res.Revision}
 	if kvs := res.Results[0].Get.KVs; len(kvs) > 0 {
-		if v.rec, err = recordOf(s.name, kvs[0]); err != nil {
+		v.rec, err = recordOf(s.name, kvs[0])
+		if err != nil {
 			return view{}, err
 		}
 		v.rev = kvs[0].ModRevision
@@ -176,14 +177,15 @@ func (s *store) counts() []client.Op {
 // count fills in the numbers of a view whose record is known.
 func (s *store) count(v *view, results []client.OpResult) {
 	v.setCounters(s.keys, results[0].Get.KVs)
-	v.present, v.arrived = results[1].Get.Count, results[2].Get.Count
+	v.present = results[1].Get.Count
+	v.arrived = results[2].Get.Count
 	if s.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
 		v.arrived = v.present
 	}
 }
 
-// gathering returns the prefix of the keys from which a roster is made. Joining a double barrier is the arrival, so it has
-// no separate key.
+// gathering returns the prefix of the keys from which a roster is made. Joining a double barrier is the arrival, so it
+// has no separate key.
 func (s *store) gathering() string {
 	if s.terms.Recipe == double {
 		return s.keys.members
@@ -225,8 +227,8 @@ func (s *store) logNoSpace(err error) {
 	}
 }
 
-// deleteOrphan deletes an arrival whose member's key was deleted by hand, and reports whether there was one. It would be
-// counted in place of a member that has not arrived.
+// deleteOrphan deletes an arrival whose member's key was deleted by hand, and reports whether there was one. It would
+// be counted in place of a member that has not arrived.
 func (s *store) deleteOrphan(ctx context.Context) (found bool, err error) {
 	res, err := s.txn().Then(listKeys(s.keys.members), listKeys(s.keys.arrivals)).Commit(ctx)
 	if err != nil {
@@ -319,8 +321,8 @@ func (s *store) cleanup(v *view) client.Op {
 // complete returns the conditions under which the members that a view has counted are still together. The caller also
 // compares the record.
 //
-// A transaction has at most 128 conditions, and none can count keys. The view was read linearizably at one revision R, at
-// which all members were present. Three things can happen between R and the trip:
+// A transaction has at most 128 conditions, and none can count keys. The view was read linearizably at one revision R,
+// at which all members were present. Three things can happen between R and the trip:
 //
 //   - A member joins. That writes the counter of joins.
 //   - A member leaves, withdraws or gives up. The transaction that deletes its keys writes a counter too.
@@ -349,22 +351,29 @@ func (s *store) reset(ctx context.Context) error {
 	err := retry.Do(ctx, func() error {
 		for {
 			v, err := s.read(ctx, countsOnly)
-			if err != nil || v.rec == nil || target != nil && v.rec.abandons(target) {
+			if err != nil || v.rec == nil {
 				return err
 			}
-			next, ops := v.fresh(v.rec.terms), []client.Op{client.OpDelete(s.keys.all, client.Prefix())}
+			if target != nil && v.rec.abandons(target) {
+				return nil
+			}
+			next := v.fresh(v.rec.terms)
+			ops := []client.Op{client.OpDelete(s.keys.all, client.Prefix())}
 			target = v.rec
 			if target.Broken == nil || target.Broken.Reason != reasonReset {
 				breaking := *target
-				breaking.Broken, breaking.Acting = &broken{Reason: reasonReset}, nil
-				next, ops = &breaking, nil
+				breaking.Broken = &broken{Reason: reasonReset}
+				breaking.Acting = nil
+				next = &breaking
+				ops = nil
 			}
 			done, err := s.decide(ctx, &v, next, nil, ops...)
 			if err != nil || done && next.Broken == nil {
 				return err
 			}
 			if done {
-				target, written = next, true
+				target = next
+				written = true
 			}
 		}
 	})

@@ -55,7 +55,8 @@ type actionRun struct {
 // isSupersededBy reports whether v has another record than the run's, and is not from before the run began.
 func (r *actionRun) isSupersededBy(v view) bool { return r.rev != v.rev && r.rev < v.at }
 
-// current returns the newest known record, and a channel that is closed when the record changes or a member key is deleted.
+// current returns the newest known record, and a channel that is closed when the record changes or a member key is
+// deleted.
 func (t *tracker) current() (view, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -206,7 +207,8 @@ func (t *tracker) resume(ctx context.Context, name string) *member {
 		if m.reservation == nil || m.name != name || !m.state.active() {
 			continue
 		}
-		if m.reservation.Stop() { // succeeds for one caller, and only before the removal has begun
+		stopped := m.reservation.Stop() // succeeds for one caller, and only before the removal has begun
+		if stopped {
 			m.ctx, m.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 			return m
 		}

@@ -88,8 +88,8 @@ func (sw *sharedWatch) start() (stop func() bool) {
 	return stop
 }
 
-// spawn runs f on a goroutine that the session's client waits for when it is closed. f must return when the session ends.
-// If that client is closed already, spawn returns the loss of the members and does not call f.
+// spawn runs f on a goroutine that the session's client waits for when it is closed. f must return when the session
+// ends. If that client is closed already, spawn returns the loss of the members and does not call f.
 func (sw *sharedWatch) spawn(f func()) error {
 	if err := sw.session.Client().Go(func(context.Context) { f() }); err != nil {
 		return sw.lost(cmp.Or(sw.session.Err(), err))
@@ -156,7 +156,8 @@ func (sw *sharedWatch) observeAll(events []client.Event) (err error) {
 	for _, ev := range events {
 		rec := (*record)(nil)
 		if ev.Type == client.EventPut {
-			if rec, err = recordOf(sw.name, ev.KV); err != nil {
+			rec, err = recordOf(sw.name, ev.KV)
+			if err != nil {
 				return err
 			}
 		}
@@ -180,8 +181,13 @@ func (sw *sharedWatch) followMembers(rev client.Revision) {
 		switch {
 		case err != nil:
 			sw.refuse(err)
-		case u.Reset && checked, len(u.Events) > 0 && sw.membersDeleted(u.Events):
+		case u.Reset && checked:
 			sw.settle(nil)
+		case len(u.Events) > 0:
+			due := sw.membersDeleted(u.Events)
+			if due {
+				sw.settle(nil)
+			}
 		}
 	}
 }
@@ -196,8 +202,8 @@ func (sw *sharedWatch) membersDeleted(events []client.Event) bool {
 	return due
 }
 
-// deletionReason returns why member keys were deleted unexpectedly: by a reset, if the record's last change deleted them,
-// and otherwise by hand or with their lease.
+// deletionReason returns why member keys were deleted unexpectedly: by a reset, if the record's last change deleted
+// them, and otherwise by hand or with their lease.
 func (sw *sharedWatch) deletionReason(events []client.Event) error {
 	v, err := sw.store.read(sw.ctx, countsOnly)
 	if err == nil && v.rec != nil && v.rec.Phase > 0 {
@@ -220,8 +226,9 @@ func (sw *sharedWatch) tell(members []*member, e event) {
 }
 
 // checkMembers reads which member keys of this session exist, and returns the revision of that read. It replaces events
-// that were compacted, so it must find the deletion of every key that was created up to that revision. It therefore lists
-// the members after the response has arrived: one that joined during the request may be in the events that were missed.
+// that were compacted, so it must find the deletion of every key that was created up to that revision. It therefore
+// lists the members after the response has arrived: one that joined during the request may be in the events that were
+// missed.
 func (sw *sharedWatch) checkMembers() (client.Revision, error) {
 	exists, at, err := sw.store.memberKeys(sw.ctx, sw.session.ID())
 	if err != nil {
@@ -298,7 +305,8 @@ func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err err
 		v = &fresh
 	}
 	if v.isComplete() && v.vanished() > 0 {
-		if found, err := sw.store.deleteOrphan(ctx); found || err != nil {
+		found, err := sw.store.deleteOrphan(ctx)
+		if found || err != nil {
 			return false, err
 		}
 	}
@@ -338,18 +346,18 @@ func (sw *sharedWatch) claim(ctx context.Context, v *view) (done bool, err error
 // has not started yet. It also finds a claim whose response was lost.
 func (sw *sharedWatch) perform(v *view) {
 	sw.tracker.startAction(v, func(ctx context.Context, m *member, returned chan<- struct{}) error {
-		return sw.spawn(func() { sw.run(ctx, m, v, returned) })
+		return sw.spawn(func() { sw.runAction(ctx, m, v, returned) })
 	})
 }
 
-// run runs the action, and completes or breaks the phase, unless the record has changed meanwhile. It closes returned
-// when the action has returned.
-func (sw *sharedWatch) run(ctx context.Context, m *member, v *view, returned chan<- struct{}) {
+// runAction runs the action, and completes or breaks the phase, unless the record has changed meanwhile. It closes
+// returned when the action has returned.
+func (sw *sharedWatch) runAction(ctx context.Context, m *member, v *view, returned chan<- struct{}) {
 	t := v.rec.Acting.trip
 	trip := &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), store: sw.store, rev: v.rev}
 	// Client.Close keeps the lease while the action runs, but does not wait forever for one that hangs.
 	err := callback.Within(sw.ctx, func(context.Context) error {
-		return sw.call(ctx, m.act, trip, returned)
+		return sw.callAction(ctx, m.act, trip, returned)
 	})
 	if err != nil && (m.ctx.Err() != nil || sw.session.Err() != nil) {
 		return // it was interrupted, and has not failed: another member runs it once this one is gone
@@ -357,7 +365,8 @@ func (sw *sharedWatch) run(ctx context.Context, m *member, v *view, returned cha
 	next := v.next(&t)
 	if err != nil {
 		failed := *v.rec
-		failed.Acting, failed.Broken = nil, &broken{Reason: naming.Truncate(err.Error(), reasonBytesMax), Action: true}
+		failed.Acting = nil
+		failed.Broken = &broken{Reason: naming.Truncate(err.Error(), reasonBytesMax), Action: true}
 		next = &failed
 	}
 	// All members wait for this, so even a refusal is retried. The only error is the end of the watch or its client.
@@ -368,8 +377,8 @@ func (sw *sharedWatch) run(ctx context.Context, m *member, v *view, returned cha
 	sw.settle(nil)
 }
 
-// call calls an action, and logs the error of one that was interrupted.
-func (sw *sharedWatch) call(ctx context.Context, act Action, trip *Trip, returned chan<- struct{}) (err error) {
+// callAction calls an action, and logs the error of one that was interrupted.
+func (sw *sharedWatch) callAction(ctx context.Context, act Action, trip *Trip, returned chan<- struct{}) (err error) {
 	held := holder.Hold{Session: sw.session, Kind: "barrier", Name: sw.name, Release: func() { close(returned) }}
 	ended := holder.Call(ctx, held, func() {
 		err = callback.Run(func() error { return act(ctx, trip) })
