@@ -35,7 +35,7 @@ const (
 //     change nothing, and return false without an error. The caller then reads again.
 //  2. A phase is completed only if no member has joined or left since the view; see complete. A restart applies only
 //     while there is no member key, and claim and endAction only while the acting member has its key.
-//  3. A transaction from txn fails once the client's epoch has changed, as after a restore.
+//  3. A transaction from txn is refused once the client's epoch has changed, as after a restore.
 //  4. onRecord gets the result of each successful read and decide, before that call returns. It gets nothing for a
 //     write whose response was lost.
 //  5. read, memberKeys and reset repeat a request that gets no response, until ctx ends. The other writes make one

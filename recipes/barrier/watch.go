@@ -31,7 +31,7 @@ import (
 //
 //  1. follow reads the barrier and takes the steps that are due. Then the watch is ready.
 //  2. follow passes each record to the tracker, and followMembers each deletion. After a compaction they read instead.
-//  3. Steps are taken after a deletion, a join, an arrival and an action, each on its own goroutine and possibly at the
+//  3. The goroutine that sees a deletion, joins, arrives or has run an action takes the steps, so several can at the
 //     same time. A new record alone causes none. An arrival that cannot take its step leaves it to settleOnRequest.
 //  4. fail removes the watch from the registry, ends ctx, and ends the members, in that order. It is called when the
 //     session ends, after a permanent error, and when the watch has lingered. A watch never starts again.
