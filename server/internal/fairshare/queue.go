@@ -8,7 +8,7 @@ import (
 )
 
 // ErrNoRoom is the outcome of a wait that cannot succeed while the open streams and the other waiters hold what they do.
-var ErrNoRoom = errors.New("admit: no room")
+var ErrNoRoom = errors.New("fairshare: no room")
 
 // passDivisor says what is small enough to pass waiters: this part of an account's limit.
 const passDivisor = 8
