@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"net"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,6 +18,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
@@ -60,4 +63,31 @@ func TestCandidatesAndInstancesReportAnOutageOnce(t *testing.T) {
 		require.Contains(t, notes, "cluster lost", line)
 		require.Equal(t, 1, strings.Count(notes, "level="), notes)
 	}
+}
+
+// loggedMessages reads a command's output to its end, and returns the messages of its log records.
+func loggedMessages(lines *bufio.Scanner) (messages []string) {
+	record := regexp.MustCompile(`level=\w+ msg="([^"]*)"`)
+	for lines.Scan() {
+		if match := record.FindStringSubmatch(lines.Text()); match != nil {
+			messages = append(messages, match[1])
+		}
+	}
+	return messages
+}
+
+func TestInstanceLogsOnlyTheCourseOfAnOutage(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		sh := &shell{t, cluster.Endpoints()[0]}
+		lines, stop := sh.begin("service", "register", "s", "host:80")
+		require.True(t, lines.Scan())
+		cluster.Kill(0)
+		time.Sleep(90 * time.Second)
+		cluster.Restart(0)
+		time.Sleep(20 * time.Second)
+		stop()
+		require.Equal(t, []string{"cluster lost", "cluster is still lost", "cluster regained"}, loggedMessages(lines))
+	})
 }

@@ -27,6 +27,20 @@ func TestBarrierEnterSaysThatItWaitsForSpace(t *testing.T) {
 	})
 }
 
+func TestBarrierEnterLogsTheSummaryOfItsWaitButNoRecovery(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "quota", "set", "a/", "1")
+		lines, stop := sh.begin("barrier", "enter", "start", "--count=2", "--namespace=a/", "--", "true")
+		time.Sleep(10 * time.Second)
+		sh.must("", "quota", "remove", "a/")
+		time.Sleep(3 * time.Minute)
+		stop()
+		require.Equal(t, []string{"barrier waits for space", "barrier waits for space"}, loggedMessages(lines))
+	})
+}
+
 func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {
