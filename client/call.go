@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
 // retryDelays is the pause before a request goes round the endpoints once more: short, as an election takes but a few
@@ -111,7 +112,7 @@ func (co *core) callUntil(ctx context.Context, m method, r conn.Request, resp pr
 		last = co.failed(attemptCtx, m, r, ep, sent, err)
 		if !last.again {
 			if previous != nil && last.Code == codes.DeadlineExceeded && !strings.Contains(last.Error(), previous.Message) {
-				last.join(errors.New(previous.Message)) // the time was spent on that
+				last.join(symptom.New(previous.Message)) // the time was spent on that
 			}
 			return last
 		}

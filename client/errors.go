@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
 // Sentinel errors, for use with errors.Is. See "Outcomes" in the package documentation.
@@ -107,8 +108,9 @@ type Error struct {
 	Code    codes.Code
 	Message string
 
-	causes []error // further errors to be found: those of contexts and dials
-	again  bool    // another attempt is allowed, and may help
+	causes   []error // further errors to be found: those of contexts and dials
+	symptoms []error // those in Message; unlike causes, they add nothing to the text
+	again    bool    // another attempt is allowed, and may help
 }
 
 // Error returns the operation, the endpoint and the failure.
@@ -148,14 +150,15 @@ func (e *Error) Error() string {
 
 // Unwrap returns the matching sentinels and the causes.
 func (e *Error) Unwrap() []error {
-	errs := make([]error, 0, 2+len(e.causes))
+	errs := make([]error, 0, 2+len(e.causes)+len(e.symptoms))
 	if e.Uncertain {
 		errs = append(errs, ErrUncertain)
 	}
 	if e.Kind != nil {
 		errs = append(errs, e.Kind)
 	}
-	return append(errs, e.causes...)
+	errs = append(errs, e.causes...)
+	return append(errs, e.symptoms...)
 }
 
 // notAdded is the error for a session or watch that the client refuses. For ErrLimit it states the limit.
@@ -165,6 +168,12 @@ func notAdded(op string, kind error, limit int, what string) *Error {
 		e.Message = fmt.Sprintf("a client can have %d %s; close some or use another client", limit, what)
 	}
 	return e
+}
+
+// setMessage sets Message to that of a gRPC status. Some failures differ only in this text, and get their type here.
+func (e *Error) setMessage(message string) {
+	e.Message = message
+	e.symptoms = symptom.In(message)
 }
 
 // join adds a cause.
@@ -207,7 +216,8 @@ func (e *SessionError) Error() string {
 
 // Is matches ErrSessionLost unless the session was closed, and ErrUnauthenticated if renewals failed for that reason.
 func (e *SessionError) Is(target error) bool {
-	if target == ErrUnauthenticated {
+	_, isSymptom := target.(symptom.Error)
+	if isSymptom || target == ErrUnauthenticated {
 		return errors.Is(e.cause, target)
 	}
 	return target == ErrSessionLost && e.lost()

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
@@ -77,7 +77,7 @@ func (p *Pool) Trouble() error {
 // Refusal returns the permanent error with which the cluster last responded to a check, or nil.
 func (p *Pool) Refusal() error { return p.monitor.denial.Load().error() }
 
-// Why returns why no member can serve a request now, or nil if no reason is known. The error matches nothing.
+// Why returns why no member can serve a request now, or nil if no reason is known. The error matches only symptoms.
 func (p *Pool) Why() error {
 	ep := p.Ready(false)
 	if ep == nil || ep.atLimit() != nil {
@@ -87,7 +87,7 @@ func (p *Pool) Why() error {
 	}
 	// What a check found on a connection still holds while that connection is being replaced.
 	if f := p.monitor.failure.Load(); f != nil && (ep != nil || f.connected) {
-		return errors.New(f.err.Error()) // its kind and deadline are not the caller's
+		return symptom.New(f.err.Error()) // its kind and deadline are not the caller's
 	}
 	return nil
 }

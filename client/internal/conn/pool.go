@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
@@ -328,7 +329,8 @@ func (p *Pool) failures() error {
 		return nil
 	}
 	slices.Sort(why) // the order of the endpoints is random
-	return errors.New(strings.Join(why, "; "))
+	// gRPC reports why a connection failed only as text, so the reasons get their type here.
+	return symptom.New(strings.Join(why, "; "))
 }
 
 // acquire takes a lock that is a channel of capacity 1. The error is a gRPC status.

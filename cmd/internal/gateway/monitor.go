@@ -19,7 +19,8 @@ import (
 // probeBodyBytes is how much of a probe's response is read.
 const probeBodyBytes = 4 << 10
 
-// tooManyConnections begins the response of a member that is at a connection limit.
+// tooManyConnections begins the response of a member that is at a connection limit. Only this text tells it from
+// that of an unready member, so probe turns it into the health full.
 const tooManyConnections = "latchkey: too many connections"
 
 // monitor keeps the pool's endpoints and their health up to date. One goroutine owns it.

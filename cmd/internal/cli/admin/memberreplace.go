@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
 const memberReplaceLong = `Replace a member that has lost its data. The command checks that the other members are a quorum, removes the member,
@@ -152,7 +153,7 @@ func (a *app) respondingStatus(ctx context.Context, endpoint string, members []c
 		return status
 	}
 	i := slices.IndexFunc(members, func(m client.Member) bool { return m.Learner && slices.Contains(m.ClientURLs, endpoint) })
-	if i >= 0 && err != nil && strings.Contains(err.Error(), "rpc not supported for learner") {
+	if i >= 0 && errors.Is(err, symptom.ErrLearner) {
 		return client.Status{MemberID: members[i].ID}
 	}
 	return client.Status{}

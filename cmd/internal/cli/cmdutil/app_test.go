@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
 func TestPrintReportsWhatCannotBeWritten(t *testing.T) {
@@ -59,7 +60,7 @@ func TestExplain(t *testing.T) {
 		{nil, ExitOK, ""},
 		{fmt.Errorf("get: %w", client.ErrUnavailable), ExitError,
 			"get: unavailable: is a member running at a:1,b:2? (latchkey server starts one, --endpoints chooses others)"},
-		{fmt.Errorf("get: %w: handshake failed: tls", client.ErrUnavailable), ExitError, "get: unavailable: handshake failed: tls: " +
+		{fmt.Errorf("get: %w: %w: tls", client.ErrUnavailable, symptom.ErrHandshake), ExitError, "get: unavailable: handshake failed: tls: " +
 			"check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)"},
 		{fmt.Errorf("get: %w", client.ErrUnauthenticated), ExitError, "get: not authenticated: log in with --user NAME[:PASSWORD]"},
 		{fmt.Errorf("put: %w", client.ErrUncertain), exitUncertain, "put: outcome is uncertain: check whether it took effect before you repeat it"},

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"strings"
 
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
 // ConnectAs returns a client for conf and the flags. The caller closes it.
@@ -115,9 +115,9 @@ func (a *App) Explain(err error) error {
 		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
 	case errors.Is(err, client.ErrNoLeader):
 		return fmt.Errorf("%w: is a majority of the members running? (latchkey status, with all of them in --endpoints)", err)
-	case errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), "unhealthy cluster"):
+	case errors.Is(err, client.ErrUnavailable) && errors.Is(err, symptom.ErrUnhealthyCluster):
 		return fmt.Errorf("%w: the change could cost the quorum; members count as healthy 5 s after they connect (latchkey health --cluster)", err)
-	case errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), "too many connections"):
+	case errors.Is(err, client.ErrUnavailable) && errors.Is(err, symptom.ErrConnectionLimit):
 		return err // it names the limit
 	case errors.Is(err, client.ErrUnavailable) && isHeld(err):
 		return fmt.Errorf("%w: the member may still be loading its data or waiting to join its cluster; see its log", err)
@@ -139,10 +139,9 @@ func (a *App) NoteEndpoint(endpoint string, err error) {
 	a.Notef("%s: %s", endpoint, MessageOf(alone.Explain(err)))
 }
 
-// isSecurity reports whether something answered, and TLS is why nothing came of
-// it. What a dial fails with has no type behind gRPC, only a text.
+// isSecurity reports whether a connection was accepted, and then failed in a way that TLS settings can cause.
 func isSecurity(err error) bool {
-	return strings.Contains(err.Error(), "handshake failed") || strings.Contains(err.Error(), "reading server preface")
+	return errors.Is(err, symptom.ErrHandshake) || errors.Is(err, symptom.ErrNoPreface)
 }
 
 // WithEndpoint is WithClient for a client that talks to one endpoint and no other member.
@@ -154,5 +153,5 @@ func (a *App) WithEndpoint(endpoint string, f func(*client.Client) error) error 
 
 // isHeld reports whether the client gave up on a connection that was accepted and never greeted.
 func isHeld(err error) bool {
-	return strings.Contains(err.Error(), "reading server preface") && strings.Contains(err.Error(), net.ErrClosed.Error())
+	return errors.Is(err, symptom.ErrNoPreface) && errors.Is(err, symptom.ErrClosedLocally)
 }

@@ -1,0 +1,62 @@
+// Package symptom gives a type to the failures that reach the client only as text, so that the commands can tell them
+// apart with errors.Is.
+//
+// A member's refusal is a gRPC status whose code it shares with others, and etcd and released members add no details.
+// grpc-go flattens the error of a connection attempt into a status message. The client passes such text to [In] or
+// [New] where it makes an error of it.
+package symptom
+
+import (
+	"slices"
+	"strings"
+)
+
+// Error is a symptom. Its value is the text by which it is recognized.
+type Error string
+
+func (e Error) Error() string { return string(e) }
+
+// Refusals by a member.
+const (
+	// ErrUnhealthyCluster means that a membership change could cost the quorum.
+	ErrUnhealthyCluster Error = "unhealthy cluster"
+	// ErrConnectionLimit means that the member is at a connection limit.
+	ErrConnectionLimit Error = "too many connections"
+	// ErrLearner means that the member is a learner, which does not serve the request.
+	ErrLearner Error = "rpc not supported for learner"
+)
+
+// Failures of a connection that the other side has accepted.
+const (
+	// ErrHandshake means that the TLS handshake failed.
+	ErrHandshake Error = "handshake failed"
+	// ErrNoPreface means that the other side did not send the HTTP/2 server preface.
+	ErrNoPreface Error = "reading server preface"
+	// ErrClosedLocally is a flattened net.ErrClosed: this side closed the connection, as after a dial timeout.
+	ErrClosedLocally Error = "use of closed network connection"
+)
+
+var all = []error{ErrUnhealthyCluster, ErrConnectionLimit, ErrLearner, ErrHandshake, ErrNoPreface, ErrClosedLocally}
+
+// In returns the symptoms in a text, or nil.
+func In(text string) []error {
+	var found []error
+	for _, symptom := range all {
+		if strings.Contains(text, symptom.Error()) {
+			found = append(found, symptom)
+		}
+	}
+	return found
+}
+
+// New is errors.New for an error that also matches the symptoms in its text.
+func New(text string) error { return &textError{text: text, symptoms: In(text)} }
+
+type textError struct {
+	text     string
+	symptoms []error
+}
+
+func (e *textError) Error() string { return e.text }
+
+func (e *textError) Is(target error) bool { return slices.Contains(e.symptoms, target) }
