@@ -23,9 +23,10 @@ type detached struct {
 	backlog *backlog
 }
 
-func (h detached) Handle(_ context.Context, r slog.Record) error {
+func (h detached) Handle(ctx context.Context, r slog.Record) error {
 	b := h.backlog
-	if first := b.add(line{h.Handler, r.Clone()}); first && !b.start(b.drain) {
+	first := b.add(line{to: h.Handler, record: r.Clone(), essential: IsEssential(ctx)})
+	if first && !b.start(b.drain) {
 		b.drain()
 	}
 	return nil
@@ -78,7 +79,7 @@ func (b *backlog) take() []line {
 	if b.dropped > 0 {
 		r := slog.NewRecord(time.Now(), slog.LevelWarn, "dropped records because the log is too slow", 0)
 		r.AddAttrs(slog.Int("count", b.dropped))
-		lines = append(lines, line{b.root, r})
+		lines = append(lines, line{to: b.root, record: r})
 	}
 	b.lines = nil
 	b.dropped = 0

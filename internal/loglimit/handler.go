@@ -27,10 +27,10 @@ func Unlimited(log *slog.Logger) *slog.Logger {
 
 // Fail logs a failure as a warning. Its recovery is logged if log comes from [Table.Limit].
 func Fail(log *slog.Logger, f Failure, args ...any) {
-	ctx := context.Background()
+	ctx := recordContext(f.Essential)
 	h, ok := log.Handler().(*limited)
 	if !ok || !h.Enabled(ctx, slog.LevelWarn) {
-		log.Warn(f.Message, args...)
+		log.WarnContext(ctx, f.Message, args...)
 		return
 	}
 	r := slog.NewRecord(time.Now(), slog.LevelWarn, f.Message, 0)
@@ -60,7 +60,7 @@ func (h *limited) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func (h *limited) handle(ctx context.Context, f Failure, r slog.Record) error {
-	if !h.table.add(f, h.subject, line{h.Handler, r}) {
+	if !h.table.add(f, h.subject, line{to: h.Handler, record: r, essential: IsEssential(ctx)}) {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

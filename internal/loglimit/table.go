@@ -16,7 +16,6 @@
 package loglimit
 
 import (
-	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -41,6 +40,8 @@ type Failure struct {
 	// NeedsSuccess means that the recovery also needs a call of [Succeed] after the last failure. Otherwise a Period
 	// without failures is enough, as for an operation that is retried within seconds.
 	NeedsSuccess bool
+	// Essential marks the failure, but not its recovery, as [Essential].
+	Essential bool
 }
 
 // Table has the recent records of one client. The zero value is empty. It is safe for concurrent use.
@@ -69,13 +70,14 @@ type series struct {
 
 // line is a record and its destination.
 type line struct {
-	to     slog.Handler
-	record slog.Record
+	to        slog.Handler
+	record    slog.Record
+	essential bool
 }
 
 func write(lines []line) {
-	ctx := context.Background()
 	for _, l := range lines {
+		ctx := recordContext(l.essential)
 		if l.to.Enabled(ctx, l.record.Level) {
 			_ = l.to.Handle(ctx, l.record) // as slog.Logger does
 		}
@@ -87,7 +89,8 @@ func (t *Table) add(f Failure, subject string, l line) (now bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.find(f, subject)
-	s.last = line{l.to, l.record.Clone()}
+	s.last = l
+	s.last.record = l.record.Clone()
 	s.total++
 	s.succeeded = false
 	if s.pending > 0 || s.total > 1 && time.Since(s.logged) < Period {
@@ -226,7 +229,7 @@ func (s *series) takeSummary() line {
 	s.logged = time.Now()
 	s.pending = 0
 	s.count = 0
-	return line{s.last.to, summary}
+	return line{to: s.last.to, record: summary, essential: s.last.essential}
 }
 
 // recovery returns the line that ends the series, if it has one. It is a warning, so that it is seen where the failure was.
@@ -236,7 +239,7 @@ func (s *series) recovery() []line {
 	}
 	r := slog.NewRecord(time.Now(), slog.LevelWarn, s.failure.Recovery, 0)
 	r.AddAttrs(slog.String("after", s.failure.Message), slog.Int64("total", s.total))
-	return []line{{s.last.to, r}}
+	return []line{{to: s.last.to, record: r}}
 }
 
 func isCount(a slog.Attr) bool { return a.Key == "count" && a.Value.Kind() == slog.KindInt64 }

@@ -4,12 +4,16 @@ import (
 	"net"
 	"net/url"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 )
 
 // warnIfWildcard logs an address that is only for listening. It is not refused, because it works on a single host.
 func (r *Registration[M]) warnIfWildcard(addr string) {
 	if isWildcard(addr) {
-		r.subject().Log.Warn("instance address is a wildcard, so callers will dial their own host; register an address that they can reach", "addr", addr)
+		r.subject().Log.WarnContext(loglimit.Essential(),
+			"instance address is a wildcard, so callers will dial their own host; register an address that they can reach",
+			"addr", addr)
 	}
 }
 

@@ -207,7 +207,8 @@ func (m *monitor) regained(ep *Endpoint) {
 	m.failure.Store(nil)
 	m.demand.Store(false)
 	if m.outage.Swap(nil) != nil {
-		pool.cfg.Logger.Warn("cluster regained", "endpoint", ep.name, "after", time.Since(m.failingSince).Round(time.Millisecond))
+		pool.cfg.Logger.WarnContext(loglimit.Essential(), "cluster regained",
+			"endpoint", ep.name, "after", time.Since(m.failingSince).Round(time.Millisecond))
 	}
 	m.failingSince = time.Time{}
 	switch {
@@ -227,12 +228,13 @@ func (m *monitor) failing(f *failure) {
 		m.failingSince, m.redialAt, m.redialCount = now, now.Add(redials.Delay(0)), 0
 	}
 	if now.Sub(m.failingSince) >= outageAfter && m.outage.CompareAndSwap(nil, f) {
-		pool.cfg.Logger.Warn("cluster lost", "reason", f.err)
+		pool.cfg.Logger.WarnContext(loglimit.Essential(), "cluster lost", "reason", f.err)
 		m.outageLogged = now
 		pool.cfg.Observer.OutageBegan()
 	}
 	if m.outage.Load() != nil && now.Sub(m.outageLogged) >= loglimit.Period {
-		pool.cfg.Logger.Warn("cluster is still lost", "for", now.Sub(m.failingSince).Round(time.Second), "reason", f.err)
+		pool.cfg.Logger.WarnContext(loglimit.Essential(), "cluster is still lost",
+			"for", now.Sub(m.failingSince).Round(time.Second), "reason", f.err)
 		m.outageLogged = now
 	}
 	// Without demand nothing is changed: the client may be meant for serializable reads at one member.

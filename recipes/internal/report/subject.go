@@ -76,6 +76,13 @@ func (s Subject) Warn(message string, err error, args ...any) {
 	s.Blocked(message, err, append(args, ErrorAttrs(err)...)...)
 }
 
+// WarnEssential is Warn for a record that is [loglimit.Essential].
+func (s Subject) WarnEssential(message string, err error) {
+	s.callTrouble(err)
+	failure := loglimit.Failure{Message: message, Recovery: errorsStopped, Essential: true}
+	loglimit.Fail(s.Log, failure, ErrorAttrs(err)...)
+}
+
 // Blocked is Warn for a message that already says what the error is.
 func (s Subject) Blocked(message string, err error, args ...any) {
 	s.callTrouble(err)
