@@ -223,7 +223,7 @@ func (s *store) memberKeys(ctx context.Context, lease client.LeaseID) (map[strin
 // logNoSpace warns if a write is repeated because the store or the prefix is full.
 func (s *store) logNoSpace(err error) {
 	if errors.Is(err, client.ErrNoSpace) {
-		reporter.For(s.client, s.name).Warn("barrier waits for space", err)
+		reporter.For(s.client, s.name).WarnEssential("barrier waits for space", err)
 	}
 }
 
