@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
@@ -45,12 +46,11 @@ func (a *App) Warnings() *slog.Logger {
 // Outages is Warnings for a command that reports everything else in its own words.
 func (a *App) Outages() *slog.Logger { return slog.New(outageLog{a.Warnings().Handler()}) }
 
-// outageLog passes on only the client's "cluster lost", "cluster is still lost" and "cluster regained", and the warnings
-// about an instance's wildcard address and a barrier's wait for space.
+// outageLog passes on only the records that are [loglimit.Essential], such as the start and the end of an outage.
 type outageLog struct{ slog.Handler }
 
 func (h outageLog) Handle(ctx context.Context, r slog.Record) error {
-	if !strings.HasPrefix(r.Message, "cluster ") && !strings.HasPrefix(r.Message, "instance address ") && r.Message != "barrier waits for space" {
+	if !loglimit.IsEssential(ctx) {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)
