@@ -34,10 +34,6 @@ const (
 	LatestClusterVersion = ClusterVersion5
 )
 
-// KindClusterVersion raises the cluster's version. Its Request is a ClusterVersion. The leader proposes it when every
-// member supports that version.
-const KindClusterVersion Kind = 29
-
 const fieldClusterVersion = 1
 
 // ClusterVersion returns the version that all members support. It changes at the same log index on every member, so

@@ -5,40 +5,10 @@ import (
 	"cmp"
 	"fmt"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
-)
-
-// Kind says what a command is. The numbers are in every log ever written: they never change and are never reused.
-type Kind uint8
-
-// The commands, each with the type of its Request.
-const (
-	KindPut          Kind = 1 // *etcdserverpb.PutRequest
-	KindDeleteRange  Kind = 2 // *etcdserverpb.DeleteRangeRequest
-	KindTxn          Kind = 3 // *etcdserverpb.TxnRequest
-	KindCompact      Kind = 4 // *etcdserverpb.CompactionRequest
-	KindLeaseGrant   Kind = 5 // *etcdserverpb.LeaseGrantRequest
-	KindLeaseRevoke  Kind = 6 // *etcdserverpb.LeaseRevokeRequest
-	KindExpireLeases Kind = 7 // *ExpireLeases
-	KindMember       Kind = 8 // *Member, or Identify
-
-	KindAlarm       Kind = 24 // *etcdserverpb.AlarmRequest, an operator's
-	KindRaise       Kind = 25 // *etcdserverpb.AlarmRequest, a member's own: see Alarm.Raised
-	KindFingerprint Kind = 26 // *etcdserverpb.HashKVRequest, whose Revision is the FingerprintVersion
-	KindDowngrade   Kind = 27 // *etcdserverpb.DowngradeRequest
-	KindDivergence  Kind = 28 // *Divergence
-
-	// kindReserve is the first byte of a command that has Reserve set. Its Caller and its own kind follow.
-	kindReserve Kind = 51
-	// kindPrefixReserve is the same for PrefixReserve. It follows kindReserve if both are set.
-	kindPrefixReserve Kind = 52
-	// kindHalfReserve follows kindPrefixReserve if HalfReserve is set too.
-	kindHalfReserve Kind = 53
 )
 
 // Command is one entry of a batch: a request of the kind. Whoever hands it to Machine.Apply gives the request away.
@@ -223,35 +193,32 @@ func kindOf(b []byte) Kind {
 	return Kind(b[0])
 }
 
-// requestTypes makes an empty request for each kind that carries a message of the API; it is nil for the others.
-var requestTypes = [256]func() proto.Message{
-	KindPut:                  empty[pb.PutRequest],
-	KindDeleteRange:          empty[pb.DeleteRangeRequest],
-	KindTxn:                  empty[pb.TxnRequest],
-	KindCompact:              empty[pb.CompactionRequest],
-	KindLeaseGrant:           empty[pb.LeaseGrantRequest],
-	KindLeaseRevoke:          empty[pb.LeaseRevokeRequest],
-	KindAlarm:                empty[pb.AlarmRequest],
-	KindRaise:                empty[pb.AlarmRequest],
-	KindFingerprint:          empty[pb.HashKVRequest],
-	KindDowngrade:            empty[pb.DowngradeRequest],
-	KindAuthEnable:           empty[pb.AuthEnableRequest],
-	KindAuthDisable:          empty[pb.AuthDisableRequest],
-	KindAuthenticate:         empty[pb.InternalAuthenticateRequest],
-	KindUserAdd:              empty[pb.AuthUserAddRequest],
-	KindUserDelete:           empty[pb.AuthUserDeleteRequest],
-	KindUserChangePassword:   empty[pb.AuthUserChangePasswordRequest],
-	KindUserGrantRole:        empty[pb.AuthUserGrantRoleRequest],
-	KindUserRevokeRole:       empty[pb.AuthUserRevokeRoleRequest],
-	KindRoleAdd:              empty[pb.AuthRoleAddRequest],
-	KindRoleDelete:           empty[pb.AuthRoleDeleteRequest],
-	KindRoleGrantPermission:  empty[pb.AuthRoleGrantPermissionRequest],
-	KindRoleRevokePermission: empty[pb.AuthRoleRevokePermissionRequest],
-	KindQuotaSet:             empty[latchkeyv1.SetQuotaRequest],
-	KindQuotaRemove:          empty[latchkeyv1.RemoveQuotaRequest],
+// appendTo appends nothing for the zero Caller, so that a log of a cluster without users has none.
+func (c Caller) appendTo(b []byte) []byte {
+	if c == (Caller{}) {
+		return b
+	}
+	b = append(b, byte(kindCalled))
+	b = protowire.AppendVarint(b, c.AuthRevision)
+	return protowire.AppendString(b, c.User)
 }
 
-func empty[T any]() proto.Message { return any(new(T)).(proto.Message) }
+// cutCaller takes the fields of the Caller off a command's encoding. The user shares memory with b.
+func cutCaller(b []byte) (user []byte, authRevision uint64, rest []byte, err error) {
+	if len(b) == 0 || Kind(b[0]) != kindCalled {
+		return nil, 0, b, nil
+	}
+	authRevision, n := protowire.ConsumeVarint(b[1:])
+	if n < 0 {
+		return nil, 0, nil, fmt.Errorf("decode auth revision: %w", ErrCommand)
+	}
+	b = b[1+n:]
+	user, n = protowire.ConsumeBytes(b)
+	if n < 0 {
+		return nil, 0, nil, fmt.Errorf("decode user: %w", ErrCommand)
+	}
+	return user, authRevision, b[n:], nil
+}
 
 // Field numbers of our own two messages; like the kinds, they are on disk for ever.
 const (

@@ -14,9 +14,6 @@ import (
 // does nothing, so a new cluster can have an identity before the versions of all its members are known.
 type Identify uint64
 
-// KindAdvance raises the revision to its Request, an Advance, and compacts all history. It needs ClusterVersion3.
-const KindAdvance Kind = 30
-
 // Advance is the revision from which a restored cluster continues.
 type Advance int64
 

@@ -11,19 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
-// The commands that change who the members are; 16 to 23 are theirs. Those of the first three travel in an entry that is
-// also raft's own change of configuration: both are applied at the same index, and if the machine refuses the one, the
-// caller sees to it that raft does not carry out the other.
-const (
-	KindMemberAdd     Kind = 16 // *MemberChange: ID, PeerURLs, Learner, MaxLearners
-	KindMemberRemove  Kind = 17 // *MemberChange: ID
-	KindMemberPromote Kind = 18 // *MemberChange: ID
-	KindMemberUpdate  Kind = 19 // *MemberChange: ID, PeerURLs
-	// KindMemberReset makes ID the only member, a voter. It is never in a log: one survivor of a lost cluster applies it
-	// to itself.
-	KindMemberReset Kind = 20 // *MemberChange: ID
-)
-
 // MemberChange is the request of the kinds that change the members. They answer with a MemberListResponse that has the
 // members as they are afterwards.
 type MemberChange struct {
@@ -41,9 +28,6 @@ const (
 	fieldChangeLearner     = 3
 	fieldChangeMaxLearners = 4
 )
-
-// ChangesMembers tells whether a command of this kind is a MemberChange.
-func (k Kind) ChangesMembers() bool { return k >= KindMemberAdd && k <= KindMemberReset }
 
 func (c *MemberChange) appendTo(b []byte) []byte {
 	b = pbwire.Varint(b, fieldChangeID, c.ID)

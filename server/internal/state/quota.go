@@ -7,12 +7,6 @@ import (
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 )
 
-// The commands about the quotas of prefixes, each with the type of its Request. They need ClusterVersion5.
-const (
-	KindQuotaSet    Kind = 44 // *latchkeyv1.SetQuotaRequest
-	KindQuotaRemove Kind = 45 // *latchkeyv1.RemoveQuotaRequest
-)
-
 // Apply depends on these numbers, so a change needs a new cluster version.
 const (
 	quotasMax           = 1024
