@@ -216,7 +216,7 @@ func TestAdministrationNeedsRoot(t *testing.T) {
 		if k == KindAuthenticate {
 			continue
 		}
-		r := requestTypes[k]()
+		r := kinds[k].message()
 		require.NotNil(t, r)
 		for caller, want := range map[Caller]error{
 			{}: ErrUserEmpty, {User: "u", AuthRevision: digest}: ErrPermissionDenied, {User: "gone", AuthRevision: digest}: ErrUserNotFound,

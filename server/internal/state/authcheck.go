@@ -212,7 +212,7 @@ func (m *Machine) permit(c *Command) error {
 	if err := a.checkLogin(c); err != nil {
 		return err
 	}
-	if c.Kind.forRoot() {
+	if kinds[c.Kind].forRoot {
 		return a.checkRoot(c.Caller)
 	}
 	return VisitNeeds(c.Request, func(n Need) error { return a.Check(c.Caller, n, m.leases.keys) })

@@ -111,7 +111,7 @@ func (c Command) Encode() ([]byte, error) {
 			return r.appendTo([]byte{byte(c.Kind)}), nil
 		}
 	case proto.Message:
-		if want := requestTypes[c.Kind]; want == nil || want().ProtoReflect().Type() != r.ProtoReflect().Type() {
+		if want := kinds[c.Kind].message; want == nil || want().ProtoReflect().Type() != r.ProtoReflect().Type() {
 			break
 		}
 		out, err := proto.MarshalOptions{}.MarshalAppend(append(out, byte(c.Kind)), r)
@@ -157,10 +157,10 @@ func DecodeCommand(b []byte) (Command, error) {
 		r := new(Divergence)
 		request, err = r, r.decode(body)
 	default:
-		if requestTypes[kind] == nil {
+		if kinds[kind].message == nil {
 			return Command{}, fmt.Errorf("decode command of unknown kind %d: %w", kind, ErrCommand)
 		}
-		r := requestTypes[kind]()
+		r := kinds[kind].message()
 		request, err = r, proto.Unmarshal(body, r)
 	}
 	if err != nil {
@@ -173,12 +173,7 @@ func DecodeCommand(b []byte) (Command, error) {
 // before it hears from a leader. That holds for all that decides how it starts, finds a quorum, or what it refuses without
 // one: members, versions, permissions, alarms and compactions. Only the frequent commands are exempt, which decide none of that.
 func NeedsDurableCommit(encoded []byte) bool {
-	switch kindOf(encoded) {
-	case KindPut, KindDeleteRange, KindTxn, KindLeaseGrant, KindLeaseRevoke, KindExpireLeases, KindAuthenticate, KindFingerprint:
-		return false
-	default:
-		return true
-	}
+	return !kinds[kindOf(encoded)].frequent
 }
 
 // kindOf returns the kind of an encoded command without decoding its request, or 0 if it has none.

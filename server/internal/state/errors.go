@@ -48,7 +48,7 @@ var (
 	ErrArchive = errors.New("archive")
 )
 
-// Conditions that a command about users and roles can meet, or one of a user who may not give it.
+// Conditions that a command about users and roles can meet, or a command that its user may not issue.
 var (
 	ErrUserAlreadyExist     = errors.New("user already exists")
 	ErrUserNotFound         = errors.New("user not found")
@@ -61,17 +61,17 @@ var (
 	ErrPermissionNotGranted = errors.New("permission is not granted to the role")
 	ErrAuthNotEnabled       = errors.New("authentication is not enabled")
 
-	// ErrRootUserNotExist: users can not be needed while there is no user root.
+	// ErrRootUserNotExist: authentication cannot be enabled while there is no user root.
 	ErrRootUserNotExist = errors.New("root user does not exist")
 	// ErrRootRoleNotExist: nor while it does not have the role root.
 	ErrRootRoleNotExist = errors.New("root user does not have root role")
 	// ErrUserEmpty: a user is needed and none is named.
 	ErrUserEmpty = errors.New("user name is empty")
-	// ErrAuthFailed: the user does not exist, or the password is not his.
+	// ErrAuthFailed: the user does not exist, or the password is wrong.
 	ErrAuthFailed = errors.New("authentication failed")
-	// ErrNoPasswordUser: the user has no password, or the hash is malformed. The text is etcd's, which sends it as it is.
+	// ErrNoPasswordUser: the user has no password, or the hash is malformed. The text is the one that etcd sends.
 	ErrNoPasswordUser = errors.New("auth: authentication failed, password was given for no password user")
-	// ErrAuthOldRevision: users or roles have changed since the caller was told to be who he is.
+	// ErrAuthOldRevision: users or roles have changed since the caller was authenticated.
 	ErrAuthOldRevision = errors.New("revision of users and roles is old")
 	// ErrInvalidAuthMgmt: the permission's range is malformed, or root would be locked out.
 	ErrInvalidAuthMgmt = errors.New("invalid auth management")
