@@ -108,9 +108,8 @@ type Error struct {
 	Code    codes.Code
 	Message string
 
-	causes   []error // further errors to be found: those of contexts and dials
-	symptoms []error // those in Message; unlike causes, they add nothing to the text
-	again    bool    // another attempt is allowed, and may help
+	causes []error // further errors to be found: those of contexts and dials
+	again  bool    // another attempt is allowed, and may help
 }
 
 // Error returns the operation, the endpoint and the failure.
@@ -150,16 +149,19 @@ func (e *Error) Error() string {
 
 // Unwrap returns the matching sentinels and the causes.
 func (e *Error) Unwrap() []error {
-	errs := make([]error, 0, 2+len(e.causes)+len(e.symptoms))
+	errs := make([]error, 0, 2+len(e.causes))
 	if e.Uncertain {
 		errs = append(errs, ErrUncertain)
 	}
 	if e.Kind != nil {
 		errs = append(errs, e.Kind)
 	}
-	errs = append(errs, e.causes...)
-	return append(errs, e.symptoms...)
+	return append(errs, e.causes...)
 }
+
+// Is lets Latchkey's commands match the failures that a server tells apart only in Message. The exported sentinels match
+// through Unwrap.
+func (e *Error) Is(target error) bool { return symptom.Matches(e.Message, target) }
 
 // notAdded is the error for a session or watch that the client refuses. For ErrLimit it states the limit.
 func notAdded(op string, kind error, limit int, what string) *Error {
@@ -168,12 +170,6 @@ func notAdded(op string, kind error, limit int, what string) *Error {
 		e.Message = fmt.Sprintf("a client can have %d %s; close some or use another client", limit, what)
 	}
 	return e
-}
-
-// setMessage sets Message to that of a gRPC status. Some failures differ only in this text, and get their type here.
-func (e *Error) setMessage(message string) {
-	e.Message = message
-	e.symptoms = symptom.In(message)
 }
 
 // join adds a cause.

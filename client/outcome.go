@@ -73,12 +73,11 @@ var answers = []answer{
 // when it may be tried once more.
 func judge(m method, endpoint string, sent bool, err error) *Error {
 	st := status.Convert(err)
-	e := &Error{Op: m.name, Endpoint: endpoint, Code: st.Code()}
-	e.setMessage(st.Message())
+	e := &Error{Op: m.name, Endpoint: endpoint, Code: st.Code(), Message: st.Message()}
 	if e.Code == codes.DeadlineExceeded {
 		// The server's clock, which gRPC sets to ours, may run out a moment before ours does.
 		e.join(context.DeadlineExceeded)
-		e.setMessage("")
+		e.Message = ""
 	}
 	what, kind := fateOf(e.Code, e.Message)
 	e.Kind = kind
@@ -169,9 +168,7 @@ func unavailable(m method, err error, last *Error) *Error {
 		return e
 	}
 	if last != nil {
-		e.Endpoint = last.Endpoint
-		e.Code = last.Code
-		e.setMessage(last.Message)
+		e.Endpoint, e.Code, e.Message = last.Endpoint, last.Code, last.Message
 	}
 	e.join(err)
 	return e
@@ -188,6 +185,6 @@ func (e *Error) endedBy(ctx context.Context) {
 		}
 	}
 	if e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled {
-		e.setMessage("")
+		e.Message = ""
 	}
 }

@@ -2,14 +2,11 @@
 // apart with errors.Is.
 //
 // A member's refusal is a gRPC status whose code it shares with others, and etcd and released members add no details.
-// grpc-go flattens the error of a connection attempt into a status message. The client passes such text to [In] or
-// [New] where it makes an error of it.
+// grpc-go flattens the error of a connection attempt into a status message. The client passes such text to [Matches]
+// or [New].
 package symptom
 
-import (
-	"slices"
-	"strings"
-)
+import "strings"
 
 // Error is a symptom. Its value is the text by which it is recognized.
 type Error string
@@ -36,27 +33,17 @@ const (
 	ErrClosedLocally Error = "use of closed network connection"
 )
 
-var all = []error{ErrUnhealthyCluster, ErrConnectionLimit, ErrLearner, ErrHandshake, ErrNoPreface, ErrClosedLocally}
-
-// In returns the symptoms in a text, or nil.
-func In(text string) []error {
-	var found []error
-	for _, symptom := range all {
-		if strings.Contains(text, symptom.Error()) {
-			found = append(found, symptom)
-		}
-	}
-	return found
+// Matches reports whether target is a symptom that text shows. It is for the Is method of the error that has the text.
+func Matches(text string, target error) bool {
+	symptom, ok := target.(Error) //nolint:errorlint // errors.Is does not unwrap its target either
+	return ok && strings.Contains(text, string(symptom))
 }
 
 // New is errors.New for an error that also matches the symptoms in its text.
-func New(text string) error { return &textError{text: text, symptoms: In(text)} }
+func New(text string) error { return &textError{text: text} }
 
-type textError struct {
-	text     string
-	symptoms []error
-}
+type textError struct{ text string }
 
 func (e *textError) Error() string { return e.text }
 
-func (e *textError) Is(target error) bool { return slices.Contains(e.symptoms, target) }
+func (e *textError) Is(target error) bool { return Matches(e.text, target) }
