@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
-	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 )
 
 // No server reports the bytes of a range, so a meter reads it, and only when a write is beyond its share of a quota.

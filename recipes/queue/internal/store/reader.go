@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
-	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
