@@ -54,7 +54,7 @@ func (g *Group[T]) scanDead(ctx context.Context, from, end string, descending bo
 		order = client.Descending(client.ByKey)
 	}
 	return func(yield func(client.KV, error) bool) {
-		for pager, more := paging.New(deadPage), true; more && n > 0; {
+		for pager, more := paging.NewPager(deadPage), true; more && n > 0; {
 			kvs, err := pager.Read(ctx, func(limit int) ([]client.KV, error) {
 				res, err := g.readDead(ctx, from, end, order, client.Limit(int64(min(limit, n))))
 				if err != nil {

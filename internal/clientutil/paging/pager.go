@@ -1,5 +1,3 @@
-// Package paging sizes the pages of a listing by their bytes. A request can limit only the number of its keys, and a job
-// or a message has up to a mebibyte.
 package paging
 
 import (
@@ -18,15 +16,17 @@ const (
 	growth = 4
 )
 
-// Pager chooses the lengths of one listing's pages. It is not safe for concurrent use.
+// Pager sizes the pages of one listing by their bytes. A request can limit only the number of its keys, and a job or a
+// message has up to a mebibyte. It is not safe for concurrent use.
 type Pager struct {
 	keys, keysMax int
 }
 
-// New returns a pager whose pages have at most keysMax keys.
-func New(keysMax int) *Pager { return &Pager{keys: min(firstKeys, keysMax), keysMax: keysMax} }
+// NewPager returns a pager whose pages have at most keysMax keys.
+func NewPager(keysMax int) *Pager { return &Pager{keys: min(firstKeys, keysMax), keysMax: keysMax} }
 
-// Read calls read with the length of the next page, and again with a shorter one if the page may have been too large.
+// Read calls read with the length of the next page, and again with a shorter one if the page may have been too
+// large.
 func (p *Pager) Read(ctx context.Context, read func(keys int) ([]client.KV, error)) ([]client.KV, error) {
 	for {
 		kvs, err := read(p.keys)
@@ -59,5 +59,6 @@ func mayBeTooLarge(err error) bool {
 	if errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrOverloaded) {
 		return true
 	}
-	return errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrUnavailable) && !errors.Is(err, client.ErrNoLeader)
+	outage := errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoLeader)
+	return errors.Is(err, context.DeadlineExceeded) && !outage
 }

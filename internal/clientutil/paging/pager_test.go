@@ -14,7 +14,7 @@ import (
 // list reads values of the given sizes from a member that refuses responses above a limit. It returns the pages' lengths.
 func list(t *testing.T, sizes []int, limit int, refusal error) (pages []int, _ error) {
 	value := make([]byte, slices.Max(sizes))
-	for p := New(128); len(sizes) > 0; {
+	for p := NewPager(128); len(sizes) > 0; {
 		kvs, err := p.Read(t.Context(), func(keys int) (kvs []client.KV, _ error) {
 			total := 0
 			for _, size := range sizes[:min(keys, len(sizes))] {

@@ -123,7 +123,7 @@ func (c contents) addPage(ctx context.Context, h *holding) (unread int64, _ erro
 	ctx, cancel := context.WithTimeout(ctx, holdingTimeout)
 	defer cancel()
 	if h.pager == nil {
-		h.pager = paging.New(pageKeysMax)
+		h.pager = paging.NewPager(pageKeysMax)
 		h.from = h.left[0]
 	}
 	end := keyrange.PrefixEnd(h.left[0])

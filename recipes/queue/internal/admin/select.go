@@ -103,7 +103,7 @@ func burialOf(kv client.KV) string { return schema.Bound(int64(kv.CreateRevision
 // letters yields the keys again with their values, except those that are gone or were created again.
 func (a *Admin) letters(ctx context.Context, keys []client.KV) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
-		for pager, left := paging.New(itemsPerTxn), keys; len(left) > 0; {
+		for pager, left := paging.NewPager(itemsPerTxn), keys; len(left) > 0; {
 			found, err := pager.Read(ctx, func(limit int) ([]client.KV, error) { return a.reread(ctx, left[:min(limit, len(left))]) })
 			if err != nil {
 				yield(client.KV{}, err)

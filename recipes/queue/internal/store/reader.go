@@ -68,7 +68,7 @@ func (r *Reader) Values(ctx context.Context, keys Range) iter.Seq2[client.KV, er
 // Items is Values for jobs and dead letters. Their pages are limited in bytes.
 func (r *Reader) Items(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
 	if r.pager == nil {
-		r.pager = paging.New(PageSize)
+		r.pager = paging.NewPager(PageSize)
 	}
 	return scan(keys, func(left Range) (res *client.GetResult, err error) {
 		_, err = r.pager.Read(ctx, func(limit int) ([]client.KV, error) {
