@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/recipekey"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -75,30 +76,34 @@ func (c *Cache[T]) follow(ctx context.Context) error {
 
 // read reads the whole prefix in pages of one revision.
 func (c *Cache[T]) read(ctx context.Context) (*client.GetResult, error) {
+	limit := pageKeysFirst
+	readPage := func(ctx context.Context, req paging.Request) (*client.GetResult, error) {
+		return req.Get(ctx, c.store, client.Limit(int64(limit)))
+	}
+	scan := paging.Scan{Snapshot: true, Read: readPage}
 	all := &client.GetResult{}
-	for from, limit := "", pageKeysFirst; ; {
-		page, err := c.store.Get(ctx, from, client.FromKey(), client.Limit(int64(limit)), client.AtRevision(all.Revision))
+	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return nil, fmt.Errorf("read prefix %q: %w", c.prefix, err)
 		}
-		if all.Revision == 0 {
-			all.Revision = page.Revision
-		}
+		all.Revision = page.Revision
 		if s := c.head.Load(); c.current(s) && all.Revision < s.view.rev {
 			return nil, fmt.Errorf("read prefix %q: %w: a member is at revision %d, behind the cache's %d",
 				c.prefix, client.ErrUnavailable, all.Revision, s.view.rev)
 		}
 		all.KVs = append(all.KVs, page.KVs...)
-		if !page.More || len(page.KVs) == 0 {
-			return all, nil
-		}
-		bytes := 0
-		for _, kv := range page.KVs {
-			bytes += len(kv.Key) + len(kv.Value)
-		}
-		from = page.KVs[len(page.KVs)-1].Key + "\x00"
-		limit = min(max(1, pageBytes*len(page.KVs)/(bytes+1)), pageKeysMax)
+		limit = nextLimit(page.KVs)
 	}
+	return all, nil
+}
+
+// nextLimit returns how many keys fill the next page, if they are as large on average as those of the last.
+func nextLimit(last []client.KV) int {
+	bytes := 0
+	for _, kv := range last {
+		bytes += len(kv.Key) + len(kv.Value)
+	}
+	return min(max(1, pageBytes*len(last)/(bytes+1)), pageKeysMax)
 }
 
 // reset replaces the content with a complete read.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
@@ -21,34 +22,41 @@ const pageKeys = 512
 // Services have no common prefix, so it reads all keys with the given one, a page at a time and not at one revision. It
 // skips most of the jobs of queues and the messages of topics.
 func Services(ctx context.Context, c *client.Client, prefix string) ([]string, error) {
+	scan := paging.Scan{From: prefix, End: keyrange.PrefixEnd(prefix), Read: shrinkingReader(c), Skip: skipBacklog}
 	names := make(map[string]bool)
-	for from, limit := prefix, int64(pageKeys); ; {
-		res, err := c.Get(ctx, from, client.Range(keyrange.PrefixEnd(prefix)), client.Limit(limit))
-		if errors.Is(err, client.ErrTooLarge) && limit > 1 {
-			limit /= 8
-			continue
-		}
+	for kv, err := range scan.KVs(ctx) {
 		if err != nil {
 			return nil, fmt.Errorf("list services: %w", err)
 		}
-		for _, kv := range res.KVs {
-			from = kv.Key + "\x00"
-			if name, ok := serviceOf(kv); ok && strings.HasPrefix(name, prefix) {
-				names[name] = true
-			}
-		}
-		if !res.More {
-			return slices.Sorted(maps.Keys(names)), nil
-		}
-		last := res.KVs[len(res.KVs)-1]
-		backlog := layout.BacklogOf(last.Key)
-		if _, ok := serviceOf(last); !ok && backlog != "" {
-			from = keyrange.PrefixEnd(backlog)
-		}
-		if limit = min(8*limit, pageKeys); !strings.HasPrefix(from, prefix) {
-			return slices.Sorted(maps.Keys(names)), nil
+		if name, ok := serviceOf(kv); ok && strings.HasPrefix(name, prefix) {
+			names[name] = true
 		}
 	}
+	return slices.Sorted(maps.Keys(names)), nil
+}
+
+// shrinkingReader returns a reader that asks for fewer keys while a page is too large. Later pages grow again.
+func shrinkingReader(c *client.Client) paging.Reader {
+	limit := int64(pageKeys)
+	return func(ctx context.Context, req paging.Request) (*client.GetResult, error) {
+		for {
+			page, err := req.Get(ctx, c, client.Limit(limit))
+			if errors.Is(err, client.ErrTooLarge) && limit > 1 {
+				limit /= 8
+				continue
+			}
+			limit = min(8*limit, pageKeys)
+			return page, err
+		}
+	}
+}
+
+// skipBacklog returns the prefix of the jobs or messages that a key belongs to, or "". An instance belongs to none.
+func skipBacklog(last client.KV) string {
+	if _, ok := serviceOf(last); ok {
+		return ""
+	}
+	return layout.BacklogOf(last.Key)
 }
 
 // serviceOf returns the service of which a key is an instance, if it is one.

@@ -9,6 +9,7 @@ import (
 	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -228,20 +229,30 @@ func (e *Election[T]) readAt(ctx context.Context, rev client.Revision, prefixes 
 		return nil, err
 	}
 	all := &client.GetResult{Revision: cmp.Or(rev, res.Revision)}
+	add := func(page *client.GetResult) {
+		for _, kv := range page.KVs {
+			if e.keys.concerns(kv.Key) {
+				all.KVs = append(all.KVs, kv)
+			}
+		}
+	}
 	for i, r := range res.Results {
-		for page := r.Get; ; {
-			for _, kv := range page.KVs {
-				if e.keys.concerns(kv.Key) {
-					all.KVs = append(all.KVs, kv)
-				}
-			}
-			if !page.More {
-				break
-			}
-			from, to := page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(keyrange.PrefixEnd(prefixes[i]))
-			if page, err = e.client.Get(ctx, from, to, client.Limit(pageKeys), client.AtRevision(all.Revision)); err != nil {
+		first := r.Get
+		add(first)
+		if !first.More {
+			continue
+		}
+		rest := paging.Scan{
+			From:     first.KVs[len(first.KVs)-1].Key + "\x00",
+			End:      keyrange.PrefixEnd(prefixes[i]),
+			Revision: all.Revision,
+			Read:     paging.Get(e.client, client.Limit(pageKeys)),
+		}
+		for page, err := range rest.Pages(ctx) {
+			if err != nil {
 				return nil, err
 			}
+			add(page)
 		}
 	}
 	return all, nil

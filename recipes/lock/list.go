@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
@@ -44,15 +45,19 @@ func List(ctx context.Context, c *client.Client, prefix string) iter.Seq2[Info, 
 
 // list reads all contenders below a prefix, page by page.
 func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Contender, client.Revision, error) {
+	scan := paging.Scan{
+		From:     prefix,
+		End:      keyrange.PrefixEnd(prefix),
+		Snapshot: true,
+		Read:     paging.Get(c, client.KeysOnly(), client.Limit(listPage)),
+	}
 	queues := make(map[string][]Contender)
-	end := client.Prefix()
 	var rev client.Revision
-	for key := prefix; ; {
-		page, err := c.Get(ctx, key, end, client.KeysOnly(), client.Limit(listPage), client.AtRevision(rev))
+	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return nil, 0, err
 		}
-		rev = cmp.Or(rev, page.Revision)
+		rev = page.Revision
 		keys, err := candidates(ctx, c, page.KVs)
 		if err != nil {
 			return nil, 0, err
@@ -74,11 +79,8 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 				}
 			}
 		}
-		if !page.More {
-			return queues, rev, nil
-		}
-		key, end = page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(keyrange.PrefixEnd(prefix))
 	}
+	return queues, rev, nil
 }
 
 // candidates returns the keys of a page without values that may be contenders: those that end with their lease. etcd 3.7

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -37,24 +38,18 @@ func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info,
 		if literal(pattern) == pattern { // the user may have permission for this name alone
 			end = prefix + "\x00"
 		}
-		for from := prefix; ; {
-			res, err := c.Get(ctx, from, client.Range(end), client.Limit(listPage))
+		scan := paging.Scan{From: prefix, End: end, Read: paging.Get(c, client.Limit(listPage))}
+		for kv, err := range scan.KVs(ctx) {
 			if err != nil {
 				yield(Info{}, fmt.Errorf("list topics: %w", err))
 				return
 			}
-			for _, kv := range res.KVs {
-				name := strings.TrimPrefix(kv.Key, layout.TopicRegistry)
-				from = kv.Key + "\x00"
-				s, err := store.ParseSettings(kv.Value)
-				if err != nil || !matches(pattern, name) {
-					continue
-				}
-				if !yield(Info{Name: name, Partitions: s.Partitions, Retention: Retention(s.Retention)}, nil) {
-					return
-				}
+			name := strings.TrimPrefix(kv.Key, layout.TopicRegistry)
+			s, err := store.ParseSettings(kv.Value)
+			if err != nil || !matches(pattern, name) {
+				continue
 			}
-			if !res.More {
+			if !yield(Info{Name: name, Partitions: s.Partitions, Retention: Retention(s.Retention)}, nil) {
 				return
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -16,26 +17,34 @@ import (
 // List returns the names of the queues in the client's namespace, sorted. Its cost depends on
 // the number of queues, not on that of their jobs. It is a request.
 func List(ctx context.Context, c *client.Client) ([]string, error) {
+	scan := paging.Scan{
+		From: layout.QueueRoot,
+		End:  keyrange.PrefixEnd(layout.QueueRoot),
+		Read: paging.Get(c, client.KeysOnly(), client.Limit(store.PageSize)),
+		Skip: skipSection,
+	}
 	var names []string
-	for from, more := layout.QueueRoot, true; more; {
-		res, err := c.Get(ctx, from, client.Range(keyrange.PrefixEnd(layout.QueueRoot)), client.KeysOnly(), client.Limit(store.PageSize))
+	for kv, err := range scan.KVs(ctx) {
 		if err != nil {
 			return nil, fmt.Errorf("list queues: %w", err)
 		}
-		for _, kv := range res.KVs {
-			name, rest, ok := layout.SplitQueueKey(kv.Key)
-			if ok && rest == schema.ConfigKey {
-				names = append(names, name)
-			}
-			from = kv.Key + "\x00"
-			if ok && (rest >= schema.ConfigKey || !strings.HasPrefix(rest, schema.ManagePrefix)) {
-				from = keyrange.PrefixEnd(layout.QueuePrefix(name) + rest[:2]) // skip the rest of the section
-			}
+		name, rest, ok := layout.SplitQueueKey(kv.Key)
+		if ok && rest == schema.ConfigKey {
+			names = append(names, name)
 		}
-		more = res.More
 	}
 	slices.Sort(names)
 	return names, nil
+}
+
+// skipSection returns the prefix of the queue's section that a key is in, or "" if the settings may follow in it.
+func skipSection(last client.KV) string {
+	name, rest, ok := layout.SplitQueueKey(last.Key)
+	beforeSettings := strings.HasPrefix(rest, schema.ManagePrefix) && rest < schema.ConfigKey
+	if !ok || beforeSettings {
+		return ""
+	}
+	return layout.QueuePrefix(name) + rest[:2]
 }
 
 // Delete removes a queue in one transaction, with its jobs, dead letters, results, unique keys, cron entries and

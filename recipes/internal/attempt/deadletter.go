@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
@@ -132,16 +133,16 @@ func (t *DeadTrimmer) trim(ctx context.Context, maxAge time.Duration) (int, erro
 
 // list returns the letters without their values, the oldest first.
 func (t *DeadTrimmer) list(ctx context.Context) (letters []client.KV, err error) {
-	end := keyrange.PrefixEnd(t.Prefix)
-	for from := t.Prefix; ; from = letters[len(letters)-1].Key + "\x00" {
-		res, err := t.Client.Get(ctx, from, client.Range(end), client.KeysOnly(), client.Limit(keysPerPage))
+	scan := paging.Scan{
+		From: t.Prefix,
+		End:  keyrange.PrefixEnd(t.Prefix),
+		Read: paging.Get(t.Client, client.KeysOnly(), client.Limit(keysPerPage)),
+	}
+	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		letters = append(letters, res.KVs...)
-		if !res.More {
-			break
-		}
+		letters = append(letters, page.KVs...)
 	}
 	slices.SortFunc(letters, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	return letters, nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -92,21 +93,20 @@ func (t topicStore) commits(ctx context.Context, from sequence.Position, until c
 // sweep implements logStore.
 func (t topicStore) sweep(ctx context.Context, from string, until client.Revision) (deleted int64, err error) {
 	for _, lane := range t.Log.Lanes {
-		next := lane + from
-		for {
-			res, err := t.Client.Get(ctx, next, client.Range(lane+sequence.Bound(until)), client.Limit(sweepKeys), client.KeysOnly())
+		scan := paging.Scan{
+			From: lane + from,
+			End:  lane + sequence.Bound(until),
+			Read: paging.Get(t.Client, client.KeysOnly(), client.Limit(sweepKeys)),
+		}
+		for page, err := range scan.Pages(ctx) {
 			if err != nil {
 				return deleted, err
 			}
-			n, err := t.deleteRanges(ctx, rangesUntil(res.KVs, until), until)
+			n, err := t.deleteRanges(ctx, rangesUntil(page.KVs, until), until)
 			deleted += n
 			if err != nil {
 				return deleted, err
 			}
-			if !res.More {
-				break
-			}
-			next = res.KVs[len(res.KVs)-1].Key + "\x00"
 		}
 	}
 	return deleted, nil

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"iter"
-	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -45,7 +44,8 @@ func (s *Store) Snapshot() *Reader { return &Reader{client: s.Client, snapshot: 
 func (s *Store) Latest() *Reader { return &Reader{client: s.Client} }
 
 func (r *Reader) read(ctx context.Context, keys Range, opts ...client.GetOption) (*client.GetResult, error) {
-	res, err := r.client.Get(ctx, keys.From, append(slices.Clip(opts), client.Range(keys.End), client.AtRevision(r.Revision))...)
+	req := paging.Request{From: keys.From, End: keys.End, Revision: r.Revision}
+	res, err := req.Get(ctx, r.client, opts...)
 	if err == nil && r.snapshot && r.Revision == 0 {
 		r.Revision = res.Revision
 	}
@@ -62,7 +62,7 @@ func (r *Reader) Get(ctx context.Context, key string) (client.KV, error) {
 
 // Values yields the keys of a range with their values, which must be small.
 func (r *Reader) Values(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
-	return scan(keys, func(left Range) (*client.GetResult, error) { return r.read(ctx, left, client.Limit(PageSize)) })
+	return r.scan(ctx, keys, client.Limit(PageSize))
 }
 
 // Items is Values for jobs and dead letters. Their pages are limited in bytes.
@@ -70,42 +70,32 @@ func (r *Reader) Items(ctx context.Context, keys Range) iter.Seq2[client.KV, err
 	if r.pager == nil {
 		r.pager = paging.NewPager(PageSize)
 	}
-	return scan(keys, func(left Range) (res *client.GetResult, err error) {
-		_, err = r.pager.Read(ctx, func(limit int) ([]client.KV, error) {
-			res, err = r.read(ctx, left, client.Limit(int64(limit)))
-			if err != nil {
-				return nil, err
-			}
-			return res.KVs, nil
-		})
-		return res, err
+	return paging.Scan{From: keys.From, End: keys.End, Read: r.readItems}.KVs(ctx)
+}
+
+// readItems reads a page whose length the pager chooses.
+func (r *Reader) readItems(ctx context.Context, req paging.Request) (page *client.GetResult, err error) {
+	_, err = r.pager.Read(ctx, func(limit int) ([]client.KV, error) {
+		page, err = r.read(ctx, Range{req.From, req.End}, client.Limit(int64(limit)))
+		if err != nil {
+			return nil, err
+		}
+		return page.KVs, nil
 	})
+	return page, err
 }
 
 // Keys yields the keys of a range without their values.
 func (r *Reader) Keys(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
-	return scan(keys, func(left Range) (*client.GetResult, error) {
-		return r.read(ctx, left, client.Limit(keysPageSize), client.KeysOnly())
-	})
+	return r.scan(ctx, keys, client.Limit(keysPageSize), client.KeysOnly())
 }
 
-// scan yields the keys of a range. page reads the first ones of what is left.
-func scan(keys Range, page func(left Range) (*client.GetResult, error)) iter.Seq2[client.KV, error] {
-	return func(yield func(client.KV, error) bool) {
-		for left, more := keys, true; more; {
-			res, err := page(left)
-			if err != nil {
-				yield(client.KV{}, err)
-				return
-			}
-			for _, kv := range res.KVs {
-				if left.From = kv.Key + "\x00"; !yield(kv, nil) {
-					return
-				}
-			}
-			more = res.More
-		}
+// scan yields the keys of a range. The Reader sets the revision, because a snapshot spans several scans.
+func (r *Reader) scan(ctx context.Context, keys Range, opts ...client.GetOption) iter.Seq2[client.KV, error] {
+	read := func(ctx context.Context, req paging.Request) (*client.GetResult, error) {
+		return r.read(ctx, Range{req.From, req.End}, opts...)
 	}
+	return paging.Scan{From: keys.From, End: keys.End, Read: read}.KVs(ctx)
 }
 
 // Count counts the keys of a range.
