@@ -12,7 +12,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 const (
@@ -70,32 +72,48 @@ func (v *visitor) keys(ctx context.Context, r request) (keysPage, error) {
 // content of directories, so its cost depends on the page size and not on the keys.
 func listNodes(ctx context.Context, c *client.Client, spans []readable.Span, prefix, from string) ([]node, error) {
 	var nodes []node
-	for len(nodes) <= pageSize {
-		if spans = readable.Within(spans, readable.Span{From: from}); len(spans) == 0 {
-			break
+	for _, span := range spans {
+		span.From = max(span.From, from)
+		if span.Empty() {
+			continue
 		}
-		res, err := c.Get(ctx, spans[0].From, spans[0].Option(), client.KeysOnly(), client.Limit(pageSize+1))
-		if err != nil {
-			return nil, err
+		scan := paging.Scan{
+			From: span.From,
+			End:  span.End,
+			Read: paging.Get(c, client.KeysOnly(), client.Limit(pageSize+1)),
+			Skip: func(last client.KV) string { return directoryBelow(prefix, last.Key) },
 		}
-		for _, kv := range res.KVs {
-			if kv.Key < from {
-				continue // in the directory that was just listed
+		for page, err := range scan.Pages(ctx) {
+			if err != nil {
+				return nil, err
 			}
-			n := node{Path: kv.Key}
-			from = kv.Key + "\x00"
-			if i := strings.IndexByte(kv.Key[len(prefix):], '/'); i >= 0 {
-				n.Path, n.Dir = kv.Key[:len(prefix)+i+1], true
-				from = readable.Prefix(n.Path).End
+			for _, kv := range page.KVs {
+				if kv.Key < from {
+					continue // in the directory that was just listed
+				}
+				n := node{Path: kv.Key}
+				if dir := directoryBelow(prefix, kv.Key); dir != "" {
+					n = node{Path: dir, Dir: true}
+					from = keyrange.PrefixEnd(dir) // the directory may reach into later spans
+				}
+				n.Name = n.Path[len(parentOf(prefix)):]
+				nodes = append(nodes, n)
 			}
-			n.Name = n.Path[len(parentOf(prefix)):]
-			nodes = append(nodes, n)
-		}
-		if !res.More {
-			spans = spans[1:]
+			if len(nodes) > pageSize {
+				return nodes, nil
+			}
 		}
 	}
 	return nodes, nil
+}
+
+// directoryBelow returns a key up to and including its first slash after prefix, or "" if it has none there.
+func directoryBelow(prefix, key string) string {
+	slash := strings.IndexByte(key[len(prefix):], '/')
+	if slash < 0 {
+		return ""
+	}
+	return key[:len(prefix)+slash+1]
 }
 
 // describeNodes adds the counts of directories and the values of keys.

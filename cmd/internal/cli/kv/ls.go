@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
 // lsPage is how many keys ls asks for at once.
@@ -57,44 +60,41 @@ type lsFlags struct {
 // list returns what is in the directory dir, which ends with a slash or is empty, all as of one revision. It skips over
 // the directories in it, however large they are.
 func (f lsFlags) list(ctx context.Context, cl *client.Client, dir string) (names []string, revision client.Revision, err error) {
-	to := client.FromKey()
-	if dir != "" {
-		to = client.Range(behind(dir))
+	options := []client.GetOption{client.KeysOnly(), client.Limit(lsPage)}
+	if f.serializable {
+		options = append(options, client.Serializable())
 	}
-	revision = client.Revision(f.revision)
-	for from := dir; ; {
-		options := []client.GetOption{to, client.KeysOnly(), client.Limit(lsPage), client.AtRevision(revision)}
-		if f.serializable {
-			options = append(options, client.Serializable())
-		}
-		res, err := cl.Get(ctx, from, options...)
+	scan := paging.Scan{
+		From:     dir,
+		End:      keyrange.PrefixEnd(dir),
+		Revision: client.Revision(f.revision),
+		Snapshot: true,
+		Read:     paging.Get(cl, options...),
+		Skip:     func(last client.KV) string { return f.subdirectory(dir, last.Key) },
+	}
+	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return nil, 0, err
 		}
-		if revision == 0 {
-			revision = res.Revision
-		}
-		for _, kv := range res.KVs {
-			name := kv.Key
-			if slash := strings.IndexByte(name[len(dir):], '/'); slash >= 0 && !f.recursive {
-				name = name[:len(dir)+slash+1]
-			}
+		revision = page.Revision
+		for _, kv := range page.KVs {
+			name := cmp.Or(f.subdirectory(dir, kv.Key), kv.Key)
 			if len(names) == 0 || names[len(names)-1] != name {
 				names = append(names, name)
 			}
-			from = kv.Key + "\x00"
-		}
-		if !res.More {
-			return names, revision, nil
-		}
-		if last := names[len(names)-1]; !f.recursive && strings.HasSuffix(last, "/") && last != dir {
-			from = behind(last)
 		}
 	}
+	return names, revision, nil
 }
 
-// behind returns the first possible key behind those of a directory, which ends with a slash.
-func behind(dir string) string { return dir[:len(dir)-1] + string('/'+1) }
+// subdirectory returns the directory in dir that is listed in place of a key, or "" if the key itself is listed.
+func (f lsFlags) subdirectory(dir, key string) string {
+	slash := strings.IndexByte(key[len(dir):], '/')
+	if slash < 0 || f.recursive {
+		return ""
+	}
+	return key[:len(dir)+slash+1]
+}
 
 func lsAnswer(names []string, revision client.Revision) cmdutil.Answer {
 	object := struct {

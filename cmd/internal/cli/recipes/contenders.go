@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
@@ -20,9 +20,14 @@ const (
 // contendedNames yields the names that have a holder or waiter of one of the recipes under a prefix, in no order and
 // possibly more than once. Unlike lock.List it finds every kind of lock, and yields names before the scan has ended.
 func contendedNames(ctx context.Context, c *client.Client, prefix string, recipes ...string) iter.Seq2[string, error] {
+	scan := paging.Scan{
+		From: prefix,
+		End:  keyrange.PrefixEnd(prefix),
+		Read: paging.Get(c, client.KeysOnly(), client.Limit(contendedPage)),
+		Skip: func(last client.KV) string { return layout.BacklogOf(last.Key) },
+	}
 	return func(yield func(string, error) bool) {
-		for keys := readable.Prefix(prefix); !keys.Empty(); {
-			page, err := c.Get(ctx, keys.From, keys.Option(), client.KeysOnly(), client.Limit(contendedPage))
+		for page, err := range scan.Pages(ctx) {
 			if err != nil {
 				yield("", err)
 				return
@@ -37,14 +42,6 @@ func contendedNames(ctx context.Context, c *client.Client, prefix string, recipe
 			if err != nil {
 				yield("", err)
 				return
-			}
-			if !page.More {
-				return
-			}
-			last := page.KVs[len(page.KVs)-1].Key
-			keys.From = last + "\x00"
-			if backlog := layout.BacklogOf(last); backlog != "" {
-				keys.From = keyrange.PrefixEnd(backlog)
 			}
 		}
 	}
