@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
@@ -71,14 +72,12 @@ func locateTopic(ctx context.Context, c *client.Client, key string, e *entry) er
 	return nil
 }
 
-// leasesHidden reports whether some of the keys may have a lease that a keys-only read
-// has omitted, as etcd 3.7.0 does.
+// leasesHidden reports whether some of the keys may have a lease that a keys-only read has omitted.
 func leasesHidden(ctx context.Context, c *client.Client, kvs []client.KV) (bool, error) {
-	if len(kvs) == 0 || slices.ContainsFunc(kvs, func(kv client.KV) bool { return kv.Lease != 0 }) {
+	if len(kvs) == 0 || keysonly.ShowsLeases(kvs) {
 		return false, nil
 	}
-	res, err := c.Txn().If(client.Lease(kvs[0].Key, client.Range(kvs[len(kvs)-1].Key+"\x00")).Equal(0)).Commit(ctx)
-	return err == nil && !res.Succeeded, err
+	return keysonly.AnyLeased(ctx, c, kvs[0].Key, kvs[len(kvs)-1].Key)
 }
 
 // guardedRead returns an operation that reads a key if it has the form of a recipe's, or

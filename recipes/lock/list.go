@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -83,10 +84,10 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 	return queues, rev, nil
 }
 
-// candidates returns the keys of a page without values that may be contenders: those that end with their lease. etcd 3.7
-// omits the leases from such a page, so in one without any, each key that ends with a hexadecimal number may be one.
+// candidates returns the keys of a page without values that may be contenders: those that end with their lease. If the
+// page shows no leases, each key that ends with a hexadecimal number may be one.
 func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys []string, err error) {
-	hasLeases := slices.ContainsFunc(page, func(kv client.KV) bool { return kv.Lease != 0 })
+	hasLeases := keysonly.ShowsLeases(page)
 	for _, kv := range page {
 		named, ok := layout.ParseContender(kv.Key)
 		if ok && named.Recipe == layout.Exclusive && (!hasLeases || int64(kv.Lease) == named.Lease) {
@@ -97,8 +98,8 @@ func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys [
 		return keys, nil
 	}
 	// Many such keys are numbered data, unless their range has a lease.
-	res, err := c.Txn().If(client.Lease(keys[0], client.Range(keys[len(keys)-1]+"\x00")).Equal(0)).Commit(ctx)
-	if err != nil || res.Succeeded {
+	leased, err := keysonly.AnyLeased(ctx, c, keys[0], keys[len(keys)-1])
+	if err != nil || !leased {
 		return nil, err
 	}
 	return keys, nil

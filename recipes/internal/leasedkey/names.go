@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
@@ -56,16 +57,13 @@ func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
 }
 
 // JudgeKeysOnly is [Judge] for a key that was read at rev with client.KeysOnly.
-// etcd 3.7 leaves the lease out of such a read, so a key without one is read again.
+// If the result depends on a lease that the read may have omitted, the key is read again.
 func JudgeKeysOnly(ctx context.Context, c *client.Client, prefix string, kv client.KV, rev client.Revision) (k Kind, recipe string, err error) {
 	k, recipe = Classify(strings.TrimPrefix(kv.Key, prefix))
-	if kv.Lease == 0 && (k == Contender || recipe == layout.Semaphore) {
-		res, err := c.Get(ctx, kv.Key, client.AtRevision(rev))
+	if k == Contender || recipe == layout.Semaphore {
+		kv, err = keysonly.WithLease(ctx, c, kv, rev)
 		if err != nil {
 			return 0, "", err
-		}
-		for _, whole := range res.KVs {
-			kv = whole
 		}
 	}
 	k, recipe = Judge(prefix, kv)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -47,10 +48,10 @@ func contendedNames(ctx context.Context, c *client.Client, prefix string, recipe
 	}
 }
 
-// contendersIn returns the contended names in a page without values, and a read for each name that the page leaves in doubt.
-// etcd 3.7 omits the leases from such a page.
+// contendersIn returns the contended names in a page without values, and a read for each name that the page leaves in
+// doubt.
 func contendersIn(page []client.KV, recipes []string) (names []string, reads []client.Op) {
-	hasLeases := slices.ContainsFunc(page, func(kv client.KV) bool { return kv.Lease != 0 })
+	hasLeases := keysonly.ShowsLeases(page)
 	seen := make(map[string]bool)
 	for _, kv := range page {
 		c, ok := layout.ParseContender(kv.Key)
@@ -76,9 +77,8 @@ func contendersIn(page []client.KV, recipes []string) (names []string, reads []c
 // confirmContenders runs the reads of contendersIn. With an error, it returns the names that it has confirmed so far.
 func confirmContenders(ctx context.Context, c *client.Client, page []client.KV, reads []client.Op) (names []string, _ error) {
 	if len(reads) > contendedBatch { // so many are numbered data, unless their page has a lease
-		keys := client.Range(page[len(page)-1].Key + "\x00")
-		res, err := c.Txn().If(client.Lease(page[0].Key, keys).Equal(0)).Commit(ctx)
-		if err != nil || res.Succeeded {
+		leased, err := keysonly.AnyLeased(ctx, c, page[0].Key, page[len(page)-1].Key)
+		if err != nil || !leased {
 			return nil, err
 		}
 	}
