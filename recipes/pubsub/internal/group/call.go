@@ -1,11 +1,14 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -43,81 +46,6 @@ type Call struct {
 	starved    atomic.Bool     // its last transaction timed out waiting for those of others
 }
 
-// Message is a message of a Call.
-type Message struct {
-	*store.Message
-	Attempt   int // from 1
-	Crashes   int
-	LastError string
-
-	call    *Call
-	index   int
-	refusal attempt.Refusal
-	guard   attempt.Refusal // the failure of a guard in its transaction
-}
-
-// call runs the handler in the first message's slot, which the caller must free. It returns ErrLeft if the consumer stops
-// before the handler starts. step, if set, runs between taking the slot and starting the handler, and must pass the
-// client's gate.
-func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
-	m := c.member
-	call := &Call{consumer: c, deliveries: ds}
-	if !c.admit(call) {
-		return call, ErrLeft
-	}
-	defer c.exit(call)
-	if step == nil {
-		defer c.enterGate()()
-	}
-	if c.reading.Err() != nil || !call.load() || step != nil && step() != nil || c.reading.Err() != nil {
-		return call, ErrLeft
-	}
-	timeout := m.Timeout
-	if len(ds) == 1 {
-		timeout = ds[0].timeout
-	}
-	began := time.Now()
-	err := ds[0].slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: m.session, Handler: call.run})
-	if errors.Is(err, attempt.ErrAbandoned) {
-		call.abandon()
-		return call, err
-	}
-	m.load.returned(time.Since(began))
-	return call, err
-}
-
-// enterGate waits while a last call of the client runs alone, or until the consumer stops.
-func (c *consumer) enterGate() (leave func()) { return c.member.gate.Enter(c.reading) }
-
-// admit waits until a call has a slot and no handover is in progress. exit must follow, unless it returns false: the
-// consumer has stopped.
-func (c *consumer) admit(call *Call) bool {
-	d := call.deliveries[0]
-	for c.ensureSlot(d) {
-		c.member.load.started.Add(1)
-		resumed := c.enter(call)
-		if resumed == nil {
-			return true
-		}
-		c.freeSlot(d)
-		select {
-		case <-resumed:
-		case <-c.reading.Done():
-			return false
-		}
-	}
-	return false
-}
-
-// refuse returns the Call of an attempt that fails without the handler, to be reported.
-func (c *consumer) refuse(d *delivery) *Call {
-	call := &Call{consumer: c, deliveries: []*delivery{d}}
-	if call.load() {
-		call.begin()
-	}
-	return call
-}
-
 // load sets Messages. It returns false if a message cannot be read again.
 func (call *Call) load() bool {
 	call.Messages = make([]Message, len(call.deliveries))
@@ -132,25 +60,6 @@ func (call *Call) load() bool {
 		call.consumer.mu.Unlock()
 	}
 	return true
-}
-
-// message returns a delivery's message, and reads it again if the window has dropped it. It returns nil if that fails,
-// or if the message has been trimmed; then it is skipped, and trimming has reported the loss.
-func (c *consumer) message(ctx context.Context, d *delivery) *store.Message {
-	c.mu.Lock()
-	m := d.message
-	c.mu.Unlock()
-	if m != nil {
-		return m
-	}
-	m, err := c.member.topic.Reread(ctx, c.partition, d.record, d.offset)
-	switch {
-	case err != nil && ctx.Err() == nil:
-		c.fail(err)
-	case err == nil && m == nil:
-		c.done(d)
-	}
-	return m
 }
 
 // run is the goroutine of the handler.
@@ -226,3 +135,140 @@ func (call *Call) report(v attempt.Verdict) {
 	}
 	report.Messages.Ended(c.member.log, a)
 }
+
+// Fail records that a batch will be delivered again, while its handler still runs.
+func (call *Call) Fail() { call.failed.Store(true) }
+
+// refused returns the first refusal of a transaction that leaves a message of the call without its commit. A failed
+// guard of a batch may concern only one message, so it counts for all that the handler has not marked as handled.
+func (call *Call) refused() error {
+	for i := range call.Messages {
+		if call.consumer.committed(call.deliveries[i]) {
+			continue
+		}
+		if err := call.Messages[i].refused(); err != nil {
+			return err
+		}
+		if err := call.guard.Err(); err != nil && !call.consumer.handled(call.deliveries[i]) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Commit runs fn in a transaction that also stores all messages of the call as handled.
+func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
+	err := call.refusal.Track(fn, func(fn attempt.TxFunc) error { return call.commit(ctx, call.deliveries, fn) })
+	if errors.Is(err, attempt.ErrHandled) { // perhaps only some of them are
+		call.refusal.Set(err)
+	}
+	if len(call.Messages) > 1 && errors.Is(err, client.ErrGuardFailed) {
+		call.guard.Set(err)
+	}
+	return err
+}
+
+// commit is commitOnce, again while the store is full. Others can write the cursor in between.
+func (call *Call) commit(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
+	c := call.consumer
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.handling, cancel)()
+	return attempt.AwaitSpace(waiting, func(err error) { c.repeat(ds, err) }, func() error { return call.commitOnce(ctx, ds, fn) })
+}
+
+func (call *Call) commitOnce(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
+	c := call.consumer
+	if call.state.Load() == callAbandoned {
+		return store.ErrLost
+	}
+	if c.committed(ds...) {
+		return attempt.ErrHandled
+	}
+	began, inTime := time.Now(), ctx.Err() == nil
+	if err := c.lock(ctx); err != nil {
+		call.starved.Store(inTime)
+		return err
+	}
+	defer c.unlock()
+	waited := time.Since(began)
+	if c.committed(ds...) { // by the transaction that had the turn
+		return attempt.ErrHandled
+	}
+	if c.failure() != nil || !call.state.CompareAndSwap(callRunning, callInTx) {
+		return store.ErrLost
+	}
+	defer call.state.CompareAndSwap(callInTx, callRunning)
+	fence, next := c.snapshot(), c.snapshot(ds...)
+	err := c.slot.Update(ctx, next.Encode(), fence.Encode(), fn)
+	call.starved.Store(err != nil && inTime && ctx.Err() != nil && waited > time.Since(began)/2)
+	switch {
+	case err == nil:
+		c.doneByCommit(ds...)
+	case errors.Is(err, store.ErrMoved), attempt.IsLost(err, store.ErrLost):
+		c.fail(err)
+		return errors.Join(store.ErrLost, err)
+	case errors.Is(err, client.ErrUncertain): // the cursor must be read again
+		c.fail(err)
+	}
+	return err
+}
+
+// Message is a message of a Call.
+type Message struct {
+	*store.Message
+	Attempt   int // from 1
+	Crashes   int
+	LastError string
+
+	call    *Call
+	index   int
+	refusal attempt.Refusal
+	guard   attempt.Refusal // the failure of a guard in its transaction
+}
+
+// Commit runs fn in a transaction that also stores the message as handled.
+func (m *Message) Commit(ctx context.Context, fn attempt.TxFunc) error {
+	err := m.refusal.Track(fn, func(fn attempt.TxFunc) error {
+		if err := m.checkOrder(); err != nil {
+			return err
+		}
+		return m.call.commit(ctx, m.call.deliveries[m.index:m.index+1], fn)
+	})
+	if errors.Is(err, client.ErrGuardFailed) {
+		m.guard.Set(err)
+	}
+	return err
+}
+
+// blocksKey returns the error of a transaction after which the message will be delivered again, or nil.
+func (m *Message) blocksKey() error {
+	call := m.call
+	if call.failed.Load() && !call.consumer.handled(call.deliveries[m.index]) {
+		return cmp.Or(m.refusal.Err(), m.guard.Err())
+	}
+	return m.refusal.Err()
+}
+
+// checkOrder returns an error if the transaction of an earlier message of the batch with the same key will be repeated.
+func (m *Message) checkOrder() error {
+	for i := range m.index {
+		earlier := &m.call.Messages[i]
+		if err := earlier.blocksKey(); err != nil && m.Key != "" && earlier.Key == m.Key {
+			// The handler must not take the failure of the earlier message's guard for that of this one's.
+			return fmt.Errorf("message %s has the same key and comes first: %s", earlier.Offset, err.Error())
+		}
+	}
+	return nil
+}
+
+// Done marks the message as handled, unless its call was abandoned or its transaction refused.
+func (m *Message) Done() {
+	call := m.call
+	if call.state.Load() != callAbandoned && m.refused() == nil && m.checkOrder() == nil {
+		call.consumer.succeed(call.deliveries[m.index])
+	}
+}
+
+// refused returns the refusal of the message's transaction, or else that of its batch.
+func (m *Message) refused() error { return cmp.Or(m.refusal.Err(), m.call.refusal.Err()) }

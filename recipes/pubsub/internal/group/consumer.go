@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,23 +14,10 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
-
-// A consumer stores its cursor when commitMessages were handled, or commitPause after the first of them.
-const (
-	commitMessages = 64
-	commitPause    = 50 * time.Millisecond
-)
-
-// errDrained is the cause of the handlers' context after the drain timeout. It is no failure of the consumer.
-var errDrained = errors.New("drain timeout expired")
-
-// errClosing is that cause after Client.Close. It is no failure either: the consumer stores its cursor and leaves.
-var errClosing = fmt.Errorf("%w: %w", store.ErrLost, client.ErrClosed)
 
 // consumer handles one partition, from its claim to its release.
 type consumer struct {
@@ -198,14 +186,6 @@ func (c *consumer) consume() error {
 	return cmp.Or(failure, err, c.failure())
 }
 
-// failure returns why the consumer has failed, or nil.
-func (c *consumer) failure() error {
-	if cause := context.Cause(c.handling); !errors.Is(cause, errDrained) && !errors.Is(cause, errClosing) {
-		return cause
-	}
-	return nil
-}
-
 // read dispatches the messages after a cursor until reading ends, which is no error. If the cursor was left open, its
 // owner died, and the first messages that existed at the revision opened are suspects.
 func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
@@ -248,6 +228,27 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 	return nil
 }
 
+// placementFor reads the group's placement if one of the messages was redriven to it. Otherwise it returns the zero value.
+func (m *member) placementFor(ctx context.Context, messages []*store.Message) (store.Placement, error) {
+	redriven := func(msg *store.Message) bool { return msg.Header[store.HeaderGroup] == m.Name }
+	if !slices.ContainsFunc(messages, redriven) {
+		return store.Placement{}, nil
+	}
+	return m.topic.Placement(ctx, m.keys)
+}
+
+// gets reports whether the group gets a message. It logs a redriven copy that a replay has made a duplicate.
+func (m *member) gets(msg *store.Message, placement store.Placement) bool {
+	if !msg.For(m.Name) {
+		return false
+	}
+	if placement.Replays(msg) {
+		m.log.Warn("skipping a redriven message, because the group's replay includes it", "offset", msg.Header[store.HeaderOrigin])
+		return false
+	}
+	return true
+}
+
 // drain waits for the running calls, and ends their context after the drain timeout. After a handover none runs.
 func (c *consumer) drain() {
 	defer time.AfterFunc(c.member.DrainTimeout, func() { c.fail(errDrained) }).Stop()
@@ -279,73 +280,18 @@ func (c *consumer) leave(failure error) error {
 	return failure
 }
 
-// lock takes the turn to write the cursor.
-func (c *consumer) lock(ctx context.Context) error {
-	select {
-	case c.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return retry.Why(ctx)
+// claimForSuccessor claims the released partition for the member that a message waits for. If that fails, or another
+// member is faster, the next owner decides again.
+func (c *consumer) claimForSuccessor() {
+	m := c.member
+	id := c.successor()
+	lease, listed := m.seen.Load().leases[id]
+	if !listed {
+		return
 	}
-}
-
-func (c *consumer) unlock() { <-c.turn }
-
-// snapshot returns the next value of the cursor. The caller has the turn.
-func (c *consumer) snapshot(handled ...*delivery) store.Cursor {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.succeeded {
-		c.succeeded = false
-		c.window.cursor.Succeeded = time.Now().UnixMilli()
-	}
-	next := c.window.snapshot(c.member.RunID, handled...)
-	if len(handled) > 0 {
-		next.Succeeded = time.Now().UnixMilli()
-	}
-	return next
-}
-
-// commit stores the cursor. edit, if set, may change it and add operations. An error fails the consumer.
-func (c *consumer) commit(edit func(*store.Cursor) []client.Op) error {
-	err := c.lock(c.writing)
-	if err == nil {
-		defer c.unlock()
-		next := c.snapshot()
-		var ops []client.Op
-		if edit != nil {
-			ops = edit(&next)
-		}
-		err = c.slot.Put(c.writing, next.Encode(), ops...)
-	}
-	if err != nil {
-		c.fail(err)
-	}
-	return err
-}
-
-// storeCursor stores the cursor after it has changed, until drained is closed or the consumer fails.
-func (c *consumer) storeCursor(drained <-chan struct{}) {
-	var due <-chan time.Time
-	for {
-		select {
-		case <-c.dirty:
-			if due == nil {
-				due = time.After(commitPause)
-			}
-			c.mu.Lock()
-			unstored := c.window.unstored
-			c.mu.Unlock()
-			if unstored < commitMessages {
-				continue
-			}
-		case <-due:
-		case <-c.check:
-		case <-drained:
-			return
-		}
-		if due = nil; c.failure() != nil || c.commit(nil) != nil {
-			return
-		}
-	}
+	ctx, cancel := context.WithTimeout(client.WithReserve(m.session.Context()), attempt.Grace)
+	defer cancel()
+	key := m.keys.Owner(c.partition)
+	_, _ = m.topic.Txn().If(client.Missing(key), client.Exists(m.keys.Members+id)).
+		Then(client.OpPut(key, []byte(id), client.WithLease(lease))).Commit(ctx)
 }

@@ -8,7 +8,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -85,24 +84,4 @@ func buriedAt(kv client.KV) time.Time {
 		return time.UnixMilli(l.At)
 	}
 	return time.Time{}
-}
-
-// bury stores a message as a dead letter and as handled, in one transaction. An error fails the consumer.
-func (c *consumer) bury(d *delivery, cause error) {
-	if err := c.lock(c.writing); err != nil {
-		c.fail(err)
-		return
-	}
-	defer c.unlock() // after done, so that the next snapshot has the message as handled too
-	m := c.message(c.writing, d)
-	if m == nil {
-		return
-	}
-	l := newLetter(m, d.failures+d.crashes.Count, cause)
-	if err := c.storeLetter(l, m, c.snapshot(d).Encode()); err != nil {
-		c.fail(err)
-		return
-	}
-	c.member.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
-	c.doneByCommit(d)
 }

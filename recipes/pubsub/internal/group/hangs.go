@@ -1,58 +1,11 @@
 package group
 
 import (
-	"fmt"
 	"sync"
-	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
-
-// errHanging is the result of an attempt for which the handler is not called.
-var errHanging = fmt.Errorf("%w: %w, in an earlier attempt", store.ErrTimeout, attempt.ErrAbandoned)
-
-// awaitHangs waits until a message's abandoned calls allow another one in this member (H1 to H7). It returns errHanging if
-// the attempt fails without a call, and ErrLeft if the consumer stops, as it does to pass the message to another member.
-func (c *consumer) awaitHangs(d *delivery) error {
-	m := c.member
-	began := time.Now()
-	for c.hangsAnywhere(d) {
-		switch redelivery.AfterHangs(m.peers(), m.slots(), c.describe(d), time.Since(began)) {
-		case redelivery.Call:
-			return nil
-		case redelivery.Fail:
-			return errHanging
-		case redelivery.Pass:
-			m.load.pass()
-		case redelivery.Wait:
-		}
-		if !c.sleep(d, memberTick) {
-			return ErrLeft
-		}
-	}
-	return nil
-}
-
-// hangsAnywhere reports whether a call of a message hangs in any member.
-func (c *consumer) hangsAnywhere(d *delivery) bool {
-	return c.member.hangs.count(c.id(d)) > 0 || c.member.peers().HangingElsewhere(d.offset) > 0
-}
-
-// describe returns the state of a message. The caller holds mu, or handles the message.
-func (c *consumer) describe(d *delivery) redelivery.Message {
-	return redelivery.Message{
-		Offset:      d.offset,
-		Timeout:     d.timeout,
-		Failures:    d.failures,
-		Timeouts:    d.timeouts,
-		HangingHere: c.member.hangs.count(c.id(d)),
-		Attempted:   d.attempted,
-	}
-}
-
-func (c *consumer) id(d *delivery) messageID { return messageID{c.member.topic, d.offset} }
 
 // messageID identifies a message. Offsets alone repeat in another cluster.
 type messageID struct {

@@ -1,10 +1,8 @@
 package group
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,7 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -86,49 +83,6 @@ func (m *member) run(ctx context.Context) (err error) {
 	}
 }
 
-// follow creates the member's key and sends the member set after each change. It always ends with an error.
-func (m *member) follow(ctx context.Context, join *presence.Join, out chan<- *MemberSet) error {
-	err := m.topic.Persist(ctx, func() error { return join.Put(ctx, m.topic.Txn().If(client.Exists(m.keys.Name)), m.info()) })
-	if err != nil {
-		return err
-	}
-	return presence.Follow(ctx, m.topic.Client, m.session, join.Key, m.keys.Members, m.keys.MembershipEnd, func(kvs map[string]client.KV) {
-		select {
-		case out <- ParseMemberSet(m.keys, slices.Collect(maps.Values(kvs))):
-		case <-ctx.Done():
-		}
-	})
-}
-
-// peers returns the group as the member has last seen it.
-func (m *member) peers() redelivery.Peers {
-	s := m.seen.Load()
-	return redelivery.Peers{Run: m.RunID, Members: s.Members, Hashed: s.hashed}
-}
-
-// info returns the value that the member's key should have.
-func (m *member) info() []byte {
-	info := store.MemberInfo{
-		Process: presence.Process(), Run: m.RunID, Busy: m.load.busy.Load(), Abandoned: m.pool.Abandoned(), Hanging: m.hangs.list(m.topic),
-		Adopts: true, Timeout: m.Timeout.Milliseconds(),
-	}
-	if !info.Busy && m.load.passing() && m.peers().HasTurnToPass(m.id) {
-		info.Busy = true
-		info.Passing = true
-	}
-	return info.Encode()
-}
-
-// announce updates the member's key if it is out of date. The next tick makes up for a failure.
-func (m *member) announce(ctx context.Context) {
-	if listed, ok := m.seen.Load().Members[m.id]; ok {
-		if info := m.info(); !bytes.Equal(info, listed.Encode()) {
-			key := m.keys.Members + m.id
-			_, _ = m.topic.Txn().If(client.Exists(key)).Then(client.OpPut(key, info, client.WithLease(m.session.ID()))).Commit(ctx)
-		}
-	}
-}
-
 // fatal reports whether a consumer's error ends the member. After any other, the partition is started again.
 func fatal(err error) bool {
 	if errors.Is(err, client.ErrClusterChanged) {
@@ -189,11 +143,4 @@ func (m *member) leave(join *presence.Join) {
 	}
 	<-join.CleanUp(m.topic.Client, ops...)
 	<-withdrawn
-}
-
-// deleteClaim returns an operation that deletes the claim on a partition if it is this member's.
-func (m *member) deleteClaim(partition int) client.Op {
-	key := m.keys.Owner(partition)
-	mine := client.Value(key).Equal([]byte(m.id))
-	return client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(key)}, nil)
 }

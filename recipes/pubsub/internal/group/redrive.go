@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -47,25 +46,4 @@ func copyFor(group string, m *store.Message, buried client.Revision) *store.Mess
 	header[store.HeaderBuried] = strconv.FormatInt(int64(buried), 10)
 	header[store.HeaderUID] = m.UID.String()
 	return &store.Message{Key: m.Key, Header: header, Payload: m.Payload}
-}
-
-// placementFor reads the group's placement if one of the messages was redriven to it. Otherwise it returns the zero value.
-func (m *member) placementFor(ctx context.Context, messages []*store.Message) (store.Placement, error) {
-	redriven := func(msg *store.Message) bool { return msg.Header[store.HeaderGroup] == m.Name }
-	if !slices.ContainsFunc(messages, redriven) {
-		return store.Placement{}, nil
-	}
-	return m.topic.Placement(ctx, m.keys)
-}
-
-// gets reports whether the group gets a message. It logs a redriven copy that a replay has made a duplicate.
-func (m *member) gets(msg *store.Message, placement store.Placement) bool {
-	if !msg.For(m.Name) {
-		return false
-	}
-	if placement.Replays(msg) {
-		m.log.Warn("skipping a redriven message, because the group's replay includes it", "offset", msg.Header[store.HeaderOrigin])
-		return false
-	}
-	return true
 }

@@ -48,6 +48,9 @@ type delivery struct {
 	marked    bool // the cursor counts the current call as a crash
 }
 
+// compareOffset orders a delivery and an offset, for a binary search.
+func compareOffset(d *delivery, o store.Offset) int { return d.offset.Compare(o) }
+
 // history is what a cursor stores about the attempts of an unhandled message.
 type history struct {
 	failures int

@@ -1,0 +1,133 @@
+package group
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
+)
+
+const (
+	// letterKeyBytes estimates what the store charges for a dead letter besides its value.
+	letterKeyBytes = 330
+	// runLetters is how many letters a success allows, and runInterval the time between the later ones.
+	runLetters  = 8
+	runInterval = time.Minute
+)
+
+// admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. It adds
+// the size of a letter that it admits to the member's unwritten bytes, and returns that size.
+func (c *consumer) admitLetter(d *delivery, v attempt.Verdict) (_ attempt.Verdict, size int64) {
+	m := c.message(c.writing, d)
+	if m == nil {
+		return v, 0
+	}
+	value, _ := json.Marshal(newLetter(m, d.failures, v.Err)) // no field can fail to encode
+	letter := space.Record{Kind: space.Blocking, Size: int64(len(value)) + letterKeyBytes, Prefixes: []string{c.member.keys.DeadLetters}}
+	if v.Discarded || c.urgent(d) {
+		letter.Kind = space.Urgent
+	}
+	letter.Unwritten = c.member.unwritten.Add(letter.Size) - letter.Size
+	if err := c.member.space.AdmitRecord(c.writing, letter); err != nil {
+		c.member.unwritten.Add(-letter.Size)
+		attempt.ReportNoRoomForLetter(c.member.repeats.Consumer, err)
+		return c.member.policy.Unburied(v, d.failures), 0
+	}
+	return v, letter.Size
+}
+
+// urgent reports whether a message's dead letter gets the higher limit, because it holds up messages that succeed.
+// While all fail, burying them would only take the space that their recovery and other applications need.
+func (c *consumer) urgent(d *delivery) bool {
+	c.mu.Lock()
+	passed := d.offset.Compare(c.newestSuccess) < 0
+	c.mu.Unlock()
+	return passed || c.member.failureRun.take()
+}
+
+// bury stores a message as a dead letter and as handled, in one transaction. An error fails the consumer.
+func (c *consumer) bury(d *delivery, cause error) {
+	if err := c.lock(c.writing); err != nil {
+		c.fail(err)
+		return
+	}
+	defer c.unlock() // after done, so that the next snapshot has the message as handled too
+	m := c.message(c.writing, d)
+	if m == nil {
+		return
+	}
+	l := newLetter(m, d.failures+d.crashes.Count, cause)
+	if err := c.storeLetter(l, m, c.snapshot(d).Encode()); err != nil {
+		c.fail(err)
+		return
+	}
+	c.member.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
+	c.doneByCommit(d)
+}
+
+// storeLetter writes the dead letter of a message together with a cursor. Releases before 0.4.0 could give messages in
+// two partitions the same offset. The letter that comes second then has its record's tag in its key.
+func (c *consumer) storeLetter(l Letter, m *store.Message, cursor []byte) error {
+	value, _ := json.Marshal(l) // no field can fail to encode
+	key := c.member.keys.DeadLetter(l.Offset)
+	refusal := c.slot.PutIf(c.writing, []client.Compare{client.Missing(key)}, cursor, client.OpPut(key, value))
+	if !errors.Is(refusal, store.ErrMoved) {
+		return refusal
+	}
+	var found []client.KV
+	err := c.member.topic.Persist(c.writing, func() error {
+		res, err := c.member.topic.Commit(c.writing, client.OpGet(key))
+		if err == nil {
+			found = res.Results[0].Get.KVs
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if len(found) > 0 && !isLetterOf(found[0], m) {
+		key = fmt.Sprintf("%s-%08x", key, m.Record.Tag)
+	}
+	return c.slot.Put(c.writing, cursor, client.OpPut(key, value))
+}
+
+// isLetterOf reports whether a dead letter is an earlier one of the same message, which a group has read again.
+func isLetterOf(kv client.KV, m *store.Message) bool {
+	l, other := ParseLetter(kv.Value)
+	samePartition := l.Partition == m.Partition || l.Partition == 0 // letters of releases before 0.3.0 have none
+	return samePartition && other.Key == m.Key && bytes.Equal(other.Payload, m.Payload)
+}
+
+// failureRun limits the urgent letters of messages that no success has passed, as none can within a key or with batches.
+type failureRun struct {
+	mu    sync.Mutex // protects the fields below
+	left  int
+	taken time.Time
+}
+
+// end is called after a success.
+func (r *failureRun) end() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.left = runLetters
+}
+
+// take reports whether another letter is allowed.
+func (r *failureRun) take() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.left == 0 && time.Since(r.taken) < runInterval {
+		return false
+	}
+	r.left = max(0, r.left-1)
+	r.taken = time.Now()
+	return true
+}
