@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -171,9 +172,8 @@ func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 // commit is commitOnce, again while the store is full. Others can write the cursor in between.
 func (call *Call) commit(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
 	c := call.consumer
-	waiting, cancel := context.WithCancel(ctx)
+	waiting, cancel := ctxjoin.WithCancel(ctx, c.handling)
 	defer cancel()
-	defer context.AfterFunc(c.handling, cancel)()
 	return attempt.AwaitSpace(waiting, func(err error) { c.repeat(ds, err) }, func() error { return call.commitOnce(ctx, ds, fn) })
 }
 

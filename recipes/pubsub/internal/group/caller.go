@@ -72,7 +72,7 @@ func (c *consumer) markedCall(ds []*delivery, plan redelivery.Plan, enter func()
 		if plan.Alone() && c.failure() == nil {
 			_ = c.commit(nil) // before the next marked call starts; an error has failed the consumer
 		}
-		notify(c.dirty)
+		c.dirty.Notify()
 	}
 	return call, err
 }
@@ -147,6 +147,6 @@ func (c *consumer) repeat(ds []*delivery, cause error) {
 	first.lastError = text
 	repeats := first.repeats
 	c.mu.Unlock()
-	notify(c.dirty)
+	c.dirty.Notify()
 	c.member.repeats.Report(first.offset.String(), repeats, cause)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
@@ -40,11 +41,11 @@ type consumer struct {
 	writing     context.Context // of cursor writes; ends later, so that the last one is made
 	stopWriting context.CancelFunc
 
-	check chan struct{} // capacity 1: a Seek may have moved the cursor
-	dirty chan struct{} // capacity 1: the cursor has changed
-	room  chan struct{} // capacity 1: the window may have room
+	check wakeup.Signal // a Seek may have moved the cursor
+	dirty wakeup.Signal // the cursor has changed
+	room  wakeup.Signal // the window may have room
 
-	startable chan struct{} // capacity 1: a message may be ready to start
+	startable wakeup.Signal // a message may be ready to start
 	retryTurn chan struct{} // capacity 1: held while ensureSlot waits for the pool
 
 	turn chan struct{} // capacity 1: held for a write of the cursor; protects slot
@@ -69,8 +70,8 @@ type consumer struct {
 func newConsumer(ctx context.Context, m *member, partition int, token client.Revision) *consumer {
 	c := &consumer{
 		member: m, partition: partition, token: token, adopted: token != 0, started: time.Now(), batchMax: max(m.BatchMax, 1),
-		check: make(chan struct{}, 1), dirty: make(chan struct{}, 1), room: make(chan struct{}, 1), turn: make(chan struct{}, 1),
-		startable: make(chan struct{}, 1), retryTurn: make(chan struct{}, 1),
+		check: wakeup.New(), dirty: wakeup.New(), room: wakeup.New(), turn: make(chan struct{}, 1),
+		startable: wakeup.New(), retryTurn: make(chan struct{}, 1),
 		queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
 	}
 	c.reading, c.stopReading = context.WithCancel(ctx)

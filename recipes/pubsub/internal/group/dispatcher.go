@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
@@ -27,7 +28,7 @@ type queue struct {
 	waiting []*delivery
 	began   time.Time     // when the current message was first taken from waiting, or zero
 	failing bool          // the current message has failed or is snoozed
-	grown   chan struct{} // with batches; capacity 1: waiting has grown
+	grown   wakeup.Signal // with batches: waiting has grown
 }
 
 func (q *queue) batched() bool { return q.grown != nil }
@@ -68,13 +69,13 @@ func (c *consumer) dispatch(d *delivery, skip bool) bool {
 	if !scheduled {
 		q = &queue{id: id}
 		if c.member.BatchMax > 0 {
-			q.grown = make(chan struct{}, 1)
+			q.grown = wakeup.New()
 		}
 		c.queues[id] = q
 	}
 	d.queue = q
 	q.waiting = append(q.waiting, d)
-	notify(q.grown)
+	q.grown.Notify()
 	if !scheduled {
 		c.schedule(q)
 	}
@@ -94,7 +95,7 @@ func (c *consumer) schedule(q *queue) {
 	}
 	i, _ := slices.BinarySearchFunc(c.ready, d.offset, compareOffset)
 	c.ready = slices.Insert(c.ready, i, d)
-	notify(c.startable)
+	c.startable.Notify()
 }
 
 // startReady gives each slot that it gets to the ready message with the lowest offset, until the consumer stops. The
@@ -343,7 +344,7 @@ func (c *consumer) resumeCalls() {
 	if c.resumed != nil {
 		close(c.resumed)
 		c.resumed = nil
-		notify(c.startable)
+		c.startable.Notify()
 	}
 }
 

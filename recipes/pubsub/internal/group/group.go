@@ -142,11 +142,3 @@ func place(ctx context.Context, t *store.Topic, keys store.GroupKeys, start stor
 	}
 	return ops, nil
 }
-
-// notify wakes the receiver of a channel of capacity 1.
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -112,7 +112,7 @@ func (m *member) reconcile(ctx context.Context, joined bool) {
 		}
 		if s.moved > c.moved {
 			c.moved = s.moved
-			notify(c.check)
+			c.check.Notify()
 		}
 		if mine && c.successor() == "" {
 			c.cancelHandover()

@@ -79,7 +79,7 @@ func (c *consumer) pause(d *delivery, pause time.Duration) bool {
 		c.mu.Lock()
 		d.queue.failing = true
 		c.mu.Unlock()
-		notify(c.room)
+		c.room.Notify()
 	}
 	return c.reading.Err() == nil && (pause <= 0 || c.sleep(d, pause))
 }
@@ -227,5 +227,5 @@ func (c *consumer) record(d *delivery, v attempt.Verdict) {
 	if v.Requested {
 		d.delay = v.Delay.Milliseconds()
 	}
-	notify(c.dirty)
+	c.dirty.Notify()
 }

@@ -43,8 +43,8 @@ func (c *consumer) succeed(ds ...*delivery) {
 
 func (c *consumer) doneLocked(d *delivery) {
 	c.window.done(d)
-	notify(c.room)
-	notify(c.dirty)
+	c.room.Notify()
+	c.dirty.Notify()
 }
 
 // doneByCommit marks messages as handled, and refuses further transactions for them. The caller has the turn.
@@ -58,9 +58,9 @@ func (c *consumer) doneByCommit(ds ...*delivery) {
 		d.committed = true
 		c.window.done(d)
 	}
-	notify(c.room)
+	c.room.Notify()
 	if c.window.cursor.After != before {
-		notify(c.dirty)
+		c.dirty.Notify()
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *consumer) setBlocked(blocked bool) {
 	if !changed {
 		return
 	}
-	notify(c.dirty)
+	c.dirty.Notify()
 	if !blocked {
 		c.member.log.Warn("partition is no longer blocked", "partition", c.partition)
 		return
