@@ -4,107 +4,149 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// consumer handles one partition, from its claim to its release.
+// consumer handles one partition, from its claim to its release. It connects the parts, reads the messages for them,
+// and shuts them down.
 type consumer struct {
-	member    *member
+	conf      *Config
+	self      *membership
 	partition int
-	started   time.Time
-	adopted   bool // the claim existed at the start
 
-	// The member uses these: moved at any time, and the others after run has returned.
-	moved    client.Revision // of the latest Seek that the consumer was told about
+	life       *lifetime
+	tracker    *tracker
+	cursor     *cursorWriter
+	dispatcher *dispatcher
+	retrier    *retrier
+
+	// Owned by the member's goroutine.
+	moved client.Revision // of the latest Seek that the consumer was told about
+
+	// Owned by the goroutine of run. The member reads them after that has returned.
 	token    client.Revision // create revision of the owner key; zero before the claim
 	released bool            // the claim is given up, or lost
 	err      error
-
-	// The contexts end in this order.
-	reading     context.Context // ends when no more calls may start
-	stopReading context.CancelFunc
-	handling    context.Context // of the handlers; ends when the consumer has failed, or drained for too long
-	fail        context.CancelCauseFunc
-	writing     context.Context // of cursor writes; ends later, so that the last one is made
-	stopWriting context.CancelFunc
-
-	check wakeup.Signal // a Seek may have moved the cursor
-	dirty wakeup.Signal // the cursor has changed
-	room  wakeup.Signal // the window may have room
-
-	startable wakeup.Signal // a message may be ready to start
-	retryTurn chan struct{} // capacity 1: held while ensureSlot waits for the pool
-
-	turn chan struct{} // capacity 1: held for a write of the cursor; protects slot
-	slot *store.Slot
-
-	serving sync.WaitGroup // startReady, reportBlocked, and the goroutines of the queues
-
-	mu        sync.Mutex // protects what follows, and the deliveries and queues
-	window    window
-	queues    map[uint64]*queue   // by the hash of their key
-	ready     []*delivery         // first in their queues, and wait for a slot; by offset
-	running   map[*Call]time.Time // since when
-	handover  redelivery.Handover
-	resumed   chan struct{} // nil unless the handover has paused the partition; closed when that ends
-	leaving   []*delivery   // wait for another member; see awaitSuccessor
-	succeeded bool          // a message has, without a commit, since the last snapshot
-	batchMax  int           // the size of the next batch; see resize
-
-	newestSuccess store.Offset // mu protects it too; see urgent
 }
 
-func newConsumer(ctx context.Context, m *member, partition int, token client.Revision) *consumer {
-	c := &consumer{
-		member: m, partition: partition, token: token, adopted: token != 0, started: time.Now(), batchMax: max(m.BatchMax, 1),
-		check: wakeup.New(), dirty: wakeup.New(), room: wakeup.New(), turn: make(chan struct{}, 1),
-		startable: wakeup.New(), retryTurn: make(chan struct{}, 1),
-		queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
+// newConsumer returns a consumer that stops when ctx ends. Unless token is zero, it continues with that claim.
+func newConsumer(ctx context.Context, shared *runState, self *membership, partition int, token client.Revision) *consumer {
+	conf := &shared.conf
+	c := &consumer{conf: conf, self: self, partition: partition, token: token}
+	c.life = newLifetime(ctx)
+	c.tracker = newTracker(conf.RunID)
+	c.cursor = newCursorWriter(self.session.LeaseContext(), cursorWriterConfig{
+		topic:        self.topic,
+		partition:    partition,
+		key:          self.keys.Cursor(partition),
+		memberID:     self.id,
+		drainTimeout: conf.DrainTimeout,
+		snapshot:     c.tracker.snapshot,
+		unstored:     c.tracker.unstored,
+		dirty:        c.tracker.dirty,
+		life:         c.life,
+	})
+	rules := &rules{
+		topic:     self.topic,
+		partition: partition,
+		crashes:   redelivery.CrashPolicy{MaxCrashes: conf.MaxCrashes},
+		hangs:     &shared.slots.hangs,
+		peers:     self.peers,
 	}
-	c.reading, c.stopReading = context.WithCancel(ctx)
-	var cancel context.CancelCauseFunc
-	c.handling, cancel = context.WithCancelCause(client.WithoutReserve(context.WithoutCancel(ctx)))
-	c.fail = func(err error) { cancel(err); c.stopReading() }
-	c.writing, c.stopWriting = context.WithCancel(client.WithReserve(m.session.LeaseContext()))
+	c.dispatcher = newDispatcher(dispatcherConfig{
+		partition: partition,
+		adopted:   token != 0,
+		batchMax:  conf.BatchMax,
+		batchWait: conf.BatchWait,
+		log:       conf.Log,
+		life:      c.life,
+		tracker:   c.tracker,
+		slots:     shared.slots,
+		rules:     rules,
+	})
+	c.retrier = c.newRetrier(shared, rules)
 	return c
+}
+
+// newRetrier connects a retrier, with its caller and letterWriter, to the other parts.
+func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
+	caller := &caller{
+		handler:    c.conf.Handle,
+		timeout:    c.conf.Timeout,
+		group:      c.conf.Name,
+		topic:      c.self.topic,
+		partition:  c.partition,
+		session:    c.self.session,
+		log:        c.conf.Log,
+		slots:      shared.slots,
+		probation:  shared.probation,
+		gate:       shared.gate,
+		repeats:    shared.repeats,
+		life:       c.life,
+		rules:      rules,
+		tracker:    c.tracker,
+		dispatcher: c.dispatcher,
+		cursor:     c.cursor,
+	}
+	letters := &letterWriter{
+		topic:      c.self.topic,
+		keys:       c.self.keys,
+		policy:     shared.policy,
+		log:        c.conf.Log,
+		subject:    shared.repeats.Consumer,
+		space:      shared.space,
+		failureRun: &shared.failureRun,
+		unwritten:  &shared.unwritten,
+		life:       c.life,
+		tracker:    c.tracker,
+		cursor:     c.cursor,
+		message:    caller.message,
+	}
+	return &retrier{
+		policy:     shared.policy,
+		log:        c.conf.Log,
+		life:       c.life,
+		rules:      rules,
+		slots:      shared.slots,
+		tracker:    c.tracker,
+		dispatcher: c.dispatcher,
+		caller:     caller,
+		letters:    letters,
+	}
 }
 
 // run claims the partition, consumes it and releases it.
 func (c *consumer) run() error {
-	defer context.AfterFunc(c.member.session.Context(), c.sessionEnded)()
+	defer context.AfterFunc(c.self.session.Context(), c.sessionEnded)()
 	var closing sync.WaitGroup
 	closing.Go(func() {
-		<-c.handling.Done()
-		if !errors.Is(context.Cause(c.handling), errClosing) { // Close has its own limits
-			backoff.Sleep(c.writing, c.member.session.StopTime()+c.member.session.Client().RequestTimeout())
-			c.stopWriting()
+		<-c.life.handling.Done()
+		if !errors.Is(context.Cause(c.life.handling), errClosing) { // Close has its own limits
+			backoff.Sleep(c.cursor.writing, c.self.session.StopTime()+c.self.session.Client().RequestTimeout())
+			c.cursor.stopWriting()
 		}
 	})
 	defer closing.Wait()
-	defer c.stopWriting()
+	defer c.cursor.stopWriting()
 
 	err := c.claim()
 	if err == nil {
 		err = c.consume()
 	}
-	c.fail(store.ErrLost)
+	c.life.fail(store.ErrLost)
 	switch {
 	case errors.Is(err, store.ErrLost):
 		c.released = true
-		lifecycle.DeleteFinished(c.member.topic.Client, c.member.session, c.member.deleteClaim(c.partition))
+		lifecycle.DeleteFinished(c.self.topic.Client, c.self.session, c.self.deleteClaim(c.partition))
 	case c.token != 0 && !errors.Is(err, store.ErrMoved): // after a Seek the next consumer continues with the claim
 		err = c.leave(err)
 	}
@@ -113,23 +155,24 @@ func (c *consumer) run() error {
 
 // sessionEnded ends the handlers' context.
 func (c *consumer) sessionEnded() {
-	if lifecycle.Closing(c.member.session) {
-		c.fail(errClosing)
+	if lifecycle.Closing(c.self.session) {
+		c.life.fail(errClosing)
 	} else {
-		c.fail(store.ErrLost)
+		c.life.fail(store.ErrLost)
 	}
 }
 
 // claim creates the owner key, unless the consumer continues with an existing one.
 func (c *consumer) claim() error {
-	m, key := c.member, c.member.keys.Owner(c.partition)
+	m := c.self
+	key := m.keys.Owner(c.partition)
 	if c.token != 0 {
 		return nil
 	}
-	return m.topic.Persist(c.reading, func() error {
+	return m.topic.Persist(c.life.reading, func() error {
 		res, err := m.topic.Txn().If(client.Missing(key), client.Exists(m.keys.Members+m.id)).
 			Then(client.OpPut(key, []byte(m.id), client.WithLease(m.session.ID())), client.OpGet(key)).
-			Else(client.OpGet(key)).Commit(c.reading)
+			Else(client.OpGet(key)).Commit(c.life.reading)
 		if err != nil {
 			return err
 		}
@@ -144,47 +187,28 @@ func (c *consumer) claim() error {
 
 // consume handles messages until the consumer is released, which is no error, or fails.
 func (c *consumer) consume() error {
-	m := c.member
-	owned := client.CreateRevision(m.keys.Owner(c.partition)).Equal(c.token)
-	slot, found, opened, err := m.topic.OpenSlot(c.reading, m.keys.Cursor(c.partition), owned)
+	owned := client.CreateRevision(c.self.keys.Owner(c.partition)).Equal(c.token)
+	opened, err := c.cursor.open(c.life.reading, owned)
 	if err != nil {
 		return err
 	}
-	if found == nil {
-		return fmt.Errorf("cursor of partition %d: %w", c.partition, presence.ErrRejoin)
-	}
-	cursor := *found
-	cursor.Owner, cursor.Open, cursor.Seq = m.id, true, cursor.Seq+1
-	cursor.Blocked = false
-	cursor.Succeeded = cmp.Or(cursor.Succeeded, time.Now().UnixMilli())
-	if err := slot.Put(c.reading, cursor.Encode()); err != nil {
-		return err
-	}
-	var drainBegan atomic.Pointer[time.Time]
-	slot.OnNoSpace = func() { // space is awaited no longer than the handlers
-		if began := drainBegan.Load(); began != nil && time.Since(*began) >= m.DrainTimeout {
-			c.stopWriting()
-		}
-	}
-	c.mu.Lock()
-	c.slot, c.window = slot, window{found: *found, cursor: cursor, bytesMax: windowsBytes / m.topic.Partitions}
-	c.mu.Unlock()
+	c.tracker.open(opened, windowsBytes/c.self.topic.Partitions)
 
 	drained := make(chan struct{})
 	var storing sync.WaitGroup
-	storing.Go(func() { c.storeCursor(drained) })
-	c.serving.Go(c.startReady)
-	c.serving.Go(c.reportBlocked)
-	err = c.read(found, opened)
-	c.stopReading()
-	drainBegan.Store(new(time.Now()))
+	storing.Go(func() { c.cursor.run(drained) })
+	c.dispatcher.start(c.retrier.handle)
+	err = c.read(&opened.found, opened.revision)
+
+	c.life.stopReading()
+	c.cursor.beginDrain()
 	c.drain()
-	failure := c.failure()
+	failure := c.life.failure()
 	// A commit in flight must be resolved before the last one.
 	close(drained)
-	defer time.AfterFunc(c.member.session.Client().RequestTimeout(), c.stopWriting).Stop()
+	defer time.AfterFunc(c.self.session.Client().RequestTimeout(), c.cursor.stopWriting).Stop()
 	storing.Wait()
-	return cmp.Or(failure, err, c.failure())
+	return cmp.Or(failure, err, c.life.failure())
 }
 
 // read dispatches the messages after a cursor until reading ends, which is no error. If the cursor was left open, its
@@ -193,58 +217,56 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 	suspects := 0
 	if from.Open {
 		suspects = WindowMessages
-		c.resize(c.member.BatchMax / 2)
+		c.dispatcher.resize(c.conf.BatchMax / 2)
 	}
-	for b, err := range c.member.topic.Read(c.reading, c.partition, from.Position()) {
+	for b, err := range c.self.topic.Read(c.life.reading, c.partition, from.Position()) {
 		var placement store.Placement
 		if err == nil {
-			placement, err = c.member.placementFor(c.reading, b.Messages)
+			placement, err = c.placementFor(c.life.reading, b.Messages)
 		}
-		if c.reading.Err() != nil {
+		if c.life.stopped() {
 			break
 		}
 		if err != nil {
 			return err
 		}
 		for i, m := range b.Messages {
-			d := &delivery{offset: m.Offset, record: m.Record, published: m.Time, timeout: m.Timeout(c.member.Timeout), message: m}
+			d := &delivery{offset: m.Offset, record: m.Record, published: m.Time, timeout: m.Timeout(c.conf.Timeout), message: m}
 			if i+1 == len(b.Messages) || b.Messages[i+1].Offset.Revision != m.Offset.Revision {
-				d.next.Revision, d.next.From = m.Offset.Revision, b.Position.From
+				d.next.Revision = m.Offset.Revision
+				d.next.From = b.Position.From
 			}
-			skip := from.Handled(m.Offset) || !c.member.gets(m, placement)
+			skip := from.Handled(m.Offset) || !c.gets(m, placement)
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
 				d.suspicion = redelivery.Suspect
 				suspects--
 			}
-			if !c.awaitDispatch(d, skip) {
+			if !c.dispatcher.awaitDispatch(d, skip) {
 				return nil
 			}
 		}
-		c.mu.Lock()
-		if len(c.window.deliveries) == 0 {
-			c.window.moveTo(b.Position)
-		}
-		c.mu.Unlock()
+		c.tracker.moveIfIdle(b.Position)
 	}
 	return nil
 }
 
-// placementFor reads the group's placement if one of the messages was redriven to it. Otherwise it returns the zero value.
-func (m *member) placementFor(ctx context.Context, messages []*store.Message) (store.Placement, error) {
-	redriven := func(msg *store.Message) bool { return msg.Header[store.HeaderGroup] == m.Name }
+// placementFor reads the group's placement if one of the messages was redriven to it. Otherwise it returns the zero
+// value.
+func (c *consumer) placementFor(ctx context.Context, messages []*store.Message) (store.Placement, error) {
+	redriven := func(msg *store.Message) bool { return msg.Header[store.HeaderGroup] == c.conf.Name }
 	if !slices.ContainsFunc(messages, redriven) {
 		return store.Placement{}, nil
 	}
-	return m.topic.Placement(ctx, m.keys)
+	return c.self.topic.Placement(ctx, c.self.keys)
 }
 
 // gets reports whether the group gets a message. It logs a redriven copy that a replay has made a duplicate.
-func (m *member) gets(msg *store.Message, placement store.Placement) bool {
-	if !msg.For(m.Name) {
+func (c *consumer) gets(msg *store.Message, placement store.Placement) bool {
+	if !msg.For(c.conf.Name) {
 		return false
 	}
 	if placement.Replays(msg) {
-		m.log.Warn("skipping a redriven message, because the group's replay includes it", "offset", msg.Header[store.HeaderOrigin])
+		c.conf.Log.Warn("skipping a redriven message, because the group's replay includes it", "offset", msg.Header[store.HeaderOrigin])
 		return false
 	}
 	return true
@@ -252,18 +274,19 @@ func (m *member) gets(msg *store.Message, placement store.Placement) bool {
 
 // drain waits for the running calls, and ends their context after the drain timeout. After a handover none runs.
 func (c *consumer) drain() {
-	defer time.AfterFunc(c.member.DrainTimeout, func() { c.fail(errDrained) }).Stop()
-	c.serving.Wait()
+	defer time.AfterFunc(c.conf.DrainTimeout, func() { c.life.fail(errDrained) }).Stop()
+	c.dispatcher.wait()
 }
 
 // leave gives up the partition, and stores the cursor unless the consumer has failed.
 func (c *consumer) leave(failure error) error {
-	m, key := c.member, c.member.keys.Owner(c.partition)
-	if m.pool.Abandoned() > 0 {
-		m.announce(c.writing)
+	m := c.self
+	key := m.keys.Owner(c.partition)
+	if m.slots.pool.Abandoned() > 0 {
+		m.announce(c.cursor.writing)
 	}
 	if failure == nil {
-		failure = c.commit(func(next *store.Cursor) []client.Op {
+		failure = c.cursor.commit(func(next *store.Cursor) []client.Op {
 			next.Open = false
 			return []client.Op{client.OpDelete(key)}
 		})
@@ -284,8 +307,8 @@ func (c *consumer) leave(failure error) error {
 // claimForSuccessor claims the released partition for the member that a message waits for. If that fails, or another
 // member is faster, the next owner decides again.
 func (c *consumer) claimForSuccessor() {
-	m := c.member
-	id := c.successor()
+	m := c.self
+	id := c.dispatcher.successor()
 	lease, listed := m.seen.Load().leases[id]
 	if !listed {
 		return

@@ -1,72 +1,176 @@
 package group
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// A consumer stores its cursor when commitMessages were handled, or commitPause after the first of them.
+// The cursor is stored when commitMessages were handled, or commitPause after the first of them.
 const (
 	commitMessages = 64
 	commitPause    = 50 * time.Millisecond
 )
 
-// storeCursor stores the cursor after it has changed, until drained is closed or the consumer fails.
-func (c *consumer) storeCursor(drained <-chan struct{}) {
+// cursorWriterConfig is what a cursorWriter needs.
+type cursorWriterConfig struct {
+	topic        *store.Topic
+	partition    int
+	key          string // of the cursor
+	memberID     string
+	drainTimeout time.Duration
+	// snapshot returns the next value of the cursor, in which the given messages are handled too.
+	snapshot func(handled ...*delivery) store.Cursor
+	// unstored counts the messages that were handled since the last snapshot.
+	unstored func() int
+	// dirty is notified when the cursor has changed.
+	dirty wakeup.Signal
+	life  *lifetime
+}
+
+// cursorWriter makes all writes of a partition's cursor, one at a time. It is safe for concurrent use, but open must
+// succeed before any other write.
+type cursorWriter struct {
+	conf cursorWriterConfig
+
+	writing     context.Context // outlasts the handlers' context, so that the last write is made
+	stopWriting context.CancelFunc
+	check       wakeup.Signal // a Seek may have moved the cursor
+	drainBegan  atomic.Pointer[time.Time]
+
+	// turn is a lock whose waiters can give up; it has capacity 1. It protects slot, and is held from a snapshot until
+	// the tracker has the result of its write (invariant 6). It is taken before tracker.mu.
+	turn chan struct{}
+	slot *store.Slot
+}
+
+// newCursorWriter returns a writer that stops when lease ends, at the latest.
+func newCursorWriter(lease context.Context, conf cursorWriterConfig) *cursorWriter {
+	w := &cursorWriter{conf: conf, check: wakeup.New(), turn: make(chan struct{}, 1)}
+	w.writing, w.stopWriting = context.WithCancel(client.WithReserve(lease))
+	return w
+}
+
+// openedCursor is the result of cursorWriter.open.
+type openedCursor struct {
+	found    store.Cursor    // as the previous owner has left it
+	revision client.Revision // at which found was read
+	written  store.Cursor
+}
+
+// open reads the cursor and stores it as open by this member. That write and all later ones have the condition owned.
+func (w *cursorWriter) open(ctx context.Context, owned client.Compare) (openedCursor, error) {
+	slot, found, revision, err := w.conf.topic.OpenSlot(ctx, w.conf.key, owned)
+	if err != nil {
+		return openedCursor{}, err
+	}
+	if found == nil {
+		return openedCursor{}, fmt.Errorf("cursor of partition %d: %w", w.conf.partition, presence.ErrRejoin)
+	}
+	cursor := *found
+	cursor.Owner = w.conf.memberID
+	cursor.Open = true
+	cursor.Seq++
+	cursor.Blocked = false
+	cursor.Succeeded = cmp.Or(cursor.Succeeded, time.Now().UnixMilli())
+	if err := slot.Put(ctx, cursor.Encode()); err != nil {
+		return openedCursor{}, err
+	}
+	slot.OnNoSpace = w.stopIfDrainExpired
+	w.slot = slot
+	return openedCursor{found: *found, revision: revision, written: cursor}, nil
+}
+
+// run stores the cursor after it has changed, until drained is closed or the consumer fails.
+func (w *cursorWriter) run(drained <-chan struct{}) {
 	var due <-chan time.Time
 	for {
 		select {
-		case <-c.dirty:
+		case <-w.conf.dirty:
 			if due == nil {
 				due = time.After(commitPause)
 			}
-			c.mu.Lock()
-			unstored := c.window.unstored
-			c.mu.Unlock()
-			if unstored < commitMessages {
+			if w.conf.unstored() < commitMessages {
 				continue
 			}
 		case <-due:
-		case <-c.check:
+		case <-w.check:
 		case <-drained:
 			return
 		}
-		if due = nil; c.failure() != nil || c.commit(nil) != nil {
+		due = nil
+		if w.conf.life.failure() != nil {
+			return
+		}
+		if err := w.commit(nil); err != nil {
 			return
 		}
 	}
 }
 
+// commitSoon makes run store the cursor within commitPause.
+func (w *cursorWriter) commitSoon() { w.conf.dirty.Notify() }
+
+// checkMoved makes run store the cursor at once. If a Seek has moved it, that fails the consumer with store.ErrMoved.
+func (w *cursorWriter) checkMoved() { w.check.Notify() }
+
 // commit stores the cursor. edit, if set, may change it and add operations. An error fails the consumer.
-func (c *consumer) commit(edit func(*store.Cursor) []client.Op) error {
-	err := c.lock(c.writing)
+func (w *cursorWriter) commit(edit func(*store.Cursor) []client.Op) error {
+	err := w.lock(w.writing)
 	if err == nil {
-		defer c.unlock()
-		next := c.snapshot()
+		defer w.unlock()
+		next := w.conf.snapshot()
 		var ops []client.Op
 		if edit != nil {
 			ops = edit(&next)
 		}
-		err = c.slot.Put(c.writing, next.Encode(), ops...)
+		err = w.slot.Put(w.writing, next.Encode(), ops...)
 	}
 	if err != nil {
-		c.fail(err)
+		w.conf.life.fail(err)
 	}
 	return err
 }
 
 // lock takes the turn to write the cursor.
-func (c *consumer) lock(ctx context.Context) error {
+func (w *cursorWriter) lock(ctx context.Context) error {
 	select {
-	case c.turn <- struct{}{}:
+	case w.turn <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return retry.Why(ctx)
 	}
 }
 
-func (c *consumer) unlock() { <-c.turn }
+func (w *cursorWriter) unlock() { <-w.turn }
+
+// update runs fn in a transaction that also stores the messages as handled. The caller has the turn.
+func (w *cursorWriter) update(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
+	fence := w.conf.snapshot()
+	next := w.conf.snapshot(ds...)
+	return w.slot.Update(ctx, next.Encode(), fence.Encode(), fn)
+}
+
+// putIf stores an encoded snapshot together with op. If a condition is false, it returns store.ErrMoved. The caller has
+// held the turn since the snapshot.
+func (w *cursorWriter) putIf(conditions []client.Compare, cursor []byte, op client.Op) error {
+	return w.slot.PutIf(w.writing, conditions, cursor, op)
+}
+
+// beginDrain limits the wait for space in a full store to the drain timeout, like the wait for the handlers.
+func (w *cursorWriter) beginDrain() { w.drainBegan.Store(new(time.Now())) }
+
+func (w *cursorWriter) stopIfDrainExpired() {
+	if began := w.drainBegan.Load(); began != nil && time.Since(*began) >= w.conf.drainTimeout {
+		w.stopWriting()
+	}
+}

@@ -44,15 +44,13 @@ type Config struct {
 	BatchWait time.Duration
 }
 
-// runner is the state of a Run that outlives its sessions. Its parts are safe for concurrent use.
-type runner struct {
-	Config
-	log       *slog.Logger
-	pool      *attempt.Pool
+// runState is the state of a Run that outlives its sessions, and that all partitions share. Its parts are safe for
+// concurrent use.
+type runState struct {
+	conf      Config
 	policy    attempt.Policy
+	slots     *slotPool
 	repeats   *attempt.Repeats
-	load      load
-	hangs     hangs
 	probation *probation
 	gate      *attempt.Gate
 	space     *space.Guard
@@ -61,23 +59,33 @@ type runner struct {
 	unwritten  atomic.Int64 // see space.Record.Unwritten
 }
 
+func newRunState(h *store.Handle, conf Config) *runState {
+	pool := attempt.NewPool(attempt.Config{
+		Size: conf.Concurrency, ErrTimeout: store.ErrTimeout, Log: conf.Log,
+		Hooks: h.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
+	})
+	subject := report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: conf.Log}
+	return &runState{
+		conf:      conf,
+		policy:    attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff},
+		slots:     &slotPool{pool: pool, size: conf.Concurrency, batches: conf.BatchMax > 0, timeout: conf.Timeout, log: conf.Log},
+		repeats:   &attempt.Repeats{Consumer: subject},
+		probation: newProbation(),
+		gate:      attempt.GateOf(h.Client),
+		space:     space.Of(h.Client, h.Keys.Prefix),
+	}
+}
+
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and
 // otherwise ctx's error or a permanent one.
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
-	r := &runner{Config: conf, log: conf.Log, probation: newProbation(), gate: attempt.GateOf(h.Client)}
-	r.space = space.Of(h.Client, h.Keys.Prefix)
-	r.policy = attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff}
-	r.repeats = &attempt.Repeats{Consumer: report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: r.log}}
-	r.pool = attempt.NewPool(attempt.Config{
-		Size: conf.Concurrency, ErrTimeout: store.ErrTimeout, Log: r.log,
-		Hooks: h.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
-	})
+	shared := newRunState(h, conf)
 	// The trimmer outlasts the attempts to join, which fail in a full store until it has made room.
 	defer (&attempt.DeadTrimmer{
 		Client: h.Client, Prefix: h.Keys.Group(conf.Name).DeadLetters,
 		MaxAge: conf.DeadMaxAge, MaxCount: int64(conf.DeadMaxCount),
-		Buried: buriedAt, Log: r.log, Drop: hooks.Drop{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
+		Buried: buriedAt, Log: conf.Log, Drop: hooks.Drop{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
 	}).Start(ctx)()
 	bookmark := store.NewBookmark(conf.From)
 	var joined *store.Topic
@@ -95,10 +103,9 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 			return err
 		}
 		joined = t
-		keys := t.Keys.Group(conf.Name)
 		defer conf.KeepTrimmed(ctx, t)()
 		return presence.InSession(ctx, t.Client, conf.Session, func(ctx context.Context, s *client.Session) error {
-			return (&member{runner: r, topic: t, keys: keys, session: s, id: uuid.NewString()}).run(ctx)
+			return newMember(shared, t, s).run(ctx)
 		})
 	})
 }

@@ -2,10 +2,13 @@ package group
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -23,68 +26,94 @@ const (
 	runInterval = time.Minute
 )
 
-// admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. It adds
-// the size of a letter that it admits to the member's unwritten bytes, and returns that size.
-func (c *consumer) admitLetter(d *delivery, v attempt.Verdict) (_ attempt.Verdict, size int64) {
-	m := c.message(c.writing, d)
+// letterWriter buries the messages of a partition, if the store has room for their dead letters. It is immutable, and
+// runs on the goroutine that serves the message.
+type letterWriter struct {
+	topic   *store.Topic
+	keys    store.GroupKeys
+	policy  attempt.Policy
+	log     *slog.Logger
+	subject report.Subject
+
+	// Shared with the other partitions.
+	space      *space.Guard
+	failureRun *failureRun
+	unwritten  *atomic.Int64 // see space.Record.Unwritten
+
+	life    *lifetime
+	tracker *tracker
+	cursor  *cursorWriter
+	message func(context.Context, *delivery) *store.Message // see caller.message
+}
+
+// admit returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. It adds
+// the size of a letter that it admits to the member's unwritten bytes, and returns that size for release.
+func (w *letterWriter) admit(d *delivery, v attempt.Verdict) (_ attempt.Verdict, size int64) {
+	m := w.message(w.cursor.writing, d)
 	if m == nil {
 		return v, 0
 	}
 	value, _ := json.Marshal(newLetter(m, d.failures, v.Err)) // no field can fail to encode
-	letter := space.Record{Kind: space.Blocking, Size: int64(len(value)) + letterKeyBytes, Prefixes: []string{c.member.keys.DeadLetters}}
-	if v.Discarded || c.urgent(d) {
+	letter := space.Record{Kind: space.Blocking, Size: int64(len(value)) + letterKeyBytes, Prefixes: []string{w.keys.DeadLetters}}
+	if v.Discarded || w.urgent(d) {
 		letter.Kind = space.Urgent
 	}
-	letter.Unwritten = c.member.unwritten.Add(letter.Size) - letter.Size
-	if err := c.member.space.AdmitRecord(c.writing, letter); err != nil {
-		c.member.unwritten.Add(-letter.Size)
-		attempt.ReportNoRoomForLetter(c.member.repeats.Consumer, err)
-		return c.member.policy.Unburied(v, d.failures), 0
+	letter.Unwritten = w.unwritten.Add(letter.Size) - letter.Size
+	if err := w.space.AdmitRecord(w.cursor.writing, letter); err != nil {
+		w.unwritten.Add(-letter.Size)
+		attempt.ReportNoRoomForLetter(w.subject, err)
+		return w.policy.Unburied(v, d.failures), 0
 	}
 	return v, letter.Size
 }
 
+// release takes an admitted letter out of the unwritten bytes, whether it was written or not.
+func (w *letterWriter) release(size int64) { w.unwritten.Add(-size) }
+
+// noteSuccess records that the handler has succeeded for a message, which makes letters urgent.
+func (w *letterWriter) noteSuccess(d *delivery) {
+	w.failureRun.end()
+	w.tracker.noteSuccess(d)
+}
+
 // urgent reports whether a message's dead letter gets the higher limit, because it holds up messages that succeed.
 // While all fail, burying them would only take the space that their recovery and other applications need.
-func (c *consumer) urgent(d *delivery) bool {
-	c.mu.Lock()
-	passed := d.offset.Compare(c.newestSuccess) < 0
-	c.mu.Unlock()
-	return passed || c.member.failureRun.take()
+func (w *letterWriter) urgent(d *delivery) bool {
+	return w.tracker.passedBySuccess(d) || w.failureRun.take()
 }
 
 // bury stores a message as a dead letter and as handled, in one transaction. An error fails the consumer.
-func (c *consumer) bury(d *delivery, cause error) {
-	if err := c.lock(c.writing); err != nil {
-		c.fail(err)
+func (w *letterWriter) bury(d *delivery, cause error) {
+	if err := w.cursor.lock(w.cursor.writing); err != nil {
+		w.life.fail(err)
 		return
 	}
-	defer c.unlock() // after done, so that the next snapshot has the message as handled too
-	m := c.message(c.writing, d)
+	defer w.cursor.unlock() // after doneByCommit, so that the next snapshot has the message as handled too
+	m := w.message(w.cursor.writing, d)
 	if m == nil {
 		return
 	}
 	l := newLetter(m, d.failures+d.crashes.Count, cause)
-	if err := c.storeLetter(l, m, c.snapshot(d).Encode()); err != nil {
-		c.fail(err)
+	if err := w.storeLetter(l, m, w.tracker.snapshot(d).Encode()); err != nil {
+		w.life.fail(err)
 		return
 	}
-	c.member.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
-	c.doneByCommit(d)
+	w.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
+	w.tracker.doneByCommit(d)
 }
 
 // storeLetter writes the dead letter of a message together with a cursor. Releases before 0.4.0 could give messages in
 // two partitions the same offset. The letter that comes second then has its record's tag in its key.
-func (c *consumer) storeLetter(l Letter, m *store.Message, cursor []byte) error {
+func (w *letterWriter) storeLetter(l Letter, m *store.Message, cursor []byte) error {
 	value, _ := json.Marshal(l) // no field can fail to encode
-	key := c.member.keys.DeadLetter(l.Offset)
-	refusal := c.slot.PutIf(c.writing, []client.Compare{client.Missing(key)}, cursor, client.OpPut(key, value))
+	key := w.keys.DeadLetter(l.Offset)
+	refusal := w.cursor.putIf([]client.Compare{client.Missing(key)}, cursor, client.OpPut(key, value))
 	if !errors.Is(refusal, store.ErrMoved) {
 		return refusal
 	}
 	var found []client.KV
-	err := c.member.topic.Persist(c.writing, func() error {
-		res, err := c.member.topic.Commit(c.writing, client.OpGet(key))
+	err := w.topic.Persist(w.cursor.writing, func() error {
+		res, err := w.topic.Commit(w.cursor.writing, client.OpGet(key))
 		if err == nil {
 			found = res.Results[0].Get.KVs
 		}
@@ -96,7 +125,7 @@ func (c *consumer) storeLetter(l Letter, m *store.Message, cursor []byte) error 
 	if len(found) > 0 && !isLetterOf(found[0], m) {
 		key = fmt.Sprintf("%s-%08x", key, m.Record.Tag)
 	}
-	return c.slot.Put(c.writing, cursor, client.OpPut(key, value))
+	return w.cursor.putIf(nil, cursor, client.OpPut(key, value))
 }
 
 // isLetterOf reports whether a dead letter is an earlier one of the same message, which a group has read again.
@@ -106,7 +135,8 @@ func isLetterOf(kv client.KV, m *store.Message) bool {
 	return samePartition && other.Key == m.Key && bytes.Equal(other.Payload, m.Payload)
 }
 
-// failureRun limits the urgent letters of messages that no success has passed, as none can within a key or with batches.
+// failureRun limits the urgent letters of messages that no success has passed, as none can within a key or with
+// batches.
 type failureRun struct {
 	mu    sync.Mutex // protects the fields below
 	left  int

@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
@@ -16,37 +17,54 @@ import (
 // memberTick is how often a member updates its key and tries to release the partitions that it should not own.
 const memberTick = 250 * time.Millisecond
 
-// member is one Run in one session. Its consumers use the first block of fields.
+// member is one Run in one session. It starts and releases consumers as the assignment demands.
 type member struct {
-	*runner
-	topic   *store.Topic
-	keys    store.GroupKeys
-	session *client.Session
-	id      string
-	seen    atomic.Pointer[MemberSet]
+	shared *runState
+	self   *membership
 
 	// Owned by the goroutine of run.
 	consumers map[int]*consumer
-	released  map[int]client.Revision // tokens of claims that are gone, although seen may still list them
+	released  map[int]client.Revision // tokens of claims that are gone, although self.seen may still list them
 	ended     chan *consumer
+}
+
+func newMember(shared *runState, t *store.Topic, session *client.Session) *member {
+	self := &membership{
+		topic:   t,
+		keys:    t.Keys.Group(shared.conf.Name),
+		session: session,
+		id:      uuid.NewString(),
+		runID:   shared.conf.RunID,
+		slots:   shared.slots,
+	}
+	self.seen.Store(&MemberSet{})
+	return &member{
+		shared:    shared,
+		self:      self,
+		consumers: make(map[int]*consumer),
+		released:  make(map[int]client.Revision),
+		ended:     make(chan *consumer),
+	}
 }
 
 // run keeps the member's share of the partitions until ctx ends or something fails. It always returns an error.
 func (m *member) run(ctx context.Context) (err error) {
-	m.consumers, m.released, m.ended = make(map[int]*consumer), make(map[int]client.Revision), make(chan *consumer)
-	m.seen.Store(&MemberSet{})
 	ctx, cancel := context.WithCancelCause(ctx)
-	join := &presence.Join{Session: m.session, Key: m.keys.Members + m.id, Fence: m.keys.Prefix + "left/" + m.id}
+	join := &presence.Join{
+		Session: m.self.session,
+		Key:     m.self.keys.Members + m.self.id,
+		Fence:   m.self.keys.Prefix + "left/" + m.self.id,
+	}
 	sets := make(chan *MemberSet)
 	go func() {
 		defer close(sets)
-		cancel(m.follow(ctx, join, sets))
+		cancel(m.self.follow(ctx, join, sets))
 	}()
 	defer func() {
 		cancel(err)
 		if errors.Is(err, presence.ErrRejoin) || errors.Is(err, store.ErrNoTopic) { // the claims are gone, so there is no drain
 			for _, c := range m.consumers {
-				c.fail(store.ErrLost)
+				c.life.fail(store.ErrLost)
 			}
 		}
 		for range sets { // until follow has returned
@@ -62,7 +80,7 @@ func (m *member) run(ctx context.Context) (err error) {
 			if !ok {
 				return context.Cause(ctx)
 			}
-			before := m.seen.Swap(s)
+			before := m.self.seen.Swap(s)
 			joined = slices.ContainsFunc(s.ids, func(id string) bool { return !slices.Contains(before.ids, id) })
 		case c := <-m.ended:
 			m.forget(c)
@@ -73,8 +91,8 @@ func (m *member) run(ctx context.Context) (err error) {
 				continue // seen may be out of date: wait for the next member set or tick
 			}
 		case <-tick.C:
-			m.checkLoad()
-			m.announce(ctx)
+			m.shared.slots.checkLoad()
+			m.self.announce(ctx)
 		}
 		if ctx.Err() != nil { // a new consumer would fail at once, and be started again
 			return context.Cause(ctx)
@@ -95,16 +113,20 @@ func fatal(err error) bool {
 // reconcile starts and releases consumers so that the member owns what it should. A release is urgent if a member has
 // joined.
 func (m *member) reconcile(ctx context.Context, joined bool) {
-	s := m.seen.Load()
-	for p, id := range s.assign(m.topic.Partitions) {
-		c, owner, mine := m.consumers[p], s.Owners[p], id == m.id
+	s := m.self.seen.Load()
+	for p, id := range s.assign(m.self.topic.Partitions) {
+		c := m.consumers[p]
+		owner := s.Owners[p]
+		mine := id == m.self.id
 		if c == nil {
-			vacant, owned := owner.Member == "", owner.Member == m.id && owner.token != m.released[p]
+			vacant := owner.Member == ""
+			owned := owner.Member == m.self.id && owner.token != m.released[p]
 			if !owned && (!mine || !vacant) {
 				continue
 			}
-			c = newConsumer(ctx, m, p, owner.token)
-			m.consumers[p], c.moved = c, s.moved
+			c = newConsumer(ctx, m.shared, m.self, p, owner.token)
+			c.moved = s.moved
+			m.consumers[p] = c
 			go func() {
 				c.err = c.run()
 				m.ended <- c
@@ -112,12 +134,12 @@ func (m *member) reconcile(ctx context.Context, joined bool) {
 		}
 		if s.moved > c.moved {
 			c.moved = s.moved
-			c.check.Notify()
+			c.cursor.checkMoved()
 		}
-		if mine && c.successor() == "" {
-			c.cancelHandover()
+		if mine && c.dispatcher.successor() == "" {
+			c.dispatcher.cancelHandover()
 		} else {
-			c.handOver(s.hashed || joined && !s.Members[m.id].Busy)
+			c.dispatcher.handOver(s.hashed || joined && !s.Members[m.self.id].Busy)
 		}
 	}
 }
@@ -133,14 +155,14 @@ func (m *member) forget(c *consumer) {
 // leave deletes the member's key first, so that each partition moves as soon as its handlers have returned. Then it
 // waits for the consumers, whose context has ended, and deletes the claims that they could not.
 func (m *member) leave(join *presence.Join) {
-	withdrawn := join.CleanUp(m.topic.Client, join.Undo()...)
+	withdrawn := join.CleanUp(m.self.topic.Client, join.Undo()...)
 	for len(m.consumers) > 0 {
 		m.forget(<-m.ended)
 	}
 	ops := []client.Op{client.OpDelete(join.Key)} // so that no member claims a partition for this one afterwards
-	for p := range m.topic.Partitions {
-		ops = append(ops, m.deleteClaim(p))
+	for p := range m.self.topic.Partitions {
+		ops = append(ops, m.self.deleteClaim(p))
 	}
-	<-join.CleanUp(m.topic.Client, ops...)
+	<-join.CleanUp(m.self.topic.Client, ops...)
 	<-withdrawn
 }

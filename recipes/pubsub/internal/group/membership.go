@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
@@ -12,8 +13,21 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
+// membership is a member's identity in one session, its key, and its view of the group. The member shares it with its
+// consumers. It is safe for concurrent use.
+type membership struct {
+	topic   *store.Topic
+	keys    store.GroupKeys
+	session *client.Session
+	id      string
+	runID   string
+	slots   *slotPool
+
+	seen atomic.Pointer[MemberSet] // stored by the member's goroutine
+}
+
 // follow creates the member's key and sends the member set after each change. It always ends with an error.
-func (m *member) follow(ctx context.Context, join *presence.Join, out chan<- *MemberSet) error {
+func (m *membership) follow(ctx context.Context, join *presence.Join, out chan<- *MemberSet) error {
 	err := m.topic.Persist(ctx, func() error { return join.Put(ctx, m.topic.Txn().If(client.Exists(m.keys.Name)), m.info()) })
 	if err != nil {
 		return err
@@ -27,18 +41,23 @@ func (m *member) follow(ctx context.Context, join *presence.Join, out chan<- *Me
 }
 
 // peers returns the group as the member has last seen it.
-func (m *member) peers() redelivery.Peers {
+func (m *membership) peers() redelivery.Peers {
 	s := m.seen.Load()
-	return redelivery.Peers{Run: m.RunID, Members: s.Members, Hashed: s.hashed}
+	return redelivery.Peers{Run: m.runID, Members: s.Members, Hashed: s.hashed}
 }
 
 // info returns the value that the member's key should have.
-func (m *member) info() []byte {
+func (m *membership) info() []byte {
 	info := store.MemberInfo{
-		Process: presence.Process(), Run: m.RunID, Busy: m.load.busy.Load(), Abandoned: m.pool.Abandoned(), Hanging: m.hangs.list(m.topic),
-		Adopts: true, Timeout: m.Timeout.Milliseconds(),
+		Process:   presence.Process(),
+		Run:       m.runID,
+		Busy:      m.slots.load.busy.Load(),
+		Abandoned: m.slots.pool.Abandoned(),
+		Hanging:   m.slots.hangs.list(m.topic),
+		Adopts:    true,
+		Timeout:   m.slots.timeout.Milliseconds(),
 	}
-	if !info.Busy && m.load.passing() && m.peers().HasTurnToPass(m.id) {
+	if !info.Busy && m.slots.load.passing() && m.peers().HasTurnToPass(m.id) {
 		info.Busy = true
 		info.Passing = true
 	}
@@ -46,7 +65,7 @@ func (m *member) info() []byte {
 }
 
 // announce updates the member's key if it is out of date. The next tick makes up for a failure.
-func (m *member) announce(ctx context.Context) {
+func (m *membership) announce(ctx context.Context) {
 	if listed, ok := m.seen.Load().Members[m.id]; ok {
 		if info := m.info(); !bytes.Equal(info, listed.Encode()) {
 			key := m.keys.Members + m.id
@@ -56,7 +75,7 @@ func (m *member) announce(ctx context.Context) {
 }
 
 // deleteClaim returns an operation that deletes the claim on a partition if it is this member's.
-func (m *member) deleteClaim(partition int) client.Op {
+func (m *membership) deleteClaim(partition int) client.Op {
 	key := m.keys.Owner(partition)
 	mine := client.Value(key).Equal([]byte(m.id))
 	return client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(key)}, nil)

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -36,51 +37,64 @@ func (l *load) passing() bool {
 	return passed != nil && time.Since(*passed) < redelivery.PassTime
 }
 
-// slots returns the state of the member's slots.
-func (r *runner) slots() redelivery.Slots {
+// slotPool has the slots of a Run, which all its partitions share, and knows how they are used. It is safe for
+// concurrent use, except that only the member's goroutine calls checkLoad.
+type slotPool struct {
+	pool    *attempt.Pool
+	size    int
+	batches bool
+	timeout time.Duration // of the handler
+	log     *slog.Logger
+
+	load  load
+	hangs hangs
+}
+
+// describe returns the state of the member's slots.
+func (p *slotPool) describe() redelivery.Slots {
 	return redelivery.Slots{
-		Batches:   r.BatchMax > 0,
-		Timeout:   r.Timeout,
-		Healthy:   r.pool.Abandoned() == 0,
-		Exhausted: r.pool.Exhausted(),
-		Free:      r.pool.Free() > 0,
-		Wanted:    r.load.waiting.Load() > 0,
-		Started:   r.load.started.Load(),
-		Slowest:   time.Duration(r.load.slowest.Load()),
+		Batches:   p.batches,
+		Timeout:   p.timeout,
+		Healthy:   p.pool.Abandoned() == 0,
+		Exhausted: p.pool.Exhausted(),
+		Free:      p.pool.Free() > 0,
+		Wanted:    p.load.waiting.Load() > 0,
+		Started:   p.load.started.Load(),
+		Slowest:   time.Duration(p.load.slowest.Load()),
 	}
 }
 
 // checkLoad updates whether the member is busy (B1).
-func (r *runner) checkLoad() {
-	busy := r.load.progress.Update(time.Now(), r.slots())
-	r.load.busy.Store(busy)
-	r.logLoad(busy)
+func (p *slotPool) checkLoad() {
+	busy := p.load.progress.Update(time.Now(), p.describe())
+	p.load.busy.Store(busy)
+	p.logLoad(busy)
 }
 
 // logLoad warns of a busy member, and of its recovery. Slow handlers make a healthy member busy too, so the warning
 // needs an abandoned call or a long stall.
-func (r *runner) logLoad(busy bool) {
-	l := &r.load
-	stuck := r.pool.Abandoned() > 0 || time.Since(l.progress.Last()) >= attempt.StallAfter
+func (p *slotPool) logLoad(busy bool) {
+	l := &p.load
+	stuck := p.pool.Abandoned() > 0 || time.Since(l.progress.Last()) >= attempt.StallAfter
 	if busy && stuck && !l.warned {
 		l.warned = true
-		r.log.Warn("member has no free slot, and leaves its partitions to the others", "slots", r.Concurrency, "abandoned", r.pool.Abandoned())
+		p.log.Warn("member has no free slot, and leaves its partitions to the others", "slots", p.size, "abandoned", p.pool.Abandoned())
 	} else if !busy && l.warned {
 		l.warned = false
-		r.log.Warn("member has a free slot again")
+		p.log.Warn("member has a free slot again")
 	}
 }
 
 // acquire waits for a free slot. It returns nil if ctx ends first.
-func (r *runner) acquire(ctx context.Context) *attempt.Slot {
-	r.load.waiting.Add(1)
-	defer r.load.waiting.Add(-1)
-	return r.pool.Acquire(ctx)
+func (p *slotPool) acquire(ctx context.Context) *attempt.Slot {
+	p.load.waiting.Add(1)
+	defer p.load.waiting.Add(-1)
+	return p.pool.Acquire(ctx)
 }
 
-// releaseSlot frees a slot, or keeps it for the message while one of its calls hangs there.
-func (r *runner) releaseSlot(id messageID, slot *attempt.Slot) {
-	if r.BatchMax > 0 || !slot.Hung() || !r.hangs.keepSlot(id, slot) { // a loop cannot run a second call
+// release frees a slot, or keeps it for the message while one of its calls hangs there.
+func (p *slotPool) release(id messageID, slot *attempt.Slot) {
+	if p.batches || !slot.Hung() || !p.hangs.keepSlot(id, slot) { // a loop cannot run a second call
 		slot.Release()
 	}
 }

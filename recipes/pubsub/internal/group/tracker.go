@@ -2,126 +2,284 @@ package group
 
 import (
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-func (c *consumer) handled(ds ...*delivery) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return !slices.ContainsFunc(ds, func(d *delivery) bool { return !d.handled })
+// tracker records the progress of a partition: which messages are unfinished, and the history of their attempts. The
+// cursor is a snapshot of it. Each method is atomic, and none waits or does I/O.
+type tracker struct {
+	runID string
+	dirty wakeup.Signal // to the cursorWriter: the cursor has changed
+	room  wakeup.Signal // to the dispatcher: the window may have room
+
+	// mu protects the fields below, and those of delivery and queue that name it. It is taken after cursorWriter.turn
+	// or dispatcher.mu.
+	mu            sync.Mutex
+	window        window
+	succeeded     bool         // a message has succeeded without a commit since the last snapshot
+	newestSuccess store.Offset // the highest offset for which the handler has succeeded
 }
 
-// committed reports whether any of the messages has had its commit.
-func (c *consumer) committed(ds ...*delivery) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.ContainsFunc(ds, func(d *delivery) bool { return d.committed })
+func newTracker(runID string) *tracker {
+	return &tracker{runID: runID, dirty: wakeup.New(), room: wakeup.New()}
 }
 
-func (c *consumer) done(ds ...*delivery) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, d := range ds {
-		c.doneLocked(d)
+// open starts with an empty window at a cursor.
+func (t *tracker) open(cursor openedCursor, bytesMax int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.window = window{opened: true, found: cursor.found, cursor: cursor.written, bytesMax: bytesMax}
+}
+
+// add adds a message to the window, as handled if it is skipped. It returns false if there is no room.
+func (t *tracker) add(d *delivery, skip bool) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.window.full = !t.window.add(d)
+	if t.window.full {
+		return false
+	}
+	if skip {
+		t.doneLocked(d)
+	}
+	return true
+}
+
+// moveIfIdle moves the cursor to the position that reading has reached, unless a message is unfinished.
+func (t *tracker) moveIfIdle(reached sequence.Position) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.window.deliveries) == 0 {
+		t.window.moveTo(reached)
 	}
 }
 
-// succeed is done for messages whose handler has succeeded, unless a commit has stored that.
-func (c *consumer) succeed(ds ...*delivery) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, d := range ds {
-		if !d.committed {
-			c.succeeded = true
-			c.doneLocked(d)
-		}
+// view calls read while the window cannot change. read must not change it, wait, or call the tracker.
+func (t *tracker) view(read func(*window)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	read(&t.window)
+}
+
+// begin records when the current message of a queue was first taken.
+func (t *tracker) begin(q *queue) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if q.began.IsZero() {
+		q.began = time.Now()
 	}
 }
 
-func (c *consumer) doneLocked(d *delivery) {
-	c.window.done(d)
-	c.room.Notify()
-	c.dirty.Notify()
+// setFailing records that the current message of a queue has failed or is snoozed. The window may then drop the queue's
+// values.
+func (t *tracker) setFailing(q *queue) {
+	t.mu.Lock()
+	q.failing = true
+	t.mu.Unlock()
+	t.room.Notify()
 }
 
-// doneByCommit marks messages as handled, and refuses further transactions for them. The caller has the turn.
-// The commit has listed them in the cursor, which needs another write only if it can now advance.
-func (c *consumer) doneByCommit(ds ...*delivery) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.window.cursor.Succeeded = time.Now().UnixMilli()
-	before := c.window.cursor.After
-	for _, d := range ds {
-		d.committed = true
-		c.window.done(d)
+// failBatch records that a batch of a queue has failed, and returns its unhandled messages.
+func (t *tracker) failBatch(q *queue, ds []*delivery) []*delivery {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	left := slices.DeleteFunc(slices.Clone(ds), func(d *delivery) bool { return d.handled })
+	q.failing = len(left) > 0
+	if q.failing && q.began.IsZero() { // a part of the batch was handled
+		q.began = time.Now()
 	}
-	c.room.Notify()
-	if c.window.cursor.After != before {
-		c.dirty.Notify()
-	}
+	return left
 }
 
-func (c *consumer) mark(ds []*delivery) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// message returns a delivery's message, or nil if it is handled or the window has dropped it.
+func (t *tracker) message(d *delivery) *store.Message {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return d.message
+}
+
+// history returns what is known about a message's attempts.
+func (t *tracker) history(d *delivery) (_ history, lastError string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return d.history, d.lastError
+}
+
+// recordAttempt adds an attempt that has not succeeded to a message's history. failed says that it counts as a failure.
+func (t *tracker) recordAttempt(d *delivery, v attempt.Verdict, failed bool) {
+	text := store.ShortError(v.Err)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if failed {
+		d.failures++
+		d.lastError = text
+		d.timeouts = d.timeouts.AfterFailure(t.runID, v.Err)
+	}
+	d.attempted = true
+	d.retryAt = time.Now().Add(v.Delay).UnixMilli()
+	d.delay = 0
+	if v.Requested {
+		d.delay = v.Delay.Milliseconds()
+	}
+	t.dirty.Notify()
+}
+
+// recordRepeat adds a repeat to a message's history, and returns how many it has.
+func (t *tracker) recordRepeat(d *delivery, cause error) int {
+	text := store.ShortError(cause)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d.repeats++
+	d.lastError = text
+	t.dirty.Notify()
+	return d.repeats
+}
+
+// clearRejoined removes a message's crashes whose members have joined again. The caller serves the message.
+func (t *tracker) clearRejoined(d *delivery, peers func() redelivery.Peers) {
+	if len(d.crashes.Runs) == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d.crashes = d.crashes.WithoutRejoined(peers())
+}
+
+// mark makes the snapshots count one more crash for each of the messages (C2).
+func (t *tracker) mark(ds []*delivery) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, d := range ds {
 		d.marked = true
 	}
 }
 
-func (c *consumer) unmark(ds []*delivery, plan redelivery.Plan) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// unmark undoes mark, after a call with the given plan.
+func (t *tracker) unmark(ds []*delivery, plan redelivery.Plan) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, d := range ds {
 		d.marked = false
 		d.suspicion = plan.SuspicionAfter()
 	}
 }
 
+// handled reports whether all of the messages are handled.
+func (t *tracker) handled(ds ...*delivery) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !slices.ContainsFunc(ds, func(d *delivery) bool { return !d.handled })
+}
+
+// committed reports whether any of the messages has had its commit.
+func (t *tracker) committed(ds ...*delivery) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(ds, func(d *delivery) bool { return d.committed })
+}
+
+// done marks messages as handled.
+func (t *tracker) done(ds ...*delivery) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, d := range ds {
+		t.doneLocked(d)
+	}
+}
+
+// succeed is done for messages whose handler has succeeded, unless a commit has stored that.
+func (t *tracker) succeed(ds ...*delivery) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, d := range ds {
+		if !d.committed {
+			t.succeeded = true
+			t.doneLocked(d)
+		}
+	}
+}
+
+func (t *tracker) doneLocked(d *delivery) {
+	t.window.done(d)
+	t.room.Notify()
+	t.dirty.Notify()
+}
+
+// doneByCommit marks messages as handled, and refuses further transactions for them. The caller has the cursor's turn.
+// The commit has listed them in the cursor, which needs another write only if it can now advance.
+func (t *tracker) doneByCommit(ds ...*delivery) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.window.cursor.Succeeded = time.Now().UnixMilli()
+	before := t.window.cursor.After
+	for _, d := range ds {
+		d.committed = true
+		t.window.done(d)
+	}
+	t.room.Notify()
+	if t.window.cursor.After != before {
+		t.dirty.Notify()
+	}
+}
+
 // noteSuccess records that the handler has succeeded for a message.
-func (c *consumer) noteSuccess(d *delivery) {
-	c.member.failureRun.end()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if d.offset.Compare(c.newestSuccess) > 0 {
-		c.newestSuccess = d.offset
+func (t *tracker) noteSuccess(d *delivery) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d.offset.Compare(t.newestSuccess) > 0 {
+		t.newestSuccess = d.offset
 	}
 }
 
-// setBlocked stores and logs a change of Cursor.Blocked.
-func (c *consumer) setBlocked(blocked bool) {
-	c.mu.Lock()
-	w := &c.window
-	changed := w.cursor.Blocked != blocked
+// passedBySuccess reports whether the handler has succeeded for a later message.
+func (t *tracker) passedBySuccess(d *delivery) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return d.offset.Compare(t.newestSuccess) < 0
+}
+
+// extent is the position and size of a window.
+type extent struct {
+	after               store.Offset
+	unfinished, handled int
+}
+
+// setBlocked sets Cursor.Blocked. It returns the window's extent at that moment, and whether the value has changed.
+func (t *tracker) setBlocked(blocked bool) (_ extent, changed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	w := &t.window
+	changed = w.cursor.Blocked != blocked
 	w.cursor.Blocked = blocked
-	after := w.cursor.After
-	unfinished, handled := len(w.deliveries), len(w.acked)
-	c.mu.Unlock()
-	if !changed {
-		return
+	if changed {
+		t.dirty.Notify()
 	}
-	c.dirty.Notify()
-	if !blocked {
-		c.member.log.Warn("partition is no longer blocked", "partition", c.partition)
-		return
-	}
-	c.member.log.Warn("partition is blocked at the limit of its window: all keys wait for unfinished messages; use a queue for long delays",
-		"partition", c.partition, "after", after, "unfinished", unfinished, "handled", handled,
-		"unfinished_limit", WindowMessages, "total_limit", spanMax)
+	return extent{after: w.cursor.After, unfinished: len(w.deliveries), handled: len(w.acked)}, changed
 }
 
-// snapshot returns the next value of the cursor. The caller has the turn.
-func (c *consumer) snapshot(handled ...*delivery) store.Cursor {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.succeeded {
-		c.succeeded = false
-		c.window.cursor.Succeeded = time.Now().UnixMilli()
+// unstored counts the messages that were handled since the last snapshot.
+func (t *tracker) unstored() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.window.unstored
+}
+
+// snapshot returns the next value of the cursor. The caller has the cursor's turn.
+func (t *tracker) snapshot(handled ...*delivery) store.Cursor {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.succeeded {
+		t.succeeded = false
+		t.window.cursor.Succeeded = time.Now().UnixMilli()
 	}
-	next := c.window.snapshot(c.member.RunID, handled...)
+	next := t.window.snapshot(t.runID, handled...)
 	if len(handled) > 0 {
 		next.Succeeded = time.Now().UnixMilli()
 	}

@@ -34,13 +34,18 @@ type delivery struct {
 
 	slot *attempt.Slot // or nil; owned by the goroutine that serves the message
 
+	// Protected by dispatcher.mu. queue is set once, by dispatch, so the holder of a dispatched message needs no lock.
+	queue    *queue // nil if the message is skipped
+	requeued bool   // it was in a batch that failed
+
+	// tracker.mu protects the rest. attempted, suspicion and the history, except for its repeats, are changed only by
+	// the goroutine that serves the message's queue, which therefore reads them without the lock.
+
 	// next is after the last commit that ends with this message or the handled ones directly behind it, or zero.
 	next      sequence.Position
 	message   *store.Message // nil once it is handled, or was dropped to make room
-	queue     *queue
 	handled   bool
 	committed bool // it is handled by a transaction, or buried
-	requeued  bool // it was in a batch that failed
 	attempted bool // this consumer has made an attempt
 	history
 	lastError string // of an attempt by this consumer
@@ -88,6 +93,7 @@ func (h history) addTo(c *store.Cursor, o store.Offset) {
 
 // window is the progress of a consumer. It does no I/O, and is not safe for concurrent use.
 type window struct {
+	opened     bool           // the cursor is open; until then the other fields are zero
 	found      store.Cursor   // as the consumer found it
 	cursor     store.Cursor   // up to the first of deliveries; its lists and maps are not used
 	deliveries []*delivery    // the unfinished messages, in order
