@@ -211,6 +211,7 @@ func (e *SessionError) Error() string {
 }
 
 // Is matches ErrSessionLost unless the session was closed, and ErrUnauthenticated if renewals failed for that reason.
+// It also matches what [Error.Is] does for their error.
 func (e *SessionError) Is(target error) bool {
 	_, isSymptom := target.(symptom.Error)
 	if isSymptom || target == ErrUnauthenticated {

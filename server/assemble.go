@@ -62,7 +62,7 @@ type server struct {
 	backend      *backend.Store
 
 	inProcess lazyClient
-	installed atomic.Int64 // snapshots of other members
+	installed atomic.Int64 // snapshots from a leader
 }
 
 // assemble connects the parts. Only the watch hub and the connections to the peers run afterwards.

@@ -118,7 +118,8 @@ func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
 		Node: &s.health, Metrics: s.metrics.Web, Logger: s.log,
-		Versions: web.Versions{Server: api.EtcdVersion, Cluster: api.EtcdClusterVersion, Storage: api.EtcdStorageVersion}, Loaded: s.loaded, Ready: s.ready,
+		Versions: web.Versions{Server: api.EtcdVersion, Cluster: api.EtcdClusterVersion, Storage: api.EtcdStorageVersion},
+		Loaded:   s.loaded, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {

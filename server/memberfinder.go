@@ -17,7 +17,7 @@ import (
 type MemberFinder struct {
 	cfg     Config
 	network peer.Network
-	learned []string // peer URLs of the last answer
+	learned []string // peer URLs of the last response
 }
 
 // NewMemberFinder returns a finder for the members in c.InitialCluster or c.Membership.DNS. It connects with c.PeerTLS.
@@ -39,13 +39,14 @@ func NewMemberFinder(c Config) (*MemberFinder, error) {
 	return f, nil
 }
 
-// ClientURLs returns the client URLs of all members that have started. It asks the members of its last answer and the
+// ClientURLs returns the client URLs of all members that have started. It asks the members of its last response and the
 // configured ones, so it follows a cluster whose members are all replaced over time.
 func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
 	view, err := cluster.Ask(ctx, f.learned, f.network)
 	if err != nil {
 		var urls []string
-		if urls, err = f.configured(ctx); err == nil {
+		urls, err = f.configured(ctx)
+		if err == nil {
 			view, err = cluster.Ask(ctx, urls, f.network)
 		}
 	}

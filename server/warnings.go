@@ -36,7 +36,8 @@ func (s *server) logSettings(m *state.Machine) {
 	if limit := s.cfg.Membership.MaxClusterVersion; limit > 0 && limit < int(m.ClusterVersion()) {
 		warnings = append(warnings, fmt.Sprintf("max-cluster-version %d has no effect: the cluster is already at version %d", limit, m.ClusterVersion()))
 	}
-	clients, members := s.security.clients, s.security.members
+	clients := s.security.clients
+	members := s.security.members
 	if m.Auth().Enabled() && clients != nil && members != nil && members.AcceptsAllOf(clients) {
 		warnings = append(warnings, "clients and members have the same CA, so a user's certificate can pass for a member: "+
 			"use two CAs, or set peer-cert-allowed-cn")

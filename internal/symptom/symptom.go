@@ -3,7 +3,7 @@
 //
 // A member's refusal is a gRPC status whose code it shares with others, and etcd and released members add no details.
 // grpc-go flattens the error of a connection attempt into a status message. The client passes such text to [Matches]
-// or [New].
+// or [New]. As with any sentinel, an error that formats its cause with %v loses the match.
 package symptom
 
 import "strings"

@@ -13,7 +13,8 @@
 //     repeats the steps.
 //  2. The quota checks the command. One that an alarm forbids fails at once, and nothing is proposed.
 //  3. If the command would exceed the store's quota, the NOSPACE alarm is proposed in its place. If it would exceed the
-//     quota of its prefix too, it fails at once with that error, and raises no alarm.
+//     quota of its prefix too, it fails at once with that error, and raises no alarm. A command that was granted the
+//     reserve passes. So does one that exceeds only its prefix's quota: it is refused when it is applied.
 //  4. The node sends the proposal through the log. If the node refuses it at once, the caller gets that error.
 //  5. The caller gets the response when this member has applied the command. After step 3 it gets api.ErrNoSpace,
 //     whatever the outcome of the alarm, and also if its context ends first.

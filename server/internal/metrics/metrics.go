@@ -1,9 +1,10 @@
 // Package metrics defines a member's Prometheus metrics.
 //
-// [Metrics] holds the histograms and the few counters that exist only for Prometheus. Every other value is read from the
-// [Parts] at each scrape, so no part imports this package. The ports open before the parts exist: until
-// [Metrics.Attach], a scrape has only the histograms, the versions, the free disk space, the metrics of the process, and
-// that the member has no leader and has not joined.
+// [Metrics] holds the histograms and the few counters that exist only for Prometheus. Package web adds the series of the
+// process, the probes and the scrapes. The rest is read from the [Parts] at each scrape, so no part imports this package.
+//
+// The ports open before the parts exist. Until [Metrics.Attach], a scrape has only web's series, the histograms, the
+// versions, the free disk space, and that the member has no leader and has not joined.
 package metrics
 
 import (

@@ -132,7 +132,7 @@ func sendSnapshot(snap api.Snapshot, w *blobs) error {
 // blobs sends what is written to it in parts of at most snapshotBlobBytes.
 type blobs struct {
 	stream  grpc.ServerStreamingServer[pb.SnapshotResponse]
-	steps   wakeup.Signal // capacity 1: another snapshotStepBytes were sent
+	steps   wakeup.Signal // another snapshotStepBytes were sent
 	version string
 	left    int64 // bytes that are not sent yet
 	stepped int   // bytes since the last step

@@ -22,8 +22,8 @@ const (
 	KindExpireLeases Kind = 7 // *ExpireLeases
 	KindMember       Kind = 8 // *Member, or Identify
 
-	// 16 to 23 change the membership. The first three are in an entry that is also Raft's configuration change. Both
-	// are applied at the same index, and if the machine refuses the command, the caller cancels Raft's change.
+	// 16 to 23 are reserved for membership changes. The first three are in an entry that is also Raft's configuration
+	// change. Both are applied at the same index. If the machine refuses the command, the caller cancels Raft's change.
 
 	KindMemberAdd     Kind = 16 // *MemberChange: ID, PeerURLs, Learner, MaxLearners
 	KindMemberRemove  Kind = 17 // *MemberChange: ID
