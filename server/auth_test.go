@@ -1,7 +1,12 @@
 package server_test
 
 import (
+	"bytes"
 	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,85 +20,8 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
-
-// secured is a cluster that needs users, with the user root, and the user u whose role r is below.
-type secured struct {
-	*testing.T
-	ctx     context.Context
-	cluster *servertest.Cluster
-	members []api
-	auths   []pb.AuthClient
-	root    context.Context
-	user    context.Context
-}
-
-const (
-	rootPassword = "root's planted password"
-	userPassword = "u's planted password"
-)
-
-// cheap makes passwords quick to hash.
-func cheap(c *server.Config) { c.Auth.BcryptCost = 4 }
-
-// secure turns the need of users on. The user u may read and write [a, b), and read [c, d).
-func secure(t *testing.T, c *servertest.Cluster) *secured {
-	s := &secured{T: t, ctx: testContext(t), cluster: c}
-	s.members, s.auths = make([]api, len(c.Endpoints())), make([]pb.AuthClient, len(c.Endpoints()))
-	for i := range s.members {
-		s.dial(i)
-	}
-	a := s.auths[0]
-	_, err := a.UserAdd(s.ctx, &pb.AuthUserAddRequest{Name: "root", Password: rootPassword})
-	require.NoError(t, err)
-	_, err = a.AuthEnable(s.ctx, &pb.AuthEnableRequest{})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCRootRoleNotExist)
-	_, err = a.UserGrantRole(s.ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
-	require.NoError(t, err)
-	_, err = a.UserAdd(s.ctx, &pb.AuthUserAddRequest{Name: "u", Password: userPassword})
-	require.NoError(t, err)
-	_, err = a.RoleAdd(s.ctx, &pb.AuthRoleAddRequest{Name: "r"})
-	require.NoError(t, err)
-	_, err = a.UserGrantRole(s.ctx, &pb.AuthUserGrantRoleRequest{User: "u", Role: "r"})
-	require.NoError(t, err)
-	_, err = a.Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "root", Password: rootPassword})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCAuthNotEnabled)
-	s.grant(s.ctx, authpb.Permission_READWRITE, "a", "b")
-	s.grant(s.ctx, authpb.Permission_READ, "c", "d")
-	_, err = a.AuthEnable(s.ctx, &pb.AuthEnableRequest{})
-	require.NoError(t, err)
-	s.root, s.user = s.as(0, "root", rootPassword), s.as(0, "u", userPassword)
-	return s
-}
-
-// dial connects to member i, anew after it was started again.
-func (s *secured) dial(i int) {
-	s.Helper()
-	endpoint := s.cluster.Endpoints()[i]
-	conn := server.Connect(s.T, endpoint)
-	s.members[i], s.auths[i] = dial(s.T, endpoint), pb.NewAuthClient(conn)
-}
-
-// as returns a context with a token that member i gave.
-func (s *secured) as(i int, name, password string) context.Context {
-	s.Helper()
-	resp, err := s.auths[i].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: name, Password: password})
-	require.NoError(s, err)
-	return metadata.AppendToOutgoingContext(s.ctx, "token", resp.Token)
-}
-
-func (s *secured) grant(ctx context.Context, kind authpb.Permission_Type, key, end string) {
-	s.Helper()
-	_, err := s.auths[0].RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "r", Perm: &authpb.Permission{
-		PermType: kind, Key: []byte(key), RangeEnd: []byte(end)}})
-	require.NoError(s, err)
-}
-
-func (s *secured) revoke(ctx context.Context, key, end string) {
-	s.Helper()
-	_, err := s.auths[0].RoleRevokePermission(ctx, &pb.AuthRoleRevokePermissionRequest{Role: "r", Key: []byte(key), RangeEnd: []byte(end)})
-	require.NoError(s, err)
-}
 
 // A token works on every member as soon as it is given, by either name of its metadata, and keys need what etcd says
 // that they need.
@@ -337,11 +265,6 @@ func TestUsersOutliveAMember(t *testing.T) {
 	})
 }
 
-func putWith(ctx context.Context, c *client.Client, key, value string) error {
-	_, err := c.Put(ctx, key, []byte(value))
-	return err
-}
-
 // The permission check of a renewal needs the lease's keys, and does not wait for the applier to get them.
 func TestUserRenewsDuringLongApply(t *testing.T) {
 	t.Parallel()
@@ -411,5 +334,199 @@ func TestSlowLeaderHandsOverAtOnceWithoutUsers(t *testing.T) {
 		require.NoError(t, err)
 		require.Less(t, time.Since(began), pause)
 		time.Sleep(pause)
+	})
+}
+
+// A client that has a name and a password works while users are not needed, when they are, when its token ends in the
+// middle, and when users change. So do its session and its watch.
+func TestClientWithPassword(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+			cheap(c)
+			c.Auth.TokenTTL = time.Second
+		}))
+		ctx := testContext(t)
+		as := func(name, password string) *client.Client {
+			return fixture.NewClient(t, c.Endpoints(), client.Config{Username: name, Password: password, SessionTTL: 4 * time.Second})
+		}
+		u := as("u", userPassword)
+		require.NoError(t, putWith(ctx, u, "a/1", "before"))
+		events := make(chan string, 100)
+		done := make(chan error, 1)
+		go func() {
+			for e, err := range u.Watch(ctx, "a/", client.Prefix(), client.FromRevision(1)) {
+				if err != nil {
+					done <- err
+					return
+				}
+				events <- e.KV.Key
+			}
+		}()
+		require.Equal(t, "a/1", <-events)
+		session, err := u.NewSession(ctx)
+		require.NoError(t, err)
+
+		s := secure(t, c)
+		require.NoError(t, putWith(ctx, u, "a/2", "after"))
+		require.Equal(t, "a/2", <-events)
+		require.ErrorIs(t, putWith(ctx, u, "z", ""), client.ErrPermissionDenied)
+		require.ErrorIs(t, putWith(ctx, as("u", "wrong"), "a", ""), client.ErrUnauthenticated)
+		require.ErrorIs(t, putWith(ctx, as("tls", "x"), "a", ""), client.ErrUnauthenticated)
+		require.ErrorIs(t, putWith(ctx, as("", ""), "a", ""), client.ErrUnauthenticated)
+
+		root := as("root", rootPassword)
+		for _, key := range []string{"a/3", "a/4"} {
+			// Longer than a token lives, and renewals may use another than calls do.
+			time.Sleep(2100 * time.Millisecond)
+			s.grant(s.as(1, "root", rootPassword), authpb.Permission_READ, key, "")
+			require.NoError(t, putWith(ctx, u, key, ""))
+			require.Equal(t, key, <-events)
+			require.NoError(t, putWith(ctx, root, "z", ""))
+		}
+		require.NoError(t, session.Context().Err(), "the session is renewed with every token")
+		_, err = s.auths[0].RoleRevokePermission(s.as(0, "root", rootPassword),
+			&pb.AuthRoleRevokePermissionRequest{Role: "r", Key: []byte("a"), RangeEnd: []byte("b")})
+		require.NoError(t, err)
+		require.ErrorIs(t, <-done, client.ErrPermissionDenied)
+	})
+}
+
+// Who waits for the end of a key is told whose turn it is then, if he may read the line.
+func TestSuccessor(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t, servertest.WithConfig(cheap))
+		ctx, s := testContext(t), secure(t, c)
+		as := func(name, password string) *client.Client {
+			return fixture.NewClient(t, c.Endpoints()[:1], client.Config{Username: name, Password: password})
+		}
+		s.grant(s.as(0, "root", rootPassword), authpb.Permission_READ, "z/holder", "")
+		root := as("root", rootPassword)
+		session, err := root.Session(ctx)
+		require.NoError(t, err)
+		require.NoError(t, putWith(ctx, root, "z/holder", ""))
+		next, err := root.Put(ctx, "z/"+session.ID().String(), nil, client.WithLease(session.ID()))
+		require.NoError(t, err)
+		_, err = root.Delete(ctx, "z/holder")
+		require.NoError(t, err)
+		for cl, want := range map[*client.Client]client.Revision{root: next.Revision, as("u", userPassword): 0} {
+			for b, err := range cl.WatchBatches(ctx, "z/holder", client.FromRevision(next.Revision), client.WithoutPuts()) {
+				require.NoError(t, err)
+				if len(b.Events) > 0 {
+					require.Equal(t, want, b.Successor)
+					break
+				}
+			}
+		}
+	})
+}
+
+// record is a log of everything.
+type record struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (r *record) Write(b []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.b.Write(b)
+}
+
+// Passwords and tokens are neither in any log nor in any file of a member.
+func TestSecretsAreKept(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		logs, dirs, audit := new(record), []string{}, ""
+		s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+			cheap(c)
+			c.Logger = slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
+			dirs = append(dirs, c.DataDir)
+			if len(dirs) == 2 { // of the one that is asked below; the others serve without
+				audit = filepath.Join(t.TempDir(), "audit")
+				c.Audit = server.Audit{File: audit, Reads: true}
+			}
+		})))
+		secrets := []string{rootPassword, userPassword, "a wrong planted password", "another planted password", "planted.1"}
+		for _, ctx := range []context.Context{s.root, s.user} {
+			md, _ := metadata.FromOutgoingContext(ctx)
+			secrets = append(secrets, md["token"][0])
+		}
+		a := s.auths[1]
+		_, err := a.Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "u", Password: "a wrong planted password"})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCAuthFailed)
+		_, err = a.UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "another planted password"})
+		require.NoError(t, err)
+		_, err = s.members[1].Put(metadata.AppendToOutgoingContext(s.ctx, "token", "planted.1"), put("a", ""))
+		require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken)
+		_, err = s.members[1].Put(s.user, put("a", ""))
+		require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken)
+		require.NoError(t, putWith(s.ctx, s.cluster.Member(0).Client(), "planted", ""))
+		_, err = s.members[s.cluster.Leader()].Compact(s.root, &pb.CompactionRequest{Revision: 2, Physical: true})
+		require.NoError(t, err, "so that there is a checkpoint")
+		for i := range s.members {
+			s.cluster.Stop(i)
+		}
+		audited, err := os.ReadFile(audit)
+		require.NoError(t, err)
+		require.Contains(t, string(audited), "UserChangePassword")
+		logged := logs.b.String() + string(audited)
+		require.Contains(t, logged, "leader", "nothing was logged: nothing was tested")
+		require.NotContains(t, logged, "local.", "the token of the member's own client")
+		for _, secret := range secrets {
+			require.NotContains(t, logged, secret)
+		}
+		var found bool
+		for _, dir := range dirs {
+			require.NoError(t, filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
+				if err != nil || d.IsDir() {
+					return err
+				}
+				content, err := os.ReadFile(path)
+				found = found || bytes.Contains(content, []byte("planted"))
+				for _, secret := range secrets {
+					require.False(t, bytes.Contains(content, []byte(secret)), "%s: %s", path, secret)
+				}
+				return err
+			}))
+		}
+		require.True(t, found, "the key is not found: nothing was tested")
+	})
+}
+
+// Signed tokens work on all members without the log, until their user's password changes.
+func TestSignedTokensOnThreeMembers(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		tokens := signedTokens(t, time.Hour)
+		s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+			cheap(c)
+			c.Auth.Token = tokens
+		})))
+		for _, m := range s.members {
+			_, err := m.Put(s.user, put("a", "1"))
+			require.NoError(t, err)
+			_, err = m.Range(s.user, get("a"))
+			require.NoError(t, err)
+			_, err = m.Put(s.user, put("z", "1"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		}
+		_, err := s.auths[0].RoleAdd(s.root, &pb.AuthRoleAddRequest{Name: "other"})
+		require.NoError(t, err)
+		for _, m := range s.members {
+			_, err = m.Put(s.user, put("a", "1"))
+			require.NoError(t, err)
+		}
+		_, err = s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: userPassword})
+		require.NoError(t, err)
+		for i, m := range s.members {
+			_, err = m.Range(s.user, get("a"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCAuthOldRevision)
+			_, err = m.Put(s.user, put("a", "1"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCAuthOldRevision)
+			_, err = m.Put(s.as(i, "u", userPassword), put("a", "1"))
+			require.NoError(t, err)
+		}
 	})
 }

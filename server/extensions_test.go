@@ -2,9 +2,11 @@ package server_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -13,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -138,5 +141,64 @@ func TestOnePortServesEveryProtocol(t *testing.T) {
 		described, err := stream.Recv()
 		require.NoError(t, err)
 		require.NotEmpty(t, described.GetFileDescriptorResponse().GetFileDescriptorProto())
+	})
+}
+
+// payloads is a stats handler that notes the types of the messages that it sees.
+type payloads struct {
+	seen sync.Map
+}
+
+func (*payloads) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (*payloads) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (*payloads) HandleConn(context.Context, stats.ConnStats)                       {}
+
+func (p *payloads) HandleRPC(_ context.Context, s stats.RPCStats) {
+	switch event := s.(type) {
+	case *stats.InPayload:
+		p.seen.Store(fmt.Sprintf("%T", event.Payload), true)
+	case *stats.OutPayload:
+		p.seen.Store(fmt.Sprintf("%T", event.Payload), true)
+		if event.CompressedLength != event.Length {
+			p.seen.Store("compressed response", true)
+		}
+	}
+}
+
+type notedStream struct {
+	grpc.ServerStream
+	*payloads
+}
+
+func (s notedStream) RecvMsg(m any) error {
+	s.seen.Store(fmt.Sprintf("intercepted %T", m), true)
+	return s.ServerStream.RecvMsg(m)
+}
+
+func TestExtensionsSeeTheMessagesThemselves(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := new(payloads)
+		cluster := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.Extensions.StatsHandler = p
+			c.Extensions.StreamInterceptors = []grpc.StreamServerInterceptor{
+				func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+					return next(srv, notedStream{s, p})
+				},
+			}
+		}))
+		ctx, kv := testContext(t), dial(t, cluster.Endpoints()[0])
+		_, err := kv.Put(ctx, put("k", "v"), grpc.UseCompressor("gzip"))
+		require.NoError(t, err)
+		stream, err := kv.RangeStream(ctx, get("k"), grpc.UseCompressor("gzip"))
+		require.NoError(t, err)
+		_, err = stream.Recv()
+		require.NoError(t, err)
+		cluster.Stop(0)
+		for _, name := range []string{"*etcdserverpb.PutRequest", "*etcdserverpb.PutResponse", "intercepted *etcdserverpb.RangeRequest"} {
+			_, seen := p.seen.Load(name)
+			require.True(t, seen, name)
+		}
+		_, compressed := p.seen.Load("compressed response")
+		require.False(t, compressed, "its memory would be returned before it is written")
 	})
 }

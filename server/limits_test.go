@@ -8,17 +8,31 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/net/http2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/api/v3electionpb"
+	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
@@ -303,5 +317,528 @@ func TestWrongPasswordsAreBounded(t *testing.T) {
 		require.NoError(t, authenticate("root", rootPassword), "another user at the same address")
 		_, err := s.members[0].Put(s.user, put("a", "1"))
 		require.NoError(t, err, "who has a token goes on")
+	})
+}
+
+func TestCallersWithoutALoginGetLittle(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(cheap))
+		s, endpoint := secure(t, cluster), cluster.Endpoints()[0]
+		large := put("a", strings.Repeat("v", 1<<20))
+		for ctx, want := range map[context.Context]error{
+			s.ctx: rpctypes.ErrGRPCUserEmpty, s.user: nil,
+			metadata.AppendToOutgoingContext(s.ctx, "token", "expired.1"): rpctypes.ErrGRPCInvalidAuthToken,
+		} {
+			_, err := s.members[0].Put(ctx, large)
+			require.ErrorIs(t, err, want)
+		}
+
+		before := server.BudgetStats(cluster.Member(0)).StreamBytes
+		ctx, closePipes := context.WithCancel(s.ctx)
+		open := func(conn *grpc.ClientConn) error {
+			stream, err := latchkeyv1.NewPipeClient(conn).Carry(ctx)
+			require.NoError(t, err)
+			_, err = stream.Recv()
+			return err
+		}
+		// A pipe counts as its connection's first user's, whether it was opened before that user's first call or after it.
+		for range 20 {
+			conn := server.Connect(t, endpoint)
+			require.NoError(t, open(conn))
+			_, err := pb.NewKVClient(conn).Range(s.user, get("a1"))
+			require.NoError(t, err)
+			require.NoError(t, open(conn))
+		}
+		guest := server.Connect(t, endpoint)
+		var err error
+		for i := 0; i < 20 && err == nil; i++ {
+			err = open(guest)
+		}
+		require.Equal(t, codes.Unavailable, status.Code(err))
+		require.ErrorContains(t, err, "without a login")
+		watch, err := pb.NewWatchClient(guest).Watch(ctx)
+		require.NoError(t, err)
+		require.NoError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}))
+		refusal, err := watch.Recv()
+		require.NoError(t, err)
+		require.Contains(t, refusal.CancelReason, "user name is empty")
+		s.as(0, "u", userPassword)
+
+		closePipes()
+		until(t, s.ctx, "all is returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes <= before })
+	})
+}
+
+func TestOutdatedPasswordDoesNotBlockItsUser(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.One(t, servertest.WithConfig(func(c *server.Config) { cheap(c); server.CountLoopback(c) })))
+		logIn := func(password string) error {
+			_, err := s.auths[0].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "u", Password: password})
+			return err
+		}
+		for range 30 {
+			require.ErrorIs(t, logIn("outdated"), rpctypes.ErrGRPCAuthFailed)
+		}
+		require.NoError(t, logIn(userPassword))
+
+		_, err := s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "outdated"})
+		require.NoError(t, err)
+		require.NoError(t, logIn("outdated"), "it is the user's password again")
+
+		for i := 0; i < 1000 && status.Code(err) != codes.Unavailable; i++ {
+			err = logIn(fmt.Sprint("guess ", i))
+		}
+		require.ErrorContains(t, err, "etcdserver: too many requests: too many wrong passwords from this address")
+		require.Equal(t, codes.Unavailable, status.Code(err), "etcd's client keeps the watch for which it logs in")
+	})
+}
+
+// addWatch adds a watch of key to a stream, and reports whether the member took it.
+func addWatch(t *testing.T, stream pb.Watch_WatchClient, key string) bool {
+	t.Helper()
+	create := &pb.WatchCreateRequest{Key: []byte(key)}
+	require.NoError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
+	r, err := stream.Recv()
+	require.NoError(t, err)
+	if r.Canceled {
+		require.Equal(t, rpctypes.ErrTooManyRequests.Error(), r.CancelReason)
+	}
+	return !r.Canceled
+}
+
+// takeWatches opens watches until one is refused, and returns how many it got.
+func takeWatches(ctx context.Context, t *testing.T, conn *grpc.ClientConn) (n int) {
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
+	require.NoError(t, err)
+	for addWatch(t, stream, "a") {
+		n++
+	}
+	return n
+}
+
+// takeLeases does the same with leases.
+func takeLeases(ctx context.Context, t *testing.T, conn *grpc.ClientConn) (n int) {
+	for ; ; n++ {
+		if _, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3600}); err != nil {
+			require.ErrorContains(t, err, "too many leases")
+			return n
+		}
+	}
+}
+
+func fewWatchesAndLeases(c *server.Config) {
+	cheap(c)
+	c.Limits.Watches = 20
+	c.Limits.Leases = 10
+}
+
+func TestWithoutUsersClientsGetAllWatchesAndLeases(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
+		ctx, conn := testContext(t), server.Connect(t, cluster.Endpoints()[0])
+		watching, leave := context.WithCancel(ctx)
+		require.Equal(t, 20, takeWatches(watching, t, conn))
+		require.Equal(t, 10, takeLeases(ctx, t, conn))
+		leave()
+		until(t, ctx, "the watches are returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes == 0 })
+		require.Equal(t, 20, takeWatches(ctx, t, conn))
+	})
+}
+
+func TestOneUserLeavesWatchesAndLeasesForAnother(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
+		s, endpoint := secure(t, cluster), cluster.Endpoints()[0]
+		require.NoError(t, server.AwaitClusterVersion(s.ctx, cluster.Member(0), 4))
+		conn := server.Connect(t, endpoint)
+		require.Equal(t, 16, takeWatches(s.user, t, conn))
+		require.Equal(t, 8, takeLeases(s.user, t, conn))
+		observing, err := v3electionpb.NewElectionClient(conn).Observe(s.user, &v3electionpb.LeaderRequest{Name: []byte("a")})
+		require.NoError(t, err)
+		_, err = observing.Recv()
+		require.ErrorContains(t, err, "too many requests", "the election service's watches are its caller's")
+
+		accounts := func(user, password string) []client.AccountUsage {
+			c := fixture.NewClient(t, []string{endpoint}, client.Config{Username: user, Password: password})
+			defer c.Close()
+			st, err := c.Status(s.ctx, endpoint)
+			require.NoError(t, err)
+			return st.Accounts
+		}
+		largest := accounts("root", rootPassword)[0]
+		require.Equal(t, client.AccountUsage{User: "u", MemoryBytes: largest.MemoryBytes, Watches: 16, Leases: 8, Refusals: 3}, largest)
+		require.Positive(t, largest.MemoryBytes)
+		require.Empty(t, accounts("u", userPassword))
+		require.Contains(t, scrape(s.ctx, t, endpoint), `latchkey_account_leases{user="u"} 8`)
+		require.Equal(t, 4, takeWatches(s.root, t, conn))
+
+		cluster.Stop(0)
+		cluster.Restart(0)
+		cluster.WaitReady(0)
+		s.dial(0)
+		conn = server.Connect(t, cluster.Endpoints()[0])
+		require.Zero(t, takeLeases(s.as(0, "u", userPassword), t, conn), "the checkpoint has the owners")
+		require.Equal(t, 2, takeLeases(s.as(0, "root", rootPassword), t, conn))
+	})
+}
+
+func scrape(ctx context.Context, t *testing.T, endpoint string) string {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+endpoint+"/metrics", nil)
+	require.NoError(t, err)
+	resp, err := server.HTTPClient().Do(r)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	require.NoError(t, err)
+	return string(body)
+}
+
+func TestConcurrentGrantsStayWithinTheirUsersShare(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
+		s, conn := secure(t, cluster), server.Connect(t, cluster.Endpoints()[0])
+		require.NoError(t, server.AwaitClusterVersion(s.ctx, cluster.Member(0), 4))
+		var burst sync.WaitGroup
+		for range 100 {
+			burst.Go(func() { _, _ = pb.NewLeaseClient(conn).LeaseGrant(s.user, &pb.LeaseGrantRequest{TTL: 3600}) })
+		}
+		burst.Wait()
+		require.GreaterOrEqual(t, takeLeases(s.root, t, conn), 2)
+	})
+}
+
+// The burst costs three times what the member has for calls.
+func TestBurstOfWritesWaits(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(smallMemory))
+		ctx, kv, value := testContext(t), dial(t, cluster.Endpoints()[0]), strings.Repeat("v", 10_000)
+		var burst sync.WaitGroup
+		for range 550 {
+			burst.Go(func() {
+				_, err := kv.Put(ctx, put("k", value))
+				assert.NoError(t, err)
+			})
+		}
+		burst.Wait()
+	})
+}
+
+func smallMemory(c *server.Config) { c.Limits.ResponseBytes = 8 << 20 }
+
+// The waiters take more than the member has for calls.
+func TestWaitersForALockLeaveRoomForItsRelease(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		const waiters = 60
+		cluster := servertest.One(t, servertest.WithConfig(smallMemory))
+		ctx, conn := testContext(t), server.Connect(t, cluster.Endpoints()[0])
+		locks, request := v3lockpb.NewLockClient(conn), &v3lockpb.LockRequest{Name: []byte(strings.Repeat("n", 10_000))}
+		held, err := locks.Lock(ctx, request)
+		require.NoError(t, err)
+		waiting, leave := context.WithCancel(ctx)
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		defer leave()
+		for range waiters {
+			calls.Go(func() { _, _ = locks.Lock(waiting, request) })
+		}
+		until(t, ctx, "all wait for the lock", func() bool {
+			line, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o"), CountOnly: true})
+			require.NoError(t, err)
+			return line.Count == 1+waiters
+		})
+		_, err = locks.Unlock(ctx, &v3lockpb.UnlockRequest{Key: held.Key})
+		require.NoError(t, err)
+	})
+}
+
+// watchJSON opens a watch through the gateway, with a request of 100 kB.
+func watchJSON(ctx context.Context, t *testing.T, endpoint string) {
+	body := `{"create_request":{"key":"aw=="` + strings.Repeat(" ", 100_000) + `}}`
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+endpoint+"/v3/watch", strings.NewReader(body))
+	require.NoError(t, err)
+	resp, err := server.HTTPClient().Do(r)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = resp.Body.Close() })
+	require.Equal(t, http.StatusOK, resp.StatusCode)
+}
+
+// The requests of the watches take more than the member has for calls.
+func TestJSONWatchesLeaveRoomForCalls(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(smallMemory))
+		ctx, endpoint := testContext(t), cluster.Endpoints()[0]
+		watching, leave := context.WithCancel(ctx)
+		for range 20 {
+			watchJSON(watching, t, endpoint)
+		}
+		_, err := dial(t, endpoint).Put(ctx, put("k", "v"))
+		require.NoError(t, err)
+		leave()
+		until(t, ctx, "the memory is returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes == 0 })
+	})
+}
+
+// connectionRig is a member that accepts 10 connections, with and without TLS, and has the users root, a, b and c.
+type connectionRig struct {
+	*testing.T
+	log       logBuffer
+	authority *certtest.Authority
+	host      string
+	tokens    map[string]string
+}
+
+func newConnectionRig(t *testing.T) *connectionRig {
+	r := &connectionRig{T: t, authority: certtest.New(t), tokens: make(map[string]string)}
+	fixture.Start(t, r.log.option(), cheap, func(c *server.Config) {
+		c.Limits.Connections = 10
+		c.ClientTLS = mutual(r.authority, r.authority.Issue("member", "127.0.0.1"))
+		r.host = c.Sockets.Client.Addr().String()
+		c.ListenClientURLs = []string{"http://" + r.host, "https://" + r.host}
+	})
+	conn := r.connect()
+	users, names := pb.NewAuthClient(conn), []string{"root", "a", "b", "c"}
+	for _, name := range names {
+		_, err := users.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Password: "p"})
+		require.NoError(t, err)
+	}
+	_, err := users.UserGrantRole(t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	require.NoError(t, err)
+	_, err = users.AuthEnable(t.Context(), &pb.AuthEnableRequest{})
+	require.NoError(t, err)
+	for _, name := range names {
+		r.logIn(conn, name)
+	}
+	require.NoError(t, conn.Close())
+	synctest.Wait()
+	return r
+}
+
+func (r *connectionRig) logIn(conn *grpc.ClientConn, user string) {
+	response, err := pb.NewAuthClient(conn).Authenticate(r.Context(), &pb.AuthenticateRequest{Name: user, Password: "p"})
+	require.NoError(r, err)
+	r.tokens[user] = response.Token
+}
+
+func (r *connectionRig) as(user string) context.Context {
+	return metadata.AppendToOutgoingContext(r.Context(), "token", r.tokens[user])
+}
+
+func (r *connectionRig) connect() *grpc.ClientConn { return server.Connect(r.T, r.host) }
+
+func (r *connectionRig) connectWithCertificate(user string) *grpc.ClientConn {
+	conf := knows(r.authority, r.authority.Issue(user))
+	return server.Connect(r.T, r.host, grpc.WithTransportCredentials(credentials.NewTLS(conf)))
+}
+
+func (r *connectionRig) client(user string) *client.Client {
+	return fixture.NewClient(r.T, []string{r.host}, client.Config{Username: user, Password: "p", RequestTimeout: 2 * time.Second})
+}
+
+// post sends a request on a new connection, which stays open. A gRPC call arrives as one of an HTTP/2 proxy does.
+func (r *connectionRig) post(user, path, body string) error {
+	request, err := http.NewRequestWithContext(r.Context(), http.MethodPost, "http://"+r.host+path, strings.NewReader(body))
+	require.NoError(r, err)
+	request.Header.Set("Authorization", r.tokens[user])
+	transport := &http.Transport{DialContext: memnet.DialContext}
+	r.Cleanup(transport.CloseIdleConnections)
+	if !strings.HasPrefix(path, "/v3/") {
+		request.Header.Set("Content-Type", "application/grpc")
+		transport.Protocols = new(http.Protocols)
+		transport.Protocols.SetUnencryptedHTTP2(true)
+	}
+	response, err := transport.RoundTrip(request)
+	require.NoError(r, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if message := response.Header.Get("Grpc-Message"); message != "" || response.StatusCode != http.StatusOK {
+		return errors.New(message + strings.ReplaceAll(string(text), `\"`, `"`))
+	}
+	return err
+}
+
+// emptyTxn makes a call that needs no permission.
+func emptyTxn(ctx context.Context, conn *grpc.ClientConn) error {
+	_, err := pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{})
+	return err
+}
+
+// waysToConnect each make a call as a user on a new connection, and leave that open.
+var waysToConnect = map[string]func(r *connectionRig, user string) error{
+	"token": func(r *connectionRig, user string) error { return emptyTxn(r.as(user), r.connect()) },
+	"certificate": func(r *connectionRig, user string) error {
+		return emptyTxn(r.Context(), r.connectWithCertificate(user))
+	},
+	"password with another user's certificate": func(r *connectionRig, user string) error {
+		conn := r.connectWithCertificate("a")
+		r.logIn(conn, user)
+		return emptyTxn(r.as(user), conn)
+	},
+	"pipe": func(r *connectionRig, user string) error {
+		return openPipe(r.T, r.host).ask(r.as(user), &pb.TxnRequest{})
+	},
+	"JSON": func(r *connectionRig, user string) error { return r.post(user, "/v3/kv/txn", "{}") },
+	"JSON stream": func(r *connectionRig, user string) error {
+		return r.post(user, "/v3/lease/keepalive", `{"ID":1}`)
+	},
+	"HTTP2 proxy": func(r *connectionRig, user string) error {
+		return r.post(user, pb.KV_Txn_FullMethodName, "\x00\x00\x00\x00\x00")
+	},
+	"client": func(r *connectionRig, user string) error {
+		_, err := r.client(user).Grant(r.Context(), time.Minute)
+		require.NotErrorIs(r, err, client.ErrUncertain)
+		return err
+	},
+}
+
+func TestConnectionsAreSharedAmongUsers(t *testing.T) {
+	t.Parallel()
+	for name, connect := range waysToConnect {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				r := newConnectionRig(t)
+				for range 8 {
+					require.NoError(t, connect(r, "a"))
+				}
+				for range 3 { // the refused ones fill the member
+					require.ErrorContains(t, connect(r, "a"), `user "a" holds 8:`)
+				}
+				r.log.await(t, "user=a kind=connections")
+				require.NoError(t, connect(r, "b"))
+				require.NoError(t, connect(r, "b"))
+				err := connect(r, "c")
+				require.ErrorContains(t, err, "too many connections: the member accepts 10 (--max-connections)")
+				require.ErrorContains(t, err, `user "a" holds 8, user "b" holds 2:`)
+				require.NoError(t, connect(r, "root"))
+			})
+		})
+	}
+}
+
+func TestLoginAloneChargesItsConnection(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newConnectionRig(t)
+		for range 6 {
+			r.logIn(r.connect(), "a")
+			require.NoError(t, r.post("", "/v3/auth/authenticate", `{"name":"a","password":"p"}`))
+		}
+		watch, err := pb.NewWatchClient(r.connect()).Watch(r.as("a"))
+		require.NoError(t, err)
+		_, err = watch.Recv()
+		require.ErrorContains(t, err, `user "a" holds 8:`)
+		require.Equal(t, codes.Unavailable, status.Code(err), "etcd's client tries again")
+	})
+}
+
+// etcd's client reopens a refused watch stream at once, and logs in each time.
+func TestWatchBeyondTheShareIsRefusedSlowly(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t, cheap, func(c *server.Config) { c.Limits.Connections = 10 })
+		s := secure(t, c)
+		var conn *grpc.ClientConn
+		for range 12 {
+			conn = server.Connect(t, c.Endpoints()[0])
+			_ = emptyTxn(s.user, conn)
+		}
+		untilRefusal := func(meanwhile func()) time.Duration {
+			began := time.Now()
+			watch, err := pb.NewWatchClient(conn).Watch(s.user)
+			require.NoError(t, err)
+			synctest.Wait()
+			meanwhile()
+			_, err = watch.Recv()
+			require.ErrorContains(t, err, "too many connections")
+			return time.Since(began)
+		}
+		require.Equal(t, 3*time.Second, untilRefusal(func() {}))
+		require.Less(t, untilRefusal(func() { c.Stop(0) }), time.Second)
+	})
+}
+
+func TestConnectionWithSeveralUsersIsChargedOnce(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newConnectionRig(t)
+		for range 8 {
+			r.logIn(r.connect(), "a")
+		}
+		shared := r.connect()
+		require.Equal(t, codes.ResourceExhausted, status.Code(emptyTxn(r.as("a"), shared)))
+		for _, user := range []string{"b", "c", "a", "root"} {
+			require.NoError(t, emptyTxn(r.as(user), shared))
+		}
+		require.ErrorContains(t, emptyTxn(r.as("a"), r.connect()), `user "a" holds 8, user "b" holds 1:`)
+	})
+}
+
+// The clients that are refused, or never log in, reconnect whenever the member closes their connections.
+func TestReconnectingClientsKeepNobodyOut(t *testing.T) {
+	t.Parallel()
+	for _, leaker := range []string{"a", "root", "unknown"} {
+		t.Run(leaker, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				r := newConnectionRig(t)
+				for range 15 {
+					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+					_, _ = r.client(leaker).Grant(ctx, time.Minute)
+					cancel()
+				}
+				for _, user := range []string{"b", "c", "root"} {
+					conn := r.connect()
+					r.logIn(conn, user)
+					require.NoError(t, emptyTxn(r.as(user), conn), user)
+					if user != leaker {
+						time.Sleep(11 * time.Second)
+						require.Equal(t, connectivity.Ready, conn.GetState(), "the connection lasts")
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedClientIsServedOnceItsUserHasRoom(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newConnectionRig(t)
+		var last *grpc.ClientConn
+		for range 8 {
+			last = r.connect()
+			r.logIn(last, "a")
+		}
+		refused := r.client("a")
+		_, err := refused.Grant(t.Context(), time.Minute)
+		require.ErrorContains(t, err, "too many connections")
+		require.NoError(t, last.Close())
+		_, err = refused.Grant(testContext(t), time.Minute)
+		require.NoError(t, err)
+	})
+}
+
+func TestRefusedClientUsesAnotherMember(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t, cheap, func(c *server.Config) { c.Limits.Connections = 10 })
+		s, full := secure(t, c), c.Endpoints()[c.Leader()]
+		var err error
+		for range 12 {
+			err = emptyTxn(s.user, server.Connect(t, full))
+		}
+		require.ErrorContains(t, err, "too many connections")
+
+		cl := fixture.NewClient(t, append([]string{full}, c.Endpoints()...), client.Config{Username: "u", Password: userPassword})
+		for range 20 {
+			_, err = cl.Put(s.ctx, "a", nil)
+			require.NoError(t, err)
+			time.Sleep(time.Second)
+		}
 	})
 }

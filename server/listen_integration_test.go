@@ -3,12 +3,20 @@
 package server_test
 
 import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
 	"net"
+	"net/http"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/server"
 )
@@ -25,4 +33,80 @@ func TestStartWaitsForAPortThatIsBeingClosed(t *testing.T) {
 	})
 	require.NoError(t, err)
 	m.Kill()
+}
+
+// Each member listens on two sockets, with and without TLS, and is reached at one of them.
+func TestPeersOnUnixSockets(t *testing.T) {
+	t.Chdir(t.TempDir())
+	urls := []string{"unix://m0:1", "unixs://m1:2"}
+	var members []*server.Server
+	for i, u := range urls {
+		name := fmt.Sprint("m", i)
+		m, err := server.Start(t.Context(), server.Config{
+			Name: name, ListenClientURLs: []string{"http://127.0.0.1:0"}, PeerTLS: server.TLS{Auto: true},
+			ListenPeerURLs: []string{"unix://" + name + ":1", "unixs://" + name + ":2"}, AdvertisePeerURLs: []string{u},
+			InitialCluster: "m0=" + urls[0] + ",m1=" + urls[1],
+		})
+		require.NoError(t, err)
+		t.Cleanup(m.Kill)
+		members = append(members, m)
+	}
+	require.Less(t, putOn(t, members[0], "a"), putOn(t, members[1], "b"))
+}
+
+// Every listener asks for the same: gRPC and the gateway on one, HTTP alone, metrics alone, a socket in the file system.
+func TestEveryListenerChecks(t *testing.T) {
+	a, stranger := certtest.New(t), certtest.New(t)
+	own, alice, revoked, mallory := a.Issue("server"), a.Issue("alice"), a.Issue("revoked"), stranger.Issue("alice")
+	conf := mutual(a, own)
+	conf.CRLFile = a.Revoke("crl", true, revoked)
+	clients, httpOnly, metrics, file := ports.Addr(t), ports.Addr(t), ports.Addr(t), filepath.Join(t.TempDir(), "s")
+	for _, apart := range []bool{false, true} {
+		cfg := server.Config{
+			DataDir: t.TempDir(), ListenClientURLs: []string{"https://" + clients, "unixs://" + file}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
+			ClientTLS: conf, Web: server.Web{ListenMetricsURLs: []string{"https://" + metrics}},
+		}
+		addresses := map[string]string{clients: "tcp", file: "unix", metrics: "tcp"}
+		if apart {
+			cfg.Web.ListenClientHTTPURLs = []string{"https://" + httpOnly}
+			addresses = map[string]string{httpOnly: "tcp", metrics: "tcp"}
+		}
+		s, err := server.Start(t.Context(), cfg)
+		require.NoError(t, err)
+		<-s.Ready()
+		for address, network := range addresses {
+			ask := func(conf *tls.Config) (string, error) {
+				c := &http.Client{Transport: &http.Transport{
+					TLSClientConfig: conf, DisableKeepAlives: true,
+					DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+						return (&net.Dialer{}).DialContext(ctx, network, address)
+					},
+				}}
+				r, err := c.Get("https://localhost/metrics")
+				if err != nil {
+					return "", err
+				}
+				defer r.Body.Close()
+				body, err := io.ReadAll(r.Body)
+				return string(body), err
+			}
+			text, err := ask(knows(a, alice))
+			require.NoError(t, err)
+			require.Contains(t, text, `latchkey_certificate_end_seconds{for="clients"} `, "%s %s", network, address)
+			_, err = ask(&tls.Config{RootCAs: a.Pool()})
+			require.Error(t, err)
+			for _, who := range []certtest.Pair{revoked, mallory} {
+				_, err = ask(&tls.Config{RootCAs: a.Pool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+					return &who.Certificate, nil
+				}})
+				require.Error(t, err)
+			}
+		}
+		c, err := client.New(client.Config{Endpoints: []string{"unixs://" + file}, TLS: knows(a, alice)})
+		require.NoError(t, err)
+		_, err = c.Put(testContext(t), "k", []byte("v"))
+		require.NoError(t, err)
+		require.NoError(t, c.Close())
+		s.Kill()
+	}
 }

@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -13,127 +12,18 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
-	"github.com/latchkey-go/latchkey/tests/fixture"
 )
-
-// loose lets a test change members that were connected a moment ago only.
-func loose(c *server.Config) { c.Membership.LooseReconfigCheck = true }
-
-// load writes distinct keys, each until it is acknowledged, and remembers them.
-type load struct {
-	t      *testing.T
-	client *client.Client
-	prefix string
-	stop   chan struct{}
-	wg     sync.WaitGroup
-
-	mu    sync.Mutex // protects acked
-	acked []string
-	news  chan struct{} // capacity 1: there are more
-}
-
-func startLoad(t *testing.T, endpoints []string, prefix string) *load {
-	cl := fixture.NewClient(t, endpoints, client.Config{RequestTimeout: 20 * time.Second})
-	l := &load{t: t, client: cl, prefix: prefix, stop: make(chan struct{}), news: make(chan struct{}, 1)}
-	for w := range 4 {
-		l.wg.Go(func() { l.write(w) })
-	}
-	return l
-}
-
-func (l *load) write(w int) {
-	for n := 0; ; n++ {
-		server.Pace(l.t, n)
-		select {
-		case <-l.stop:
-			return
-		default:
-		}
-		// A put of a key and value that nobody else writes is safe to repeat.
-		key := fmt.Sprintf("%s/%d/%d", l.prefix, w, n)
-		ctx, cancel := context.WithTimeout(l.t.Context(), 20*time.Second)
-		_, err := l.client.Put(ctx, key, []byte(key))
-		for errors.Is(err, client.ErrUncertain) && ctx.Err() == nil {
-			_, err = l.client.Put(ctx, key, []byte(key))
-		}
-		cancel()
-		if err != nil {
-			l.t.Errorf("put %s: %v", key, err)
-			return
-		}
-		l.mu.Lock()
-		l.acked = append(l.acked, key)
-		l.mu.Unlock()
-		select {
-		case l.news <- struct{}{}:
-		default:
-		}
-	}
-}
-
-func (l *load) count() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.acked)
-}
-
-// more waits until n further writes are acknowledged.
-func (l *load) more(n int) {
-	want, late := l.count()+n, time.After(20*time.Second)
-	for l.count() < want {
-		select {
-		case <-l.news:
-		case <-late:
-			l.t.Fatal("nothing is acknowledged any more")
-		}
-	}
-}
-
-// finish ends the load and requires that a member has all that was acknowledged.
-func (l *load) finish(endpoint string) {
-	close(l.stop)
-	l.wg.Wait()
-	require.NoError(l.t, l.client.Close())
-	m := dial(l.t, endpoint)
-	ctx := testContext(l.t)
-	all := &pb.RangeRequest{Key: []byte(l.prefix), RangeEnd: []byte(l.prefix + "0"), CountOnly: true}
-	r, err := m.Range(ctx, all)
-	for status.Code(err) == codes.FailedPrecondition && backoff.Sleep(ctx, 10*time.Millisecond) { // promoted, and does not know it yet
-		r, err = m.Range(ctx, all)
-	}
-	require.NoError(l.t, err)
-	require.GreaterOrEqual(l.t, r.Count, int64(len(l.acked)))
-	for _, key := range l.acked {
-		r, err := m.Range(testContext(l.t), &pb.RangeRequest{Key: []byte(key), Serializable: true, CountOnly: true})
-		require.NoError(l.t, err)
-		require.EqualValues(l.t, 1, r.Count, "%s was acknowledged and is gone", key)
-	}
-}
-
-func requireEnds(t *testing.T, m *server.Server, reason error) {
-	t.Helper()
-	select {
-	case <-m.Done():
-		require.ErrorIs(t, m.Err(), reason)
-	case <-time.After(20 * time.Second):
-		t.Fatal("the member goes on")
-	}
-}
-
-// requireWire compares what a client sees.
-func requireWire(t *testing.T, want, got error, about ...any) {
-	t.Helper()
-	require.Equal(t, status.Convert(want).String(), status.Convert(got).String(), about...)
-}
 
 // TestGrowAndShrinkUnderLoad takes a cluster from one member to five and back to
 // one that was not there at first, the leader going first each time.
@@ -535,5 +425,280 @@ func TestMemberThatOutlivedAllItKnew(t *testing.T) {
 		c.Restart(0)
 		_, err := c.Member(0).Client().Put(ctx, "back", nil)
 		require.NoError(t, err)
+	})
+}
+
+// memberChange is a removal or a promotion. Member 0 is the leader, and a learner follows the voters.
+type memberChange struct {
+	via, target int
+	promote     bool
+}
+
+func removal(via, target int) memberChange { return memberChange{via: via, target: target} }
+
+func promotion(via, target int) memberChange {
+	return memberChange{via: via, target: target, promote: true}
+}
+
+func (c memberChange) send(ctx context.Context, via api, id uint64) error {
+	if c.promote {
+		_, err := via.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
+		return err
+	}
+	_, err := via.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})
+	return err
+}
+
+// concurrentChanges are sent at the same moment.
+type concurrentChanges struct {
+	voters  int
+	learner bool
+	changes []memberChange
+}
+
+// In whichever order the changes commit, a voter remains that serves the data, and exactly the removed members end.
+func TestConcurrentRemovalsLeaveAVoter(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]concurrentChanges{
+		"two remove each other":      {2, false, []memberChange{removal(0, 1), removal(1, 0)}},
+		"two remove themselves":      {2, false, []memberChange{removal(0, 0), removal(1, 1)}},
+		"each removes the next":      {3, false, []memberChange{removal(0, 1), removal(1, 2), removal(2, 0)}},
+		"a follower removes all":     {3, false, []memberChange{removal(1, 0), removal(1, 1), removal(1, 2)}},
+		"all remove the leader":      {3, false, []memberChange{removal(0, 0), removal(1, 0), removal(2, 0)}},
+		"all voters and a promotion": {2, true, []memberChange{removal(0, 1), removal(1, 0), promotion(1, 2)}},
+		"promoted and removed":       {2, true, []memberChange{promotion(0, 2), removal(1, 2)}},
+	} {
+		t.Run(name, func(t *testing.T) { bubble.Test(t, c.run) })
+	}
+}
+
+func (cc concurrentChanges) run(t *testing.T) {
+	ctx := testContext(t)
+	members, apis := cc.start(t)
+	_, err := apis[0].Put(ctx, put("k", "v"))
+	require.NoError(t, err)
+
+	results := make([]error, len(cc.changes))
+	var wg sync.WaitGroup
+	for i, c := range cc.changes {
+		wg.Go(func() { results[i] = c.send(ctx, apis[c.via], members[c.target].ID()) })
+	}
+	wg.Wait()
+	require.Contains(t, results, nil, "no change was acknowledged")
+	server.Elapse(t, 5*time.Second) // the removed members end
+
+	for i, c := range cc.changes {
+		if results[i] == nil && !c.promote {
+			requireEnds(t, members[c.target], server.ErrRemoved)
+		}
+	}
+	first := slices.IndexFunc(members, func(m *server.Server) bool { return m.Err() == nil })
+	require.NotEqual(t, -1, first, "no member is left: %v", results)
+	got, err := apis[first].Range(ctx, get("k"))
+	require.NoError(t, err, "%v", results)
+	require.Len(t, got.Kvs, 1)
+	list, err := apis[first].MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+	require.NoError(t, err)
+	for _, m := range members {
+		if slices.ContainsFunc(list.Members, func(listed *pb.Member) bool { return listed.ID == m.ID() }) {
+			require.NoError(t, m.Err())
+		} else {
+			requireEnds(t, m, server.ErrRemoved)
+		}
+	}
+}
+
+// start returns the members, the leader first, once all count as healthy.
+func (cc concurrentChanges) start(t *testing.T) (members []*server.Server, apis []api) {
+	c := servertest.New(t, cc.voters)
+	var order []int
+	for i := range cc.voters {
+		order = append(order, (c.Leader()+i)%cc.voters)
+	}
+	if cc.learner {
+		order = append(order, c.Add(true))
+	}
+	server.Elapse(t, 6*time.Second)
+	for _, i := range order {
+		members = append(members, c.Member(i))
+		apis = append(apis, dial(t, c.Endpoints()[i]))
+	}
+	return members, apis
+}
+
+// crashAndStart kills all members at one moment, and starts some again without waiting for them to join.
+func crashAndStart(t *testing.T, c *servertest.Cluster, returning ...int) {
+	t.Helper()
+	var killed sync.WaitGroup
+	for i := range c.Endpoints() {
+		killed.Go(c.Member(i).Kill)
+	}
+	killed.Wait()
+	for _, i := range returning {
+		c.Kill(i)
+		_, err := c.Start(i)
+		require.NoError(t, err)
+	}
+}
+
+func TestCrashAfterARemovalLeavesAQuorum(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		voters, removed, asked int
+		returning              []int
+	}{
+		{2, 1, 0, []int{0}},
+		{2, 1, 1, []int{0}},
+		{2, 0, 0, []int{1}},
+		{2, 0, 1, []int{1}},
+		{3, 2, 0, []int{0, 1}},
+		{4, 3, 0, []int{1, 2}},
+		{4, 3, 1, []int{0, 2}},
+		{4, 3, 3, []int{1, 2}},
+		{4, 0, 0, []int{2, 3}},
+	} {
+		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := ledByFirst(t, tc.voters)
+				_, err := dial(t, c.Endpoints()[tc.asked]).MemberRemove(testContext(t), &pb.MemberRemoveRequest{ID: c.Member(tc.removed).ID()})
+				require.NoError(t, err)
+				crashAndStart(t, c, tc.returning...)
+				c.WaitReady(tc.returning[0])
+			})
+		})
+	}
+}
+
+func TestCrashAfterAPromotionLeavesAQuorum(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := ledByFirst(t, 2)
+		learner := c.Add(true)
+		_, err := dial(t, c.Endpoints()[0]).MemberPromote(testContext(t), &pb.MemberPromoteRequest{ID: c.Member(learner).ID()})
+		require.NoError(t, err)
+		crashAndStart(t, c, 1, learner)
+		c.WaitReady(1)
+	})
+}
+
+// The change is committed while the members in late do not apply it.
+func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
+	t.Parallel()
+	const pause = 500 * time.Millisecond
+	remove := func(ctx context.Context, m api, last uint64) error {
+		_, err := m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: last})
+		return err
+	}
+	promote := func(ctx context.Context, m api, last uint64) error {
+		_, err := m.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: last})
+		return err
+	}
+	add := func(ctx context.Context, m api, _ uint64) error {
+		_, err := m.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}})
+		return err
+	}
+	for name, tc := range map[string]struct {
+		voters, learners, asked int
+		change                  func(ctx context.Context, m api, last uint64) error
+		late                    []int
+		wait                    time.Duration
+	}{
+		"a member removes itself":    {voters: 2, asked: 1, change: remove, late: []int{0}, wait: pause},
+		"two of three are late":      {voters: 4, change: remove, late: []int{1, 2}, wait: pause},
+		"one of three is late":       {voters: 4, change: remove, late: []int{1}, wait: 250 * time.Millisecond},
+		"none is late":               {voters: 4, change: remove},
+		"the quorum stays the same":  {voters: 3, change: remove, late: []int{1}, wait: 250 * time.Millisecond},
+		"a third voter is promoted":  {voters: 2, learners: 1, change: promote, late: []int{1, 2}, wait: pause},
+		"a third voter is added":     {voters: 2, change: add, late: []int{1}, wait: pause},
+		"the second voter is not up": {voters: 1, change: add},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				ctx, c := testContext(t), ledByFirst(t, tc.voters)
+				last := tc.voters - 1
+				for range tc.learners {
+					last = c.Add(true)
+				}
+				asked := dial(t, c.Endpoints()[tc.asked])
+				began := time.Now()
+				for _, i := range tc.late {
+					server.PauseApplier(c.Member(i), time.After(pause))
+				}
+				require.NoError(t, tc.change(ctx, asked, c.Member(last).ID()))
+				require.WithinDuration(t, began.Add(tc.wait), time.Now(), pause/5)
+				time.Sleep(pause)
+				crashAndStart(t, c)
+			})
+		})
+	}
+}
+
+// inspect reads from a member that may have no quorum. A refusal for a lack of permissions waits for one, so it is a timeout.
+func inspect(ctx context.Context, m api, key string, revision int64) error {
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, latchkeyv1.Inspect, "true"), 5*time.Second)
+	defer cancel()
+	_, err := m.Range(ctx, &pb.RangeRequest{Key: []byte(key), Revision: revision, Serializable: true}, grpc.WaitForReady(true))
+	return err
+}
+
+// A member that restarts without a quorum refuses what it refused just before its crash, and still serves root.
+func TestCrashForgetsNoRefusal(t *testing.T) {
+	t.Parallel()
+	for name, forbid := range map[string]func(s *secured, revision int64) error{
+		"permission revoked": func(s *secured, _ int64) error {
+			s.revoke(s.root, "a", "b")
+			return nil
+		},
+		"user deleted": func(s *secured, _ int64) error {
+			_, err := s.auths[0].UserDelete(s.root, &pb.AuthUserDeleteRequest{Name: "u"})
+			return err
+		},
+		"password changed": func(s *secured, _ int64) error {
+			_, err := s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "another"})
+			return err
+		},
+		"revision compacted": func(s *secured, revision int64) error {
+			_, err := s.members[0].Compact(s.root, &pb.CompactionRequest{Revision: revision + 1})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				tokens := signedTokens(t, time.Hour) // simple tokens end with the process
+				c := servertest.New(t, 2, servertest.WithConfig(cheap), servertest.WithConfig(func(c *server.Config) { c.Auth.Token = tokens }))
+				s := secure(t, c)
+				first, err := s.members[0].Put(s.root, put("a", "1"))
+				require.NoError(t, err)
+				_, err = s.members[0].Put(s.root, put("a", "2"))
+				require.NoError(t, err)
+				time.Sleep(2500 * time.Millisecond) // between two checkpoints
+				revision := first.Header.Revision
+				require.NoError(t, inspect(s.user, s.members[0], "a", revision))
+				require.NoError(t, forbid(s, revision))
+				require.Error(t, inspect(s.user, s.members[0], "a", revision))
+
+				crashAndStart(t, c, 0)
+				s.dial(0)
+				require.NoError(t, inspect(s.root, s.members[0], "a", 0))
+				require.Error(t, inspect(s.user, s.members[0], "a", revision))
+			})
+		})
+	}
+}
+
+func TestCrashDoesNotDisableAuthentication(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.New(t, 2, servertest.WithConfig(cheap))
+		s := secure(t, c)
+		_, err := s.auths[0].AuthDisable(s.root, &pb.AuthDisableRequest{})
+		require.NoError(t, err)
+		time.Sleep(2500 * time.Millisecond) // between two checkpoints
+		_, err = s.auths[0].AuthEnable(s.ctx, &pb.AuthEnableRequest{})
+		require.NoError(t, err)
+
+		crashAndStart(t, c, 0)
+		s.dial(0)
+		require.Error(t, inspect(s.ctx, s.members[0], "a", 0))
 	})
 }

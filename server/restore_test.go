@@ -1,9 +1,7 @@
 package server_test
 
 import (
-	"context"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -20,51 +18,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// content is every file below dir by its hash.
-func content(t *testing.T, dir string) map[string]uint32 {
-	t.Helper()
-	files := make(map[string]uint32)
-	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		b, err := os.ReadFile(path)
-		files[path] = crc32.ChecksumIEEE(b)
-		return err
-	}))
-	return files
-}
-
-// fill writes keys with several versions, deletes, a compaction, and a lease with keys.
-func fill(t *testing.T, ctx context.Context, m api) {
-	t.Helper()
-	_, err := m.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 0x77, TTL: 3600})
-	require.NoError(t, err)
-	for i := range 300 {
-		r := put(fmt.Sprintf("k/%03d", i%100), fmt.Sprint("value ", i))
-		if i%7 == 0 {
-			r.Lease = 0x77
-		}
-		_, err := m.Put(ctx, r)
-		require.NoError(t, err)
-		if i%11 == 0 {
-			_, err := m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: r.Key})
-			require.NoError(t, err)
-		}
-		if i == 150 {
-			_, err := m.Compact(ctx, &pb.CompactionRequest{Revision: 120})
-			require.NoError(t, err)
-		}
-	}
-}
-
-func all(t *testing.T, ctx context.Context, m api) ([]*mvccpb.KeyValue, int64) {
-	t.Helper()
-	got, err := m.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
-	require.NoError(t, err)
-	return got.Kvs, got.Header.Revision
-}
-
 func sameKeys(t *testing.T, want, got []*mvccpb.KeyValue) {
 	t.Helper()
 	require.NotEmpty(t, want)
@@ -72,42 +25,6 @@ func sameKeys(t *testing.T, want, got []*mvccpb.KeyValue) {
 	for i := range want {
 		require.Equal(t, want[i].String(), got[i].String())
 	}
-}
-
-// backedUp returns what a member held that was killed under a backup, and the backup.
-func backedUp(t *testing.T) (kvs []*mvccpb.KeyValue, revision int64, file, dataDir string) {
-	t.Helper()
-	ctx := testContext(t)
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { dataDir = c.DataDir }))
-	m := dial(t, c.Endpoints()[0])
-	fill(t, ctx, m)
-	kvs, revision = all(t, ctx, m)
-	file = filepath.Join(t.TempDir(), "snapshot.db")
-	_, err := server.Backup(dataDir, file)
-	require.ErrorIs(t, err, server.ErrDataDirInUse)
-	c.Kill(0)
-	before := content(t, dataDir)
-	made, err := server.Backup(dataDir, file)
-	require.NoError(t, err)
-	require.Equal(t, before, content(t, dataDir), "a backup only looks")
-	require.Equal(t, revision, made.Snapshot.Revision)
-	require.Equal(t, len(kvs), made.Snapshot.Keys)
-	_, err = server.Backup(dataDir, file)
-	require.ErrorIs(t, err, fs.ErrExist)
-	return kvs, revision, file, dataDir
-}
-
-// backedUpFiles is backedUp for a test that is not in a bubble.
-func backedUpFiles(t *testing.T) (file, dataDir string) {
-	t.Helper()
-	file = filepath.Join(t.TempDir(), "snapshot.db")
-	dataDir = filepath.Join(t.TempDir(), "data")
-	bubble.Test(t, func(t *testing.T) {
-		_, _, madeFile, madeDir := backedUp(t)
-		require.NoError(t, os.Rename(madeFile, file))
-		require.NoError(t, os.Rename(madeDir, dataDir))
-	})
-	return file, dataDir
 }
 
 // A backup of a member that was killed has all that it acknowledged. Restored, it is another cluster with the same keys
@@ -305,4 +222,105 @@ func TestRestoreRefuses(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "latchkey", made.Snapshot.Origin)
 	require.Equal(t, server.DirHealthy, server.Examine(crashed).Condition)
+}
+
+// restoreAlone replaces the directory of a single member by a restore, starts it, and returns the header of a write.
+func restoreAlone(t *testing.T, c *servertest.Cluster, snapshot string, bump int64) *pb.ResponseHeader {
+	t.Helper()
+	c.Kill(0)
+	server.Elapse(t, recoveryTime)
+	cfg := c.Config(0)
+	require.NoError(t, os.RemoveAll(cfg.DataDir))
+	_, err := server.Restore(server.RestoreConfig{
+		Snapshot: snapshot, Name: cfg.Name, DataDir: cfg.DataDir, AdvertisePeerURLs: cfg.ListenPeerURLs, BumpRevision: bump,
+	})
+	require.NoError(t, err)
+	c.Restart(0)
+	return headerOfPut(t, c)
+}
+
+func headerOfPut(t *testing.T, c *servertest.Cluster) *pb.ResponseHeader {
+	t.Helper()
+	r, err := dial(t, c.Endpoints()[0]).Put(testContext(t), put("k", "v"))
+	require.NoError(t, err)
+	return r.Header
+}
+
+func backupOf(t *testing.T, c *servertest.Cluster, i int) server.BackedUp {
+	t.Helper()
+	c.Kill(i)
+	made, err := server.Backup(c.Config(i).DataDir, filepath.Join(t.TempDir(), "snapshot.db"))
+	require.NoError(t, err)
+	return made
+}
+
+func TestRecoveriesShowNoLowerTerm(t *testing.T) {
+	t.Parallel()
+	for name, bump := range map[string]int64{"default bump": 0, "no bump": -1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server.VirtualUnlessTagged(t, func(t *testing.T) {
+				server.PassRevisionEpoch(t)
+				c := servertest.One(t)
+				headerOfPut(t, c)
+				snapshot := backupOf(t, c, 0).File
+				restoreAlone(t, c, snapshot, bump)
+				c.Kill(0)
+				putBack := saveDir(t, c, 0)
+				for range 2 {
+					c.Kill(0)
+					c.Restart(0)
+				}
+				first := headerOfPut(t, c)
+				second := restoreAlone(t, c, snapshot, bump)
+				require.Equal(t, first.ClusterId, second.ClusterId)
+				require.Greater(t, second.RaftTerm, first.RaftTerm)
+
+				c.Kill(0)
+				putBack()
+				force(t, c, 0)
+				require.GreaterOrEqual(t, headerOfPut(t, c).RaftTerm, second.RaftTerm, "a forced member that had missed elections")
+			})
+		})
+	}
+}
+
+// The manual's way to stay above the tokens of a store that 0.3.0 has restored.
+func TestRestoreIntoMicroseconds(t *testing.T) {
+	t.Parallel()
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		c := servertest.One(t)
+		headerOfPut(t, c)
+		token := time.Now().UnixMicro()
+		require.Greater(t, restoreAlone(t, c, backupOf(t, c, 0).File, 1e15).Revision, token)
+
+		snapshot := backupOf(t, c, 0).File
+		token = time.Now().UnixMicro()
+		require.Greater(t, restoreAlone(t, c, snapshot, 0).Revision, token, "its snapshots keep the unit")
+
+		dir := filepath.Join(t.TempDir(), "refused")
+		_, err := server.Restore(server.RestoreConfig{Snapshot: snapshot, DataDir: dir, BumpRevision: 2 * server.DefaultBumpRevision})
+		require.ErrorContains(t, err, "above the clock")
+		require.NoDirExists(t, dir)
+		made, err := server.Restore(server.RestoreConfig{Snapshot: snapshot, DataDir: dir, BumpRevision: server.DefaultBumpRevision - 1})
+		require.NoError(t, err)
+		require.True(t, made.AheadOfClock)
+	})
+}
+
+// With one of three members down, both others have each acknowledged write, and neither need have stored its commit.
+func TestBackupAfterACrashHasTheLastWrite(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		leader := c.Leader()
+		follower := (leader + 1) % 3
+		c.Kill((leader + 2) % 3)
+		last := putOn(t, c.Member(leader), "last")
+		c.Kill(leader)
+		c.Kill(follower)
+		require.Equal(t, last, backupOf(t, c, leader).Snapshot.Revision)
+		require.Equal(t, last, backupOf(t, c, follower).Snapshot.Revision)
+	})
 }

@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -10,7 +9,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,22 +23,6 @@ import (
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
-
-// mutual are the settings of TLS with a check of both sides.
-func mutual(a *certtest.Authority, p certtest.Pair) server.TLS {
-	return server.TLS{CertFile: p.Cert, KeyFile: p.Key, TrustedCAFile: a.File(), ClientCertAuth: true}
-}
-
-// knows is what a client with a certificate connects with.
-func knows(a *certtest.Authority, p certtest.Pair) *tls.Config {
-	return &tls.Config{RootCAs: a.Pool(), Certificates: []tls.Certificate{p.Certificate}, MinVersion: tls.VersionTLS12}
-}
-
-// hostOf takes the scheme off an endpoint.
-func hostOf(endpoint string) string {
-	_, host, _ := strings.Cut(endpoint, "://")
-	return host
-}
 
 // putOver puts over a connection of its own.
 func putOver(ctx context.Context, t *testing.T, host string, conf *tls.Config) error {
@@ -61,56 +43,6 @@ func dialTLS(t *testing.T, host string, conf *tls.Config) (*tls.Conn, error) {
 	conf.ServerName = "127.0.0.1"
 	conn := tls.Client(plain, conf)
 	return conn, conn.HandshakeContext(testContext(t))
-}
-
-// logBuffer is a log that many goroutines may write to.
-type logBuffer struct {
-	mu   sync.Mutex
-	b    bytes.Buffer
-	more chan struct{} // closed with the next line; nil if nobody waits
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.more != nil {
-		close(l.more)
-		l.more = nil
-	}
-	return l.b.Write(p)
-}
-
-// await waits until the log has a text.
-func (l *logBuffer) await(t *testing.T, text string) {
-	t.Helper()
-	ctx := testContext(t)
-	for {
-		l.mu.Lock()
-		found := strings.Contains(l.b.String(), text)
-		if l.more == nil {
-			l.more = make(chan struct{})
-		}
-		more := l.more
-		l.mu.Unlock()
-		if found {
-			return
-		}
-		select {
-		case <-more:
-		case <-ctx.Done():
-			t.Fatalf("%q is not in the log: %s", text, l)
-		}
-	}
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
-func (l *logBuffer) option() servertest.Option {
-	return servertest.WithConfig(func(c *server.Config) { c.Logger = slog.New(slog.NewTextHandler(l, nil)) })
 }
 
 // Clients without a certificate, with one of somebody else, or with a revoked one are refused, by gRPC and by HTTP/1.
@@ -364,4 +296,68 @@ func TestSecuritySettingsThatContradict(t *testing.T) {
 		require.NotContains(t, err.Error(), "\n")
 		require.NoDirExists(t, c.DataDir)
 	}
+}
+
+func TestOneCAForUsersAndMembersIsLogged(t *testing.T) {
+	t.Parallel()
+	const warning = "have the same CA"
+	members, other := certtest.New(t), certtest.New(t)
+	peer := mutual(members, members.Issue("member"))
+	limited := peer
+	limited.AllowedCN = []string{"member"}
+	for name, tc := range map[string]struct {
+		clients, peers server.TLS
+		warnings       int
+	}{
+		"one CA":        {peer, peer, 1},
+		"two CAs":       {mutual(other, other.Issue("server")), peer, 0},
+		"allowed names": {peer, limited, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			bubble.Test(t, func(t *testing.T) {
+				var log logBuffer
+				cluster := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+					c.ClientTLS = tc.clients
+					c.PeerTLS = tc.peers
+					c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				}))
+				require.NotContains(t, log.String(), warning, "without users, every client has full access anyway")
+
+				ctx, root := testContext(t), cluster.Member(0).Client()
+				require.NoError(t, root.AddUserWithoutPassword(ctx, "root"))
+				require.NoError(t, root.GrantRole(ctx, "root", "root"))
+				require.NoError(t, root.EnableAuth(ctx))
+				cluster.Stop(0)
+				cluster.Restart(0)
+				require.Equal(t, tc.warnings, strings.Count(log.String(), warning))
+			})
+		})
+	}
+}
+
+func TestPeerTLSIsSwitchedOnOneMemberAtATime(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ca := certtest.New(t)
+		c := servertest.Three(t)
+		l := startLoad(t, c.Endpoints(), "tls")
+		for i := range 3 {
+			c.Stop(i)
+			c.Config(i).PeerTLS = mutual(ca, ca.Issue("member"))
+			c.Restart(i)
+		}
+		for i := range 3 {
+			id, urls := c.Member(i).ID(), []string{"https://" + hostOf(c.Config(i).ListenPeerURLs[0])}
+			c.Stop(i)
+			l.more(5) // there is a leader
+			_, err := c.Client().UpdateMember(testContext(t), id, urls)
+			require.NoError(t, err)
+			c.Config(i).ListenPeerURLs = urls
+			c.Restart(i)
+		}
+		l.more(5)
+		l.finish(c.Endpoints()[0])
+		require.Equal(t, 3, strings.Count(c.Member(2).Cluster(), "=https://"))
+	})
 }

@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -25,7 +24,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
@@ -48,9 +46,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
-
-// tokenTTL is shorter than the time for which a snapshot waits for its reader.
-const tokenTTL = 10 * time.Second
 
 // tokenEvent is something that happens while the user admin has a token.
 type tokenEvent struct {
@@ -235,12 +230,6 @@ type tokenRig struct {
 	log    logBuffer // the member's
 	// refusal is the error of a new call after the event; "" if the token is still valid.
 	refusal string
-}
-
-func signedTokens(t *testing.T, ttl time.Duration) string {
-	key := filepath.Join(t.TempDir(), "key")
-	require.NoError(t, os.WriteFile(key, []byte("a key that all members share"), 0o600))
-	return fmt.Sprintf("jwt,sign-method=HS256,ttl=%s,priv-key=%s", ttl, key)
 }
 
 func newTokenRig(t *testing.T, kind string, version int, event tokenEvent) *tokenRig {
@@ -428,8 +417,6 @@ func (r *tokenRig) fetch(method, route string, body []byte) (code int, text stri
 	return response.StatusCode, text
 }
 
-func receiveAny(s grpc.ClientStream) error { return s.RecvMsg(new(emptypb.Empty)) }
-
 // established opens a stream and takes its first response.
 func (r *tokenRig) established(method string, request proto.Message) grpc.ClientStream {
 	s := r.open(r.ctx, method, request)
@@ -567,13 +554,6 @@ func TestClientOutlastsARevocation(t *testing.T) {
 	}
 }
 
-// requireInterrupted checks that a stream has ended so that clients open it again.
-func requireInterrupted(t *testing.T, err error, reason string) {
-	t.Helper()
-	require.Equal(t, codes.Unavailable, status.Code(err), err)
-	require.ErrorContains(t, err, "open it again: "+reason)
-}
-
 // A member without a quorum cannot tell whether it has missed a grant, so it must not deny a watch.
 func TestWatchIsNotDeniedWithoutAQuorum(t *testing.T) {
 	t.Parallel()
@@ -637,14 +617,83 @@ func TestRootSavesASnapshotWithoutAQuorum(t *testing.T) {
 	})
 }
 
-// endAfterProgress returns the end of a watch stream, which must follow a progress response for each of its watchers.
-func endAfterProgress(t *testing.T, w grpc.ClientStream, watchers int) error {
-	t.Helper()
-	for range watchers {
-		response := new(pb.WatchResponse)
-		require.NoError(t, w.RecvMsg(response))
-		require.Empty(t, response.Events)
-		require.False(t, response.Created || response.Canceled, "%v", response)
+// etcd's clients add each watch to the stream that they have, however long it has been idle.
+func TestIdleStreamTakesAnotherWatch(t *testing.T) {
+	t.Parallel()
+	for kind, refused := range map[string]bool{"simple": false, "jwt": true} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newTokenRig(t, kind, 0, tokenEvent{})
+			s := r.established(pb.Watch_Watch_FullMethodName, watchK)
+			r.member.Elapse(2 * tokenTTL)
+			r.must(s.SendMsg(watchK))
+			var response pb.WatchResponse
+			r.must(s.RecvMsg(&response))
+			require.Equal(t, refused, response.Canceled, kind)
+
+			r.must(r.root.ChangePassword(r.ctx, "admin", "q"))
+			watchers := 2
+			if refused {
+				watchers = 1
+			}
+			require.Error(t, endAfterProgress(t, s, watchers))
+		})
 	}
-	return receiveAny(w)
+}
+
+// Clients open their pipes before they log in.
+func TestStartingFleetIsNotReportedAsRefused(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTokenRig(t, "simple", 0, tokenEvent{})
+		var last error
+		for range 20 {
+			pipe, err := latchkeyv1.NewPipeClient(r.conn).Carry(r.ctx)
+			r.must(err)
+			_, last = pipe.Recv()
+		}
+		require.ErrorContains(t, last, "without a login")
+		require.NotContains(t, r.log.String(), "refused a client")
+	})
+}
+
+func TestDenialsAreLoggedOnceAMinute(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTokenRig(t, "simple", 0, tokenEvent{})
+		r.must(r.root.AddUser(r.ctx, "ann", "p"))
+		r.must(r.root.AddRole(r.ctx, "shop"))
+		r.must(r.root.GrantPermission(r.ctx, "shop", client.ReadWrite, "mine"))
+		r.must(r.root.GrantRole(r.ctx, "ann", "shop"))
+		ann, _ := r.member.ClientWith(client.Config{Username: "ann", Password: "p"})
+		for _, pause := range []time.Duration{0, time.Second, time.Minute} {
+			r.member.Elapse(pause)
+			_, err := ann.Txn().Then(client.OpPut("mine", nil), client.OpPut("theirs", []byte("hunter2"))).Commit(r.ctx)
+			require.ErrorIs(t, err, client.ErrPermissionDenied)
+			for _, name := range []string{"ann", "hunter2"} {
+				_, err = pb.NewAuthClient(r.conn).Authenticate(r.ctx, &pb.AuthenticateRequest{Name: name, Password: "hunter2"})
+				require.Error(t, err)
+			}
+		}
+		log := r.log.String()
+		require.Equal(t, 2, strings.Count(log, `request=TxnRequest needs="write on theirs"`), log)
+		require.Equal(t, 4, strings.Count(log, "refused a login"), log)
+		require.NotContains(t, log, "hunter2")
+	})
+}
+
+// Opening a queue or a topic looks for the keys of Kubernetes, and expects a denial.
+func TestDeniedReadIsNotLogged(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTokenRig(t, "simple", 0, tokenEvent{})
+		r.must(r.root.AddUser(r.ctx, "ann", "p"))
+		ann, _ := r.member.ClientWith(client.Config{Username: "ann", Password: "p"})
+		_, err := ann.Get(r.ctx, "/registry/", client.Prefix())
+		require.ErrorIs(t, err, client.ErrPermissionDenied)
+		require.NotContains(t, r.log.String(), "denied a request")
+
+		_, err = ann.Put(r.ctx, "theirs", nil)
+		require.ErrorIs(t, err, client.ErrPermissionDenied)
+		require.Regexp(t, "level=INFO .*write on theirs", r.log.String())
+	})
 }

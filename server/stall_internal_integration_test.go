@@ -4,6 +4,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -185,4 +187,86 @@ func TestHealthNeedsCommits(t *testing.T) {
 	require.Equal(t, http.StatusOK, status("/livez"))
 	disks[(at+1)%3].resume()
 	require.Equal(t, http.StatusOK, status("/readyz"))
+}
+
+// slowFiles is the operating system's file system until stall is set: then a
+// sync waits until resume is closed.
+type slowFiles struct {
+	syncFiles
+	stall  *atomic.Bool
+	resume chan struct{}
+}
+
+func newSlowFiles() slowFiles {
+	f := slowFiles{stall: new(atomic.Bool), resume: make(chan struct{})}
+	f.syncFiles = syncFiles{disk.OS(), func() error {
+		if f.stall.Load() {
+			<-f.resume
+		}
+		return nil
+	}}
+	return f
+}
+
+// A leader whose disk does not answer hands over, so that others decide; it ends
+// when the disk does not answer for long, and says so. What was acknowledged is
+// with the others.
+func TestStalledDisk(t *testing.T) {
+	t.Parallel() // it mostly waits
+	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	defer cancel()
+	files := []slowFiles{newSlowFiles(), newSlowFiles(), newSlowFiles()}
+	members := threeMembers(t, func(i int, cfg *Config) {
+		cfg.files = files[i]
+		cfg.Checks.StallTimeout, cfg.Checks.slowDisk = 3*time.Second, 300*time.Millisecond
+	})
+	bad := leaderOf(t, members)
+	good := members[(bad+1)%3]
+	require.NoError(t, putOn(ctx, good, "before", "v"))
+	files[bad].stall.Store(true)
+	defer close(files[bad].resume) // so that the end of what waits can be waited for
+
+	for i := 0; good.node.Leader() == members[bad].ID() || !good.HasLeader(); i++ {
+		putCtx, cancel := context.WithTimeout(ctx, time.Second)
+		_ = putOn(putCtx, good, "during", fmt.Sprint(i)) // so that there is something to write
+		cancel()
+		require.NoError(t, ctx.Err(), "the leader does not hand over")
+	}
+	require.NoError(t, putOn(ctx, good, "after", "v"))
+	slowWrites, _ := members[bad].watchdog.Stats()
+	require.Positive(t, slowWrites)
+	select {
+	case <-members[bad].Done():
+		require.ErrorIs(t, members[bad].Err(), ErrStalled)
+	case <-ctx.Done():
+		t.Fatal("the member neither works nor ends")
+	}
+	require.NoError(t, putOn(ctx, good, "later", "v"))
+}
+
+// Each of these learners has the leader's whole log when its promotion is asked for, and would cost the quorum.
+func TestLearnerThatCannotAcknowledgeIsNotPromoted(t *testing.T) {
+	t.Parallel()
+	ctx := boundedContext(t)
+	leader := soleMember(ctx, t, Config{DataDir: t.TempDir()})
+	var d stallingDisk
+	learner := addLearner(ctx, t, leader, func(cfg *Config) {
+		cfg.files = syncFiles{disk.OS(), func() error {
+			d.gate.RLock()
+			defer d.gate.RUnlock()
+			return nil
+		}}
+	})
+	t.Cleanup(d.resume)
+
+	d.stall()
+	_, err := leader.cluster.PromoteMember(ctx, learner.ID())
+	require.ErrorIs(t, err, api.ErrLearnerNotReady, "its disk has stalled")
+	d.resume()
+	require.NoError(t, learner.node.Confirm(ctx))
+
+	learner.Kill()
+	_, err = leader.cluster.PromoteMember(ctx, learner.ID())
+	require.ErrorIs(t, err, api.ErrLearnerNotReady, "it is dead")
+	require.NoError(t, putOn(ctx, leader, "later", "v"))
 }

@@ -9,11 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -187,4 +190,72 @@ func TestDiscoveryIsSecure(t *testing.T) {
 	d.Password = rootPassword
 	good.Membership.Discovery = *d
 	require.Len(t, f.start(good), 1)
+}
+
+func TestForcedClusterGrowsAgainWithUnchangedSettings(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+		c.Membership.WaitForAllFounders, c.Membership.LooseReconfigCheck = true, true
+	}))
+	putOn(t, c.Member(0), "kept")
+	killAndEmpty(t, c, 1, 2)
+	force(t, c, 0)
+	ctx, admin := testContext(t), dial(t, c.Endpoints()[0])
+	for _, i := range []int{1, 2} {
+		_, err := admin.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: c.Config(i).ListenPeerURLs})
+		require.NoError(t, err)
+		c.Restart(i)
+		_, err = c.Member(i).Client().GetOne(ctx, "kept")
+		require.NoError(t, err)
+	}
+}
+
+func TestFoundersWait(t *testing.T) {
+	t.Parallel()
+	for name, all := range map[string]bool{"for all, on request": true, "for one that is loading": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.WaitForAllFounders = all }))
+			putOn(t, c.Member(0), "k")
+			putOn(t, c.Member(0), "k") // its WAL now records that the first is committed
+			c.Kill(0)
+			killAndEmpty(t, c, 1, 2)
+			release := func() {}
+			if !all { // a member listens before it loads its data
+				l, err := memnet.ListenAt(c.Config(0).ListenPeerURLs[0])
+				require.NoError(t, err)
+				release = func() { c.Config(0).Sockets.Peer = l }
+			}
+			waiting := expectLog(t, c, 1, "waiting for the other founders")
+			start(t, c, 1, 2)
+			waiting()
+			require.False(t, c.Member(1).HasLeader())
+			release()
+			start(t, c, 0)
+			requireRefusedAsEmpty(t, c, 1)
+			requireRefusedAsEmpty(t, c, 2)
+		})
+	}
+}
+
+func TestEmptiedFounderOfAGrownClusterServesNothing(t *testing.T) {
+	t.Parallel()
+	c := servertest.One(t, loose)
+	c.Add(false)
+	c.Add(false)
+	putOn(t, c.Member(1), "kept")
+	id := c.Member(0).ID()
+	killAndEmpty(t, c, 0)
+	c.Config(0).ElectionTimeout = 8 * time.Second // so it listens long enough on a busy machine
+	start(t, c, 0)
+	requireEnds(t, c.Member(0), server.ErrDataLost)
+	c.Kill(0)
+	require.NoFileExists(t, filepath.Join(c.Config(0).DataDir, "member", "identity"), "it has founded a cluster")
+	require.Contains(t, server.Examine(c.Config(0).DataDir).Advice, "latchkey member replace")
+
+	_, err := c.Member(1).Client().RemoveMember(testContext(t), id)
+	require.NoError(t, err)
+	addAt(t, c, 0, 1)
+	start(t, c, 0)
+	requireJoinsWhenStartedAgain(t, c, 0)
 }

@@ -16,7 +16,9 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
@@ -24,140 +26,66 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// until asks again and again: nothing signals what a member decides by its own
-// clock.
-func until(t *testing.T, ctx context.Context, what string, ok func() bool) {
-	t.Helper()
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for !ok() {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", what, context.Cause(ctx))
-		}
-	}
-}
-
-// requireStatus compares code and text.
-func requireStatus(t *testing.T, want, got error) {
-	t.Helper()
-	require.Error(t, got)
-	require.Equal(t, want.Error(), got.Error())
-}
-
-func alarmRequest(action pb.AlarmRequest_AlarmAction, member uint64, typ pb.AlarmType) *pb.AlarmRequest {
-	return &pb.AlarmRequest{Action: action, MemberID: member, Alarm: typ}
-}
-
-const (
-	alarmGet = pb.AlarmRequest_GET
-	alarmOn  = pb.AlarmRequest_ACTIVATE
-	alarmOff = pb.AlarmRequest_DEACTIVATE
-)
-
-// What etcd's own test of alarms does: one key is overwritten until the member
-// is full. Whoever is refused finds the alarm; history is cut and the alarm goes
-// without anybody's help; what an operator does besides is no error.
-func TestQuotaAlarmComesAndGoes(t *testing.T) {
-	t.Parallel()
+func TestStatusHealthAndMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		const pageBytes = 4096
 		ctx := testContext(t)
-		quota := func(cfg *server.Config) {
-			cfg.QuotaBytes = 13 * pageBytes
-			server.SetQuotaHold(cfg, 2*time.Second)
-		}
-		c := servertest.Three(t, servertest.WithConfig(quota))
-		follower := (c.Leader() + 1) % 3
-		m := dial(t, c.Endpoints()[follower])
-		_, err := m.Put(ctx, put("1st", strings.Repeat("a", 64)))
-		require.NoError(t, err)
-		page := strings.Repeat("b", pageBytes)
-		for i := 0; err == nil; i++ {
-			require.Less(t, i, 50, "the quota refuses nothing")
-			_, err = m.Put(ctx, put("2nd", page))
-		}
-		requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-		status, err := m.Status(ctx, &pb.StatusRequest{})
-		require.NoError(t, err)
-		_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: status.Header.Revision, Physical: true})
-		require.NoError(t, err)
-		_, err = m.Defragment(ctx, &pb.DefragmentRequest{})
-		require.NoError(t, err)
-		disarmed, err := m.Alarm(ctx, alarmRequest(alarmOff, c.Member(follower).ID(), pb.AlarmType_NOSPACE))
-		require.NoError(t, err)
-		require.Len(t, disarmed.Alarms, 1, "it was on for long enough to be seen")
-		_, err = m.Put(ctx, put("4th", "small"))
-		require.NoError(t, err)
+		c := servertest.Three(t)
+		leader := c.Member(c.Leader()).ID()
+		for i, endpoint := range c.Endpoints() {
+			m := dial(t, endpoint)
+			st, err := m.Status(ctx, &pb.StatusRequest{})
+			require.NoError(t, err)
+			require.Equal(t, "3.7.3", st.Version)
+			require.Equal(t, leader, st.Leader)
+			require.Equal(t, c.Member(i).ID(), st.Header.MemberId)
+			require.NotZero(t, st.RaftIndex)
+			require.NotZero(t, st.DbSize)
+			require.Empty(t, st.Errors)
 
-		// Again, and nobody helps.
-		putSoon := func(key, value string) {
-			until(t, ctx, "no space for "+key, func() bool {
-				_, err := m.Put(ctx, put(key, value))
-				return err == nil
-			})
-		}
-		for err = nil; err == nil; {
-			_, err = m.Put(ctx, put("2nd", page))
-		}
-		requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-		putSoon("5th", "small")
-		list, err := m.Alarm(ctx, alarmRequest(alarmGet, 0, 0))
-		require.NoError(t, err)
-		require.Empty(t, list.Alarms)
+			h, err := m.health.Check(ctx, &healthpb.HealthCheckRequest{})
+			require.NoError(t, err)
+			require.Equal(t, healthpb.HealthCheckResponse_SERVING, h.Status)
 
-		// Live data is not cut, so the alarm stays until something is deleted.
-		for i := range 11 { // with "2nd", too much for the alarm to clear
-			putSoon(fmt.Sprint("live", i), page)
+			list, err := m.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+			require.NoError(t, err)
+			require.Len(t, list.Members, 3)
+			require.Zero(t, list.Header.Revision)
+			seen := map[string]bool{}
+			for _, member := range list.Members {
+				require.Len(t, member.PeerURLs, 1)
+				require.Len(t, member.ClientURLs, 1, "member %s has published its address", member.Name)
+				seen[member.Name] = true
+			}
+			require.Equal(t, map[string]bool{"m0": true, "m1": true, "m2": true}, seen)
 		}
-		_, err = m.Put(ctx, put("live11", page))
-		requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-		list, err = m.Alarm(ctx, alarmRequest(alarmGet, 0, 0))
-		require.NoError(t, err)
-		require.Len(t, list.Alarms, 1)
-		require.Equal(t, pb.AlarmType_NOSPACE, list.Alarms[0].Alarm)
-		_, err = m.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put("x", "y")}}}})
-		requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-		_, err = m.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 10})
-		requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-		status, err = m.Status(ctx, &pb.StatusRequest{})
-		require.NoError(t, err)
-		require.Len(t, status.Errors, 1)
-		require.Equal(t, list.Alarms[0].String(), status.Errors[0])
-		_, err = m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("live"), RangeEnd: []byte("livf")})
-		require.NoError(t, err)
-		putSoon("6th", "small")
 	})
 }
 
-// An operator's alarm stays, over a restart too, until an operator ends it.
-func TestOperatorsAlarmStays(t *testing.T) {
+func TestCompactionPhysicalAndOldRevisions(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		ctx := testContext(t)
 		c := servertest.One(t)
 		m := dial(t, c.Endpoints()[0])
-		for _, alarm := range []struct {
-			typ  pb.AlarmType
-			want error
-		}{{pb.AlarmType_NOSPACE, rpctypes.ErrGRPCNoSpace}, {pb.AlarmType_CORRUPT, rpctypes.ErrGRPCCorrupt}} {
-			_, err := m.Alarm(ctx, alarmRequest(alarmOn, 7, alarm.typ))
-			require.NoError(t, err)
-			c.Kill(0)
-			c.Restart(0)
-			m = dial(t, c.Endpoints()[0])
-			_, err = m.Put(ctx, put("a", "b"))
-			requireStatus(t, alarm.want, err)
-			_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a")})
-			require.NoError(t, err)
-			got, err := m.Alarm(ctx, alarmRequest(alarmOff, 7, alarm.typ))
-			require.NoError(t, err)
-			require.Len(t, got.Alarms, 1)
-			require.NotZero(t, got.Header.ClusterId)
-			_, err = m.Put(ctx, put("a", "b"))
+		for i := range 20 {
+			_, err := m.Put(ctx, put("a", fmt.Sprint(i))) // revisions 2..21
 			require.NoError(t, err)
 		}
+		_, err := m.Compact(ctx, &pb.CompactionRequest{Revision: 10, Physical: true})
+		require.NoError(t, err)
+		_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 9})
+		require.Equal(t, rpctypes.ErrGRPCCompacted.Error(), err.Error())
+		for rev := int64(10); rev <= 21; rev++ {
+			got, err := m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: rev})
+			require.NoError(t, err)
+			require.Equal(t, fmt.Sprint(rev-2), string(got.Kvs[0].Value))
+		}
+		_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 22})
+		require.Equal(t, rpctypes.ErrGRPCFutureRev.Error(), err.Error())
+		_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 10})
+		require.Equal(t, rpctypes.ErrGRPCCompacted.Error(), err.Error())
+		_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 100})
+		require.Equal(t, rpctypes.ErrGRPCFutureRev.Error(), err.Error())
 	})
 }
 
@@ -316,5 +244,41 @@ func TestHashesAgree(t *testing.T) {
 		require.NoError(t, err)
 		require.NotZero(t, h.Hash)
 		require.EqualValues(t, 32, h.Header.Revision)
+	})
+}
+
+func TestClusterVersionRisesWhenEveryMemberSupportsIt(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.MaxClusterVersion = 1 }))
+		upgrade := func(i int) {
+			c.Stop(i)
+			c.Config(i).Membership.MaxClusterVersion = 0
+			c.Restart(i)
+			c.WaitReady(i)
+		}
+		upgrade(0)
+		upgrade(1)
+		c.Stop(2)
+		time.Sleep(300 * time.Millisecond) // three rounds of the upgrader
+		require.Equal(t, 1, c.Member(c.Leader()).ClusterVersion(), "a member that is down may be of the old build")
+
+		c.Config(2).Membership.MaxClusterVersion = 0
+		c.Restart(2)
+		for i := range 3 {
+			awaitClusterVersion(t, c, i, release.Current.ClusterVersion)
+		}
+
+		c.Stop(0)
+		c.Config(0).Membership.MaxClusterVersion = 1
+		c.Restart(0)
+		require.Equal(t, release.Current.ClusterVersion, c.Member(0).ClusterVersion(), "the version is in the checkpoint, and never falls")
+	})
+}
+
+func TestSingleMemberIsAtTheLatestVersionWhenReady(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		require.Equal(t, release.Current.ClusterVersion, servertest.One(t).Member(0).ClusterVersion())
 	})
 }

@@ -2,12 +2,7 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"io"
-	"path/filepath"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,78 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
-
-// threeMembers starts a cluster whose members' insides the test can reach.
-func threeMembers(t *testing.T, change ...func(i int, cfg *Config)) []*server {
-	t.Helper()
-	var configs []Config
-	var initial []string
-	for i := range 3 {
-		cfg := Config{Name: fmt.Sprint("m", i), DataDir: filepath.Join(t.TempDir(), "data"), Sockets: NewSockets(t)}
-		for _, f := range change {
-			f(i, &cfg)
-		}
-		initial = append(initial, fmt.Sprintf("%s=http://%s", cfg.Name, cfg.Sockets.Peer.Addr()))
-		configs = append(configs, cfg)
-	}
-	var members []*server
-	for _, cfg := range configs {
-		cfg.InitialCluster = strings.Join(initial, ",")
-		members = append(members, startQuiet(t.Context(), t, cfg))
-	}
-	for _, m := range members {
-		<-m.Ready()
-	}
-	return members
-}
-
-func leaderOf(t *testing.T, members []*server) (leader int) {
-	t.Helper()
-	id, err := members[0].WaitLeader(t.Context())
-	require.NoError(t, err)
-	for i, m := range members {
-		if m.ID() == id {
-			return i
-		}
-	}
-	t.Fatal("the leader is no member")
-	return -1
-}
-
-// grantMany grants leases with a key each, through many callers at once.
-func grantMany(t *testing.T, ctx context.Context, m *server, leases int, ttl int64) {
-	t.Helper()
-	const callers = 256
-	var wg sync.WaitGroup
-	for c := range callers {
-		wg.Go(func() {
-			for i := c; i < leases; i += callers {
-				id := int64(i + 1)
-				_, err := m.backend.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
-				if err == nil {
-					put := &pb.PutRequest{Key: fmt.Appendf(nil, "lease/%06d", i), Lease: id}
-					_, err = m.backend.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
-				}
-				if err != nil {
-					t.Errorf("lease %d: %v", i, err)
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-	require.False(t, t.Failed())
-}
-
-// skewedClock is the members' time, which a test can move forward.
-type skewedClock struct{ ahead atomic.Int64 }
-
-func (c *skewedClock) skip(d time.Duration) { c.ahead.Add(int64(d)) }
-
-func (c *skewedClock) install(_ int, cfg *Config) {
-	cfg.now = func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
-	cfg.Checks.slowDisk, cfg.Checks.StallTimeout = time.Hour, time.Hour // a skip may fall into a WAL write
-}
 
 // A hundred thousand leases with a key each end together; all are gone soon
 // after, and puts go on meanwhile. They end together because a new leader gives
