@@ -11,30 +11,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
-// logText is what an agent has logged.
-type logText struct {
-	mu   sync.Mutex // protects text
-	text strings.Builder
-}
-
-func (l *logText) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logText) count(phrase string) int {
+// countLogged waits until the bubble is idle, and returns how often the log has phrase.
+func countLogged(log *logtest.Recorder, phrase string) int {
 	synctest.Wait()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.text.String(), phrase)
+	return strings.Count(log.String(), phrase)
 }
 
-func (c *cluster) loggingSidecar(conf Config) (*sidecar, *logText) {
-	log := new(logText)
-	return c.sidecarWith(client.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}, conf), log
+func (c *cluster) loggingSidecar(conf Config) (*sidecar, *logtest.Recorder) {
+	log := new(logtest.Recorder)
+	return c.sidecarWith(client.Config{Logger: log.Logger(slog.LevelInfo)}, conf), log
 }
 
 func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
@@ -42,14 +30,14 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 		s, log := c.loggingSidecar(Config{MaxRequests: 2})
 		s.do(200, "POST lock/a", "")
 		s.refused(errHeld, "POST lock/a?wait=0", "")
-		require.Zero(t, log.count("request failed"))
+		require.Zero(t, countLogged(log, "request failed"))
 		s.do(200, "POST lock/b", "")
 		for range 3 {
 			s.refused(errBusy, "POST lock/c", "")
 			s.refused(errNotFound, "POST publish/missing", "")
 		}
-		require.Equal(t, 1, log.count("type=busy"))
-		require.Equal(t, 1, log.count("type=not-found"))
+		require.Equal(t, 1, countLogged(log, "type=busy"))
+		require.Equal(t, 1, countLogged(log, "type=not-found"))
 	})
 }
 
@@ -60,8 +48,8 @@ func TestAbandonedLockIsLogged(t *testing.T) {
 		s.do(204, "POST release/"+s.do(200, "POST lock/released?release=explicit", "").next().Receipt, "")
 		s.do(200, "POST lock/killed?release=explicit", "").close()
 		c.Elapse(promiseMax + time.Second)
-		require.Equal(t, 1, log.count("without a release"))
-		require.Equal(t, 1, log.count("name=killed"))
+		require.Equal(t, 1, countLogged(log, "without a release"))
+		require.Equal(t, 1, countLogged(log, "name=killed"))
 	})
 }
 
@@ -78,8 +66,8 @@ func TestCallerThatOutlastsItsStopTimeIsLogged(t *testing.T) {
 		c.Elapse(time.Second)
 		s.refused(errLost, "POST release/"+receipt, "")
 		exiting.Wait()
-		require.Equal(t, 2, log.count("has not finished within its stop time"))
-		require.Equal(t, 2, log.count("name=slow-"))
+		require.Equal(t, 2, countLogged(log, "has not finished within its stop time"))
+		require.Equal(t, 2, countLogged(log, "name=slow-"))
 	})
 }
 
@@ -89,8 +77,8 @@ func TestIgnoredMaxAgeIsLogged(t *testing.T) {
 		s.do(201, "POST publish/t?max-age=1m", "")
 		s.do(201, "POST publish/t", "")
 		s.do(201, "POST publish/t?max-age=24h", "")
-		require.Zero(t, log.count("another retention"), "the age is raised")
+		require.Zero(t, countLogged(log, "another retention"), "the age is raised")
 		s.do(201, "POST publish/t?max-age=1h", "")
-		require.Equal(t, 1, log.count("another retention"))
+		require.Equal(t, 1, countLogged(log, "another retention"))
 	})
 }

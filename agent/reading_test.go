@@ -89,7 +89,7 @@ func TestBlockedCallerIsLoggedOnce(t *testing.T) {
 		s.do(201, "POST enqueue/q", "")
 		s.block("POST take/q?")
 		c.Elapse(2 * time.Minute)
-		require.Equal(t, 1, log.count("blocked or suspended"))
+		require.Equal(t, 1, countLogged(log, "blocked or suspended"))
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 func (f *fakeCluster) hasLease(id LeaseID) bool {
@@ -132,9 +133,9 @@ func TestCloseWarnsWhenItEndsOtherHolds(t *testing.T) {
 		"separate session":        {"b/lock", true, closeSession, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var log strings.Builder
+			var log logtest.Recorder
 			logged := func(cfg *Config) {
-				cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+				cfg.Logger = log.Logger(slog.LevelWarn)
 			}
 			inBubble(t, 1, logged, func(ctx context.Context, _ *fakeCluster, c *Client) {
 				s, err := c.Session(ctx)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
@@ -137,8 +138,8 @@ func testArrangement(t *testing.T, s servers, r arrangement) {
 		require.NotErrorIs(t, write, ErrUncertain)
 	}
 	withAddresses(t, clusters['O'], func(t *testing.T, a *addresses) {
-		var log logBuffer
-		cfg := Config{Endpoints: abc, Dialer: a.dial, RequestTimeout: 2 * time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		var log logtest.Recorder
+		cfg := Config{Endpoints: abc, Dialer: a.dial, RequestTimeout: 2 * time.Second, Logger: log.Logger(slog.LevelInfo)}
 		if s.password != "" {
 			cfg.Username, cfg.Password = "u", s.password
 		}
@@ -161,7 +162,7 @@ func testArrangement(t *testing.T, s servers, r arrangement) {
 		case 'O':
 			require.NoError(t, session.Err())
 			synctest.Wait() // another goroutine writes the log
-			require.Equal(t, strings.ContainsAny(string(r), "XT"), len(log.lines("not using an endpoint")) > 0)
+			require.Equal(t, strings.ContainsAny(string(r), "XT"), len(log.Lines("not using an endpoint")) > 0)
 			require.Zero(t, c.Epoch())
 		case '-':
 			require.True(t, c.Trouble() != nil || errors.Is(put(t.Context(), c), ErrUnauthenticated))

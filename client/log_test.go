@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 // warningsOf returns the warnings that a client logs while f uses it.
 func warningsOf(t *testing.T, f func(context.Context, *Client) error) string {
-	var log strings.Builder
+	var log logtest.Recorder
 	logged := func(cfg *Config) {
-		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		cfg.Logger = log.Logger(slog.LevelWarn)
 	}
 	var err error
 	inBubble(t, 1, logged, func(ctx context.Context, _ *fakeCluster, c *Client) { err = f(ctx, c) })

@@ -12,30 +12,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
-
-// logBuffer collects what a client logs.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) lines(with string) (found []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for line := range strings.Lines(l.text.String()) {
-		if strings.Contains(line, with) {
-			found = append(found, line)
-		}
-	}
-	return found
-}
 
 func TestAnOutageIsReportedOnceWithItsReason(t *testing.T) {
 	for reason, set := range map[string]func(m *fakeMember, down bool){
@@ -51,8 +30,8 @@ func TestAnOutageIsReportedOnceWithItsReason(t *testing.T) {
 			m.breakStreams()
 		},
 	} {
-		var log logBuffer
-		logged := func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
+		var log logtest.Recorder
+		logged := func(cfg *Config) { cfg.Logger = log.Logger(slog.LevelInfo) }
 		inBubble(t, 1, logged, func(ctx context.Context, fake *fakeCluster, c *Client) {
 			troubles, events := make(chan error, 10), make(chan error, 10)
 			go func() {
@@ -75,9 +54,9 @@ func TestAnOutageIsReportedOnceWithItsReason(t *testing.T) {
 				require.NoError(t, <-events)
 				pass(time.Second)
 				synctest.Wait() // another goroutine writes the log
-				require.Len(t, log.lines("cluster lost"), outage)
-				require.Contains(t, log.lines("cluster lost")[0], reason)
-				require.Len(t, log.lines("cluster regained"), outage)
+				require.Len(t, log.Lines("cluster lost"), outage)
+				require.Contains(t, log.Lines("cluster lost")[0], reason)
+				require.Len(t, log.Lines("cluster regained"), outage)
 			}
 		})
 	}

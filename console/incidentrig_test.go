@@ -23,6 +23,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/observe/metrics"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -41,7 +42,7 @@ type site struct {
 	dataDir string
 	member  atomic.Pointer[fixture.Member]
 	console *browser
-	log     logBuffer
+	log     logtest.Recorder
 	metrics *metrics.Collector // of all programs
 	broken  atomic.Bool        // a dependency of the programs is down
 }
@@ -91,7 +92,7 @@ type program struct {
 
 // program starts a process that logs what the default logger would.
 func (s *site) program() *program {
-	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	logger := s.log.Logger(slog.LevelWarn)
 	p := &program{site: s, client: s.connect(client.Config{Logger: logger, Hooks: s.metrics.Hooks()})}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	s.t.Cleanup(p.stop)

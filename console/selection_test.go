@@ -21,6 +21,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -59,31 +60,13 @@ func submatches(pattern, page string) (found []string) {
 	return found
 }
 
-// logBuffer keeps a log that several goroutines write.
-type logBuffer struct {
-	mu   sync.Mutex // protects text
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
 // topicRig is a console with a topic "t" and its group "g".
 type topicRig struct {
 	*browser
 	client *client.Client
 	topic  *pubsub.Topic[string]
 	group  *pubsub.Group[string]
-	log    logBuffer // of the console alone
+	log    logtest.Recorder // of the console alone
 }
 
 func newTopicRig(t *testing.T) *topicRig {

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -422,26 +422,14 @@ func TestSuccessor(t *testing.T) {
 	})
 }
 
-// record is a log of everything.
-type record struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (r *record) Write(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.b.Write(b)
-}
-
 // Passwords and tokens are neither in any log nor in any file of a member.
 func TestSecretsAreKept(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		logs, dirs, audit := new(record), []string{}, ""
+		logs, dirs, audit := new(logtest.Recorder), []string{}, ""
 		s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
 			cheap(c)
-			c.Logger = slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
+			c.Logger = logs.Logger(slog.LevelDebug)
 			dirs = append(dirs, c.DataDir)
 			if len(dirs) == 2 { // of the one that is asked below; the others serve without
 				audit = filepath.Join(t.TempDir(), "audit")
@@ -471,7 +459,7 @@ func TestSecretsAreKept(t *testing.T) {
 		audited, err := os.ReadFile(audit)
 		require.NoError(t, err)
 		require.Contains(t, string(audited), "UserChangePassword")
-		logged := logs.b.String() + string(audited)
+		logged := logs.String() + string(audited)
 		require.Contains(t, logged, "leader", "nothing was logged: nothing was tested")
 		require.NotContains(t, logged, "local.", "the token of the member's own client")
 		for _, secret := range secrets {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -97,16 +98,16 @@ func TestDiscovery(t *testing.T) {
 func TestDiscoveryWaits(t *testing.T) {
 	service := servertest.One(t)
 	f := newFounding(t, service, "2")
-	var log logBuffer
+	var log logtest.Recorder
 	cfg := f.config("a")
-	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	cfg.Logger = log.Logger(slog.LevelInfo)
 	ctx, cancel := context.WithCancel(testContext(t))
 	ended := make(chan error, 1)
 	go func() {
 		_, err := server.Start(ctx, cfg)
 		ended <- err
 	}()
-	log.await(t, "waiting for members to register")
+	require.NoError(t, log.Await(testContext(t), "waiting for members to register"))
 	service.Kill(0)
 	service.Restart(0)
 	cancel()

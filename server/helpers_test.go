@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -38,6 +37,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -377,54 +377,20 @@ func hostOf(endpoint string) string {
 	return host
 }
 
-// logBuffer is a log that many goroutines may write to.
-type logBuffer struct {
-	mu   sync.Mutex
-	b    bytes.Buffer
-	more chan struct{} // closed with the next line; nil if nobody waits
+// logTo has members record their log, from level Info.
+func logTo(log *logtest.Recorder) servertest.Option {
+	return func(c *server.Config) { c.Logger = log.Logger(slog.LevelInfo) }
 }
 
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.more != nil {
-		close(l.more)
-		l.more = nil
-	}
-	return l.b.Write(p)
-}
-
-// await waits until the log has a text.
-func (l *logBuffer) await(t *testing.T, text string) {
-	t.Helper()
+// expectLog gives the next start of member i a log, and returns a function that waits for a line with the text.
+func expectLog(t *testing.T, c *servertest.Cluster, i int, text string) (await func()) {
 	ctx := testContext(t)
-	for {
-		l.mu.Lock()
-		found := strings.Contains(l.b.String(), text)
-		if l.more == nil {
-			l.more = make(chan struct{})
-		}
-		more := l.more
-		l.mu.Unlock()
-		if found {
-			return
-		}
-		select {
-		case <-more:
-		case <-ctx.Done():
-			t.Fatalf("%q is not in the log: %s", text, l)
-		}
+	var log logtest.Recorder
+	c.Config(i).Logger = log.Logger(slog.LevelInfo)
+	return func() {
+		t.Helper()
+		require.NoError(t, log.Await(ctx, text), "member %d", i)
 	}
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
-func (l *logBuffer) option() servertest.Option {
-	return servertest.WithConfig(func(c *server.Config) { c.Logger = slog.New(slog.NewTextHandler(l, nil)) })
 }
 
 // bindSockets gives a member sockets that are bound already.
@@ -590,30 +556,6 @@ func identityOf(t *testing.T, c *servertest.Cluster, i int) string {
 	_, err := pb.NewClusterClient(conn).MemberList(testContext(t), &pb.MemberListRequest{Linearizable: true}, grpc.Header(&header))
 	require.NoError(t, err)
 	return strings.Join(header.Get(latchkeyv1.ClusterIdentity), ",")
-}
-
-// logSignal is a log that ends a context at the first line with a text.
-type logSignal struct {
-	text  string
-	found context.CancelFunc
-}
-
-func (s logSignal) Write(line []byte) (int, error) {
-	if strings.Contains(string(line), s.text) {
-		s.found()
-	}
-	return len(line), nil
-}
-
-// expectLog gives the next start of member i a log, and returns a function that waits for a line with the text.
-func expectLog(t *testing.T, c *servertest.Cluster, i int, text string) (await func()) {
-	ctx, found := context.WithCancel(testContext(t))
-	c.Config(i).Logger = slog.New(slog.NewTextHandler(logSignal{text, found}, nil))
-	return func() {
-		t.Helper()
-		<-ctx.Done()
-		require.ErrorIs(t, ctx.Err(), context.Canceled, "member %d has not logged %q", i, text)
-	}
 }
 
 func start(t *testing.T, c *servertest.Cluster, members ...int) {

@@ -29,6 +29,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -389,7 +390,7 @@ func TestPortsAreFreeWhenTheMemberHasEnded(t *testing.T) {
 
 func TestFailuresAreLoggedWithoutALogger(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var out strings.Builder
+		var out logtest.Recorder
 		defer log.SetOutput(log.Writer()) // where slog.Default writes
 		log.SetOutput(&out)
 		defer slog.SetLogLoggerLevel(slog.SetLogLoggerLevel(slog.LevelInfo))
@@ -510,20 +511,14 @@ func TestWholeClusterRestarts(t *testing.T) {
 func TestStopWithAnEndedContextHandsOver(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		var handedOver atomic.Bool
-		cluster := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
-			c.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-				if a.Key == slog.MessageKey && a.Value.String() == "leadership transfer finished" {
-					handedOver.Store(true)
-				}
-				return a
-			}}))
-		}))
+		var recorded logtest.Recorder
+		cluster := servertest.Three(t, logTo(&recorded))
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		leader := cluster.Member(cluster.Leader())
 		began := time.Now()
 		require.NoError(t, leader.Stop(ctx))
-		require.True(t, handedOver.Load() || time.Since(began) >= 2*time.Second, "Stop has not waited for the transfer")
+		handedOver := strings.Contains(recorded.String(), `msg="leadership transfer finished"`)
+		require.True(t, handedOver || time.Since(began) >= 2*time.Second, "Stop has not waited for the transfer")
 	})
 }

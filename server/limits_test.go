@@ -36,6 +36,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -180,8 +181,8 @@ func BenchmarkIdleConnection(b *testing.B) {
 func TestBounds(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		var log logBuffer
-		c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
+		var log logtest.Recorder
+		c := servertest.One(t, logTo(&log), servertest.WithConfig(func(c *server.Config) {
 			c.Limits = server.Limits{Connections: 3, StreamsPerConnection: 2, WatchesPerStream: 2, Watches: 3, HandshakeTimeout: 3 * time.Second}
 		}))
 		ctx := testContext(t)
@@ -220,7 +221,7 @@ func TestBounds(t *testing.T) {
 			defer nc.Close()
 			silent = append(silent, nc)
 		}
-		log.await(t, "refused a client connection: too many are open")
+		require.NoError(t, log.Await(testContext(t), "refused a client connection: too many are open"))
 		for _, nc := range silent {
 			require.NoError(t, nc.SetDeadline(time.Now().Add(10*time.Second)))
 			_, err := io.Copy(io.Discard, nc)
@@ -588,7 +589,7 @@ func TestJSONWatchesLeaveRoomForCalls(t *testing.T) {
 // connectionRig is a member that accepts 10 connections, with and without TLS, and has the users root, a, b and c.
 type connectionRig struct {
 	*testing.T
-	log       logBuffer
+	log       logtest.Recorder
 	authority *certtest.Authority
 	host      string
 	tokens    map[string]string
@@ -596,7 +597,7 @@ type connectionRig struct {
 
 func newConnectionRig(t *testing.T) *connectionRig {
 	r := &connectionRig{T: t, authority: certtest.New(t), tokens: make(map[string]string)}
-	fixture.Start(t, r.log.option(), cheap, func(c *server.Config) {
+	fixture.Start(t, logTo(&r.log), cheap, func(c *server.Config) {
 		c.Limits.Connections = 10
 		c.ClientTLS = mutual(r.authority, r.authority.Issue("member", "127.0.0.1"))
 		r.host = c.Sockets.Client.Addr().String()
@@ -709,7 +710,7 @@ func TestConnectionsAreSharedAmongUsers(t *testing.T) {
 				for range 3 { // the refused ones fill the member
 					require.ErrorContains(t, connect(r, "a"), `user "a" holds 8:`)
 				}
-				r.log.await(t, "user=a kind=connections")
+				require.NoError(t, r.log.Await(testContext(t), "user=a kind=connections"))
 				require.NoError(t, connect(r, "b"))
 				require.NoError(t, connect(r, "b"))
 				err := connect(r, "c")

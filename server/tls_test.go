@@ -19,6 +19,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -159,10 +160,10 @@ func TestStrangersAreNoMembers(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		a := certtest.New(t)
-		var log logBuffer
+		var log logtest.Recorder
 		own, other, elsewhere := a.Issue("member"), a.Issue("client"), a.Issue("member2", "10.1.2.3")
 		stranger := certtest.New(t).Issue("member")
-		c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
+		c := servertest.One(t, logTo(&log), servertest.WithConfig(func(c *server.Config) {
 			c.PeerTLS = mutual(a, own)
 			c.PeerTLS.AllowedCN = []string{"member", "member2"}
 		}))
@@ -190,7 +191,7 @@ func TestStrangersAreNoMembers(t *testing.T) {
 			if who.log != "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1" {
 				require.Error(t, err)
 			}
-			log.await(t, who.log)
+			require.NoError(t, log.Await(testContext(t), who.log))
 		}
 	})
 }
@@ -316,11 +317,11 @@ func TestOneCAForUsersAndMembersIsLogged(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
-				var log logBuffer
+				var log logtest.Recorder
 				cluster := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
 					c.ClientTLS = tc.clients
 					c.PeerTLS = tc.peers
-					c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+					c.Logger = log.Logger(slog.LevelInfo)
 				}))
 				require.NotContains(t, log.String(), warning, "without users, every client has full access anyway")
 

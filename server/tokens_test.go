@@ -42,6 +42,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -227,7 +228,7 @@ type tokenRig struct {
 	conn   *grpc.ClientConn
 	web    *http.Client
 	token  string
-	log    logBuffer // the member's
+	log    logtest.Recorder // the member's
 	// refusal is the error of a new call after the event; "" if the token is still valid.
 	refusal string
 }
@@ -237,7 +238,7 @@ func newTokenRig(t *testing.T, kind string, version int, event tokenEvent) *toke
 	r.member = fixture.Start(t, cheap, func(c *server.Config) {
 		c.Membership.MaxClusterVersion = version
 		c.Web.Pprof = true
-		c.Logger = slog.New(slog.NewTextHandler(&r.log, nil))
+		c.Logger = r.log.Logger(slog.LevelInfo)
 		c.Auth.TokenTTL = tokenTTL
 		if kind == "jwt" {
 			c.Auth.Token = signedTokens(t, tokenTTL)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -194,18 +195,10 @@ func (s *stepper) compare(direct, staged *client.Client, history string) {
 	require.Equal(s.T, s.store(direct), s.store(staged), history)
 }
 
-// lines is a log's destination.
-type lines chan string
-
-func (l lines) Write(b []byte) (int, error) {
-	l <- string(b)
-	return len(b), nil
-}
-
 // A write in AfterCommit is reported, and the transaction still counts as applied.
 func testWriteAfterCommit(t *testing.T, h *harness) {
-	log := make(lines, 16)
-	c := h.NewClient(client.Config{Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelError}))})
+	var log logtest.Recorder
+	c := h.NewClient(client.Config{Logger: log.Logger(slog.LevelError)})
 	nested := false
 	require.NoError(t, c.Update(h.Ctx, func(tx *client.Tx) error {
 		tx.Put("first", []byte("1"))
@@ -220,6 +213,7 @@ func testWriteAfterCommit(t *testing.T, h *harness) {
 	}))
 	require.True(t, nested)
 	require.Equal(t, "first", h.keys("", client.Prefix()))
-	require.Len(t, log, 4)
-	require.Contains(t, <-log, "late")
+	lines := log.Lines("")
+	require.Len(t, lines, 4)
+	require.Contains(t, lines[0], "late")
 }

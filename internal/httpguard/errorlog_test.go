@@ -10,23 +10,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/httpguard"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
-// records receives what a JSON handler writes.
-type records chan map[string]string
-
-func (r records) Write(line []byte) (int, error) {
-	var record map[string]string
-	err := json.Unmarshal(line, &record)
-	r <- record
-	return len(line), err
+// takeRecord waits for one record of a JSON handler, and removes it from the log.
+func takeRecord(t *testing.T, log *logtest.Recorder) (record map[string]string) {
+	t.Helper()
+	require.NoError(t, log.Await(t.Context(), "\n"))
+	require.NoError(t, json.Unmarshal([]byte(log.Take()), &record))
+	return record
 }
 
 func panickingHandler(http.ResponseWriter, *http.Request) { panic("out of: order") }
 
 func TestPanicsAreErrorsWithTheirStack(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
-		logged := make(records, 1)
+		logged := new(logtest.Recorder)
 		s := httptest.NewUnstartedServer(http.HandlerFunc(panickingHandler))
 		s.Config.ErrorLog = httpguard.ErrorLog(slog.New(slog.NewJSONHandler(logged, nil)), slog.LevelInfo)
 		s.EnableHTTP2 = http2
@@ -35,13 +34,13 @@ func TestPanicsAreErrorsWithTheirStack(t *testing.T) {
 
 		_, err := s.Client().Get(s.URL) //nolint:bodyclose // there is no response
 		require.Error(t, err)
-		record := <-logged
+		record := takeRecord(t, logged)
 		require.Equal(t, "ERROR", record["level"])
 		require.Equal(t, "out of: order", record["panic"])
 		require.Contains(t, record["stack"], "panickingHandler")
 
 		s.Config.ErrorLog.Print("http: something else")
-		record = <-logged
+		record = takeRecord(t, logged)
 		require.Equal(t, "INFO", record["level"])
 		require.Equal(t, "http: something else", record["msg"])
 	}

@@ -7,13 +7,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 func TestDetachKeepsOrderAndBoundsItsBacklog(t *testing.T) {
-	var out strings.Builder
+	var out logtest.Recorder
 	var started []func()
 	closed := false
-	log := Detach(slog.New(slog.NewTextHandler(&out, nil)), func(f func()) bool {
+	log := Detach(out.Logger(slog.LevelInfo), func(f func()) bool {
 		started = append(started, f)
 		return !closed
 	}).With("a", 1)

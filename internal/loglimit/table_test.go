@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,75 +11,62 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 var failure = Failure{Message: "failed", Recovery: "recovered", NeedsSuccess: true}
 
-// output collects lines without their times.
-type output struct {
-	mu    sync.Mutex
-	lines []string
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	_, line, _ := strings.Cut(strings.TrimSpace(string(p)), " ")
-	o.lines = append(o.lines, line)
-	return len(p), nil
-}
-
-// take returns the lines since its last call.
-func (o *output) take() []string {
+// takeLines waits until the bubble is idle, and returns the lines since its last call, without their times.
+func takeLines(out *logtest.Recorder) (lines []string) {
 	synctest.Wait()
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	lines := o.lines
-	o.lines = nil
+	for line := range strings.Lines(out.Take()) {
+		_, withoutTime, _ := strings.Cut(strings.TrimSpace(line), " ")
+		lines = append(lines, withoutTime)
+	}
 	return lines
 }
 
-func inBubble(t *testing.T, test func(*testing.T, *Table, *slog.Logger, *output)) {
+func inBubble(t *testing.T, test func(*testing.T, *Table, *slog.Logger, *logtest.Recorder)) {
 	bubble.Test(t, func(t *testing.T) {
-		table, out := new(Table), new(output)
+		table, out := new(Table), new(logtest.Recorder)
 		defer table.Close()
-		test(t, table, table.Limit(slog.New(slog.NewTextHandler(out, nil))), out)
+		test(t, table, table.Limit(out.Logger(slog.LevelInfo)), out)
 	})
 }
 
 func TestFirstThenCountThenRecovery(t *testing.T) {
-	inBubble(t, func(t *testing.T, table *Table, root *slog.Logger, out *output) {
+	inBubble(t, func(t *testing.T, table *Table, root *slog.Logger, out *logtest.Recorder) {
 		log := root.With("queue", "a")
 		for i := range 4 {
 			Fail(log, failure, "error", i)
 		}
 		time.Sleep(Period - time.Nanosecond)
-		require.Equal(t, []string{"level=WARN msg=failed queue=a error=0"}, out.take())
+		require.Equal(t, []string{"level=WARN msg=failed queue=a error=0"}, takeLines(out))
 		time.Sleep(time.Nanosecond)
-		require.Equal(t, []string{"level=WARN msg=failed queue=a error=3 times=3"}, out.take())
+		require.Equal(t, []string{"level=WARN msg=failed queue=a error=3 times=3"}, takeLines(out))
 
 		Succeed(root.With("queue", "b"), failure)
 		time.Sleep(time.Hour)
-		require.Empty(t, out.take(), "silence is no recovery")
+		require.Empty(t, takeLines(out), "silence is no recovery")
 		Fail(log, failure, "error", 4)
-		require.Equal(t, []string{"level=WARN msg=failed queue=a error=4"}, out.take())
+		require.Equal(t, []string{"level=WARN msg=failed queue=a error=4"}, takeLines(out))
 
 		Succeed(root.With("queue", "a"), failure)
 		time.Sleep(Period)
-		require.Equal(t, []string{"level=WARN msg=recovered queue=a after=failed total=5"}, out.take())
+		require.Equal(t, []string{"level=WARN msg=recovered queue=a after=failed total=5"}, takeLines(out))
 		require.Zero(t, countSubjects(table, "failed"))
 		require.Zero(t, table.awaiting.Load())
 	})
 }
 
 func TestAlternatingResultsAreOneFailure(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *Table, log *slog.Logger, out *output) {
+	inBubble(t, func(t *testing.T, _ *Table, log *slog.Logger, out *logtest.Recorder) {
 		for range 80 {
 			Fail(log, failure)
 			Succeed(log, failure)
 			time.Sleep(7 * time.Second)
 		}
-		lines := out.take()
+		lines := takeLines(out)
 		require.Len(t, lines, 10)
 		require.NotContains(t, strings.Join(lines, "\n"), "recovered")
 	})
@@ -93,38 +79,38 @@ func countSubjects(table *Table, message string) int {
 }
 
 func TestNamesAndMemoryAreBounded(t *testing.T) {
-	inBubble(t, func(t *testing.T, table *Table, log *slog.Logger, out *output) {
+	inBubble(t, func(t *testing.T, table *Table, log *slog.Logger, out *logtest.Recorder) {
 		for i := range 10_000 {
 			Fail(log.With("lock", i), failure, "error", fmt.Sprint("text ", i))
 		}
-		require.Len(t, out.take(), SubjectsMax+1)
+		require.Len(t, takeLines(out), SubjectsMax+1)
 		require.Equal(t, SubjectsMax+1, countSubjects(table, "failed"))
 		time.Sleep(Period)
-		require.Equal(t, []string{`level=WARN msg=failed lock=9999 error="text 9999" times=9899 includes_other_names=true`}, out.take())
+		require.Equal(t, []string{`level=WARN msg=failed lock=9999 error="text 9999" times=9899 includes_other_names=true`}, takeLines(out))
 		time.Sleep(patience)
-		require.Empty(t, out.take())
+		require.Empty(t, takeLines(out))
 		require.Zero(t, countSubjects(table, "failed"))
 	})
 }
 
 func TestCloseWritesTheLastCount(t *testing.T) {
-	inBubble(t, func(t *testing.T, table *Table, log *slog.Logger, out *output) {
+	inBubble(t, func(t *testing.T, table *Table, log *slog.Logger, out *logtest.Recorder) {
 		for range 3 {
 			log.Error("dropped", "count", 5)
 			log.Info("not limited")
 		}
-		require.Len(t, out.take(), 4)
+		require.Len(t, takeLines(out), 4)
 		table.Close()
-		require.Equal(t, []string{"level=ERROR msg=dropped count=10 times=2"}, out.take())
+		require.Equal(t, []string{"level=ERROR msg=dropped count=10 times=2"}, takeLines(out))
 		log.Warn("late")
 		log.Warn("late")
 		time.Sleep(time.Hour)
-		require.Len(t, out.take(), 1)
+		require.Len(t, takeLines(out), 1)
 	})
 }
 
 func TestExemptLoggerHasEveryRecordButAttempts(t *testing.T) {
-	inBubble(t, func(t *testing.T, table *Table, _ *slog.Logger, out *output) {
+	inBubble(t, func(t *testing.T, table *Table, _ *slog.Logger, out *logtest.Recorder) {
 		log := table.Limit(Exempt(slog.NewTextHandler(out, nil))).With("queue", "a")
 		for range 2 {
 			Fail(log, failure, "attempt", 1)
@@ -132,14 +118,14 @@ func TestExemptLoggerHasEveryRecordButAttempts(t *testing.T) {
 		}
 		Succeed(log, failure)
 		time.Sleep(time.Hour)
-		require.Equal(t, []string{"level=WARN msg=failed queue=a", "level=WARN msg=failed queue=a"}, out.take())
+		require.Equal(t, []string{"level=WARN msg=failed queue=a", "level=WARN msg=failed queue=a"}, takeLines(out))
 	})
 }
 
 func TestSuccessDoesNotAllocate(t *testing.T) {
 	table := new(Table)
 	defer table.Close()
-	log := table.Limit(slog.New(slog.NewTextHandler(new(output), nil)))
+	log := table.Limit(new(logtest.Recorder).Logger(slog.LevelInfo))
 	Fail(log, failure)
 	require.Zero(t, testing.AllocsPerRun(100, func() { Succeed(log, failure) }))
 }

@@ -3,7 +3,6 @@ package cache
 import (
 	"context"
 	"log/slog"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
@@ -38,9 +38,9 @@ func TestEventsEnd(t *testing.T) {
 }
 
 // loggingClient returns a client of a store with the key "n/a", and its warnings, which may be read after its Close.
-func loggingClient(t *testing.T) (*client.Client, *strings.Builder) {
-	var log strings.Builder
-	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+func loggingClient(t *testing.T) (*client.Client, *logtest.Recorder) {
+	var log logtest.Recorder
+	logger := log.Logger(slog.LevelWarn)
 	c, _ := fixture.Start(t).ClientWith(client.Config{Logger: logger})
 	_, err := c.Put(t.Context(), "n/a", []byte("1"))
 	require.NoError(t, err)

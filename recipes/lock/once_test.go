@@ -1,7 +1,6 @@
 package lock_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -193,12 +193,12 @@ func TestOnceAfterAChangeOfLeader(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		cluster := servertest.One(t)
-		var log bytes.Buffer
+		var log logtest.Recorder
 		require.True(t, runs(t, newClient(t, cluster, client.Config{}), 24*time.Hour, 0))
 		cluster.Stop(0)
 		cluster.Restart(0)
 		cluster.WaitReady(0)
-		c := fixture.NewClient(t, cluster.Endpoints(), client.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		c := fixture.NewClient(t, cluster.Endpoints(), client.Config{Logger: log.Logger(slog.LevelInfo)})
 		require.False(t, runs(t, c, 24*time.Hour, 0))
 		shiftRun(t, c, 1000*time.Hour)
 		require.False(t, runs(t, c, 24*time.Hour, 0))

@@ -54,7 +54,7 @@ func TestReaderOfAnIdleTopicGetsNothingExpired(t *testing.T) {
 					time.Sleep(idleAge * 7 / 4)
 					require.Zero(r, read(r))
 					require.Zero(r, r.stored())
-					require.True(r, round > 0 || r.warnings.Load() == 0, "a new consumer has lost nothing")
+					require.True(r, round > 0 || trimWarnings(r.log.String()) == 0, "a new consumer has lost nothing")
 				}
 			})
 		})

@@ -146,10 +146,10 @@ func TestTrimmingOnAFullStoreIsUnknown(t *testing.T) {
 		require.EqualValues(r, 10, r.stored())
 
 		r.trim()
-		r.warnings.Store(0)
+		r.log.Take()
 		r.consume()
 		require.EqualValues(r, 10, r.read(durable))
-		require.Positive(r, r.warnings.Load())
+		require.Positive(r, trimWarnings(r.log.String()))
 		g, d := r.lags()
 		require.True(r, g.TrimmedUnknown && d.TrimmedUnknown)
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -28,17 +29,17 @@ import (
 // topicRig is a topic "t" in virtual time, whose client records drops and warnings.
 type topicRig struct {
 	*testing.T
-	ctx      context.Context
-	member   *fixture.Member
-	client   *client.Client
-	topic    *pubsub.Topic[int]
-	dropped  sync.Map // by consumer, *atomic.Int64
-	warnings atomic.Int64
+	ctx     context.Context
+	member  *fixture.Member
+	client  *client.Client
+	topic   *pubsub.Topic[int]
+	dropped sync.Map // by consumer, *atomic.Int64
+	log     logtest.Recorder
 }
 
-func (r *topicRig) Write(line []byte) (int, error) {
-	r.warnings.Add(int64(strings.Count(string(line), "trimmed before they were handled")))
-	return len(line), nil
+// trimWarnings counts the warnings in a log that messages were lost to trimming.
+func trimWarnings(log string) int64 {
+	return int64(strings.Count(log, "trimmed before they were handled"))
 }
 
 func (r *topicRig) drops(consumer string) *atomic.Int64 {
@@ -52,7 +53,7 @@ func inTopicBubble(t *testing.T, opts []pubsub.Option, f func(*topicRig)) {
 		defer cancel()
 		r := &topicRig{T: t, ctx: ctx, member: fixture.Start(t)}
 		r.client, _ = r.member.ClientWith(client.Config{
-			Logger: slog.New(slog.NewTextHandler(r, nil)),
+			Logger: r.log.Logger(slog.LevelInfo),
 			Hooks:  hooks.Set{Drop: func(d hooks.Drop) { r.drops(d.Group).Add(d.Count) }},
 		})
 		r.topic = r.open(r.client, opts...)
@@ -216,14 +217,14 @@ func TestTrimmedMessagesAreCounted(t *testing.T) {
 				require.Equal(r, []int64{lost, lost}, []int64{r.drops("g").Load(), r.drops("d").Load()})
 			}
 			check(10)
-			require.Positive(r, r.warnings.Swap(0), "the process that trims logs it")
+			require.Positive(r, trimWarnings(r.log.Take()), "the process that trims logs it")
 			require.EqualValues(r, 10, r.consume())
 			require.EqualValues(r, 10, r.read(durable))
 			require.Zero(r, r.consume()+r.read(durable))
-			require.EqualValues(r, 2, r.warnings.Swap(0), "each consumer logs it, once")
+			require.EqualValues(r, 2, trimWarnings(r.log.Take()), "each consumer logs it, once")
 			check(0)
 			time.Sleep(2 * time.Minute) // so that the next loss is logged at once
-			r.warnings.Store(0)
+			r.log.Take()
 		}
 		require.NoError(r, r.topic.Group("g").Delete(r.ctx))
 		require.NoError(r, r.topic.DeleteDurable(r.ctx, "d"))
@@ -251,7 +252,7 @@ func TestIdleConsumersLoseNothing(t *testing.T) {
 		g, d := r.lags()
 		stop()
 		wg.Wait()
-		require.Zero(r, g.Trimmed+d.Trimmed+r.warnings.Load())
+		require.Zero(r, g.Trimmed+d.Trimmed+trimWarnings(r.log.String()))
 		require.False(r, g.TrimmedUnknown || d.TrimmedUnknown)
 	})
 }
@@ -266,13 +267,13 @@ func TestTrimmingByAnEarlierReleaseIsUnknown(t *testing.T) {
 		// An earlier release writes none of these.
 		_, err := r.client.Txn().Then(client.OpDelete("topic/t:counted"), client.OpDelete("topic/t:group/g/lost"), client.OpDelete("topic/t:lost/d")).Commit(r.ctx)
 		require.NoError(r, err)
-		r.warnings.Store(0)
+		r.log.Take()
 		for range 2 {
 			g, d := r.lags()
 			require.True(r, g.TrimmedUnknown && d.TrimmedUnknown)
 			r.consume()
 			r.read(durable)
-			require.Positive(r, r.warnings.Load())
+			require.Positive(r, trimWarnings(r.log.String()))
 		}
 		late := r.topic.Group("late")
 		require.NoError(r, late.Seek(r.ctx, pubsub.Earliest()))

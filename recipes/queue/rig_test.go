@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -22,28 +22,18 @@ import (
 // rig is a member in virtual time, and what the workers of a test report.
 type rig struct {
 	*fixture.Member
-	t *testing.T
+	t   *testing.T
+	log logtest.Recorder
 
 	mu     sync.Mutex // protects what follows
 	counts map[string]int
-	log    strings.Builder
 }
 
 func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
 	bubble.Test(t, func(t *testing.T) { test(t, &rig{Member: fixture.Start(t), t: t, counts: make(map[string]int)}) })
 }
 
-func (r *rig) Write(p []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.log.Write(p)
-}
-
-func (r *rig) logged() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.log.String()
-}
+func (r *rig) logged() string { return r.log.String() }
 
 // add changes a counter, and returns its value.
 func (r *rig) add(name string, n int) int {
@@ -65,7 +55,7 @@ type process struct {
 
 func (r *rig) connect() *process {
 	p := &process{rig: r}
-	p.client, p.cut = r.ClientWith(client.Config{Logger: slog.New(slog.NewTextHandler(r, nil)), Hooks: hooks.Set{
+	p.client, p.cut = r.ClientWith(client.Config{Logger: r.log.Logger(slog.LevelInfo), Hooks: hooks.Set{
 		Begin: func(ctx context.Context, a hooks.Activity) (context.Context, func(hooks.Result)) {
 			r.add(string(a.Kind), 1)
 			return ctx, func(res hooks.Result) { r.add(string(a.Kind)+" "+string(res.Outcome), 1) }

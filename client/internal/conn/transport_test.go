@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 // goAway responds to the first request with a GOAWAY that declares it unprocessed, as nginx does after 1,000 requests.
@@ -142,8 +143,8 @@ func TestAProxysSizeLimitIsNamed(t *testing.T) {
 func TestRenewalsThroughEtcdsProxyAreLoggedOnce(t *testing.T) {
 	for etcdProxy, want := range map[bool]int{false: 0, true: 1} {
 		bubble.Test(t, func(t *testing.T) {
-			var log strings.Builder
-			p := &Pool{cfg: Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, transport: wire{}}
+			var log logtest.Recorder
+			p := &Pool{cfg: Config{Logger: log.Logger(slog.LevelInfo)}, transport: wire{}}
 			p.identity = &identity{pool: p}
 			ep := endpointOf(t, goAway)
 			p.identity.confirm(knowledge{}, observation{ep: ep, generation: ep.generation.Load(), etcdProxy: etcdProxy})

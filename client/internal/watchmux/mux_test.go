@@ -15,6 +15,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 type event struct {
@@ -26,13 +27,13 @@ type event struct {
 type fixture struct {
 	*Mux[event]
 	t   *testing.T
-	log strings.Builder
+	log logtest.Recorder
 }
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t}
 	f.Mux = New(Config[event]{
-		Context: t.Context(), Go: func(func()) bool { return true }, Logger: slog.New(slog.NewTextHandler(&f.log, nil)),
+		Context: t.Context(), Go: func(func()) bool { return true }, Logger: f.log.Logger(slog.LevelInfo),
 		Convert: func(ev *mvccpb.Event, ns string) event {
 			return event{strings.TrimPrefix(string(ev.Kv.Key), ns), ev.Kv.ModRevision}
 		},

@@ -3,11 +3,12 @@ package daemon
 import (
 	"log/slog"
 	"math"
-	"strings"
 	"testing"
 	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 // TestContainerLimit reads the files of both versions of control groups.
@@ -56,8 +57,8 @@ func TestMemoryLimitBelowTheSettingsIsLogged(t *testing.T) {
 	logged := func(limit int64, args ...string) string {
 		o, err := ParseFlags(args, nil)
 		require.NoError(t, err)
-		var log strings.Builder
-		warnOfMemory(slog.New(slog.NewTextHandler(&log, nil)), o.Config, limit)
+		var log logtest.Recorder
+		warnOfMemory(log.Logger(slog.LevelInfo), o.Config, limit)
 		return log.String()
 	}
 	require.Contains(t, logged(512<<20), "limit-mib=512 needed-mib=6272")

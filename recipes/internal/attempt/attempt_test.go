@@ -1,7 +1,6 @@
 package attempt
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
 
@@ -23,7 +23,7 @@ var errTimeout = errors.New("timed out")
 // fixture is a pool with a handler that hangs until a value is sent on release.
 type fixture struct {
 	*Pool
-	log      bytes.Buffer
+	log      logtest.Recorder
 	reported atomic.Int64 // abandoned activities that have not ended
 	calls    atomic.Int64
 	release  chan struct{}
@@ -38,7 +38,7 @@ func newFixture(t *testing.T, size int) *fixture {
 		return ctx, func(hooks.Result) { f.reported.Add(-1) }
 	}
 	f.Pool = NewPool(Config{
-		Size: size, ErrTimeout: errTimeout, Log: slog.New(slog.NewTextHandler(&f.log, nil)),
+		Size: size, ErrTimeout: errTimeout, Log: f.log.Logger(slog.LevelInfo),
 		Hooks: hooks.Set{Begin: begin}, Activity: hooks.Activity{Name: "mail"},
 	})
 	return f

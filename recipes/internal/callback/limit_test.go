@@ -3,7 +3,6 @@ package callback
 import (
 	"context"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 func TestLimitedCallsDoNotPileUp(t *testing.T) {
@@ -36,8 +36,8 @@ func TestLimitedCallsDoNotPileUp(t *testing.T) {
 
 func TestNotifierLogsWhatFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var out strings.Builder
-		log := slog.New(slog.NewTextHandler(&out, nil))
+		var out logtest.Recorder
+		log := out.Logger(slog.LevelInfo)
 		Notifier(log, nil)(t.Context(), context.Canceled)
 		Notifier(log, func(error) {})(t.Context(), context.Canceled)
 		require.Empty(t, out.String())

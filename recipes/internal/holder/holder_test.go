@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 var errOwn, errMoved, errLost = errors.New("own"), errors.New("moved"), errors.New("lost")
@@ -55,8 +56,8 @@ func TestJudge(t *testing.T) {
 
 func TestPauseGrowsUntilACallLasts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var log strings.Builder
-		pace := Pace{Log: slog.New(slog.NewTextHandler(&log, nil))}
+		var log logtest.Recorder
+		pace := Pace{Log: log.Logger(slog.LevelInfo)}
 		after := func(v Verdict, lasted time.Duration) time.Duration {
 			start := time.Now()
 			pace.Wait(t.Context(), v, lasted)

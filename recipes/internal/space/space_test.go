@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 const quota = 100 << 20
@@ -146,8 +147,8 @@ func TestUnknownQuotaIsLoggedOnce(t *testing.T) {
 		{fakeStore{err: client.ErrPermissionDenied}, 1},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			var log strings.Builder
-			g := guardOf(&c.store, slog.New(slog.NewTextHandler(&log, nil)))
+			var log logtest.Recorder
+			g := guardOf(&c.store, log.Logger(slog.LevelInfo))
 			for range 3 {
 				require.NoError(t, g.Admit(t.Context(), 1))
 				<-time.After(unknownAge)

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 )
 
@@ -63,8 +64,8 @@ func TestLinesAreBounded(t *testing.T) {
 
 // A request is answered even if its line can not be written, and that is said.
 func TestFailures(t *testing.T) {
-	var said bytes.Buffer
-	l := open(t, Config{Logger: slog.New(slog.NewTextHandler(&said, nil))})
+	var said logtest.Recorder
+	l := open(t, Config{Logger: said.Logger(slog.LevelInfo)})
 	require.NoError(t, l.Close())
 	for range 2 {
 		_, err := l.Unary(context.Background(), &pb.PutRequest{}, &grpc.UnaryServerInfo{FullMethod: pb.KV_Put_FullMethodName},

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -17,8 +18,8 @@ func TestForcedMemberWithPeersWarns(t *testing.T) {
 		warnings := func(forced bool, members int) int {
 			ctx, cancel := context.WithTimeout(t.Context(), forcedWarningInterval*5/2)
 			defer cancel()
-			var log strings.Builder
-			c := &Cluster{stopped: ctx, log: slog.New(slog.NewTextHandler(&log, nil)), set: &memberSet{members: make([]state.Member, members)}}
+			var log logtest.Recorder
+			c := &Cluster{stopped: ctx, log: log.Logger(slog.LevelInfo), set: &memberSet{members: make([]state.Member, members)}}
 			c.cfg.Stored.Forced = forced
 			c.warnWhileForced()
 			return strings.Count(log.String(), "still runs with force-new-cluster")

@@ -1,7 +1,6 @@
 package fairshare
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 var testCaps = Amounts{Calls: 50_000, Streams: 30_000, Events: 20_000, Work: 10_000, Watches: 1000, Leases: 1000, Connections: 1000}
@@ -130,8 +130,8 @@ func TestWaiterThatCannotFitBesideStreamsIsRefused(t *testing.T) {
 
 func TestRefusalsAreCountedAndLoggedRarely(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		p := New(Config{Caps: testCaps, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		var log logtest.Recorder
+		p := New(Config{Caps: testCaps, Logger: log.Logger(slog.LevelInfo)})
 		a, b, full := p.NewAccount(AccountConfig{Name: "a"}), p.NewAccount(AccountConfig{Name: "b"}), errors.New("full")
 		for range 100 {
 			require.Same(t, full, a.Refuse(Watches, 1, full))

@@ -1,7 +1,6 @@
 package listener
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
@@ -148,8 +148,8 @@ func TestModes(t *testing.T) {
 // A connection counts until it is closed, however often.
 func TestConnections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		g := New(Bounds{Connections: 2}, slog.New(slog.NewTextHandler(&log, nil)))
+		var log logtest.Recorder
+		g := New(Bounds{Connections: 2}, log.Logger(slog.LevelInfo))
 		admit := func() *slot { return g.admit(from{addr: "127.0.0.1:1"}) }
 		first, second := admit(), admit()
 		for range refusingMax {
@@ -159,7 +159,7 @@ func TestConnections(t *testing.T) {
 		}
 		require.Nil(t, admit(), "so many are told why at a time")
 		require.Equal(t, Stats{Connections: 2, Refused: refusingMax + 1}, g.Stats())
-		require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("refused a client connection: too many are open")))
+		require.Equal(t, 1, strings.Count(log.String(), "refused a client connection: too many are open"))
 		first.release()
 		first.release()
 		third := admit()

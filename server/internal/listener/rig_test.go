@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 const (
@@ -39,8 +40,8 @@ type rig struct {
 	t       *testing.T
 	gate    *Gate
 	socket  *bufconn.Listener
-	tls     *tls.Config  // of clients; nil without TLS
-	log     bytes.Buffer // read it after synctest.Wait
+	tls     *tls.Config      // of clients; nil without TLS
+	log     logtest.Recorder // read it after synctest.Wait
 	dials   atomic.Int64
 	revoked atomic.Bool // the client's certificate
 	handler atomic.Pointer[func(grpc.ServerStream) error]
@@ -65,7 +66,7 @@ func newRig(t *testing.T, mode Mode, bounds Bounds) *rig {
 		grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error { return (*r.handler.Load())(stream) }))
 	r.Server = NewServer(Config{
 		GRPC: g, HTTP: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }),
-		HandshakeTimeout: DefaultHandshakeTimeout, MaxStreams: testStreams, KeepAlive: alive, Logger: slog.New(slog.NewTextHandler(&r.log, nil)),
+		HandshakeTimeout: DefaultHandshakeTimeout, MaxStreams: testStreams, KeepAlive: alive, Logger: r.log.Logger(slog.LevelInfo),
 	})
 	var conf *tls.Config
 	if mode == Secure {

@@ -1,7 +1,6 @@
 package maintenance
 
 import (
-	"bytes"
 	"log/slog"
 	"strings"
 	"testing"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -72,8 +72,8 @@ func TestCompactorTargets(t *testing.T) {
 }
 
 func TestCompactionAgainstTheRetentionIsLoggedHourly(t *testing.T) {
-	var out bytes.Buffer
-	log, start := slog.New(slog.NewTextHandler(&out, nil)), time.Now()
+	var out logtest.Recorder
+	log, start := out.Logger(slog.LevelInfo), time.Now()
 	c := NewCompactor(CompactorConfig{Retention: Retention{Revisions: 900}, HistoryBytes: 100, Logger: log})
 	compact := func(after time.Duration, history int64) (warnings int) {
 		now := start.Add(after)

@@ -3,7 +3,6 @@ package peer
 import (
 	"bytes"
 	"io"
-	"log/slog"
 	"net"
 	"testing"
 
@@ -14,8 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
-
-func newLogger(l *logs) *slog.Logger { return slog.New(l) }
 
 // fed is a reader of bytes that arrive in pieces of at most size.
 func fed(b []byte, size int) *reader {

@@ -2,10 +2,12 @@ package peer
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
@@ -212,38 +215,36 @@ func snapshotMessage(from, to, index uint64) *raftpb.Message {
 	return m
 }
 
-// logs collects the messages of a logger.
-type logs struct {
-	slog.Handler
-	records chan slog.Record
+// newLogger returns a logger of every level, in the format that takeRecords reads.
+func newLogger(log *logtest.Recorder) *slog.Logger {
+	return slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-func newLogs() *logs {
-	return &logs{Handler: slog.DiscardHandler, records: make(chan slog.Record, 1024)}
+type logRecord struct {
+	Message string  `json:"msg"`
+	Reason  *string `json:"reason"`
 }
 
-func (l *logs) Enabled(context.Context, slog.Level) bool { return true }
-func (l *logs) WithAttrs([]slog.Attr) slog.Handler       { return l }
-func (l *logs) Handle(_ context.Context, r slog.Record) error {
-	offer(l.records, r)
-	return nil
+// takeRecords empties the log, and returns its records.
+func takeRecords(t *testing.T, log *logtest.Recorder) (records []logRecord) {
+	t.Helper()
+	for line := range strings.Lines(log.Take()) {
+		var r logRecord
+		require.NoError(t, json.Unmarshal([]byte(line), &r))
+		records = append(records, r)
+	}
+	return records
 }
 
-// reasons returns the reason of all records so far that have one.
-func (l *logs) reasons() (reasons []string) {
-	for {
-		select {
-		case r := <-l.records:
-			r.Attrs(func(a slog.Attr) bool {
-				if a.Key == "reason" {
-					reasons = append(reasons, a.Value.String())
-				}
-				return true
-			})
-		default:
-			return reasons
+// takeReasons empties the log, and returns the reason of each record that has one.
+func takeReasons(t *testing.T, log *logtest.Recorder) (reasons []string) {
+	t.Helper()
+	for _, r := range takeRecords(t, log) {
+		if r.Reason != nil {
+			reasons = append(reasons, *r.Reason)
 		}
 	}
+	return reasons
 }
 
 // spoiler is called for each piece that a proxy forwards in one direction, with its offset in the connection. It may

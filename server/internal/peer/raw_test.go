@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
@@ -44,7 +45,7 @@ var good = hello{testCluster, 1, 2, kindBulk}
 // What a stranger sends in place of the protocol ends his connection, and the member goes on.
 func TestGarbage(t *testing.T) {
 	onNetwork(t, func(t *testing.T) {
-		theirs := newLogs()
+		theirs := new(logtest.Recorder)
 		b := start(t, 2, "", withConfig(func(c *Config) { c.Logger = newLogger(theirs) }))
 		b.SetPeers(map[uint64][]string{1: nil})
 		altered := func(f func(*hello)) []byte {
@@ -83,7 +84,7 @@ func TestGarbage(t *testing.T) {
 			_, _ = conn.Write([]byte("GET / HTTP/1.0\r\n\r\n"))
 			_, _ = io.Copy(io.Discard, conn)
 		}
-		require.LessOrEqual(t, len(theirs.reasons()), 12)
+		require.LessOrEqual(t, len(takeReasons(t, theirs)), 12)
 		conn := stranger(t, b.addr)
 		require.NoError(t, conn.greet(good))
 		frame, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 5)})

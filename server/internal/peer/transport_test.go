@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
@@ -154,7 +155,7 @@ func TestHandshakeRefusals(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			onNetwork(t, func(t *testing.T) {
 				attempts := make(chan struct{}, 1024)
-				ours, theirs := newLogs(), newLogs()
+				ours, theirs := new(logtest.Recorder), new(logtest.Recorder)
 				a := start(t, 1, "", withConfig(func(c *Config) { c.Logger = newLogger(ours) }))
 				b := start(t, c.id, "", withConfig(c.alter), withConfig(func(c *Config) { c.Logger = newLogger(theirs) }),
 					withListener(func(l net.Listener) net.Listener { return gate{l, func() { offer(attempts, struct{}{}) }} }))
@@ -164,11 +165,11 @@ func TestHandshakeRefusals(t *testing.T) {
 					wait(t, attempts)
 				}
 				require.Empty(t, a.connected)
-				reasons := ours.reasons()
+				reasons := takeReasons(t, ours)
 				require.Len(t, reasons, 1)
 				require.Contains(t, reasons[0], c.reason)
 				if c.theirs {
-					said := slices.DeleteFunc(theirs.reasons(), func(s string) bool { return s == errNoURL.Error() })
+					said := slices.DeleteFunc(takeReasons(t, theirs), func(s string) bool { return s == errNoURL.Error() })
 					require.Equal(t, []string{c.reason}, said)
 				}
 				_, up := a.Active(2)
@@ -264,11 +265,16 @@ func TestSetPeers(t *testing.T) {
 
 func TestBadURL(t *testing.T) {
 	onNetwork(t, func(t *testing.T) {
-		l := newLogs()
+		l := new(logtest.Recorder)
 		a := start(t, 1, "", withConfig(func(c *Config) { c.Logger = newLogger(l) }))
 		a.SetPeers(map[uint64][]string{2: {"tcp:/nowhere"}, 3: nil})
-		for range 2 {
-			require.Equal(t, "cannot connect to a peer", wait(t, l.records).Message)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		for _, id := range []uint64{2, 3} {
+			require.NoError(t, l.Await(ctx, fmt.Sprintf(`"peer":%q`, formatID(id))))
+		}
+		for _, r := range takeRecords(t, l)[:2] {
+			require.Equal(t, "cannot connect to a peer", r.Message)
 		}
 		a.Send([]*raftpb.Message{snapshotMessage(1, 2, 4)})
 		require.False(t, wait(t, a.sent))
@@ -279,7 +285,7 @@ func TestBadURL(t *testing.T) {
 
 func TestRepeatedFailureLeavesRoomInTheLog(t *testing.T) {
 	onNetwork(t, func(t *testing.T) {
-		l := newLogs()
+		l := new(logtest.Recorder)
 		a := start(t, 1, "", withConfig(func(c *Config) { c.Logger = newLogger(l) }))
 		for i := range refusalsMax {
 			now := time.Unix(int64(i)*3601, 0).Format(time.RFC3339)
@@ -287,7 +293,7 @@ func TestRepeatedFailureLeavesRoomInTheLog(t *testing.T) {
 			a.refuse(fmt.Errorf("read tcp 10.0.0.1:2380->10.0.0.2:%d: connection reset by peer", 40000+i))
 		}
 		a.refuse(errors.New("another cause"))
-		require.Len(t, l.reasons(), 3)
+		require.Len(t, takeReasons(t, l), 3)
 	})
 }
 

@@ -1,7 +1,6 @@
 package secure
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -11,12 +10,14 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 // meet has two configurations do a handshake and say a byte each, and returns both errors.
@@ -185,10 +186,10 @@ func TestWhomToTrust(t *testing.T) {
 func TestReload(t *testing.T) {
 	a := certtest.New(t)
 	server, alice := a.Issue("server"), a.Issue("alice")
-	var log bytes.Buffer
+	var log logtest.Recorder
 	s := Settings{
 		CertFile: server.Cert, KeyFile: server.Key, TrustedCAFile: a.File(), CRLFile: a.Revoke("crl", false),
-		Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		Logger: log.Logger(slog.LevelInfo),
 	}
 	p := policy(t, s)
 	conf := p.Server() // one for all connections, as a listener has it
@@ -212,7 +213,7 @@ func TestReload(t *testing.T) {
 	for range 3 {
 		require.Equal(t, renewed.Certificate.Leaf.SerialNumber.String(), serial())
 	}
-	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("keeping the old one")))
+	require.Equal(t, 1, strings.Count(log.String(), "keeping the old one"))
 	require.NoError(t, os.Remove(server.Key))
 	require.Equal(t, renewed.Certificate.Leaf.SerialNumber.String(), serial())
 	again := a.Issue("server")
@@ -337,8 +338,8 @@ func TestOldNamesOfSuites(t *testing.T) {
 func TestRequiringCertificatesWithoutACAIsLogged(t *testing.T) {
 	a := certtest.New(t)
 	pair := a.Issue("server")
-	var log bytes.Buffer
-	s := Settings{CertFile: pair.Cert, KeyFile: pair.Key, TrustedCAFile: a.File(), ClientCertAuth: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	var log logtest.Recorder
+	s := Settings{CertFile: pair.Cert, KeyFile: pair.Key, TrustedCAFile: a.File(), ClientCertAuth: true, Logger: log.Logger(slog.LevelInfo)}
 	policy(t, s)
 	require.Empty(t, log.String())
 	s.TrustedCAFile = ""

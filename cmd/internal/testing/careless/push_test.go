@@ -62,7 +62,7 @@ func commands(app *cmdutil.App) *cobra.Command {
 func pushWith(timeoutFlag string, command ...string) func(context.Context, *process, handler) error {
 	return func(ctx context.Context, p *process, h handler) error {
 		listener := bufconn.Listen(4 << 10)
-		server := &http.Server{Handler: receiver(p, h), ErrorLog: log.New(p.rig, "", 0)}
+		server := &http.Server{Handler: receiver(p, h), ErrorLog: log.New(&p.log, "", 0)}
 		served := make(chan error, 1)
 		go func() { served <- server.Serve(listener) }()
 		dial := func(ctx context.Context, addr string) (net.Conn, error) {
@@ -75,7 +75,7 @@ func pushWith(timeoutFlag string, command ...string) func(context.Context, *proc
 			"--endpoints", "member.invalid:2379", "--url", "http://" + receiverAddr,
 			"--attempts", strconv.Itoa(maxAttempts), timeoutFlag, p.timeout.String(),
 		}
-		root := commands(&cmdutil.App{Out: p.rig, ErrOut: p.rig, Dial: dial})
+		root := commands(&cmdutil.App{Out: &p.log, ErrOut: &p.log, Dial: dial})
 		root.SetArgs(slices.Concat(command, flags))
 		err := errors.Join(root.ExecuteContext(ctx), server.Close())
 		if ended := <-served; !errors.Is(ended, http.ErrServerClosed) {

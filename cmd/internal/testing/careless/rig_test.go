@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -59,10 +60,10 @@ type rig struct {
 	timeout  time.Duration // of handlers in the processes that start afterwards
 	full     atomic.Bool   // the store refuses writes of effectKey
 	troubles atomic.Int64
+	log      logtest.Recorder
 
 	mu    sync.Mutex // protects what follows
 	calls map[string]int
-	log   strings.Builder
 }
 
 // process is a client with the queue and the topic.
@@ -88,7 +89,7 @@ func (r *rig) newProcess() *process {
 		return clienttest.Arrives
 	})
 	conf := wire.Config()
-	conf.Logger = slog.New(slog.NewTextHandler(r, nil))
+	conf.Logger = r.log.Logger(slog.LevelInfo)
 	conf.Hooks.Trouble = func(hooks.Recipe, string, hooks.Result) { r.troubles.Add(1) }
 	p := &process{rig: r}
 	p.client, _ = r.member.ClientWith(conf)
@@ -109,18 +110,7 @@ type rawCodec struct{}
 func (rawCodec) Encode(v []byte) ([]byte, error) { return v, nil }
 func (rawCodec) Decode(b []byte) ([]byte, error) { return b, nil }
 
-// Write takes the log of the processes.
-func (r *rig) Write(line []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.log.Write(line)
-}
-
-func (r *rig) logged() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.log.String()
-}
+func (r *rig) logged() string { return r.log.String() }
 
 // called adds to the calls with a value, and returns their number.
 func (r *rig) called(value string, n int) int {

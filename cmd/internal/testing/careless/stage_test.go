@@ -51,7 +51,7 @@ type party struct {
 // newStage returns a stage on which nothing runs yet. If embedded is set, the holder has the member's own client.
 func newStage(t *testing.T, h hold, embedded bool) *stage {
 	s := &stage{rig: &rig{T: t}, hold: h}
-	conf := client.Config{Logger: slog.New(slog.NewTextHandler(s.rig, nil))}
+	conf := client.Config{Logger: s.log.Logger(slog.LevelInfo)}
 	s.member = fixture.Start(t, func(c *server.Config) {
 		if embedded { // with TLS, the member's client connects within the process
 			c.ListenClientURLs = []string{"https://127.0.0.1:0"}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -48,7 +49,7 @@ func TestBlockedLogStopsNeitherExpiryNorRecovery(t *testing.T) {
 
 func TestLoggingDoesNotSlowCloseWithoutAConnection(t *testing.T) {
 	var took []time.Duration
-	for _, handler := range []slog.Handler{slog.DiscardHandler, slog.NewTextHandler(new(warnings), nil)} {
+	for _, handler := range []slog.Handler{slog.DiscardHandler, slog.NewTextHandler(new(logtest.Recorder), nil)} {
 		bubble.Test(t, func(t *testing.T) {
 			member := fixture.Start(t)
 			c, cut := member.ClientWith(client.Config{Logger: slog.New(handler)})

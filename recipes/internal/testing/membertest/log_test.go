@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -35,30 +36,12 @@ const payload = "4111-secret"
 
 var errDeclined = errors.New("declined")
 
-// warnings collects a log.
-type warnings struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (w *warnings) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.text.Write(p)
-}
-
-func (w *warnings) String() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.text.String()
-}
-
 // program is a client without hooks, in virtual time.
 type program struct {
 	*client.Client
 	t       *testing.T
 	member  *fixture.Member
-	log     warnings
+	log     logtest.Recorder
 	cut     func(time.Duration)
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -69,7 +52,7 @@ type program struct {
 func withProgram(t *testing.T, test func(*program)) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &program{t: t, member: fixture.Start(t)}
-		logger := slog.New(slog.NewTextHandler(&p.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		logger := p.log.Logger(slog.LevelWarn)
 		p.Client, p.cut = p.member.ClientWith(client.Config{Logger: logger})
 		p.ctx, p.cancel = context.WithCancel(t.Context())
 		defer p.stop()
@@ -416,8 +399,8 @@ func TestDefaultLoggerIsThatOfTheRecordsTime(t *testing.T) {
 	require.NoError(t, c.Close())
 	derived := c.Logger().With("a", 1).WithGroup("g")
 
-	var out warnings
-	slog.SetDefault(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	var out logtest.Recorder
+	slog.SetDefault(out.Logger(slog.LevelDebug))
 	derived.Info("omitted")
 	derived.Warn("shown", "b", 2)
 	require.Regexp(t, `^\S+ level=WARN msg=shown a=1 g.b=2\n$`, out.String())
