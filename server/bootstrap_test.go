@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -407,29 +406,4 @@ func portOf(t *testing.T, raw string) string {
 	u, err := url.Parse(raw)
 	require.NoError(t, err)
 	return u.Port()
-}
-
-// startAll starts members beside each other, and returns when they have joined.
-func startAll(t *testing.T, configs ...server.Config) []*server.Server {
-	t.Helper()
-	members, errs := make([]*server.Server, len(configs)), make([]error, len(configs))
-	var group sync.WaitGroup
-	for i, cfg := range configs {
-		group.Go(func() { members[i], errs[i] = server.Start(testContext(t), cfg) })
-	}
-	group.Wait()
-	for i, err := range errs {
-		require.NoError(t, err)
-		t.Cleanup(members[i].Kill)
-	}
-	for _, m := range members {
-		select {
-		case <-m.Ready():
-		case <-m.Done():
-			require.NoError(t, m.Err())
-		case <-testContext(t).Done():
-			t.Fatal("the members did not find each other")
-		}
-	}
-	return members
 }
