@@ -183,7 +183,7 @@ var incidents = []incident{
 	{
 		name: "the only candidate crashes",
 		prepare: func(s *site) (cause, cure func()) {
-			c, cut := s.member.Load().CuttableClient()
+			c, cut := s.member.CuttableClient()
 			_, err := election.New[string](c, "scheduler").Campaign(s.t.Context(), "leader")
 			require.NoError(s.t, err)
 			return func() { cut(time.Hour) }, func() { s.program().campaign() }
@@ -236,10 +236,10 @@ var incidents = []incident{
 		name: "the member is down",
 		prepare: func(s *site) (cause, cure func()) {
 			s.program().work(succeed)
-			return s.member.Load().Server.Kill, s.startMember
+			return s.member.Server.Kill, s.member.Restart
 		},
 		log: `msg="cluster lost"`, recovery: `msg="cluster regained"`,
-		finding: `Member default does not respond`,
+		finding: `Member m0 does not respond`,
 		metric:  zero("up"),
 		entry:   runbookMemberDown,
 	},

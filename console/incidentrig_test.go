@@ -39,8 +39,7 @@ const (
 // programs' log, the overview, and the metrics of all three.
 type site struct {
 	t       *testing.T
-	dataDir string
-	member  atomic.Pointer[fixture.Member]
+	member  *fixture.Member
 	console *browser
 	log     logtest.Recorder
 	metrics *metrics.Collector // of all programs
@@ -51,25 +50,19 @@ type site struct {
 func onSite(t *testing.T, f func(*site)) {
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // for goroutines that end on a timer
-		s := &site{t: t, dataDir: t.TempDir(), metrics: metrics.New(metrics.Config{})}
-		s.startMember()
+		s := &site{t: t, metrics: metrics.New(metrics.Config{})}
+		s.member = fixture.Start(t, func(conf *server.Config) {
+			conf.QuotaBytes = siteQuota
+			conf.HeartbeatInterval = time.Second // slow heartbeats make an hour cheap
+			conf.ElectionTimeout = 5 * time.Second
+		})
 		s.console = open(t, s.connect(client.Config{Logger: slog.New(slog.DiscardHandler)}), Config{})
 		f(s)
 	})
 }
 
-// startMember starts the member, or starts it again with its data. Slow heartbeats make an hour cheap.
-func (s *site) startMember() {
-	s.member.Store(fixture.Start(s.t, func(conf *server.Config) {
-		conf.DataDir = s.dataDir
-		conf.QuotaBytes = siteQuota
-		conf.HeartbeatInterval = time.Second
-		conf.ElectionTimeout = 5 * time.Second
-	}))
-}
-
 func (s *site) dial(ctx context.Context, _ string) (net.Conn, error) {
-	return s.member.Load().Dial(ctx)
+	return s.member.Dial(ctx)
 }
 
 func (s *site) connect(conf client.Config) *client.Client {
@@ -174,7 +167,7 @@ func (s *site) findings() []string {
 	return lines
 }
 
-func (s *site) elapse(d time.Duration) { s.member.Load().Elapse(d) }
+func (s *site) elapse(d time.Duration) { s.member.Elapse(d) }
 
 // watch lets time pass while the overview is open.
 func (s *site) watch(d time.Duration) {

@@ -80,8 +80,8 @@ func Pace(t *testing.T, n int) {
 	}
 }
 
-// startQuiet starts a member that is killed with the test, on new sockets unless cfg has some. The errors that the test
-// provokes are not logged.
+// startQuiet starts a member that is killed with the test, on new sockets unless cfg has some. The errors that the
+// test provokes are not logged. The tests of package server cannot use servertest, which imports this package.
 func startQuiet(ctx context.Context, t *testing.T, cfg Config) *server {
 	t.Helper()
 	if cfg.Sockets == (Sockets{}) {

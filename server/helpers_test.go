@@ -393,7 +393,8 @@ func expectLog(t *testing.T, c *servertest.Cluster, i int, text string) (await f
 	}
 }
 
-// startAll starts members beside each other, and returns when they have joined.
+// startAll starts members beside each other, and returns when they have joined. It is for a test of listeners or of
+// discovery, whose addresses servertest would replace.
 func startAll(t *testing.T, configs ...server.Config) []*server.Server {
 	t.Helper()
 	members, errs := make([]*server.Server, len(configs)), make([]error, len(configs))

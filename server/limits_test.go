@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -597,12 +598,20 @@ type connectionRig struct {
 
 func newConnectionRig(t *testing.T) *connectionRig {
 	r := &connectionRig{T: t, authority: certtest.New(t), tokens: make(map[string]string)}
-	fixture.Start(t, logTo(&r.log), cheap, func(c *server.Config) {
-		c.Limits.Connections = 10
-		c.ClientTLS = mutual(r.authority, r.authority.Issue("member", "127.0.0.1"))
-		r.host = c.Sockets.Client.Addr().String()
-		c.ListenClientURLs = []string{"http://" + r.host, "https://" + r.host}
-	})
+	sockets := server.NewSockets(t)
+	r.host = sockets.Client.Addr().String()
+	cfg := server.Config{
+		DataDir:             t.TempDir(),
+		Sockets:             sockets,
+		ListenClientURLs:    []string{"http://" + r.host, "https://" + r.host},
+		AdvertiseClientURLs: []string{"http://member.invalid:2379"},
+		ClientTLS:           mutual(r.authority, r.authority.Issue("member", "127.0.0.1")),
+		HeartbeatInterval:   200 * time.Millisecond,
+		Logger:              r.log.Logger(slog.LevelInfo),
+	}
+	cfg.Limits.Connections = 10
+	cheap(&cfg)
+	startAll(t, cfg)
 	conn := r.connect()
 	users, names := pb.NewAuthClient(conn), []string{"root", "a", "b", "c"}
 	for _, name := range names {

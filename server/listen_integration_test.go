@@ -71,9 +71,7 @@ func TestEveryListenerChecks(t *testing.T) {
 			cfg.Web.ListenClientHTTPURLs = []string{"https://" + httpOnly}
 			addresses = map[string]string{httpOnly: "tcp", metrics: "tcp"}
 		}
-		s, err := server.Start(t.Context(), cfg)
-		require.NoError(t, err)
-		<-s.Ready()
+		s := startAll(t, cfg)[0]
 		for address, network := range addresses {
 			ask := func(conf *tls.Config) (string, error) {
 				c := &http.Client{Transport: &http.Transport{

@@ -238,15 +238,12 @@ func TestBothOnOneAddress(t *testing.T) {
 		p := a.Issue("server")
 		sockets := server.NewSockets(t)
 		host := sockets.Client.Addr().String()
-		s, err := server.Start(t.Context(), server.Config{
+		startAll(t, server.Config{
 			DataDir: t.TempDir(), ListenClientURLs: []string{"http://" + host, "https://" + host}, Sockets: sockets,
 			ClientTLS: server.TLS{CertFile: p.Cert, KeyFile: p.Key},
 		})
-		require.NoError(t, err)
-		t.Cleanup(s.Kill)
-		<-s.Ready()
 		ctx := testContext(t)
-		_, err = dial(t, host).Put(ctx, put("k", "v"))
+		_, err := dial(t, host).Put(ctx, put("k", "v"))
 		require.NoError(t, err)
 		require.NoError(t, putOver(ctx, t, host, &tls.Config{RootCAs: a.Pool()}))
 	})

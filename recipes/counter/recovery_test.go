@@ -23,20 +23,18 @@ import (
 // site is a member that can be recovered, and a client that keeps running meanwhile.
 type site struct {
 	t        *testing.T
-	dir      string
-	member   atomic.Pointer[fixture.Member]
+	member   *fixture.Member
 	client   *client.Client
 	troubles atomic.Int64
 }
 
 func newSite(t *testing.T) *site {
 	<-time.After(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // a bubble's clock counts as not set
-	s := &site{t: t, dir: t.TempDir()}
-	s.start(false)
+	s := &site{t: t, member: fixture.Start(t)}
 	var err error
 	s.client, err = client.New(client.Config{
 		Endpoints: []string{"member.invalid:2379"}, Logger: slog.New(slog.DiscardHandler),
-		Dialer: func(ctx context.Context, _ string) (net.Conn, error) { return s.member.Load().Dial(ctx) },
+		Dialer: func(ctx context.Context, _ string) (net.Conn, error) { return s.member.Dial(ctx) },
 		Hooks:  hooks.Set{Trouble: func(hooks.Recipe, string, hooks.Result) { s.troubles.Add(1) }},
 	})
 	require.NoError(t, err)
@@ -45,15 +43,13 @@ func newSite(t *testing.T) *site {
 }
 
 func (s *site) start(force bool) {
-	s.member.Store(fixture.Start(s.t, func(c *server.Config) {
-		c.DataDir = s.dir
-		c.Membership.ForceNewCluster = force
-	}))
+	s.member.Config().Membership.ForceNewCluster = force
+	s.member.Restart()
 }
 
 func (s *site) kill() {
-	s.member.Load().Server.Kill()
-	s.member.Load().Elapse(15 * time.Second)
+	s.member.Server.Kill()
+	s.member.Elapse(15 * time.Second)
 }
 
 func (s *site) snapshot() []byte {
@@ -65,10 +61,11 @@ func (s *site) snapshot() []byte {
 
 func (s *site) restore(snapshot []byte, bump int64) {
 	s.kill()
-	s.dir = s.t.TempDir()
+	conf := s.member.Config()
+	conf.DataDir = s.t.TempDir()
 	_, err := server.Restore(server.RestoreConfig{
-		SnapshotReader: bytes.NewReader(snapshot), DataDir: s.dir, BumpRevision: bump,
-		AdvertisePeerURLs: []string{"http://member.invalid:2380"},
+		SnapshotReader: bytes.NewReader(snapshot), DataDir: conf.DataDir, BumpRevision: bump,
+		Name: conf.Name, AdvertisePeerURLs: conf.ListenPeerURLs,
 	})
 	require.NoError(s.t, err)
 	s.start(false)
@@ -88,7 +85,7 @@ func (s *site) next(ids *counter.Sequence) int64 {
 
 // nextOfNewProcess returns a number of a client that knows nothing of the past.
 func (s *site) nextOfNewProcess() int64 {
-	c := s.member.Load().Client()
+	c := s.member.Client()
 	defer func() { require.NoError(s.t, c.Close()) }()
 	return s.next(counter.NewSequence(c, "ids", 1))
 }

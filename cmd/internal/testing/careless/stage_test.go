@@ -54,7 +54,6 @@ func newStage(t *testing.T, h hold, embedded bool) *stage {
 	conf := client.Config{Logger: s.log.Logger(slog.LevelInfo)}
 	s.member = fixture.Start(t, func(c *server.Config) {
 		if embedded { // with TLS, the member's client connects within the process
-			c.ListenClientURLs = []string{"https://127.0.0.1:0"}
 			c.ClientTLS.Auto = true
 			conf.TLS = &tls.Config{InsecureSkipVerify: true}
 		}
