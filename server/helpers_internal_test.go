@@ -72,10 +72,11 @@ func VirtualUnlessTagged(t *testing.T, f func(*testing.T)) {
 }
 
 // Pace is called in round n of a loop that would otherwise stop a bubble's clock. It pauses only between bursts, so that
-// what one round sets off overlaps with the next rounds. In real time it does nothing.
+// what one round sets off overlaps with the next rounds. The real clock advances without a pause.
 func Pace(t *testing.T, n int) {
 	const burst = 7
-	if n%burst == burst-1 {
+	endsBurst := n%burst == burst-1
+	if endsBurst && bubble.Contains(t) {
 		Elapse(t, 100*time.Millisecond)
 	}
 }
@@ -95,16 +96,18 @@ func startQuiet(ctx context.Context, t *testing.T, cfg Config) *server {
 }
 
 // PassRevisionEpoch moves a bubble's clock past the date from which recoveries count revisions and terms. Before that date
-// they would ignore the clock. Call it before anything sets a timer.
+// they would ignore the clock. Call it before anything sets a timer. The real clock is past that date.
 func PassRevisionEpoch(t *testing.T) {
-	Elapse(t, time.Until(time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)))
+	if bubble.Contains(t) {
+		Elapse(t, time.Until(time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)))
+	}
 }
 
-// Elapse lets d pass in a bubble, where work takes no time. In real time it does nothing.
+// Elapse lets d pass on a bubble's clock. It fails a test in real time, which must wait for an event instead.
 func Elapse(t *testing.T, d time.Duration) {
-	if bubble.Contains(t) {
-		backoff.Sleep(t.Context(), d)
-	}
+	t.Helper()
+	require.True(t, bubble.Contains(t), "Elapse needs virtual time")
+	backoff.Sleep(t.Context(), d)
 }
 
 // threeMembers starts a cluster whose members' insides the test can reach.

@@ -614,14 +614,19 @@ func saveDir(t *testing.T, c *servertest.Cluster, i int) (putBack func()) {
 // force restarts member i once with ForceNewCluster.
 func force(t *testing.T, c *servertest.Cluster, i int) {
 	c.Kill(i)
-	server.Elapse(t, recoveryTime)
+	passRecoveryTime(t)
 	c.Config(i).Membership.ForceNewCluster = true
 	c.Restart(i)
 	c.Config(i).Membership.ForceNewCluster = false
 }
 
-// recoveryTime is how long a recovery takes in virtual time. The clock must overtake the revisions and terms before it.
-const recoveryTime = 100 * time.Millisecond
+// passRecoveryTime gives a recovery a duration in a bubble, where work takes no time: the clock must overtake the
+// revisions and terms before it. In real time the recovery's own duration must be enough: a pause would hide a fault.
+func passRecoveryTime(t *testing.T) {
+	if bubble.Contains(t) {
+		server.Elapse(t, 100*time.Millisecond)
+	}
+}
 
 // requireRefusedAsEmpty checks that member i, which is started empty, ends because it has run before, and stores nothing.
 func requireRefusedAsEmpty(t *testing.T, c *servertest.Cluster, i int) {
@@ -660,7 +665,7 @@ func restoreAll(t *testing.T, c *servertest.Cluster) (snapshot string) {
 
 func restoreMember(t *testing.T, cfg *server.Config, snapshot string) {
 	t.Helper()
-	server.Elapse(t, recoveryTime)
+	passRecoveryTime(t)
 	require.NoError(t, os.RemoveAll(cfg.DataDir))
 	made, err := server.Restore(server.RestoreConfig{Snapshot: snapshot, Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster})
 	require.NoError(t, err)

@@ -228,7 +228,7 @@ func TestRestoreRefuses(t *testing.T) {
 func restoreAlone(t *testing.T, c *servertest.Cluster, snapshot string, bump int64) *pb.ResponseHeader {
 	t.Helper()
 	c.Kill(0)
-	server.Elapse(t, recoveryTime)
+	passRecoveryTime(t)
 	cfg := c.Config(0)
 	require.NoError(t, os.RemoveAll(cfg.DataDir))
 	_, err := server.Restore(server.RestoreConfig{
