@@ -28,7 +28,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// This file has what the tests inside and outside of the package need to run in virtual time.
+// This file has the helpers that several subjects of package server use. The exported ones also serve server_test.
 
 // NewSockets returns a member's listeners, which are in memory inside of bubble.Test.
 func NewSockets(t *testing.T) Sockets {

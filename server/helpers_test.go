@@ -44,6 +44,8 @@ import (
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
+// This file has the helpers that several subjects of package server_test use.
+
 // api is a bare gRPC connection to one member: what any etcd client has.
 type api struct {
 	pb.KVClient
