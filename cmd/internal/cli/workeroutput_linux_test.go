@@ -207,8 +207,14 @@ func TestTimeoutStopsABlockedLeftoverProcess(t *testing.T) {
 	t.Parallel()
 	c := consumers["queue"](newShell(t))
 	c.sendInOrder("job")
-	_, notes := c.spawnWorker(outputStates["stalled"](t), "seq 500000 &", "--grace=2s", "--job-timeout=3s")
+	// The process sleeps after its output, so it does not end merely because that is closed or discarded.
+	const script = "(seq 500000; exec sleep 600) & echo start $! >&3"
+	p, notes := c.spawnWorker(outputStates["stalled"](t), script, "--grace=2s", "--job-timeout=3s")
+	require.Equal(t, "job", p.nextEvent())
+	leftover := p.started()
+	t.Cleanup(func() { _ = leftover.Kill() })
 	readUntil(t, notes, "failed in attempt 1")
+	clitest.AwaitExit(t, leftover.Pid)
 }
 
 func TestStalledOutputDoesNotOutlastTheDrain(t *testing.T) {
