@@ -40,48 +40,23 @@ func TestReleasesShareQueuesAndTopics(t *testing.T) {
 	}
 }
 
-// shareQueuesAndTopics runs fleets until each release has handled each kind of stream of each release. One run is usually
-// enough, but partitions are assigned by hash beside 0.1.0, so a release can get almost none. Every run must pass.
+// shareQueuesAndTopics runs all releases together, and then each alone on the same queue and topic. Shards and
+// partitions are assigned by random ids, so only a release that runs alone is sure to get every stream.
 func shareQueuesAndTopics(t *testing.T, earlier []release.Release) {
-	const kinds, maxRuns = 5, 5
-	versions := len(earlier) + 1
-	want := kinds * versions * versions
-	pairs := make(map[string]bool)
-	for run := 1; run <= maxRuns && len(pairs) < want; run++ {
-		maps.Copy(pairs, runMixedFleet(t, earlier))
-		t.Logf("%d of %d pairs after run %d", len(pairs), want, run)
-	}
-	assert.Len(t, pairs, want, "each release has handled each kind of stream of each release")
-}
-
-// runMixedFleet runs a fleet on a new cluster, and returns the result of its check.
-func runMixedFleet(t *testing.T, earlier []release.Release) map[string]bool {
-	const kills = 24
+	const kinds = 5
 	f := newMixedFleet(t, earlier)
-	r := rand.New(rand.NewPCG(1, 2))
-	for _, version := range slices.Sorted(maps.Keys(f.programs)) {
-		f.running = append(f.running, f.start(version), f.start(version))
+	f.runTogether()
+	f.check(f.all)
+
+	var senders []*mixedProcess
+	for _, version := range f.versions() {
+		senders = append(senders, f.sendFromEachRelease()...)
+		handler := f.start(version)
+		f.drain(handler)
 	}
-	for n := range kills {
-		i := r.IntN(len(f.running))
-		victim := f.running[i]
-		f.awaitHandled(victim)
-		victim.kill()
-		f.running[i] = f.start(victim.version)
-		if n == kills/2 {
-			q, err := queue.Open[struct{}](interoptest.Context(t), f.client, "mixed", queue.MustExist())
-			require.NoError(t, err)
-			require.NoError(t, q.Reshard(interoptest.Context(t), 9))
-		}
-	}
-	for _, p := range f.running {
-		require.NoError(t, p.stdin.Close())
-	}
-	f.awaitEmpty()
-	for _, p := range f.running {
-		p.kill()
-	}
-	return f.check()
+	f.check(f.all)
+	want := kinds * len(f.programs) * len(f.programs)
+	assert.Len(t, f.check(senders), want, "each release has handled each kind of stream of each release")
 }
 
 // mixedFleet runs testdata/mixedfleet.
@@ -90,14 +65,13 @@ type mixedFleet struct {
 	cluster  *harness.Cluster
 	client   *client.Client
 	programs map[string]string // by version
-	running  []*mixedProcess
 	all      []*mixedProcess
 }
 
 type mixedProcess struct {
 	name, version string
 	stdin         io.Closer
-	acked         bytes.Buffer // readable after kill
+	acked         bytes.Buffer // readable once it has ended
 	kill          func()
 }
 
@@ -120,8 +94,75 @@ func newMixedFleet(t *testing.T, earlier []release.Release) *mixedFleet {
 	return f
 }
 
-func (f *mixedFleet) start(version string) *mixedProcess {
+func (f *mixedFleet) versions() []string { return slices.Sorted(maps.Keys(f.programs)) }
+
+// runTogether runs two processes of each release through kills and a resharding, until all that they sent is handled.
+func (f *mixedFleet) runTogether() {
+	const kills, partitions = 24, 6
+	t := f.t
+	r := rand.New(rand.NewPCG(1, 2))
+	var running []*mixedProcess
+	for _, version := range f.versions() {
+		running = append(running, f.start(version), f.start(version))
+	}
+	equalShares := f.programs["0.1.0"] == "" // beside 0.1.0, partitions are assigned by hash
+	if equalShares && len(running) <= partitions {
+		for _, p := range running {
+			f.awaitHandled(p, "message")
+		}
+	}
+	for n := range kills {
+		i := r.IntN(len(running))
+		victim := running[i]
+		f.awaitHandled(victim, "")
+		victim.kill()
+		running[i] = f.start(victim.version)
+		if n == kills/2 {
+			q, err := queue.Open[struct{}](interoptest.Context(t), f.client, "mixed", queue.MustExist())
+			require.NoError(t, err)
+			require.NoError(t, q.Reshard(interoptest.Context(t), 9))
+		}
+	}
+	f.drain(running...)
+}
+
+// sendFromEachRelease has a process of each release send each kind of stream, and returns them when they have exited.
+// They handle nothing.
+func (f *mixedFleet) sendFromEachRelease() (senders []*mixedProcess) {
+	var sending sync.WaitGroup
+	for _, version := range f.versions() {
+		p := f.newProcess(version)
+		senders = append(senders, p)
+		args := append([]string{"-send-only", p.name}, f.cluster.Endpoints()...)
+		cmd := exec.CommandContext(interoptest.Context(f.t), f.programs[version], args...)
+		var stderr bytes.Buffer
+		cmd.Stdout = &p.acked
+		cmd.Stderr = &stderr
+		sending.Go(func() { assert.NoError(f.t, cmd.Run(), "%s:\n%s", p.name, &stderr) })
+	}
+	sending.Wait()
+	return senders
+}
+
+// drain has the processes stop sending, and kills them when nothing is left to handle.
+func (f *mixedFleet) drain(processes ...*mixedProcess) {
+	for _, p := range processes {
+		require.NoError(f.t, p.stdin.Close())
+	}
+	f.awaitEmpty()
+	for _, p := range processes {
+		p.kill()
+	}
+}
+
+func (f *mixedFleet) newProcess(version string) *mixedProcess {
 	p := &mixedProcess{name: fmt.Sprintf("%s-%d", version, len(f.all)), version: version}
+	f.all = append(f.all, p)
+	return p
+}
+
+func (f *mixedFleet) start(version string) *mixedProcess {
+	p := f.newProcess(version)
 	cmd := exec.Command(f.programs[version], append([]string{p.name}, f.cluster.Endpoints()...)...)
 	var stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &p.acked, &stderr
@@ -134,16 +175,15 @@ func (f *mixedFleet) start(version string) *mixedProcess {
 		assert.ErrorContains(f.t, cmd.Wait(), "killed", "%s ended by itself:\n%s", p.name, &stderr)
 	})
 	f.t.Cleanup(p.kill)
-	f.all = append(f.all, p)
 	return p
 }
 
-// awaitHandled waits until the process has handled ten more jobs or messages.
-func (f *mixedFleet) awaitHandled(p *mixedProcess) {
+// awaitHandled waits until the process has handled ten more jobs or messages whose key contains text.
+func (f *mixedFleet) awaitHandled(p *mixedProcess, text string) {
 	n := 0
 	for event, err := range f.client.Watch(interoptest.Context(f.t), "done/", client.Prefix()) {
 		require.NoError(f.t, err, "%s gets no work", p.name)
-		if string(event.KV.Value) == p.name {
+		if string(event.KV.Value) == p.name && strings.Contains(event.KV.Key, text) {
 			if n++; n == 10 {
 				return
 			}
@@ -173,8 +213,9 @@ func (f *mixedFleet) awaitEmpty() {
 	}
 }
 
-// check verifies what was handled. It returns the pairs that occurred: a release's kind of stream, and the handling release.
-func (f *mixedFleet) check() map[string]bool {
+// check verifies how the senders' jobs and messages were handled. It returns the pairs that occurred: a release's kind
+// of stream, and the handling release.
+func (f *mixedFleet) check(senders []*mixedProcess) map[string]bool {
 	res, err := f.client.Get(interoptest.Context(f.t), "done/", client.Prefix())
 	require.NoError(f.t, err)
 	done := make(map[string]client.KV)
@@ -183,7 +224,7 @@ func (f *mixedFleet) check() map[string]bool {
 		done[kv.Key] = kv
 		assert.EqualValues(f.t, 1, kv.Version, "%s was handled more than once", kv.Key)
 	}
-	for _, p := range f.all {
+	for _, p := range senders {
 		previous := make(map[string]client.KV) // by stream
 		for _, key := range strings.Fields(p.acked.String()) {
 			kv, stream := done[key], path.Dir(key)
