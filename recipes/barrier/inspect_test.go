@@ -47,3 +47,16 @@ func TestInspect(t *testing.T) {
 		}, info)
 	})
 }
+
+func TestLatchIsFoundByItsName(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t).Client().Namespace("app/")
+		latch := barrier.NewLatch(c, "load/shards")
+		require.Equal(t, "load/shards", latch.Name())
+		_, err := latch.Init(t.Context(), 3)
+		require.NoError(t, err)
+		info, err := barrier.Inspect(t.Context(), c, latch.Name())
+		require.NoError(t, err)
+		require.Equal(t, 3, info.Needed)
+	})
+}

@@ -51,3 +51,26 @@ func TestRecreatedCluster(t *testing.T) {
 		require.Equal(t, int64(8), v)
 	})
 }
+
+func TestNameIsTheKeyInTheNamespace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t).Client().Namespace("app/")
+		stored := func(key string) string {
+			kv, err := c.GetOne(t.Context(), key)
+			require.NoError(t, err)
+			return string(kv.Value)
+		}
+
+		visits := counter.NewInt64(c, "visits")
+		require.Equal(t, "visits", visits.Name())
+		_, err := visits.Add(t.Context(), 7)
+		require.NoError(t, err)
+		require.Equal(t, "7", stored(visits.Name()))
+
+		color := counter.NewValue[string](c, "color")
+		require.Equal(t, "color", color.Name())
+		_, err = color.Set(t.Context(), "red")
+		require.NoError(t, err)
+		require.Equal(t, `"red"`, stored(color.Name()))
+	})
+}

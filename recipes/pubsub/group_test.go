@@ -374,6 +374,21 @@ func TestRedriveKeepsTheOrderOfAKey(t *testing.T) {
 	})
 }
 
+func TestDeadMakesADeadLetterWithoutARetry(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		cause := errors.New("not in the catalog")
+		verdict := pubsub.Dead(cause)
+		require.ErrorIs(r, verdict, cause)
+		r.join(func(context.Context, *pubsub.Msg[string]) error { return verdict }, pubsub.WithMaxAttempts(3))
+		r.publish("k", "unknown")
+		time.Sleep(time.Second)
+		require.Equal(r, []string{"unknown"}, r.deadValues())
+		letter := r.letters()[0]
+		require.Equal(r, 1, letter.Msg.Attempt)
+		require.Contains(r, letter.Error, cause.Error())
+	})
+}
+
 func TestTrimmedDeadLettersAreReported(t *testing.T) {
 	inGroupBubble(t, 1, func(r *groupRig) {
 		r.join(func(context.Context, *pubsub.Msg[string]) error { return pubsub.Discard(nil) },

@@ -430,3 +430,24 @@ func TestLostResponseOfATxStaysUncertainAfterATakeover(t *testing.T) {
 		})
 	}
 }
+
+// The default codec would store the bytes as base64, which is no int.
+func TestRawLeavesTheBytesOfAMessageUnchanged(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.Unlimited()}, func(r *topicRig) {
+		raw, err := pubsub.Open[[]byte](r.ctx, r.client, "t", pubsub.WithCodec(pubsub.Raw()))
+		require.NoError(r, err)
+		_, err = raw.Publish(r.ctx, []byte("42"))
+		require.NoError(r, err)
+		require.Equal(r, 42, earliestValue(r, r.topic))
+		require.Equal(r, []byte("42"), earliestValue(r, raw))
+	})
+}
+
+func earliestValue[T any](r *topicRig, topic *pubsub.Topic[T]) T {
+	next, stop := iter.Pull2(topic.Subscribe(r.ctx, pubsub.Earliest()))
+	defer stop()
+	m, err, ok := next()
+	require.True(r, ok)
+	require.NoError(r, err)
+	return m.Value
+}
