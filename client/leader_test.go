@@ -121,7 +121,7 @@ func TestBusyWriterMovesToTheLeader(t *testing.T) {
 	withLeader(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
 		seen, stop := follow(ctx, c, "k")
 		for range 3 * busyWrites {
-			<-time.After(2 * busyTime / busyWrites)
+			pass(2 * busyTime / busyWrites)
 			write(ctx, t, c, 1)
 		}
 		require.Same(t, using, fake.using(c))

@@ -63,4 +63,4 @@ func took(f func()) time.Duration {
 }
 
 // pass lets time pass on the bubble's clock.
-func pass(d time.Duration) { <-time.After(d) }
+func pass(d time.Duration) { bubble.Sleep(d) }

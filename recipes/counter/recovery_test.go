@@ -29,7 +29,7 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	<-time.After(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // a bubble's clock counts as not set
+	bubble.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // a bubble's clock counts as not set
 	s := &site{t: t, member: fixture.Start(t)}
 	var err error
 	s.client, err = client.New(client.Config{

@@ -116,7 +116,7 @@ func use(t *testing.T, p *Provider[struct{}], n int, failing ...string) map[stri
 	return count
 }
 
-func pass(d time.Duration) { <-time.After(d) }
+func pass(d time.Duration) { bubble.Sleep(d) }
 
 // Two failures take an instance out for half a minute; then one more takes it out
 // for twice as long, up to five minutes; a success clears it.

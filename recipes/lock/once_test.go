@@ -35,7 +35,7 @@ func rareHeartbeats(c *server.Config) { c.HeartbeatInterval = time.Second }
 // runs reports whether a call with the period runs its function, which takes d.
 func runs(t *testing.T, c *client.Client, period, d time.Duration) bool {
 	err := lock.New(c, "job").OncePer(period).Do(t.Context(), func(context.Context, *lock.Held) error {
-		<-time.After(d)
+		bubble.Sleep(d)
 		return nil
 	})
 	if err != nil && !errors.Is(err, lock.ErrSkipped) {

@@ -33,7 +33,7 @@ func countDurable(ctx context.Context, topic *pubsub.Topic[int], each time.Durat
 		if err != nil {
 			break
 		}
-		<-time.After(each)
+		bubble.Sleep(each)
 		n++
 	}
 	return n

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -98,7 +99,7 @@ func TestHistoryHasTheLastFailedAttempts(t *testing.T) {
 			if j.Value != "hangs" {
 				return nil
 			}
-			<-time.After(time.Second)
+			bubble.Sleep(time.Second)
 			return errors.New([]string{"1", "2", "2", "4", "4", "x" + long, "7"}[j.Attempt-1])
 		})
 		id := enqueue(p)

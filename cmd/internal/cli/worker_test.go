@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
@@ -64,9 +66,11 @@ func (c consumer) start(args ...string) *bufio.Scanner {
 // awaitDead returns the dead letters as JSON once they contain text.
 func (c consumer) awaitDead(text string) (letters string) {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(letters, text); <-time.After(pollPause) {
-		require.True(c.t, time.Now().Before(deadline), "no %q in %s", text, letters)
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	defer cancel()
+	for !strings.Contains(letters, text) {
 		_, letters, _ = c.run("", append(c.dead, "--output=json")...)
+		require.True(c.t, backoff.Sleep(ctx, pollPause), "no %q in %s", text, letters)
 	}
 	return letters
 }

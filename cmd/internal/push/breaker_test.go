@@ -43,7 +43,7 @@ func (r *request) end(err error) {
 
 // sentAfter lets time pass, and returns those of the requests that were sent.
 func sentAfter(d time.Duration, requests ...*request) (sent []*request) {
-	<-time.After(d)
+	bubble.Sleep(d)
 	synctest.Wait()
 	for _, r := range requests {
 		select {
@@ -104,7 +104,7 @@ func hangUpInTurn(t *testing.T, b *Breaker, id string) error {
 		if !ok {
 			return err
 		}
-		<-time.After(time.Until(deferral.Until))
+		bubble.Sleep(time.Until(deferral.Until))
 	}
 }
 

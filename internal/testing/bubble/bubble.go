@@ -13,6 +13,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
@@ -45,6 +46,17 @@ func Contains(t testing.TB) bool {
 	test, _ := t.(*testing.T) // another type may be unfit for a map key
 	_, ok := tests.Load(test)
 	return ok
+}
+
+// Sleep lets d pass on the clock of the caller's bubble, and panics outside of one. It is for a helper whose source
+// does not show that it runs in virtual time.
+func Sleep(d time.Duration) {
+	header := make([]byte, 128)
+	runtime.Stack(header, false)
+	if !bubbleLabel.Match(header) {
+		panic("bubble.Sleep outside of a bubble would wait on the real clock")
+	}
+	time.Sleep(d)
 }
 
 func enter() {

@@ -40,3 +40,12 @@ func TestTimePassesWhileAGoroutineWaitsForAMutex(t *testing.T) {
 		require.Equal(t, time.Hour, time.Since(start))
 	})
 }
+
+func TestSleepNeedsABubble(t *testing.T) {
+	require.Panics(t, func() { Sleep(0) })
+	Test(t, func(t *testing.T) {
+		start := time.Now()
+		Sleep(time.Hour)
+		require.Equal(t, time.Hour, time.Since(start))
+	})
+}

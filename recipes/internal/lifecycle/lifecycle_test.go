@@ -145,7 +145,7 @@ func TestCloseWaitsForCleanupsButNotForAttempts(t *testing.T) {
 		"cleanup":         {func(_ *testing.T, s Scope) { s.Start(lasting(lasts)) }, lasts},
 		"endless cleanup": {func(_ *testing.T, s Scope) { s.Abandon(lasting(time.Hour)) }, 2 * time.Second},
 		"attempt that was given up": {func(t *testing.T, s Scope) {
-			require.Error(t, s.Run(within(t, 0), func() error { <-time.After(lasts); return nil }, lasting(0)))
+			require.Error(t, s.Run(within(t, 0), func() error { bubble.Sleep(lasts); return nil }, lasting(0)))
 		}, lasts},
 		"attempt": {func(t *testing.T, s Scope) {
 			ended := make(chan struct{})

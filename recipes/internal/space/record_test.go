@@ -46,7 +46,7 @@ func TestFewFailuresAreRecordedAtAFullQuota(t *testing.T) {
 	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
 		admit := func(usage int64, r Record) error {
 			*used = usage
-			<-time.After(maxAge)
+			bubble.Sleep(maxAge)
 			return h.AdmitRecord(t.Context(), r)
 		}
 		retry := Record{Kind: Retry, Size: 1, Prefixes: []string{"k/"}}
@@ -66,7 +66,7 @@ func TestDeadLettersGetAQuarterOfWhatIsFree(t *testing.T) {
 	underEachQuota(t, func(t *testing.T, h *fakeHolder, used *int64) {
 		admitsAt := func(percent int64) bool {
 			*used = quota * percent / 100
-			<-time.After(time.Minute)
+			bubble.Sleep(time.Minute)
 			return h.AdmitRecord(t.Context(), Record{Kind: Letter, Size: 1, Prefixes: []string{"k/"}}) == nil
 		}
 		h.hold(1, quota/100)

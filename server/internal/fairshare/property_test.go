@@ -36,7 +36,7 @@ type modelClient struct {
 func (c *modelClient) amount(k Kind) int64 { return 1 + c.random.Int64N(c.account.Max(k)/c.divisor) }
 
 // pause lets virtual time pass.
-func (c *modelClient) pause() { <-time.After(1 + time.Duration(c.random.Int64N(int64(holdMax)))) }
+func (c *modelClient) pause() { bubble.Sleep(1 + time.Duration(c.random.Int64N(int64(holdMax)))) }
 
 // take waits for an amount, and now and then gives up.
 func (c *modelClient) take(h *Hold) bool {

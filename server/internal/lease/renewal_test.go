@@ -134,7 +134,7 @@ func forward(t *testing.T, id int64, leaders ...*scriptedLeader) (*followerNode,
 
 // elapse lets virtual time pass.
 func elapse(d time.Duration) {
-	<-time.After(d)
+	bubble.Sleep(d)
 	synctest.Wait()
 }
 

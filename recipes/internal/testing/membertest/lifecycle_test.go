@@ -59,7 +59,7 @@ func retryAfter(t *testing.T, call func(context.Context, *client.Client) error, 
 			cut(longOutage)
 		}
 		cancel()
-		<-time.After(time.Second) // in virtual time
+		bubble.Sleep(time.Second)
 	}}
 	var lease client.LeaseID
 	wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
