@@ -30,7 +30,8 @@ func eachHold(t *testing.T, f func(t *testing.T, h contest)) { eachHoldWith(t, "
 
 // eachHoldWith adds parameters, each of which ends with "&", to the requests.
 func eachHoldWith(t *testing.T, params string, f func(t *testing.T, h contest)) {
-	for _, kind := range integration.Sample([]string{"lock", "job"}, slices.Sorted(maps.Keys(holds))) {
+	all := slices.Sorted(maps.Keys(holds))
+	for _, kind := range integration.Sample([]string{"lock", "job"}, all) {
 		request := holds[kind] + params
 		t.Run(kind, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {

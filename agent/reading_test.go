@@ -101,7 +101,8 @@ func TestBlockedCallerLosesItsLock(t *testing.T) {
 }
 
 func TestBlockedCallerIsBounded(t *testing.T) {
-	for _, timeout := range integration.Sample([]time.Duration{2 * time.Minute}, []time.Duration{0, 2 * time.Minute, blockedMax + time.Minute}) {
+	all := []time.Duration{0, 2 * time.Minute, blockedMax + time.Minute}
+	for _, timeout := range integration.Sample([]time.Duration{2 * time.Minute}, all) {
 		t.Run(timeout.String(), func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				_, err := c.queue("q").Enqueue(t.Context(), nil, queue.Timeout(timeout))

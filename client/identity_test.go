@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
@@ -106,10 +105,11 @@ func TestEveryArrangementOfThreeEndpoints(t *testing.T) {
 	} {
 		for i := range 64 {
 			r := arrangement([]byte{kinds[i/16], kinds[i/4%4], kinds[i%4]})
-			if testrun.Size(i/16 > i/4%4 || i/4%4 > i%4, false) {
+			unsorted := i/16 > i/4%4 || i/4%4 > i%4
+			if unsorted && !testrun.AtLeast(testrun.Full) {
 				continue // a permutation of another arrangement; the client shuffles its endpoints anyway
 			}
-			if testrun.Size(!integration.Enabled, false) && !slices.Contains(sample, r) {
+			if !testrun.AtLeast(testrun.Integration) && !slices.Contains(sample, r) {
 				continue
 			}
 			t.Run(name+"/"+string(r), func(t *testing.T) { testArrangement(t, s, r) })

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -281,7 +281,7 @@ func TestIncidents(t *testing.T) {
 			require.NotEqual(t, in.log == "", in.noLog == "", "it needs a log line, or the reason for none")
 			require.NotEqual(t, in.finding == "", in.noFinding == "", "it needs a finding, or the reason for none")
 			requireAlert(t, in.metric, in.entry)
-			if integration.Enabled || slices.Contains(defaultIncidents, in.name) {
+			if testrun.AtLeast(testrun.Integration) || slices.Contains(defaultIncidents, in.name) {
 				onSite(t, in.play)
 			}
 		})

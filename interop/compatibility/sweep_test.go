@@ -30,7 +30,8 @@ func TestSweepOnEtcd(t *testing.T) {
 	t.Parallel()
 	var table []sweep.Row
 	for i, row := range rows.All() {
-		if !row.NotOnEtcd && testrun.Size(i%quickRowStep == 0 && !row.Alone, true) {
+		sampled := i%quickRowStep == 0 && !row.Alone
+		if !row.NotOnEtcd && (sampled || testrun.AtLeast(testrun.Full)) {
 			table = append(table, row)
 		}
 	}

@@ -28,7 +28,10 @@ type program string
 
 // releases returns the last release, or all of them if LATCHKEY_TEST_FULL is set.
 func releases() []release.Release {
-	return slices.Clone(testrun.Size(release.Earlier[len(release.Earlier)-1:], release.Earlier))
+	if testrun.AtLeast(testrun.Full) {
+		return slices.Clone(release.Earlier)
+	}
+	return slices.Clone(release.Earlier[len(release.Earlier)-1:])
 }
 
 // earlierRelease returns the release of a version, for a test of something that later releases do differently.

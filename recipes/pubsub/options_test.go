@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 	"github.com/latchkey-go/latchkey/tests/optiontest"
@@ -207,7 +208,7 @@ type wrappedKey struct{}
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	optiontest.Run(t, integration.Sample[uint64](3, 8), 200, func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size(integration.Sample[uint64](3, 8), 200), func(t *testing.T, c optiontest.Case) {
 		bubble.Test(t, func(t *testing.T) {
 			w := &world{
 				groupRig: &groupRig{T: t, cluster: fixture.Start(t)}, plan: plan{concurrency: 16, attempts: 20, drain: 10 * time.Second},
@@ -224,4 +225,5 @@ func TestOptionsInCombination(t *testing.T) {
 			w.check(c)
 		})
 	})
+
 }

@@ -54,11 +54,10 @@ func NewCase(seed uint64) Case {
 	return c
 }
 
-// Run runs property as a subtest for the seeds 1 to quick, with at most 24 callers. If LATCHKEY_TEST_FULL is set, it
-// runs the seeds 1 to full, with all their callers.
-func Run(t *testing.T, quick, full uint64, property func(t *testing.T, c Case)) {
+// Run runs property as a subtest for the seeds 1 to last. Below the level testrun.Full, a case has at most 24 callers.
+func Run(t *testing.T, last uint64, property func(t *testing.T, c Case)) {
 	t.Helper()
-	first, last := uint64(1), testrun.Size(quick, full)
+	first := uint64(1)
 	if text := os.Getenv("LATCHKEY_TEST_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err, "LATCHKEY_TEST_SEED")

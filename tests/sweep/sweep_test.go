@@ -42,11 +42,9 @@ func sample(table []sweep.Row) []sweep.Row {
 	if *only != "" {
 		return table
 	}
-	return everyNth(table, testrun.Size(quickRowStep, 1))
+	// The race detector needs 7 GB and minutes for the clients of all rows.
+	return everyNth(table, testrun.Size(integration.Sample(32, 8), 1))
 }
-
-// quickRowStep thins the table. The race detector needs 7 GB and minutes for the clients of all rows.
-var quickRowStep = integration.Sample(32, 8)
 
 func everyNth(table []sweep.Row, n int) (sample []sweep.Row) {
 	for i := 0; i < len(table); i += n {

@@ -253,7 +253,8 @@ func TestEveryChildAgainstEverySignalAndOutput(t *testing.T) {
 				for _, state := range slices.Sorted(maps.Keys(outputStates)) {
 					cell := strings.Join([]string{p.name, unix.SignalName(s), target, state}, "/")
 					ended := p.streams && state == "closed" // before any signal: see TestStreamsEndWithTheirReader
-					if ended || !testrun.Size(slices.Contains(everydayCells, cell), true) {
+					wanted := testrun.AtLeast(testrun.Full) || slices.Contains(everydayCells, cell)
+					if ended || !wanted {
 						continue
 					}
 					ran++

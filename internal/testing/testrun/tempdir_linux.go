@@ -14,7 +14,7 @@ const (
 // starts many members. It does nothing if LATCHKEY_TEST_FULL or TMPDIR is set, or if the tmpfs is small or forbids
 // programs, as in a container.
 func TempInMemory() {
-	if Size(false, true) || os.Getenv("TMPDIR") != "" {
+	if AtLeast(Full) || os.Getenv("TMPDIR") != "" {
 		return
 	}
 	var fs syscall.Statfs_t

@@ -4,19 +4,9 @@ package testrun
 import (
 	"flag"
 	"log/slog"
-	"os"
 	"runtime"
 	"strconv"
 )
-
-// Size returns quick, or full if LATCHKEY_TEST_FULL is set. Quick values keep `go test ./...`
-// within minutes, and their time limits hold on a busy machine.
-func Size[T any](quick, full T) T {
-	if os.Getenv("LATCHKEY_TEST_FULL") != "" {
-		return full
-	}
-	return quick
-}
 
 // Quiet drops the warnings of clients that have no logger. It is for the TestMain of a package whose tests cause
 // failures. It affects neither package log nor a logger given to slog.SetDefault.
@@ -34,5 +24,19 @@ func Overlap() {
 	}
 	if err := flag.Set("test.parallel", strconv.Itoa(max(minParallel, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err) // not a test binary
+	}
+}
+
+// ExamplesNeedRealTime leaves a package's examples out of the default run. They run with the build tag integration, or
+// if -run or -skip is given. It is for the TestMain of a package whose examples start members: an example cannot use
+// virtual time, and a tag on its file would hide it from the documentation. It parses the flags, so call it last.
+func ExamplesNeedRealTime() {
+	flag.Parse()
+	chosen := flag.Lookup("test.run").Value.String() != "" || flag.Lookup("test.skip").Value.String() != ""
+	if RealTime() || chosen {
+		return
+	}
+	if err := flag.Set("test.skip", "^Example"); err != nil {
+		panic(err) // the flag takes any string
 	}
 }

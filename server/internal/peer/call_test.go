@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // Calls beyond the bound wait for their turn; all are answered, each with its own answer, and heartbeats pass meanwhile.
@@ -128,7 +128,10 @@ func TestCallWhenSessionBreaks(t *testing.T) {
 
 // The hash of a large store takes minutes.
 func TestCallWaitsForASlowAnswer(t *testing.T) {
-	delay := integration.Sample(time.Minute, time.Millisecond) // over TCP, time is real
+	delay := time.Minute
+	if testrun.RealTime() {
+		delay = time.Millisecond
+	}
 	onNetwork(t, func(t *testing.T) {
 		a, _ := pair(t, withHandler(func(r *recorder) {
 			r.onCall = func(ctx context.Context, _ uint64, _ byte, _ []byte) ([]byte, error) {

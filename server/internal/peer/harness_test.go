@@ -21,6 +21,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -41,7 +42,12 @@ func onNetwork(t *testing.T, f func(*testing.T)) {
 }
 
 // plainNetwork reaches the nodes of a test without TLS.
-var plainNetwork = integration.Sample(Network{Dial: memnet.DialContext}, Network{})
+var plainNetwork = func() Network {
+	if testrun.RealTime() {
+		return Network{}
+	}
+	return Network{Dial: memnet.DialContext}
+}()
 
 // recorder turns what a Handler is told into channels. The channels are large enough for every test, so that
 // it never blocks unless a hook does.

@@ -262,7 +262,7 @@ func TestEveryBit(t *testing.T) {
 // TestEveryTruncation cuts every file at every length: files have all their bytes before they are part of the log, so a
 // shorter one is refused.
 func TestEveryTruncation(t *testing.T) {
-	sampled := testrun.Race || testrun.Size(!integration.Enabled, false)
+	sampled := testrun.Race || !testrun.AtLeast(testrun.Integration)
 	for name, how := range map[string]ending{"closed": closed, "killed": killed} {
 		t.Run(name, func(t *testing.T) {
 			s := newSample(t, how)

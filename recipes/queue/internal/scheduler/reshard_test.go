@@ -36,7 +36,8 @@ func TestReshardHoldsOnlyGroupsWithOldJobs(t *testing.T) {
 // worker remembers, it is read again for the groups that come later.
 func TestOldShardIsReadWithinBounds(t *testing.T) {
 	const old, waitFor = 300, 10 * 60_000
-	for _, shards := range integration.Sample([]int{1}, []int{1, 1024}) { // with 1024, a worker remembers 64 groups of each
+	all := []int{1, 1024} // with 1024, a worker remembers 64 groups of each
+	for _, shards := range integration.Sample(all[:1], all) {
 		w := newWorld(1, shards, Config{})
 		var groups []string
 		for i := 0; len(groups) < old+20; i++ {

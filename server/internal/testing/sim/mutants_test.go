@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -179,7 +178,7 @@ var wholeHunt = flag.Bool("hunt", false, "run all seeds of every mutant, also wh
 // A default run without flags plants every fourth.
 func TestMutants(t *testing.T) {
 	asked := *wholeHunt || *manySeeds > 0 || flag.Lookup("test.run").Value.String() != ""
-	all := asked || testrun.Size(integration.Enabled, true)
+	all := asked || testrun.AtLeast(testrun.Integration)
 	for i, m := range Mutants() {
 		h, ok := hunts[m]
 		require.True(t, ok, "%v has no hunt", m)

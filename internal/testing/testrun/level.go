@@ -1,0 +1,61 @@
+package testrun
+
+import (
+	"os"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Level says how much a run tests. Each level includes those before it.
+type Level int
+
+const (
+	// Default keeps `go test ./...` within minutes.
+	Default Level = iota
+	// Integration is set by the build tag integration. It has the whole of the large tables.
+	Integration
+	// Full is set by LATCHKEY_TEST_FULL, with or without the tag. Its time limits need a quiet machine.
+	Full
+)
+
+// currentLevel reads the variable at each call: the test cache notices only reads that happen while tests run.
+func currentLevel() Level {
+	switch {
+	case os.Getenv("LATCHKEY_TEST_FULL") != "":
+		return Full
+	case hasIntegrationTag():
+		return Integration
+	default:
+		return Default
+	}
+}
+
+// Size returns quick, or full if LATCHKEY_TEST_FULL is set. Quick values keep `go test ./...`
+// within minutes, and their time limits hold on a busy machine.
+func Size[T any](quick, full T) T {
+	if os.Getenv("LATCHKEY_TEST_FULL") != "" {
+		return full
+	}
+	return quick
+}
+
+// AtLeast reports whether the run has level l or a higher one.
+func AtLeast(l Level) bool { return currentLevel() >= l }
+
+// RealTime reports whether tests may depend on the real clock, which only the build tag integration allows. Without
+// the tag, the full sizes run in virtual time.
+func RealTime() bool { return hasIntegrationTag() }
+
+// hasIntegrationTag reads the tag from the binary. A constant in a tagged file would have the go command compile nearly
+// every test twice, because bubble and the exported suites import this package.
+var hasIntegrationTag = sync.OnceValue(func() bool {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return false
+	}
+	return slices.ContainsFunc(info.Settings, func(s debug.BuildSetting) bool {
+		return s.Key == "-tags" && slices.Contains(strings.Split(s.Value, ","), "integration")
+	})
+})
