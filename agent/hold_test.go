@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -31,7 +31,7 @@ func eachHold(t *testing.T, f func(t *testing.T, h contest)) { eachHoldWith(t, "
 // eachHoldWith adds parameters, each of which ends with "&", to the requests.
 func eachHoldWith(t *testing.T, params string, f func(t *testing.T, h contest)) {
 	all := slices.Sorted(maps.Keys(holds))
-	for _, kind := range integration.Sample([]string{"lock", "job"}, all) {
+	for _, kind := range testrun.Size([]string{"lock", "job"}, all, all) {
 		request := holds[kind] + params
 		t.Run(kind, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -102,7 +102,7 @@ func TestBlockedCallerLosesItsLock(t *testing.T) {
 
 func TestBlockedCallerIsBounded(t *testing.T) {
 	all := []time.Duration{0, 2 * time.Minute, blockedMax + time.Minute}
-	for _, timeout := range integration.Sample([]time.Duration{2 * time.Minute}, all) {
+	for _, timeout := range testrun.Size([]time.Duration{2 * time.Minute}, all, all) {
 		t.Run(timeout.String(), func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				_, err := c.queue("q").Enqueue(t.Context(), nil, queue.Timeout(timeout))

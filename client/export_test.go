@@ -10,8 +10,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // NewSuspendable is New for a client on a machine that can be suspended: resume lets its wall clock be ahead of its
@@ -39,7 +39,7 @@ func CheckCluster(ctx context.Context, c *Client) error {
 // WithoutDialer is for a test of advertised URLs, which a client with a Dialer does not use. By default it runs f in a
 // bubble, with the DialOptions that connect in memory. Those turn pipes off, so the build tag integration runs f over TCP.
 func WithoutDialer(t *testing.T, f func(t *testing.T, dial []grpc.DialOption)) {
-	if integration.Enabled {
+	if testrun.RealTime() {
 		f(t, nil)
 		return
 	}

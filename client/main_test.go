@@ -10,7 +10,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -33,7 +32,7 @@ func TestMain(m *testing.M) {
 	testrun.Quiet()
 	testrun.Overlap()
 	testrun.TempInMemory()
-	integration.ExamplesNeedRealTime()
+	testrun.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }
 

@@ -47,7 +47,7 @@ func TestHealthyWorkWithDeploysReportsNothing(t *testing.T) {
 		producer.enqueue()
 		producer.publish()
 		replicas := []*program{start("a:80"), start("b:80")}
-		for deploy := range int(testrun.Size(2*deployEvery, 24*time.Hour) / deployEvery) {
+		for deploy := range int(testrun.Size(2*deployEvery, 2*deployEvery, 24*time.Hour) / deployEvery) {
 			s.elapse(time.Until(nextDeploy()))
 			before := handled.Load()
 			if deploy%2 == 0 {

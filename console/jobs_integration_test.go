@@ -16,7 +16,7 @@ import (
 )
 
 func TestSearchThroughALargeQueueIsBounded(t *testing.T) {
-	n, r := testrun.Size(searchRowsMax+2000, 200_000), newQueueRig(t)
+	n, r := testrun.Size(searchRowsMax+2000, searchRowsMax+2000, 200_000), newQueueRig(t)
 	filler := strings.Repeat("x", 200)
 	batch := slices.Repeat([]queue.Item[queue.Task]{{Value: task("mail", filler)}}, 80)
 	for range n / len(batch) {

@@ -22,8 +22,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -64,7 +64,7 @@ func HTTPClient() *http.Client {
 // proves more there: it measures time, its writers need not pause, or it restarts an emptied member. In memory such a
 // member is given Config.Sockets, with which it waits less for its peers.
 func VirtualUnlessTagged(t *testing.T, f func(*testing.T)) {
-	if integration.Enabled {
+	if testrun.RealTime() {
 		f(t)
 		return
 	}

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
@@ -25,7 +24,7 @@ import (
 func TestManyLeasesEndTogether(t *testing.T) {
 	VirtualUnlessTagged(t, func(t *testing.T) {
 		const ttl, last = 10 * time.Minute, 2 * time.Second
-		leases := testrun.Size(integration.Sample(1_500, 5_000), 100_000)
+		leases := testrun.Size(1_500, 5_000, 100_000)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		var clock skewedClock
@@ -76,7 +75,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 			leases, granted, ended.Sub(ending)-last, time.Since(ended), puts, slowest)
 		require.Less(t, ended.Sub(ending), last+15*time.Second)
 		require.Less(t, time.Since(ended), 15*time.Second)
-		require.Less(t, slowest, testrun.Size(5*time.Second, time.Second))
+		require.Less(t, slowest, testrun.Size(5*time.Second, 5*time.Second, time.Second))
 		for _, each := range []*server{m, members[(leader+2)%3]} {
 			_, err := each.backend.Read(ctx) // waits until the follower has applied what the leader has
 			require.NoError(t, err)

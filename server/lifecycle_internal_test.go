@@ -72,7 +72,7 @@ func TestRestoredFoundersReachTheClockAfterACrashAtEverySync(t *testing.T) {
 // atEveryFoundingSync calls f in a bubble with 0, 1 and more syncs, until it reports a complete founding. first selects
 // the founders that return first.
 func atEveryFoundingSync(t *testing.T, f func(t *testing.T, syncs, first int) (complete bool)) {
-	for round := range testrun.Size(1, 3) {
+	for round := range testrun.Size(1, 1, 3) {
 		complete := false
 		for syncs := 0; !complete && !t.Failed(); syncs++ {
 			require.Less(t, syncs, 100, "no founding is complete")

@@ -28,9 +28,9 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -418,7 +418,7 @@ func TestClient(t *testing.T) {
 		t.Parallel()
 		clienttest.Run(t, fixture.SuiteEndpoints(t, 1))
 	})
-	if !integration.Enabled {
+	if !testrun.AtLeast(testrun.Integration) {
 		return // three members for each case take too much CPU time
 	}
 	t.Run("three", func(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -144,7 +144,7 @@ func keepWriting(ctx context.Context, t *testing.T, c *client.Client, worker int
 // returns how many writes had an uncertain outcome; no write was lost or done twice.
 func underLoad(t *testing.T, c *servertest.Cluster, happens func()) (uncertain int) {
 	const workers = 32
-	writes := integration.Sample[int64](300, 1000)
+	writes := testrun.Size[int64](300, 1000, 1000)
 	ctx := testContext(t)
 	cl := c.Client()
 	var done atomic.Int64

@@ -41,8 +41,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -207,7 +207,7 @@ func TestEveryCallAgainstEveryEndOfAToken(t *testing.T) {
 	for k, kind := range []string{"simple", "jwt"} {
 		for v, version := range []int{3, release.Current.ClusterVersion} {
 			for e, event := range tokenEvents {
-				if !integration.Enabled && e%4 != k+2*(1-v) {
+				if !testrun.AtLeast(testrun.Integration) && e%4 != k+2*(1-v) {
 					continue
 				}
 				t.Run(fmt.Sprintf("%s/version %d/%s", kind, version, event.name), func(t *testing.T) {

@@ -154,7 +154,7 @@ func testTxLikeDirectCalls(t *testing.T, h *harness) {
 		defer func() { require.NoError(t, h.Client.Revoke(h.Ctx, lease.ID)) }()
 	}
 	direct, staged := h.Client.Namespace("direct/"), h.Client.Namespace("staged/")
-	for seed := range uint64(testrun.Size(80, 400)) { // each goes on with the keys that the last has left
+	for seed := range uint64(testrun.Size(80, 80, 400)) { // each goes on with the keys that the last has left
 		s.rand = rand.New(rand.NewPCG(seed, 0))
 		s.compare(direct, staged, fmt.Sprint("seed ", seed))
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -150,7 +150,7 @@ func TestScanFollowsRandomChanges(t *testing.T) {
 		lease, err := c.Grant(ctx, time.Hour)
 		require.NoError(t, err)
 		allowed := []readable.Span{{End: "3"}, {From: "4"}}
-		for round := range integration.Sample(12, 60) {
+		for round := range testrun.Size(12, 60, 60) {
 			for range 1 + random.IntN(4) {
 				dir := fmt.Sprintf("%d/%d", random.IntN(6), random.IntN(2))
 				switch n := 1 + random.IntN(5); random.IntN(8) {

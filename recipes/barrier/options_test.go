@@ -19,7 +19,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -75,7 +74,7 @@ var kinds = map[string]func(*meeting){"double": (*meeting).double, "cyclic": (*m
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	generator.Complete(t, ".")
-	optiontest.Run(t, testrun.Size(integration.Sample[uint64](4, 12), 200), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](4, 12, 200), func(t *testing.T, c optiontest.Case) {
 		var d drawn
 		names := generator.Draw(c.Rand, &d)
 		parties, processes, loss, hasty := 1+c.IntN(c.Callers), 1+c.IntN(4), c.IntN(2) == 0, c.IntN(2) == 0

@@ -21,7 +21,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
@@ -78,7 +77,7 @@ var generator = optiontest.Generator[combination]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	generator.Complete(t, ".", "discoverygrpc")
-	optiontest.Run(t, testrun.Size(integration.Sample[uint64](3, 8), 100), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](3, 8, 100), func(t *testing.T, c optiontest.Case) {
 		var o combination
 		t.Log(c.Callers, "callers:", generator.Draw(c.Rand, &o))
 		require.Empty(t, violations(t, c, o, ""))

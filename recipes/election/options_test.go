@@ -16,7 +16,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -64,7 +63,7 @@ var options = optiontest.Generator[candidate]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	optiontest.Run(t, testrun.Size(integration.Sample[uint64](4, 16), 400), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](4, 16, 400), func(t *testing.T, c optiontest.Case) {
 		bubble.Test(t, func(t *testing.T) { require.NoError(t, newWorld(t, c).check()) })
 	})
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -24,7 +24,7 @@ func TestListInALargeStore(t *testing.T) {
 			c.MaxTxnOps, c.Limits.ResponseBytes = batch, 16<<20
 		})).Client(), t.Context()
 		var puts []client.Op
-		for i := range integration.Sample(11_000, 101_000) {
+		for i := range testrun.Size(11_000, 101_000, 101_000) {
 			puts = append(puts, client.OpPut(fmt.Sprintf("m/%06d", i), nil))
 		}
 		for ops := range slices.Chunk(puts, batch) {
@@ -35,7 +35,7 @@ func TestListInALargeStore(t *testing.T) {
 			_, err := c.Put(ctx, fmt.Sprint("a/", i), make([]byte, 1<<20))
 			require.NoError(t, err)
 		}
-		want := []string{"b", integration.Sample("m/005000x", "m/050000x")}
+		want := []string{"b", testrun.Size("m/005000x", "m/050000x", "m/050000x")}
 		for i := range 70 {
 			want = append(want, fmt.Sprintf("z/%02d", i))
 		}

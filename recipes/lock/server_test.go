@@ -14,7 +14,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -39,7 +38,7 @@ func TestOneClientHoldsManyLocks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, ctx := servertest.One(t).Client(), t.Context()
 		var sets []*lock.HeldSet
-		for i := range testrun.Size(integration.Sample(400, 12_000), 50_000) / 40 {
+		for i := range testrun.Size(400, 12_000, 50_000) / 40 {
 			names := make([]string, 40)
 			for j := range names {
 				names[j] = fmt.Sprintf("object/%d-%d", i, j)

@@ -52,7 +52,7 @@ func TestEvenAssignmentIsWithinOneItem(t *testing.T) {
 // A member that leaves moves the same items back.
 func TestEvenAssignmentMovesFewItems(t *testing.T) {
 	t.Parallel()
-	groups := testrun.Size(4, 20)
+	groups := testrun.Size(4, 4, 20)
 	for _, size := range []struct{ items, members int }{{16, 8}, {64, 4}, {100, 10}, {256, 32}, {1024, 8}, {1024, 32}} {
 		moved, items := 0, names("shard-", size.items)
 		for g := range groups {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/membership"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -45,7 +44,7 @@ var generator = optiontest.Generator[combination]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	generator.Complete(t, ".")
-	optiontest.Run(t, testrun.Size(integration.Sample[uint64](3, 8), 100), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](3, 8, 100), func(t *testing.T, c optiontest.Case) {
 		var o combination
 		t.Log(c.Callers, "callers:", generator.Draw(c.Rand, &o))
 		require.Empty(t, violations(t, c, o, ""))

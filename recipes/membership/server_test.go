@@ -5,7 +5,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/membership/membershiptest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -16,7 +15,7 @@ func TestMain(m *testing.M) {
 	testrun.Quiet()
 	testrun.Overlap()
 	testrun.TempInMemory()
-	integration.ExamplesNeedRealTime()
+	testrun.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }
 

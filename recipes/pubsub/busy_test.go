@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -24,7 +24,7 @@ func TestSlowHandlersKeepEqualShares(t *testing.T) {
 		{takes: 8 * time.Second, concurrency: 4, timeout: time.Minute},
 		{takes: 15 * time.Second, concurrency: 4, stalls: true},
 	}
-	for _, c := range integration.Sample(cases[:2], cases) {
+	for _, c := range testrun.Size(cases[:2], cases, cases) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inGroupBubble(t, 6, func(r *groupRig) {
 				r.batches = c.batches
@@ -67,7 +67,7 @@ func TestBusyMemberIsLoggedOnlyAfterALongStall(t *testing.T) {
 
 // A member that cancels a claim because another has joined may own the partition nevertheless.
 func TestMembersThatStartTogetherGetTheirSharesAtOnce(t *testing.T) {
-	for range integration.Sample(2, 10) {
+	for range testrun.Size(2, 10, 10) {
 		inGroupBubble(t, 8, func(r *groupRig) {
 			for range 8 {
 				r.join(func(context.Context, *pubsub.Msg[string]) error { return nil })

@@ -14,7 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -143,7 +143,7 @@ func TestLostSessionsBuryNothing(t *testing.T) {
 			r.cluster.Elapse(25 * time.Second)
 		},
 	} {
-		for maxCrashes := 1; maxCrashes <= integration.Sample(1, 2); maxCrashes++ {
+		for maxCrashes := 1; maxCrashes <= testrun.Size(1, 2, 2); maxCrashes++ {
 			t.Run(fmt.Sprint(name, "/", maxCrashes), func(t *testing.T) {
 				inGroupBubble(t, 2, func(r *groupRig) {
 					r.publishKeys(8, "v")
@@ -250,7 +250,7 @@ func TestRestoreBuriesNothing(t *testing.T) {
 // Each process is killed by the same message, while slower ones run or wait for a slot in all partitions.
 func TestCrashesBuryOnlyTheirCause(t *testing.T) {
 	cases := []struct{ concurrency, batches, maxCrashes int }{{16, 0, 2}, {1, 4, 2}, {1, 0, 3}, {2, 0, 1}, {16, 0, 1}, {16, 0, 3}}
-	for _, c := range integration.Sample(cases[:2], cases) {
+	for _, c := range testrun.Size(cases[:2], cases, cases) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inGroupBubble(t, 4, func(r *groupRig) {
 				r.batches = c.batches

@@ -13,12 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 func TestLagReportsFailingMessagesUntilTheySucceed(t *testing.T) {
-	backoff := integration.Sample(2*time.Minute, time.Hour)
+	backoff := testrun.Size(2*time.Minute, time.Hour, time.Hour)
 	inGroupBubble(t, 1, func(r *groupRig) {
 		var repaired atomic.Bool
 		handle := func(_ context.Context, m *pubsub.Msg[string]) error {
@@ -112,7 +112,7 @@ func TestRetainedAndPreviewSeekFromEveryOffset(t *testing.T) {
 			return offsets
 		}
 		r.publishKeys(10, "old")
-		time.Sleep(integration.Sample(time.Minute, time.Hour))
+		time.Sleep(testrun.Size(time.Minute, time.Hour, time.Hour))
 		later := time.Now()
 		_, err := idle.Publish(ctx, "its key sorts before the others")
 		require.NoError(r, err)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -208,7 +207,7 @@ type wrappedKey struct{}
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	optiontest.Run(t, testrun.Size(integration.Sample[uint64](3, 8), 200), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](3, 8, 200), func(t *testing.T, c optiontest.Case) {
 		bubble.Test(t, func(t *testing.T) {
 			w := &world{
 				groupRig: &groupRig{T: t, cluster: fixture.Start(t)}, plan: plan{concurrency: 16, attempts: 20, drain: 10 * time.Second},

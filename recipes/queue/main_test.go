@@ -5,7 +5,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -13,6 +12,6 @@ func TestMain(m *testing.M) {
 	testrun.Quiet()
 	testrun.Overlap()
 	testrun.TempInMemory()
-	integration.ExamplesNeedRealTime()
+	testrun.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }

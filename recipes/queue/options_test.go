@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/forever"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/tests/optiontest"
@@ -262,7 +261,7 @@ func (s *setup) drawJob(r *rand.Rand) (j jobSpec) {
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	optiontest.Run(t, testrun.Size(integration.Sample[uint64](3, 6), 400), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](3, 6, 400), func(t *testing.T, c optiontest.Case) {
 		withRig(t, func(t *testing.T, r *rig) {
 			w := &world{rig: r, rand: c.Rand, jobs: make(map[string]*jobRecord), options: make(map[*process][]queue.Option)}
 			w.setup = setup{world: w, priorities: 1, maxAttempts: 20, groupLimit: 1, concurrency: 4 * runtime.GOMAXPROCS(0), backoff: 750 * time.Millisecond}

@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/recipes/queue/queuetest"
@@ -28,13 +27,13 @@ func TestQueue(t *testing.T) {
 // Storms over three members, whose leader is killed in between.
 func TestStorms(t *testing.T) {
 	t.Parallel()
-	if !integration.Enabled {
+	if !testrun.RealTime() {
 		stormInVirtualTime(t)
 		return
 	}
 	c := servertest.Three(t)
 	down := -1
-	queuetest.Storm(t, c.Endpoints(), testrun.Size(4, 50), func(seed int) {
+	queuetest.Storm(t, c.Endpoints(), testrun.Size(4, 4, 50), func(seed int) {
 		if down >= 0 {
 			c.Restart(down)
 			down = -1
@@ -60,7 +59,7 @@ func stormInVirtualTime(t *testing.T) {
 		}
 		return c.Endpoints()
 	})
-	queuetest.Storm(t, endpoints, testrun.Size(3, 50), func(next int) { seed = next })
+	queuetest.Storm(t, endpoints, testrun.Size(3, 3, 50), func(next int) { seed = next })
 }
 
 // The caller's context is live, so the error must not look like its cancellation.

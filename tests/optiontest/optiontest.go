@@ -65,7 +65,7 @@ func Run(t *testing.T, last uint64, property func(t *testing.T, c Case)) {
 	}
 	for seed := first; seed <= last; seed++ {
 		c := NewCase(seed)
-		c.Callers = min(c.Callers, testrun.Size(quickCallers, maxCallers))
+		c.Callers = min(c.Callers, testrun.Size(quickCallers, quickCallers, maxCallers))
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { property(t, c) })
 	}
 }

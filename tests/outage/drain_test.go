@@ -17,7 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -82,7 +81,7 @@ type drainRun struct {
 // Recording failures stays within the quota. When the outage ends, the healthy jobs pass those that still fail, and
 // when those are repaired too, nothing is left.
 func TestEveryBacklogDrains(t *testing.T) {
-	for seed := range testrun.Size(integration.Sample(8, 16), 64) {
+	for seed := range testrun.Size(8, 16, 64) {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 )
@@ -135,8 +134,8 @@ func TestEveryCallResumesAfterEveryOutage(t *testing.T) {
 	for _, o := range outages {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
-			if integration.Enabled {
-				busyMachine := testrun.Size(20*time.Second, 0)
+			if testrun.RealTime() {
+				busyMachine := testrun.Size(20*time.Second, 20*time.Second, 0)
 				o.check(t, resumeLimit+busyMachine)
 				return
 			}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/tests/sweep"
 	"github.com/latchkey-go/latchkey/tests/sweep/rows"
@@ -28,7 +27,7 @@ func TestMain(m *testing.M) {
 // one fault of each kind, and a sample of the rows that need no cluster of their own.
 func TestEveryOperationHappensOnce(t *testing.T) {
 	faults := slices.DeleteFunc(slices.Clone(sweep.Faults), func(f sweep.Fault) bool {
-		return !slices.Contains(quickFaults, f.Name) && testrun.Size(true, false)
+		return !slices.Contains(quickFaults, f.Name) && !testrun.AtLeast(testrun.Full)
 	})
 	sweep.Run(t, inProcess, sample(rows.All()), faults)
 }
@@ -37,13 +36,13 @@ func TestEveryOperationHappensOnce(t *testing.T) {
 func sample(table []sweep.Row) []sweep.Row {
 	wanted := regexp.MustCompile(*only)
 	table = slices.DeleteFunc(table, func(r sweep.Row) bool {
-		return !wanted.MatchString(r.Name) || r.Alone && testrun.Size(true, false)
+		return !wanted.MatchString(r.Name) || r.Alone && !testrun.AtLeast(testrun.Full)
 	})
 	if *only != "" {
 		return table
 	}
 	// The race detector needs 7 GB and minutes for the clients of all rows.
-	return everyNth(table, testrun.Size(integration.Sample(32, 8), 1))
+	return everyNth(table, testrun.Size(32, 8, 1))
 }
 
 func everyNth(table []sweep.Row, n int) (sample []sweep.Row) {

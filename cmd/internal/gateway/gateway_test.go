@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -101,7 +101,7 @@ func (r *rig) reached() []string { return []string{ask(r.dial()), ask(r.dial())}
 func TestConnectionsFollowHealth(t *testing.T) {
 	statuses := map[string]int32{"not ready": http.StatusServiceUnavailable}
 	timeout := time.Minute
-	if integration.Enabled { // the probe of a frozen member times out in real time
+	if testrun.RealTime() { // the probe of a frozen member times out in real time
 		statuses["frozen"] = 0
 		timeout = DefaultDialTimeout
 	}

@@ -32,13 +32,9 @@ func currentLevel() Level {
 	}
 }
 
-// Size returns quick, or full if LATCHKEY_TEST_FULL is set. Quick values keep `go test ./...`
-// within minutes, and their time limits hold on a busy machine.
-func Size[T any](quick, full T) T {
-	if os.Getenv("LATCHKEY_TEST_FULL") != "" {
-		return full
-	}
-	return quick
+// Size returns the value for the run's level.
+func Size[T any](byDefault, integration, full T) T {
+	return [...]T{Default: byDefault, Integration: integration, Full: full}[currentLevel()]
 }
 
 // AtLeast reports whether the run has level l or a higher one.

@@ -12,7 +12,7 @@ import (
 func TestLevelsWithTheTag(t *testing.T) {
 	for variable, want := range map[string]Level{"": Integration, "1": Full} {
 		t.Setenv("LATCHKEY_TEST_FULL", variable)
-		require.Equal(t, want, currentLevel())
+		require.Equal(t, want, Size(Default, Integration, Full))
 		require.True(t, AtLeast(want))
 		require.False(t, AtLeast(want+1))
 		require.True(t, RealTime())

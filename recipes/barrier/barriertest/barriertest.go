@@ -21,7 +21,7 @@ import (
 
 // caseTimeout bounds one case, so that what would wait for ever fails. It is far more than the longest one takes,
 // which is some seconds, as the machine may be busy with other things.
-var caseTimeout = testrun.Size(2*time.Minute, 30*time.Minute)
+var caseTimeout = testrun.Size(2*time.Minute, 2*time.Minute, 30*time.Minute)
 
 // Run runs all cases against the cluster at endpoints. Each case uses keys of its own,
 // named after it, and leaves other keys alone; history is compacted on the way.

@@ -22,7 +22,7 @@ const (
 	chaosKills = 5
 )
 
-var chaosGenerations = testrun.Size(60, 1000)
+var chaosGenerations = testrun.Size(60, 60, 1000)
 
 // ledger is what the members of a cyclic barrier have done, to be compared with what they
 // were told.

@@ -139,7 +139,7 @@ func testSessionClosed(t *testing.T, h *harness) {
 // An instance whose machine is gone is known to be lost within its TTL, and a
 // moment for the server, which looks at its leases now and then.
 func testLossWithinTTL(t *testing.T, h *harness) {
-	moment := testrun.Size(6*time.Second, 1500*time.Millisecond) // in sum less than the default TTL
+	moment := testrun.Size(6*time.Second, 6*time.Second, 1500*time.Millisecond) // in sum less than the default TTL
 	link := clienttest.NewLink()
 	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	h.register(c, at("a", "h:1"))

@@ -15,7 +15,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -25,7 +24,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-var seeds = flag.Int("sequence.seeds", testrun.Size(integration.Sample(50, 300), 1000), "how many runs of the model each test makes")
+var seeds = flag.Int("sequence.seeds", testrun.Size(50, 300, 1000), "how many runs of the model each test makes")
 
 // writer is a client that appends to the log of the model.
 type writer struct {

@@ -124,7 +124,7 @@ func testAllLost(t *testing.T, h *harness) {
 // stand still here.
 func testAllRandom(t *testing.T, h *harness) {
 	const clients, locks = 4, 5
-	rounds := testrun.Size(240, 100_000) / (2 * clients)
+	rounds := testrun.Size(240, 240, 100_000) / (2 * clients)
 	names := []string{"k", "l", "m", "n", "o"}
 	witnesses := make([]conformance.Exclusion, locks)
 	var wg sync.WaitGroup

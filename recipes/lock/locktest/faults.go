@@ -19,7 +19,7 @@ import (
 // The caller gives up while the create is under way: before it has reached the
 // server, and after it was executed but before the answer came. No key is left.
 func testCancelInFlight(t *testing.T, h *harness) {
-	rounds := testrun.Size(200, 10_000)
+	rounds := testrun.Size(200, 200, 10_000)
 	if bubble.Contains(t) {
 		rounds /= 5 // saves CPU time in the default run
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails.
-var caseTimeout = testrun.Size(2*time.Minute, 3*time.Hour)
+var caseTimeout = testrun.Size(2*time.Minute, 2*time.Minute, 3*time.Hour)
 
 // Run runs all cases against the cluster at endpoints. Each case uses keys of
 // its own, named after it, and leaves other keys alone; history is compacted on

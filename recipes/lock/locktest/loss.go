@@ -18,7 +18,7 @@ import (
 
 // noticedWithin is how soon a loss that the server tells of must be known. It
 // leaves room for a busy machine; a quiet one needs a few milliseconds.
-var noticedWithin = testrun.Size(5*time.Second, 100*time.Millisecond)
+var noticedWithin = testrun.Size(5*time.Second, 5*time.Second, 100*time.Millisecond)
 
 // A key that somebody deletes ends the hold at once, not when the session does.
 func testKeyDeleted(t *testing.T, h *harness) {

@@ -348,7 +348,7 @@ func testPermitsAfterCrash(t *testing.T, h *harness) {
 	t.Logf("after %v", took)
 	// etcd raises a TTL that is shorter than its elections take, and looks for
 	// leases to end twice a second. Both limits are below the default TTL.
-	require.Less(t, took, ttl+testrun.Size(6*time.Second, 2*time.Second))
+	require.Less(t, took, ttl+testrun.Size(6*time.Second, 6*time.Second, 2*time.Second))
 	require.False(t, crashed.Valid(), "it had noticed before")
 	require.ErrorIs(t, context.Cause(crashed.Context()), lock.ErrLost)
 	gone(h, p)

@@ -15,7 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -355,7 +355,7 @@ func TestSourceSurvivesDamage(t *testing.T) {
 	good, _ := sample(t)
 	rnd := rand.New(rand.NewPCG(3, 3))
 	accepted := 0
-	flips := integration.Sample(60, 300)
+	flips := testrun.Size(60, 300, 300)
 	for range flips {
 		data := bytes.Clone(good)
 		data[rnd.IntN(len(data))] ^= 1 << rnd.IntN(8)

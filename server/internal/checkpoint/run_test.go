@@ -11,7 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -83,7 +83,7 @@ func shown(t *testing.T, s *Store) (all []any) {
 
 func TestRunsAreNotSeenByReaders(t *testing.T) {
 	t.Parallel()
-	for seed := range integration.Sample[uint64](1, 4) {
+	for seed := range testrun.Size[uint64](1, 4, 4) {
 		twins(t, seed, func(packed, plain *Store) { require.Equal(t, shown(t, plain), shown(t, packed)) })
 	}
 }

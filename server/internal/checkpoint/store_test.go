@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -95,7 +95,7 @@ func TestCrashDuringSave(t *testing.T) {
 	before := read()
 	last := m.Digest()
 	torn := 0
-	for range integration.Sample(4, 12) {
+	for range testrun.Size(4, 12, 12) {
 		for range 1 + h.IntN(20) {
 			h.entry(m)
 		}

@@ -13,7 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -147,7 +147,7 @@ func TestFlippedBits(t *testing.T) {
 		return string(digest[:])
 	}
 	const pages, metas = 30, 40
-	flips := integration.Sample(60, 250)
+	flips := testrun.Size(60, 250, 250)
 	refused := 0
 	check := func(data []byte) {
 		switch outcome(data) {

@@ -10,7 +10,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -58,7 +57,7 @@ func TestFrameChecksum(t *testing.T) {
 		_, _, err = r.next()
 		require.Equal(t, io.EOF, err)
 	}
-	for bit := 0; bit < 8*len(wire); bit += testrun.Size(integration.Sample(31, 7), 1) {
+	for bit := 0; bit < 8*len(wire); bit += testrun.Size(31, 7, 1) {
 		flipped := bytes.Clone(wire)
 		flipped[bit/8] ^= 1 << (bit % 8)
 		_, _, err := fed(flipped, len(wire)).next()

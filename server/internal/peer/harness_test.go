@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
@@ -34,7 +33,7 @@ const patience = time.Minute
 // onNetwork runs f in virtual time. With the build tag integration it runs f over TCP, where a link writes to the socket
 // without blocking.
 func onNetwork(t *testing.T, f func(*testing.T)) {
-	if integration.Enabled {
+	if testrun.RealTime() {
 		f(t)
 		return
 	}

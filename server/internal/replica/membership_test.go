@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 const (
@@ -204,7 +204,7 @@ func TestCheckpointOvertakesChanges(t *testing.T) {
 // TestChangesUnderFaults changes members at random while members are cut off, and requires that all agree in the end.
 func TestChangesUnderFaults(t *testing.T) {
 	changed := 0
-	seeds := integration.Sample(10, 40)
+	seeds := testrun.Size(10, 40, 40)
 	for seed := range uint64(seeds) {
 		rng := newRand(seed ^ 0xc0f)
 		c := newCluster(t, 5, Config{})

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestPacking(t *testing.T) {
@@ -380,7 +380,7 @@ func (c *cluster) elect12() *member {
 // checkpoints, and requires that each proposal whose origin lives is resolved exactly once, as the log says.
 func TestEveryProposalHasOneOutcome(t *testing.T) {
 	var handed, retry, unknown int
-	seeds := integration.Sample(45, 150)
+	seeds := testrun.Size(45, 150, 150)
 	for seed := range uint64(seeds) {
 		c := chaos(t, seed)
 		for _, f := range c.proposals {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func (m *member) readIndex(v any) (uint64, bool) {
@@ -252,7 +252,7 @@ func TestRestartedSingleVoterAndLearner(t *testing.T) {
 // acknowledged before it was asked for.
 func TestReadsUnderFaults(t *testing.T) {
 	answered := 0
-	seeds := integration.Sample(12, 60)
+	seeds := testrun.Size(12, 60, 60)
 	for seed := range uint64(seeds) {
 		rng := newRand(seed ^ 0x5eed)
 		c := newCluster(t, 3, Config{})

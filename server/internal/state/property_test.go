@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // memory is an archive fed from Changes, as the checkpoint is.
@@ -130,7 +130,7 @@ func shortRun(t *rapid.T) {
 // Long runs, in which all that can happen does.
 func TestMachineAgreesWithModelForLong(t *testing.T) {
 	const steps = 250
-	runs := integration.Sample(10, 25)
+	runs := testrun.Size(10, 25, 25)
 	met := tally{}
 	for seed := range uint64(runs) {
 		t.Logf("seed %d", seed)

@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestQuotasAgreeWithModel(t *testing.T) {
-	runs := integration.Sample(10, 25)
+	runs := testrun.Size(10, 25, 25)
 	met := tally{}
 	for seed := range uint64(runs) {
 		t.Logf("seed %d", seed)

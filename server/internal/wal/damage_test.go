@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
@@ -202,10 +201,10 @@ func (s *sample) damage(t *testing.T,
 // what it recovers is all there was. Nothing is lost and nothing passes for torn, not even in the last batch after a crash.
 // How the log ended makes no difference to the segments before the newest, so those are flipped once.
 func TestEveryBit(t *testing.T) {
-	everyBit := testrun.Size(false, true) // or one of each byte
+	everyBit := testrun.AtLeast(testrun.Full) // or one of each byte
 	all := map[string]ending{"closed": closed, "killed": killed, "grouped": grouped, "behind": behind}
 	few := map[string]ending{"closed": closed, "grouped": grouped}
-	for name, how := range testrun.Size(integration.Sample(few, all), all) {
+	for name, how := range testrun.Size(few, all, all) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSample(t, how)

@@ -12,7 +12,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -25,7 +24,7 @@ func TestMain(m *testing.M) {
 
 // fewer is how many of n seeds are run: some, or all if LATCHKEY_TEST_FULL is set.
 func fewer(n uint64) uint64 {
-	return testrun.Size(integration.Sample(max(2, n/12), max(2, n/6)), n)
+	return testrun.Size(max(2, n/12), max(2, n/6), n)
 }
 
 var me = wal.Identity{ClusterID: 0xc1, MemberID: 0xe1}

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -255,7 +255,7 @@ func (m *model) act(t *rapid.T, action string) {
 // need what was compacted are cancelled. All bounds are small, so that queues overflow and the cache gives events up.
 func TestModel(t *testing.T) {
 	seen := map[string]int{}
-	for range integration.Sample(1, 3) {
+	for range testrun.Size(1, 3, 3) {
 		rapid.Check(t, func(t *rapid.T) { runModel(t, seen) })
 	}
 	for _, what := range []string{

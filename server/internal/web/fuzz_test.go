@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -28,7 +28,7 @@ func FuzzGateway(f *testing.F) {
 	try := func(t *testing.T, path, body string) {
 		inBubble(t, func(t *testing.T) { gatewayChecker(t)(t, path, body) })
 	}
-	if integration.Enabled || flag.Lookup("test.fuzz").Value.String() != "" {
+	if testrun.RealTime() || flag.Lookup("test.fuzz").Value.String() != "" {
 		try = gatewayChecker(f)
 	}
 	f.Fuzz(func(t *testing.T, path byte, body string) { try(t, paths[int(path)%len(paths)], body) })

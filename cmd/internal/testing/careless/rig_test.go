@@ -17,7 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -33,7 +32,7 @@ func TestMain(m *testing.M) {
 // sample returns the columns that a row runs with: all with the build tag integration, or else every sixth and at least
 // one. Neighboring rows get different ones.
 func sample[T any](row int, columns []T) (chosen []T) {
-	stride := min(integration.Sample(6, 1), len(columns))
+	stride := min(testrun.Size(6, 1, 1), len(columns))
 	for i := row % stride; i < len(columns); i += stride {
 		chosen = append(chosen, columns[i])
 	}

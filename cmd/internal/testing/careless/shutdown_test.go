@@ -40,7 +40,7 @@ func permutations(steps ...string) (orders [][]string) {
 
 func TestShutdownInEveryOrder(t *testing.T) {
 	orders := permutations(cancelStep, closeStep, returnStep)
-	if testrun.Size(false, true) {
+	if testrun.AtLeast(testrun.Full) {
 		orders = append(orders, permutations(cancelStep, closeStep, stopStep, returnStep)...)
 	} else {
 		orders = append(orders, []string{stopStep, closeStep, returnStep, cancelStep})

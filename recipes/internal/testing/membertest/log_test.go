@@ -19,7 +19,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/cache"
@@ -269,7 +268,7 @@ func TestIncidentsAreLogged(t *testing.T) {
 }
 
 func TestFailingJobsWriteABoundedNumberOfLines(t *testing.T) {
-	jobs := testrun.Size(integration.Sample(500, 2_000), 100_000)
+	jobs := testrun.Size(500, 2_000, 100_000)
 	withProgram(t, func(p *program) {
 		q := must(queue.Open[int](p.ctx, p.Client, "q", queue.WithMaxAttempts(1), queue.WithDeadMaxCount(jobs)))
 		const batch = 50
@@ -367,7 +366,7 @@ func TestHealthyProgramLogsNothing(t *testing.T) {
 		"cancel wait leave close", "close leave cancel",
 		"cancel leave close", "cancel close leave", "leave cancel close", "leave close cancel", "close cancel leave",
 	}
-	for _, order := range integration.Sample(orders[:2], orders) {
+	for _, order := range testrun.Size(orders[:2], orders, orders) {
 		t.Run(order, func(t *testing.T) {
 			withProgram(t, func(p *program) {
 				steps := map[string]func(){"leave": p.startHealthyWork(), "cancel": p.cancel, "wait": p.running.Wait, "close": func() { _ = p.Close() }}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -265,7 +265,7 @@ var simCases = []simCase{
 func TestRetentionOverAYear(t *testing.T) {
 	t.Parallel()
 	for _, c := range simCases {
-		for seed := range integration.Sample[uint64](1, 2) {
+		for seed := range testrun.Size[uint64](1, 2, 2) {
 			require.Empty(t, simulate(seed, c.r, c.pause, c.passes, c.skew, mutant{}), "%+v", c)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -199,7 +199,7 @@ func checkFleets(t *testing.T, from, to int64, planted defect) string {
 
 var (
 	livenessFirst = flag.Int64("liveness.first", 1, "first seed of TestLiveness")
-	livenessLast  = flag.Int64("liveness.last", integration.Sample[int64](20, 32), "last seed of TestLiveness")
+	livenessLast  = flag.Int64("liveness.last", testrun.Size[int64](20, 32, 32), "last seed of TestLiveness")
 	livenessTrace = flag.Bool("liveness.trace", false, "print the transactions of the fleets in virtual time")
 )
 

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/keyrange"
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -313,7 +312,7 @@ func runSeed(seed int64, planted defect) *sim {
 const fullSeeds = 1000
 
 // modelSeeds returns how many seeds of the model are run.
-func modelSeeds() int { return testrun.Size(integration.Sample(4, 20), fullSeeds) }
+func modelSeeds() int { return testrun.Size(4, 20, fullSeeds) }
 
 func TestModel(t *testing.T) {
 	t.Parallel()
@@ -362,7 +361,7 @@ func TestModel(t *testing.T) {
 
 // A seed determines a run, so a failure can be replayed.
 func TestModelIsReplayable(t *testing.T) {
-	for seed := int64(1); seed <= testrun.Size(integration.Sample[int64](1, 2), 5); seed++ {
+	for seed := int64(1); seed <= testrun.Size[int64](1, 2, 5); seed++ {
 		a, b := runSeed(seed, 0), runSeed(seed, 0)
 		require.Equal(t, a.rev, b.rev)
 		require.Equal(t, a.log, b.log)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // After two reshardings only the groups with older jobs wait, and they continue soon after those have ended. The world
@@ -37,7 +37,7 @@ func TestReshardHoldsOnlyGroupsWithOldJobs(t *testing.T) {
 func TestOldShardIsReadWithinBounds(t *testing.T) {
 	const old, waitFor = 300, 10 * 60_000
 	all := []int{1, 1024} // with 1024, a worker remembers 64 groups of each
-	for _, shards := range integration.Sample(all[:1], all) {
+	for _, shards := range testrun.Size(all[:1], all, all) {
 		w := newWorld(1, shards, Config{})
 		var groups []string
 		for i := 0; len(groups) < old+20; i++ {

@@ -186,7 +186,7 @@ func TestMutants(t *testing.T) {
 			continue
 		}
 		t.Run(m.String(), func(t *testing.T) {
-			enough := testrun.Size(1, leastCaught*float64(h.seeds))
+			enough := testrun.Size(1, 1, leastCaught*float64(h.seeds))
 			var caught []uint64
 			ran := uint64(0)
 			for ran < h.seeds && (*wholeHunt || float64(len(caught)) < enough) {

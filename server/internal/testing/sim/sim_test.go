@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -50,7 +49,7 @@ func seedRange() (first, count uint64) {
 	if *oneSeed > 0 {
 		return *oneSeed, 1
 	}
-	return *firstSeed, cmp.Or(*manySeeds, testrun.Size(integration.Sample[uint64](4, 12), quickSeeds))
+	return *firstSeed, cmp.Or(*manySeeds, testrun.Size[uint64](4, 12, quickSeeds))
 }
 
 func mutantNamed(t *testing.T, name string) Mutant {

@@ -1,6 +1,0 @@
-//go:build !integration
-
-package integration
-
-// Enabled reports whether the build tag integration is set.
-const Enabled = false
