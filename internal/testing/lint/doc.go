@@ -1,7 +1,7 @@
 // Package lint checks, as tests, the project's rules that golangci-lint cannot:
 //
 //   - layers_test.go: indirect dependencies that run against the layers.
-//   - style_test.go: the length of files, and no sleeping, polling or skipping in tests.
+//   - style_test.go: no sleeping, polling or skipping in tests.
 //   - manual_test.go, snippets_test.go, settings_test.go: the links, test names, commands, Go snippets and settings of
 //     the manual.
 //
