@@ -38,7 +38,7 @@ type Call struct {
 	// Messages are in order and of one partition. There are several only in a batch.
 	Messages []Message
 
-	caller     *caller
+	invoker    *invoker
 	deliveries []*delivery
 	span       report.Span
 	number     int // of the first message's attempt, once the call has begun
@@ -54,12 +54,12 @@ type Call struct {
 func (call *Call) load() bool {
 	call.Messages = make([]Message, len(call.deliveries))
 	for i, d := range call.deliveries {
-		m := call.caller.message(call.caller.life.reading, d)
+		m := call.invoker.message(call.invoker.life.reading, d)
 		if m == nil {
 			call.Messages = nil
 			return false
 		}
-		past, lastError := call.caller.tracker.history(d)
+		past, lastError := call.invoker.tracker.history(d)
 		call.Messages[i] = Message{
 			Message:   m,
 			Attempt:   past.failures + past.crashes.Count + 1,
@@ -82,14 +82,14 @@ func (call *Call) run(ctx context.Context) error {
 			call.countHang(-1)
 		}
 	}()
-	return call.caller.handler(ctx, call)
+	return call.invoker.handler(ctx, call)
 }
 
 // abandon refuses what the handler still does, and counts it as hanging until it returns.
 func (call *Call) abandon() {
 	if call.state.Swap(callAbandoned) == callInTx { // it has the cursor's turn; giving up the claim fences its transaction
-		call.caller.life.fail(attempt.ErrAbandoned)
-		call.caller.cursor.stopWriting()
+		call.invoker.life.fail(attempt.ErrAbandoned)
+		call.invoker.cursor.stopWriting()
 	}
 	call.countHang(1)
 	if call.phase.Swap(handlerSettled) != handlerStarted {
@@ -100,24 +100,24 @@ func (call *Call) abandon() {
 // countHang adds the call to the hanging ones of its messages, or removes it.
 func (call *Call) countHang(n int) {
 	for _, d := range call.deliveries {
-		call.caller.slots.hangs.add(call.caller.rules.id(d), n)
+		call.invoker.slots.hangs.add(call.invoker.rules.id(d), n)
 	}
 }
 
 // begin reports the start of the call to the hooks, and returns the handler's context.
 func (call *Call) begin() (ctx context.Context) {
-	c := call.caller
-	t := c.topic
+	iv := call.invoker
+	t := iv.topic
 	call.number = call.Messages[0].Attempt
 	if !report.On(t.Client) {
-		return c.life.handling
+		return iv.life.handling
 	}
-	activity := hooks.Activity{Kind: hooks.Process, Name: t.Name, Group: c.group}
+	activity := hooks.Activity{Kind: hooks.Process, Name: t.Name, Group: iv.group}
 	for i := range call.Messages {
 		m := &call.Messages[i]
 		activity.Messages = append(activity.Messages, m.Observed(m.Attempt))
 	}
-	ctx, call.span = store.Recipe.Begin(c.life.handling, t.Client, activity)
+	ctx, call.span = store.Recipe.Begin(iv.life.handling, t.Client, activity)
 	return ctx
 }
 
@@ -126,13 +126,13 @@ func (call *Call) report(v attempt.Verdict) {
 	if call.number == 0 {
 		return
 	}
-	c := call.caller
-	if v.Kind == attempt.Done || c.tracker.handled(call.deliveries...) {
-		report.Messages.Succeeded(c.log, call.span)
+	iv := call.invoker
+	if v.Kind == attempt.Done || iv.tracker.handled(call.deliveries...) {
+		report.Messages.Succeeded(iv.log, call.span)
 		return
 	}
 	a := report.Attempt{Span: call.span, ID: call.deliveries[0].offset.String(), Number: call.number, Outcome: hooks.Retry, Err: v.Err}
-	switch ended := context.Cause(c.life.handling); {
+	switch ended := context.Cause(iv.life.handling); {
 	case errors.Is(ended, store.ErrLost) && !errors.Is(ended, errClosing):
 		a.Outcome = hooks.Lost
 		a.Interruption = ended
@@ -144,7 +144,7 @@ func (call *Call) report(v attempt.Verdict) {
 	case v.Kind == attempt.Dead && len(call.deliveries) == 1:
 		a.Outcome = hooks.Dead
 	}
-	report.Messages.Ended(c.log, a)
+	report.Messages.Ended(iv.log, a)
 }
 
 // Fail records that a batch will be delivered again, while its handler still runs.
@@ -154,13 +154,13 @@ func (call *Call) Fail() { call.failed.Store(true) }
 // guard of a batch may concern only one message, so it counts for all that the handler has not marked as handled.
 func (call *Call) refused() error {
 	for i := range call.Messages {
-		if call.caller.tracker.committed(call.deliveries[i]) {
+		if call.invoker.tracker.committed(call.deliveries[i]) {
 			continue
 		}
 		if err := call.Messages[i].refused(); err != nil {
 			return err
 		}
-		if err := call.guard.Err(); err != nil && !call.caller.tracker.handled(call.deliveries[i]) {
+		if err := call.guard.Err(); err != nil && !call.invoker.tracker.handled(call.deliveries[i]) {
 			return err
 		}
 	}
@@ -181,47 +181,47 @@ func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 
 // commit is commitOnce, again while the store is full. Others can write the cursor in between.
 func (call *Call) commit(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
-	c := call.caller
-	waiting, cancel := ctxjoin.WithCancel(ctx, c.life.handling)
+	iv := call.invoker
+	waiting, cancel := ctxjoin.WithCancel(ctx, iv.life.handling)
 	defer cancel()
-	return attempt.AwaitSpace(waiting, func(err error) { c.repeat(ds, err) }, func() error { return call.commitOnce(ctx, ds, fn) })
+	return attempt.AwaitSpace(waiting, func(err error) { iv.repeat(ds, err) }, func() error { return call.commitOnce(ctx, ds, fn) })
 }
 
 // commitOnce waits for the cursor's turn, and runs fn in a transaction that also stores the messages as handled.
 func (call *Call) commitOnce(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
-	c := call.caller
+	iv := call.invoker
 	if call.state.Load() == callAbandoned {
 		return store.ErrLost
 	}
-	if c.tracker.committed(ds...) {
+	if iv.tracker.committed(ds...) {
 		return attempt.ErrHandled
 	}
 	began := time.Now()
 	inTime := ctx.Err() == nil
-	if err := c.cursor.lock(ctx); err != nil {
+	if err := iv.cursor.lock(ctx); err != nil {
 		call.starved.Store(inTime)
 		return err
 	}
-	defer c.cursor.unlock()
+	defer iv.cursor.unlock()
 	waited := time.Since(began)
-	if c.tracker.committed(ds...) { // by the transaction that had the turn
+	if iv.tracker.committed(ds...) { // by the transaction that had the turn
 		return attempt.ErrHandled
 	}
-	if c.life.failure() != nil || !call.state.CompareAndSwap(callRunning, callInTx) {
+	if iv.life.failure() != nil || !call.state.CompareAndSwap(callRunning, callInTx) {
 		return store.ErrLost
 	}
 	defer call.state.CompareAndSwap(callInTx, callRunning)
-	err := c.cursor.update(ctx, ds, fn)
+	err := iv.cursor.update(ctx, ds, fn)
 	timedOut := err != nil && inTime && ctx.Err() != nil
 	call.starved.Store(timedOut && waited > time.Since(began)/2)
 	switch {
 	case err == nil:
-		c.tracker.doneByCommit(ds...)
+		iv.tracker.doneByCommit(ds...)
 	case errors.Is(err, store.ErrMoved), attempt.IsLost(err, store.ErrLost):
-		c.life.fail(err)
+		iv.life.fail(err)
 		return errors.Join(store.ErrLost, err)
 	case errors.Is(err, client.ErrUncertain): // the cursor must be read again
-		c.life.fail(err)
+		iv.life.fail(err)
 	}
 	return err
 }
@@ -256,7 +256,7 @@ func (m *Message) Commit(ctx context.Context, fn attempt.TxFunc) error {
 // blocksKey returns the error of a transaction after which the message will be delivered again, or nil.
 func (m *Message) blocksKey() error {
 	call := m.call
-	if call.failed.Load() && !call.caller.tracker.handled(call.deliveries[m.index]) {
+	if call.failed.Load() && !call.invoker.tracker.handled(call.deliveries[m.index]) {
 		return cmp.Or(m.refusal.Err(), m.guard.Err())
 	}
 	return m.refusal.Err()
@@ -278,7 +278,7 @@ func (m *Message) checkOrder() error {
 func (m *Message) Done() {
 	call := m.call
 	if call.state.Load() != callAbandoned && m.refused() == nil && m.checkOrder() == nil {
-		call.caller.tracker.succeed(call.deliveries[m.index])
+		call.invoker.tracker.succeed(call.deliveries[m.index])
 	}
 }
 

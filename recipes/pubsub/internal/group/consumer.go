@@ -77,9 +77,9 @@ func newConsumer(ctx context.Context, shared *runState, self *membership, partit
 	return c
 }
 
-// newRetrier connects a retrier, with its caller and letterWriter, to the other parts.
+// newRetrier connects a retrier, with its invoker and letterWriter, to the other parts.
 func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
-	caller := &caller{
+	invoker := &invoker{
 		handler:    c.conf.Handle,
 		timeout:    c.conf.Timeout,
 		group:      c.conf.Name,
@@ -109,7 +109,7 @@ func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
 		life:       c.life,
 		tracker:    c.tracker,
 		cursor:     c.cursor,
-		message:    caller.message,
+		message:    invoker.message,
 	}
 	return &retrier{
 		policy:     shared.policy,
@@ -119,7 +119,7 @@ func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
 		slots:      shared.slots,
 		tracker:    c.tracker,
 		dispatcher: c.dispatcher,
-		caller:     caller,
+		invoker:    invoker,
 		letters:    letters,
 	}
 }

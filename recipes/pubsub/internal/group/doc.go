@@ -4,7 +4,7 @@
 //
 //	Run --> member (one session) --assign--> consumer (one partition)
 //
-//	consumer.read --> dispatcher --> retrier ------> caller --> Call --> Config.Handle
+//	consumer.read --> dispatcher --> retrier -----> invoker --> Call --> Config.Handle
 //	                    |            |    |            |         |
 //	                   add       result letterWriter  mark     Commit
 //	                    v            |    |            v         |
@@ -17,7 +17,7 @@
 //	dispatcher     when a message may run: the queues of the keys, slots, batches, and the pause of a handover
 //	cursorWriter   every write of the cursor, one at a time
 //	retrier        the attempts of a message, and the waits between them
-//	caller         one call of the handler
+//	invoker        one call of the handler
 //	letterWriter   dead letters, and whether the store has room for them
 //	rules          the facts about a message that package redelivery needs
 //	lifetime       the contexts through which any part stops the others
@@ -138,7 +138,7 @@
 // Package [redelivery] has the rules and their invariants. This package collects the facts, waits, writes and logs. Its
 // comments cite the rules by their numbers:
 //
-//	C1 to C6   retrier.go, caller.go, probation.go   marked calls and last calls
+//	C1 to C6   retrier.go, invoker.go, probation.go  marked calls and last calls
 //	T1 to T3   retrier.go, consumer.go               the wait for a successor, and its claim
 //	H1 to H7   retrier.go, hangs.go                  the hanging calls of each message
 //	B1, B2     slots.go, membership.go               whether the member is busy

@@ -24,7 +24,7 @@ type retrier struct {
 	slots      *slotPool
 	tracker    *tracker
 	dispatcher *dispatcher
-	caller     *caller
+	invoker    *invoker
 	letters    *letterWriter
 }
 
@@ -39,7 +39,7 @@ func (r *retrier) handle(ds []*delivery) bool {
 // handleBatch makes one call for several messages, and returns those that it leaves unhandled to the queue. That counts
 // no attempt, since it is not known which message is at fault. It returns false if the consumer stops.
 func (r *retrier) handleBatch(ds []*delivery) bool {
-	call, err := r.caller.callAsPlanned(ds)
+	call, err := r.invoker.callAsPlanned(ds)
 	v := r.judge(ds, call, err)
 	call.report(v)
 	if v.Kind == attempt.Done {
@@ -49,7 +49,7 @@ func (r *retrier) handleBatch(ds []*delivery) bool {
 		return false
 	}
 	if v.Kind != attempt.Snoozed {
-		r.caller.repeat(ds, v.Err)
+		r.invoker.repeat(ds, v.Err)
 		r.dispatcher.resize(len(ds) / 2)
 	}
 	r.dispatcher.requeue(ds)
@@ -127,9 +127,9 @@ func (r *retrier) attempt(d *delivery) (*Call, error) {
 	case errors.Is(err, ErrLeft):
 		return &Call{}, err
 	case err != nil:
-		return r.caller.refuse(d), err
+		return r.invoker.refuse(d), err
 	}
-	return r.caller.callAsPlanned([]*delivery{d})
+	return r.invoker.callAsPlanned([]*delivery{d})
 }
 
 // awaitCrashes waits until a message's crashes allow a call (C3, C4). It returns an error that buries the message if
@@ -228,7 +228,7 @@ func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 // record adds the verdict on an attempt that has not succeeded to the message's history.
 func (r *retrier) record(d *delivery, v attempt.Verdict) {
 	if v.Kind == attempt.Repeated {
-		r.caller.repeat([]*delivery{d}, v.Err)
+		r.invoker.repeat([]*delivery{d}, v.Err)
 	}
 	failed := v.Kind == attempt.Failed || v.Kind == attempt.Dead && !r.rules.crashes.Buries(d.crashes)
 	r.tracker.recordAttempt(d, v, failed)

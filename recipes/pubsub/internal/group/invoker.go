@@ -14,9 +14,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// caller makes one call of the handler: an ordinary, marked or last one. It is immutable. It runs on the goroutine that
+// invoker makes one call of the handler: an ordinary, marked or last one. It is immutable. It runs on the goroutine that
 // serves the messages, and a Call uses it from the handler's goroutines.
-type caller struct {
+type invoker struct {
 	handler   func(context.Context, *Call) error
 	timeout   time.Duration // of a batch
 	group     string
@@ -40,16 +40,16 @@ type caller struct {
 
 // callAsPlanned makes an ordinary, marked or last call. A batch is marked if any of its messages is; needsOwnCall keeps
 // those with stricter plans out of it.
-func (c *caller) callAsPlanned(ds []*delivery) (*Call, error) {
-	i := slices.IndexFunc(ds, func(d *delivery) bool { return c.rules.plan(d).Marked })
+func (iv *invoker) callAsPlanned(ds []*delivery) (*Call, error) {
+	i := slices.IndexFunc(ds, func(d *delivery) bool { return iv.rules.plan(d).Marked })
 	if i < 0 {
-		return c.call(ds, nil)
+		return iv.call(ds, nil)
 	}
-	plan := c.rules.plan(ds[i])
+	plan := iv.rules.plan(ds[i])
 	if plan.Last {
-		return c.lastCall(ds[i], plan)
+		return iv.lastCall(ds[i], plan)
 	}
-	return c.markedCall(ds, plan, c.enterGate)
+	return iv.markedCall(ds, plan, iv.enterGate)
 }
 
 // lastCalls lets the last calls of a client's groups run one at a time.
@@ -59,46 +59,46 @@ type lastCalls struct {
 }
 
 // lastCall is markedCall while the client's other handlers pause (C6).
-func (c *caller) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
-	c.dispatcher.freeSlot(d)
-	calls := client.Local[lastCalls](c.topic.Client)
+func (iv *invoker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
+	iv.dispatcher.freeSlot(d)
+	calls := client.Local[lastCalls](iv.topic.Client)
 	calls.once.Do(func() { calls.turn = make(chan struct{}, 1) })
 	select {
 	case calls.turn <- struct{}{}:
-	case <-c.life.reading.Done():
+	case <-iv.life.reading.Done():
 		return &Call{}, ErrLeft
 	}
 	endTurn := attempt.ReleaseWithin(redelivery.LastCallLimit(d.timeout), func() { <-calls.turn })
 	defer endTurn()
-	isolate := func() (leave func()) { return c.gate.Isolate(c.life.reading, redelivery.IsolationLimit(d.timeout)) }
-	return c.markedCall([]*delivery{d}, plan, isolate)
+	isolate := func() (leave func()) { return iv.gate.Isolate(iv.life.reading, redelivery.IsolationLimit(d.timeout)) }
+	return iv.markedCall([]*delivery{d}, plan, isolate)
 }
 
 // markedCall makes a call that the cursor counts as a crash until it has ended (C2, C5). enter waits for the client's
 // gate.
-func (c *caller) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (leave func())) (*Call, error) {
-	permit := c.probation.admit(c.life.reading, plan, func() { c.dispatcher.freeSlot(ds[0]) })
+func (iv *invoker) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (leave func())) (*Call, error) {
+	permit := iv.probation.admit(iv.life.reading, plan, func() { iv.dispatcher.freeSlot(ds[0]) })
 	if permit == nil {
 		return &Call{}, ErrLeft
 	}
 	defer permit.end()
 	leave := func() {}
 	defer func() { leave() }() // when the mark is gone
-	call, err := c.call(ds, func() error {
+	call, err := iv.call(ds, func() error {
 		leave = enter()
-		if c.life.stopped() {
+		if iv.life.stopped() {
 			return ErrLeft
 		}
 		permit.start(ds[0].timeout)
-		c.tracker.mark(ds)
-		return c.cursor.commit(nil)
+		iv.tracker.mark(ds)
+		return iv.cursor.commit(nil)
 	})
 	if permit.started() {
-		c.tracker.unmark(ds, plan)
-		if plan.Alone() && c.life.failure() == nil {
-			_ = c.cursor.commit(nil) // before the next marked call starts; an error has failed the consumer
+		iv.tracker.unmark(ds, plan)
+		if plan.Alone() && iv.life.failure() == nil {
+			_ = iv.cursor.commit(nil) // before the next marked call starts; an error has failed the consumer
 		}
-		c.cursor.commitSoon()
+		iv.cursor.commitSoon()
 	}
 	return call, err
 }
@@ -106,16 +106,16 @@ func (c *caller) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (
 // call runs the handler in the first message's slot, which the caller must free. It returns ErrLeft if the consumer
 // stops before the handler starts. step, if set, runs between taking the slot and starting the handler, and must pass
 // the client's gate.
-func (c *caller) call(ds []*delivery, step func() error) (*Call, error) {
-	call := &Call{caller: c, deliveries: ds}
-	if !c.dispatcher.admit(call) {
+func (iv *invoker) call(ds []*delivery, step func() error) (*Call, error) {
+	call := &Call{invoker: iv, deliveries: ds}
+	if !iv.dispatcher.admit(call) {
 		return call, ErrLeft
 	}
-	defer c.dispatcher.exit(call)
+	defer iv.dispatcher.exit(call)
 	if step == nil {
-		defer c.enterGate()()
+		defer iv.enterGate()()
 	}
-	if c.life.stopped() || !call.load() {
+	if iv.life.stopped() || !call.load() {
 		return call, ErrLeft
 	}
 	if step != nil {
@@ -123,29 +123,29 @@ func (c *caller) call(ds []*delivery, step func() error) (*Call, error) {
 			return call, ErrLeft
 		}
 	}
-	if c.life.stopped() {
+	if iv.life.stopped() {
 		return call, ErrLeft
 	}
-	timeout := c.timeout
+	timeout := iv.timeout
 	if len(ds) == 1 {
 		timeout = ds[0].timeout
 	}
 	began := time.Now()
-	err := ds[0].slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: c.session, Handler: call.run})
+	err := ds[0].slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: iv.session, Handler: call.run})
 	if errors.Is(err, attempt.ErrAbandoned) {
 		call.abandon()
 		return call, err
 	}
-	c.slots.load.returned(time.Since(began))
+	iv.slots.load.returned(time.Since(began))
 	return call, err
 }
 
 // enterGate waits while a last call of the client runs alone, or until the consumer stops.
-func (c *caller) enterGate() (leave func()) { return c.gate.Enter(c.life.reading) }
+func (iv *invoker) enterGate() (leave func()) { return iv.gate.Enter(iv.life.reading) }
 
 // refuse returns the Call of an attempt that fails without the handler, to be reported.
-func (c *caller) refuse(d *delivery) *Call {
-	call := &Call{caller: c, deliveries: []*delivery{d}}
+func (iv *invoker) refuse(d *delivery) *Call {
+	call := &Call{invoker: iv, deliveries: []*delivery{d}}
 	if call.load() {
 		call.begin()
 	}
@@ -154,24 +154,24 @@ func (c *caller) refuse(d *delivery) *Call {
 
 // message returns a delivery's message, and reads it again if the window has dropped it. It returns nil if that fails,
 // or if the message has been trimmed; then it is skipped, and trimming has reported the loss.
-func (c *caller) message(ctx context.Context, d *delivery) *store.Message {
-	m := c.tracker.message(d)
+func (iv *invoker) message(ctx context.Context, d *delivery) *store.Message {
+	m := iv.tracker.message(d)
 	if m != nil {
 		return m
 	}
-	m, err := c.topic.Reread(ctx, c.partition, d.record, d.offset)
+	m, err := iv.topic.Reread(ctx, iv.partition, d.record, d.offset)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		c.life.fail(err)
+		iv.life.fail(err)
 	case err == nil && m == nil:
-		c.tracker.done(d)
+		iv.tracker.done(d)
 	}
 	return m
 }
 
 // repeat counts and reports a call or commit that is repeated without counting an attempt. The first of its messages
 // has the count.
-func (c *caller) repeat(ds []*delivery, cause error) {
-	repeats := c.tracker.recordRepeat(ds[0], cause)
-	c.repeats.Report(ds[0].offset.String(), repeats, cause)
+func (iv *invoker) repeat(ds []*delivery, cause error) {
+	repeats := iv.tracker.recordRepeat(ds[0], cause)
+	iv.repeats.Report(ds[0].offset.String(), repeats, cause)
 }
