@@ -93,7 +93,8 @@ func (j *joiner) try(ctx context.Context, full bool) error {
 	}
 	if parties := sw.id.terms.Parties; parties > 0 && after.present > parties {
 		j.obstacle.Store(&ErrFull)
-		if j.member.withdraw() {
+		withdrawn := j.member.withdraw()
+		if withdrawn {
 			j.member.apply(exitRequested{kind: left, reason: ErrLeft})
 			j.member = nil
 			return errNoSlot
@@ -127,7 +128,8 @@ func (j *joiner) explain(ctx context.Context, err error) error {
 // takePart takes the step that the new member makes due, and at a double barrier waits for the other parties. It takes
 // no step for a caller that has given up, which would start the generation with a member that is about to be removed.
 func (j *joiner) takePart(ctx context.Context, v *view) error {
-	sw, m := j.watch, j.member
+	sw := j.watch
+	m := j.member
 	if ctx.Err() == nil {
 		if err := sw.settleWithin(ctx, v); err != nil && ctx.Err() == nil {
 			sw.refuse(err)
@@ -144,7 +146,8 @@ func (j *joiner) takePart(ctx context.Context, v *view) error {
 
 // awaitStart waits until a double barrier's generation has started. It returns errNoSlot if it has without the member.
 func (j *joiner) awaitStart(ctx context.Context) error {
-	sw, m := j.watch, j.member
+	sw := j.watch
+	m := j.member
 	w, err := m.await(ctx)
 	switch {
 	case err != nil:

@@ -38,7 +38,7 @@ type member struct {
 	cancel context.CancelCauseFunc
 	exit   exit
 
-	mu             *sync.Mutex // the tracker's, which all its members share; protects what follows
+	mu             *sync.Mutex // the tracker's, set by tracker.add; protects what follows
 	state          memberState
 	waitOver       chan struct{}   // closed when the open wait ends; nil while no goroutine needs it
 	actionReturned <-chan struct{} // closed when its latest action has returned; nil before the first
@@ -294,7 +294,8 @@ func (m *member) tryArrive(ctx context.Context, a *pendingArrival) (bool, error)
 	case res.Succeeded:
 		after := view{rec: v.rec, rev: v.rev, at: res.Revision}
 		m.store.count(&after, res.Results[len(writes):])
-		if sw.settleWithin(ctx, &after) != nil {
+		err = sw.settleWithin(ctx, &after)
+		if err != nil {
 			sw.settleLater() // the other members wait for the step
 		}
 		return true, nil

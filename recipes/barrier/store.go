@@ -31,13 +31,14 @@ const (
 //
 // Invariants:
 //
-//  1. A write applies only if the record is still that of the view, so at most one applies for each record. The others
-//     change nothing, and return false without an error. The caller then reads again.
-//  2. A phase is completed only if no member has joined or left since the view; see complete. A restart applies only
-//     while there is no member key, and claim and endAction only while the acting member has its key.
+//  1. A write of step 3 applies only if the record is still that of the view, so at most one applies for each record.
+//     The others change nothing, and return false without an error. The caller then reads again.
+//  2. A phase is completed only if no member has joined or left since the view; see complete for the death of one among
+//     more than comparesMax. A restart applies only while there is no member key, and claim and endAction only while
+//     the acting member has its key.
 //  3. A transaction from txn is refused once the client's epoch has changed, as after a restore.
-//  4. onRecord gets the result of each successful read and decide, before that call returns. It gets nothing for a
-//     write whose response was lost.
+//  4. onRecord gets the result of each successful read, and of each decide that has applied, before that call returns.
+//     It gets nothing for a write whose response was lost.
 //  5. read, memberKeys and reset repeat a request that gets no response, until ctx ends. The other writes make one
 //     attempt, and may have applied if they return client.ErrUncertain.
 type store struct {
@@ -80,7 +81,10 @@ func keysOf(name string) keys {
 		finished: name + layout.BarrierFinishedDir,
 		counters: counters,
 
-		joined: counters + "came", left: counters + "left", withdrawn: counters + "withdrawn", gaveUp: counters + "gaveup",
+		joined:    counters + "came",
+		left:      counters + "left",
+		withdrawn: counters + "withdrawn",
+		gaveUp:    counters + "gaveup",
 	}
 }
 
@@ -368,8 +372,11 @@ func (s *store) reset(ctx context.Context) error {
 				ops = nil
 			}
 			done, err := s.decide(ctx, &v, next, nil, ops...)
-			if err != nil || done && next.Broken == nil {
+			if err != nil {
 				return err
+			}
+			if done && next.Broken == nil {
+				return nil
 			}
 			if done {
 				target = next

@@ -147,8 +147,8 @@ func (t *tracker) tell(members []*member, e event) (gone []*member) {
 }
 
 // noteDeletions takes deletions of member keys, which have the prefix. It returns the members that lost their key and
-// had not finished, without telling them, and whether a step may be due. None is if the deletions are part of the
-// transaction that ended a phase. The two watches can report that transaction in either order.
+// had not finished, without telling them, and whether a step may be due. None is if the deletions are known to be part
+// of the transaction that ended a phase: its record was seen already, or it has deleted a finished member of this process.
 func (t *tracker) noteDeletions(events []client.Event, prefix string) (lost []*member, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

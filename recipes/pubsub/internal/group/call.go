@@ -207,7 +207,11 @@ func (call *Call) commitOnce(ctx context.Context, ds []*delivery, fn attempt.TxF
 	if iv.tracker.committed(ds...) { // by the transaction that had the turn
 		return attempt.ErrHandled
 	}
-	if iv.life.failure() != nil || !call.state.CompareAndSwap(callRunning, callInTx) {
+	if iv.life.failure() != nil {
+		return store.ErrLost
+	}
+	entered := call.state.CompareAndSwap(callRunning, callInTx)
+	if !entered {
 		return store.ErrLost
 	}
 	defer call.state.CompareAndSwap(callInTx, callRunning)

@@ -115,7 +115,11 @@ func (iv *invoker) call(ds []*delivery, step func() error) (*Call, error) {
 	if step == nil {
 		defer iv.enterGate()()
 	}
-	if iv.life.stopped() || !call.load() {
+	if iv.life.stopped() {
+		return call, ErrLeft
+	}
+	loaded := call.load()
+	if !loaded {
 		return call, ErrLeft
 	}
 	if step != nil {
@@ -146,7 +150,8 @@ func (iv *invoker) enterGate() (leave func()) { return iv.gate.Enter(iv.life.rea
 // refuse returns the Call of an attempt that fails without the handler, to be reported.
 func (iv *invoker) refuse(d *delivery) *Call {
 	call := &Call{invoker: iv, deliveries: []*delivery{d}}
-	if call.load() {
+	loaded := call.load()
+	if loaded {
 		call.begin()
 	}
 	return call

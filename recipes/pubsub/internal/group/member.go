@@ -139,7 +139,8 @@ func (m *member) reconcile(ctx context.Context, joined bool) {
 		if mine && c.dispatcher.successor() == "" {
 			c.dispatcher.cancelHandover()
 		} else {
-			c.dispatcher.handOver(s.hashed || joined && !s.Members[m.self.id].Busy)
+			available := joined && !s.Members[m.self.id].Busy
+			c.dispatcher.handOver(s.hashed || available)
 		}
 	}
 }

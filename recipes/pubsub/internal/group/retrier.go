@@ -230,6 +230,7 @@ func (r *retrier) record(d *delivery, v attempt.Verdict) {
 	if v.Kind == attempt.Repeated {
 		r.invoker.repeat([]*delivery{d}, v.Err)
 	}
-	failed := v.Kind == attempt.Failed || v.Kind == attempt.Dead && !r.rules.crashes.Buries(d.crashes)
+	buriedForFailure := v.Kind == attempt.Dead && !r.rules.crashes.Buries(d.crashes)
+	failed := v.Kind == attempt.Failed || buriedForFailure
 	r.tracker.recordAttempt(d, v, failed)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // tracker records the progress of a partition: which messages are unfinished, and the history of their attempts. The
-// cursor is a snapshot of it. Each method is atomic, and none waits or does I/O.
+// cursor is a snapshot of it. Each method makes its changes in one critical section, and sends no request.
 type tracker struct {
 	runID string
 	dirty wakeup.Signal // to the cursorWriter: the cursor has changed
@@ -38,12 +38,14 @@ func (t *tracker) open(cursor openedCursor, bytesMax int) {
 	t.window = window{opened: true, found: cursor.found, cursor: cursor.written, bytesMax: bytesMax}
 }
 
-// add adds a message to the window, as handled if it is skipped. It returns false if there is no room.
+// add adds a message to the window, as handled if it is skipped. It returns false if there is no room. The caller
+// holds dispatcher.mu, because making room reads the queues of messages.
 func (t *tracker) add(d *delivery, skip bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.window.full = !t.window.add(d)
-	if t.window.full {
+	added := t.window.add(d)
+	t.window.full = !added
+	if !added {
 		return false
 	}
 	if skip {
@@ -61,7 +63,7 @@ func (t *tracker) moveIfIdle(reached sequence.Position) {
 	}
 }
 
-// view calls read while the window cannot change. read must not change it, wait, or call the tracker.
+// view calls read while the window cannot change. read may log, but must not change it, wait, or call the tracker.
 func (t *tracker) view(read func(*window)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -194,7 +196,7 @@ func (t *tracker) done(ds ...*delivery) {
 	}
 }
 
-// succeed is done for messages whose handler has succeeded, unless a commit has stored that.
+// succeed marks messages as handled after their handler's success, unless a commit has stored that.
 func (t *tracker) succeed(ds ...*delivery) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -26,6 +26,9 @@ const (
 )
 
 // delivery is a message in a window. The first block of fields is immutable.
+//
+// tracker.mu protects the last block. attempted, suspicion and the history, except for its repeats, are changed only by
+// the goroutine that serves the message's queue, which therefore reads them without the lock.
 type delivery struct {
 	offset    store.Offset
 	record    sequence.ID
@@ -38,9 +41,7 @@ type delivery struct {
 	queue    *queue // nil if the message is skipped
 	requeued bool   // it was in a batch that failed
 
-	// tracker.mu protects the rest. attempted, suspicion and the history, except for its repeats, are changed only by
-	// the goroutine that serves the message's queue, which therefore reads them without the lock.
-
+	// Protected by tracker.mu.
 	// next is after the last commit that ends with this message or the handled ones directly behind it, or zero.
 	next      sequence.Position
 	message   *store.Message // nil once it is handled, or was dropped to make room
