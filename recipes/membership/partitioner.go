@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
@@ -115,8 +116,7 @@ func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s
 	}
 	m := p.member
 	r := &running[M]{p: p, fn: fn, workers: make(map[string]*worker), leaving: make(map[string]*worker)}
-	r.ctx, r.end = context.WithCancelCause(ctx)
-	defer context.AfterFunc(m.Context(), func() { r.end(context.Cause(m.Context())) })()
+	r.ctx, r.end = ctxjoin.WithCancelCause(ctx, m.Context())
 	if err := m.addRun(r); err != nil {
 		r.end(err)
 		return err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -78,8 +79,7 @@ type server struct {
 
 // run registers the server and starts the calls that are assigned to it. It always ends with an error.
 func (s *server) run(ctx context.Context) error {
-	handling, interrupt := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer context.AfterFunc(s.session.Context(), func() { interrupt(s.session.Err()) })()
+	handling, interrupt := ctxjoin.WithCancelCause(context.WithoutCancel(ctx), s.session.Context())
 	join := &presence.Join{Session: s.session, Key: s.keys.server(s.id), Fence: s.keys.left(s.id)}
 	ctx, stop := context.WithCancel(ctx)
 	defer func() {

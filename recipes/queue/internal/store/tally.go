@@ -63,7 +63,7 @@ type Tally struct {
 // counts is what the tallies of one client and queue share.
 type counts struct {
 	key     string
-	changed wakeup.Signal
+	changed wakeup.Signal // wakes a goroutine of Start
 
 	mu            sync.Mutex // protects what follows
 	seconds       [tallySeconds]second
@@ -103,7 +103,7 @@ func (t *Tally) Upkeep(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.success.due(now) {
-		c.notify()
+		c.changed.Notify()
 	}
 }
 
@@ -135,11 +135,6 @@ func (c *counts) add(failed, moved int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failed, c.moved = c.failed+failed, c.moved+moved
-	c.notify()
-}
-
-// notify wakes a goroutine of Start.
-func (c *counts) notify() {
 	c.changed.Notify()
 }
 
