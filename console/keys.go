@@ -73,6 +73,9 @@ func (v *visitor) keys(ctx context.Context, r request) (keysPage, error) {
 func listNodes(ctx context.Context, c *client.Client, spans []readable.Span, prefix, from string) ([]node, error) {
 	var nodes []node
 	for _, span := range spans {
+		if n := len(nodes); n > 0 && nodes[n-1].Dir { // the directory may reach into this span
+			from = keyrange.PrefixEnd(nodes[n-1].Path)
+		}
 		span.From = max(span.From, from)
 		if span.Empty() {
 			continue
@@ -87,24 +90,28 @@ func listNodes(ctx context.Context, c *client.Client, spans []readable.Span, pre
 			if err != nil {
 				return nil, err
 			}
-			for _, kv := range page.KVs {
-				if kv.Key < from {
-					continue // in the directory that was just listed
-				}
-				n := node{Path: kv.Key}
-				if dir := directoryBelow(prefix, kv.Key); dir != "" {
-					n = node{Path: dir, Dir: true}
-					from = keyrange.PrefixEnd(dir) // the directory may reach into later spans
-				}
-				n.Name = n.Path[len(parentOf(prefix)):]
-				nodes = append(nodes, n)
-			}
+			nodes = appendNodes(nodes, prefix, page.KVs)
 			if len(nodes) > pageSize {
 				return nodes, nil
 			}
 		}
 	}
 	return nodes, nil
+}
+
+// appendNodes appends a node for each key directly under prefix, and one for all keys of a directory.
+func appendNodes(nodes []node, prefix string, kvs []client.KV) []node {
+	for _, kv := range kvs {
+		n := node{Path: kv.Key}
+		if dir := directoryBelow(prefix, kv.Key); dir != "" {
+			n = node{Path: dir, Dir: true}
+		}
+		n.Name = n.Path[len(parentOf(prefix)):]
+		if len(nodes) == 0 || nodes[len(nodes)-1].Path != n.Path {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
 }
 
 // directoryBelow returns a key up to and including its first slash after prefix, or "" if it has none there.
