@@ -40,13 +40,17 @@ func TestReleasesShareQueuesAndTopics(t *testing.T) {
 	}
 }
 
-// shareQueuesAndTopics runs all releases together, and then each alone on the same queue and topic. Shards and
-// partitions are assigned by random ids, so only a release that runs alone is sure to get every stream.
+// shareQueuesAndTopics runs all releases together, and then each alone on the same queue and topic. Partitions
+// are assigned by random ids, so in a large fleet only a release that runs alone is sure to get work.
 func shareQueuesAndTopics(t *testing.T, earlier []release.Release) {
 	const kinds = 5
 	f := newMixedFleet(t, earlier)
+	want := kinds * len(f.programs) * len(f.programs)
 	f.runTogether()
-	f.check(f.all)
+	together := f.check(f.all)
+	if f.eachProcessHasAPartition() {
+		assert.Len(t, together, want, "each release has handled each kind of stream beside the others")
+	}
 
 	var senders []*mixedProcess
 	for _, version := range f.versions() {
@@ -55,7 +59,6 @@ func shareQueuesAndTopics(t *testing.T, earlier []release.Release) {
 		f.drain(handler)
 	}
 	f.check(f.all)
-	want := kinds * len(f.programs) * len(f.programs)
 	assert.Len(t, f.check(senders), want, "each release has handled each kind of stream of each release")
 }
 
@@ -96,17 +99,23 @@ func newMixedFleet(t *testing.T, earlier []release.Release) *mixedFleet {
 
 func (f *mixedFleet) versions() []string { return slices.Sorted(maps.Keys(f.programs)) }
 
+// eachProcessHasAPartition reports whether each process of runTogether is sure to own a partition. Beside 0.1.0,
+// partitions are assigned by hash.
+func (f *mixedFleet) eachProcessHasAPartition() bool {
+	const partitions = 6
+	return f.programs["0.1.0"] == "" && 2*len(f.programs) <= partitions
+}
+
 // runTogether runs two processes of each release through kills and a resharding, until all that they sent is handled.
 func (f *mixedFleet) runTogether() {
-	const kills, partitions = 24, 6
+	const kills = 24
 	t := f.t
 	r := rand.New(rand.NewPCG(1, 2))
 	var running []*mixedProcess
 	for _, version := range f.versions() {
 		running = append(running, f.start(version), f.start(version))
 	}
-	equalShares := f.programs["0.1.0"] == "" // beside 0.1.0, partitions are assigned by hash
-	if equalShares && len(running) <= partitions {
+	if f.eachProcessHasAPartition() {
 		for _, p := range running {
 			f.awaitHandled(p, "message")
 		}
