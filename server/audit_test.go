@@ -161,7 +161,7 @@ func TestAuditLogOfReads(t *testing.T) {
 	})
 }
 
-// A log that can not be opened keeps the member from starting.
+// A log that cannot be opened keeps the member from starting.
 func TestAuditLogRefuses(t *testing.T) {
 	t.Parallel()
 	cfg := server.Config{DataDir: t.TempDir(), Audit: server.Audit{File: t.TempDir()}}

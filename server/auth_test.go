@@ -392,7 +392,7 @@ func TestClientWithPassword(t *testing.T) {
 	})
 }
 
-// Who waits for the end of a key is told whose turn it is then, if he may read the line.
+// The watcher of a deleted key is told which key is first now, if it may read the wait queue.
 func TestSuccessor(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -329,8 +329,8 @@ func TestElectionService(t *testing.T) {
 	})
 }
 
-// The lock and election services do nothing for a user that he could not do
-// himself, and nothing more once he may not any more.
+// The lock and election services act with the permissions of the caller,
+// and stop when those are revoked.
 func TestContentionRights(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -299,7 +299,7 @@ func secure(t *testing.T, c *servertest.Cluster) *secured {
 	return s
 }
 
-// dial connects to member i, anew after it was started again.
+// dial connects to member i, also after its restart.
 func (s *secured) dial(i int) {
 	s.Helper()
 	endpoint := s.cluster.Endpoints()[i]

@@ -188,7 +188,7 @@ func TestFailedSyncEndsTheMember(t *testing.T) {
 		select {
 		case err := <-acknowledged:
 			require.Error(t, err, "a write is acknowledged that may not be on disk")
-		default: // it waits for ever: its member is gone, and its caller's context ends it
+		default: // it waits forever: its member is gone, and its caller's context ends it
 			cancel()
 			require.Error(t, <-acknowledged)
 		}

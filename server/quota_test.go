@@ -52,8 +52,8 @@ func TestQuotaRefusesGrowthOnly(t *testing.T) {
 }
 
 // What etcd's own test of alarms does: one key is overwritten until the member
-// is full. Whoever is refused finds the alarm; history is cut and the alarm goes
-// without anybody's help; what an operator does besides is no error.
+// is full. A refused client finds the alarm; history is cut and the alarm goes
+// by itself; what an operator does besides is no error.
 func TestQuotaAlarmComesAndGoes(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

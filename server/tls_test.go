@@ -46,7 +46,7 @@ func dialTLS(t *testing.T, host string, conf *tls.Config) (*tls.Conn, error) {
 	return conn, conn.HandshakeContext(testContext(t))
 }
 
-// Clients without a certificate, with one of somebody else, or with a revoked one are refused, by gRPC and by HTTP/1.
+// Clients without a certificate, with one of another CA, or with a revoked one are refused, by gRPC and by HTTP/1.
 func TestClientsMustShowACertificate(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -273,7 +273,7 @@ func TestAutoTLSIsKept(t *testing.T) {
 	})
 }
 
-// What can not work is said before anything is written, in one line.
+// Contradictory settings are refused before anything is written, in one line.
 func TestSecuritySettingsThatContradict(t *testing.T) {
 	t.Parallel()
 	a := certtest.New(t)
