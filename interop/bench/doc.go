@@ -15,6 +15,7 @@
 //	go run ./bench -scenario h2load,soak -pairs 1   # a client in C; half an hour of load a side
 //	go run ./bench -scenario large -size 400,4096   # an operator's tasks on stores of so many MiB
 //	go run ./bench -scenario large -size 8448 -members 1
+//	go run ./bench -scenario large -size 245 -value 256   # a million small keys
 //
 // # Scenarios
 //
@@ -42,7 +43,7 @@
 // default settings but for the quota. It refuses a size that the free memory or disk
 // cannot hold, and stops if memory runs out nevertheless. Its steps are:
 //
-//	fill     64 callers put values of 16,000 bytes
+//	fill     64 callers put values of 16,000 bytes, or as many of -value bytes as fit into that
 //	restart  kill -9 of a follower, until it serves a linearizable read again
 //	backup   a snapshot is read from the leader
 //	hash     all members hash one revision, and must agree

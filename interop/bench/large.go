@@ -55,6 +55,9 @@ func checkLarge(o *options) error {
 	if o.members == 2 {
 		return errors.New("-members 2: the scenario large kills a member, so it needs 1, or at least 3")
 	}
+	if o.value < smallValueBytes || o.value > largeValueBytes {
+		return fmt.Errorf("-value %d: want %d to %d bytes", o.value, smallValueBytes, largeValueBytes)
+	}
 	free, err := freeResources()
 	if err != nil {
 		return err
@@ -67,7 +70,7 @@ func measureLarge(ctx context.Context, o *options, r *Report) error {
 	var errs []error
 	for _, size := range o.sizes {
 		for _, kind := range o.kinds {
-			result := &Large{Kind: kind, Members: o.members, Size: size}
+			result := &Large{Kind: kind, Members: o.members, Size: size, Value: o.value}
 			r.Large = append(r.Large, result)
 			if err := runLarge(ctx, o, result); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", result.title(), err))
@@ -112,7 +115,12 @@ func runLarge(ctx context.Context, o *options, result *Large) (err error) {
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
 	run := &largeRun{
-		store:  &largeStore{cluster: c, keys: int(result.Size / largeValueBytes), route: client.SetEndpoints},
+		store: &largeStore{
+			cluster: c,
+			keys:    int(result.Size / int64(result.Value)),
+			value:   largeValue[:result.Value],
+			route:   client.SetEndpoints,
+		},
 		client: client,
 		logs:   logs,
 		limit:  stepTimeout * time.Duration(1+result.Size/gib),

@@ -26,6 +26,9 @@ func TestLargeRunsOnlyByName(t *testing.T) {
 		_, err = parse([]string{"-scenario=large", "-size=" + size})
 		require.ErrorContains(t, err, "-size", size)
 	}
+	for _, o.value = range []int{-1, 0, smallValueBytes - 1, largeValueBytes + 1} {
+		require.ErrorContains(t, checkLarge(o), "-value")
+	}
 	o.members = 2
 	require.ErrorContains(t, checkLarge(o), "-members 2")
 }

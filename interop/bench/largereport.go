@@ -20,7 +20,8 @@ const (
 type Large struct {
 	Kind    harness.Kind `json:"kind"`
 	Members int          `json:"members"`
-	Size    int64        `json:"size"` // bytes of values
+	Size    int64        `json:"size"`  // bytes of values
+	Value   int          `json:"value"` // bytes of one
 	Steps   []Step       `json:"steps"`
 }
 
@@ -125,7 +126,7 @@ func (r *Report) writeLarge(w io.Writer) {
 	previous := make(map[harness.Kind]*Large)
 	for _, l := range r.Large {
 		fmt.Fprintf(w, "\n%s in values of %d bytes, beside %d MiB/s of writes and a lock with a lease of %v\n%s\n",
-			l.title(), largeValueBytes, largeWriteRate/mib, lockTTL, stepHeader())
+			l.title(), l.Value, largeWriteRate/mib, lockTTL, stepHeader())
 		for _, s := range l.Steps {
 			fmt.Fprintln(w, s.row())
 		}

@@ -18,9 +18,11 @@ const (
 	// largeValueBytes leaves room for the key within 16 KiB, so that heap and file are about as large as -size says.
 	// With a full 16 KiB, rounding adds an eighth to Latchkey's heap and half to its file.
 	largeValueBytes = 16_000
+	// smallValueBytes keeps the values of one request within the 128 operations of a transaction.
+	smallValueBytes = 128
 	largePrefix     = "bench/large/"
-	// largeFillers put one value at a time. Transactions would inflate etcd's memory, since it keeps a fixed number of
-	// log entries.
+	// largeFillers put at most largeValueBytes at a time. Larger requests would inflate etcd's memory, since it keeps a
+	// fixed number of log entries.
 	largeFillers = 64
 	deletedShare = 10   // the compaction removes one key in so many
 	deleteBatch  = 1000 // keys in one request
@@ -61,6 +63,7 @@ func largeSteps(members int) []largeStep {
 type largeStore struct {
 	cluster *harness.Cluster
 	keys    int
+	value   string
 	route   func(endpoints ...string) // sets the members that the application uses
 }
 
@@ -105,12 +108,14 @@ func (s *largeStore) refill(ctx context.Context) error { return s.putKeys(ctx, s
 
 // putKeys writes the first n keys, and waits until every member has them.
 func (s *largeStore) putKeys(ctx context.Context, n int) error {
+	batch := largeValueBytes / len(s.value)
 	err := s.onLeader(ctx, func(client *clientv3.Client) error {
-		return inParallel(ctx, largeFillers, n, func(ctx context.Context, _, i int) error {
+		return inParallel(ctx, largeFillers, (n+batch-1)/batch, func(ctx context.Context, _, i int) error {
+			request := s.putRequest(i*batch, min((i+1)*batch, n))
 			ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 			defer cancel()
 			return retry(ctx, func() error {
-				_, err := client.Put(ctx, largeKey(i), largeValue)
+				_, err := client.Do(ctx, request)
 				return err
 			})
 		})
@@ -119,6 +124,18 @@ func (s *largeStore) putKeys(ctx context.Context, n int) error {
 		return err
 	}
 	return s.awaitKeys(ctx)
+}
+
+// putRequest writes the keys from first to before end: one in a put, several in a transaction.
+func (s *largeStore) putRequest(first, end int) clientv3.Op {
+	var puts []clientv3.Op
+	for i := first; i < end; i++ {
+		puts = append(puts, clientv3.OpPut(largeKey(i), s.value))
+	}
+	if len(puts) == 1 {
+		return puts[0]
+	}
+	return clientv3.OpTxn(nil, puts, nil)
 }
 
 // awaitKeys waits until every member serves a linearizable read, and checks that it has all keys.
@@ -160,7 +177,7 @@ func (s *largeStore) backUp(ctx context.Context) error {
 		}
 		defer resp.Snapshot.Close()
 		n, err := io.Copy(io.Discard, resp.Snapshot)
-		if err == nil && n < int64(s.keys)*largeValueBytes {
+		if err == nil && n < int64(s.keys)*int64(len(s.value)) {
 			return fmt.Errorf("the backup has only %d bytes for %d keys", n, s.keys)
 		}
 		return err

@@ -28,6 +28,7 @@ type options struct {
 	scales    []scaleScenario
 	faults    []fault
 	sizes     []int64 // of the scenario large, in bytes; empty if it is not run
+	value     int     // bytes of each value that the scenario large fills in
 	kinds     []harness.Kind
 	pairs     int
 	trials    int
@@ -134,6 +135,7 @@ func parse(args []string) (*options, error) {
 	fs.IntVar(&o.members, "members", 3, "members of each cluster")
 	fs.Float64Var(&o.scale, "scale", 1, "`factor` for the numbers of the scenarios of scale")
 	sizes := fs.String("size", "400", "`list` of sizes for the scenario large, in MiB, comma separated")
+	fs.IntVar(&o.value, "value", largeValueBytes, "`bytes` of each value that the scenario large fills in")
 	fs.StringVar(&o.logs, "logs", "", "keep the members' logs of the scenario large in this existing `directory`")
 	fs.StringVar(&o.jsonPath, "json", "", "write everything measured to this `file`")
 	fs.StringVar(&o.profiles, "profile", "", "write profiles of latchkey's members to this `directory`: of the CPU over all scenarios, and of the memory after them")
