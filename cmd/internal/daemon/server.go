@@ -22,9 +22,6 @@ import (
 	"github.com/latchkey-go/latchkey/server"
 )
 
-// gcPercent is the default of GOGC. A member's heap is mostly live keys, which Go's default of 100 would count twice.
-const gcPercent = 50
-
 // stopTimeout bounds a graceful stop: handing over leadership takes an
 // election at most, and calls that wait longer have clients that retry.
 const stopTimeout = 15 * time.Second
@@ -89,6 +86,8 @@ func (a *app) runServer(ctx context.Context, args []string) error {
 func (a *app) runMember(ctx context.Context, log *slog.Logger, o Options) error {
 	limit := containerLimit(os.DirFS("/"))
 	a.limitMemory(limit)
+	stopAdjusting := a.adjustHeadroom()
+	defer stopAdjusting()
 	warnOfMemory(log, o.Config, limit)
 	stopTracing, err := o.tracing.start(ctx, log, &o.Config)
 	if err != nil {
@@ -134,13 +133,10 @@ func (a *app) startAndServe(ctx context.Context, log *slog.Logger, o Options) er
 	return nil
 }
 
-// limitMemory sets the defaults of GOGC and GOMEMLIMIT, unless the environment sets them.
+// limitMemory sets the default of GOMEMLIMIT, unless the environment sets it.
 func (a *app) limitMemory(limit int64) {
 	if a.Getenv("GOMEMLIMIT") == "" && limit != math.MaxInt64 {
 		debug.SetMemoryLimit(int64(float64(limit) * memoryShare))
-	}
-	if a.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
 	}
 }
 
