@@ -19,7 +19,7 @@ import (
 func TestNoLockStaysWithAChildProcess(t *testing.T) {
 	readers := map[string]func(path string) error{
 		"verify": func(path string) error {
-			_, err := verify(path)
+			_, err := backgroundScanner.verify(path)
 			return err
 		},
 		"Examine": func(path string) error {

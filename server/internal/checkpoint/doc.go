@@ -47,6 +47,16 @@
 // Snapshot count again. A changed, missing or additional row is refused, as is a file that another program wrote to. While the
 // server runs, state checks each version that it reads back against a checksum of its own.
 //
+// # Reading a whole file
+//
+// A start and an installation take three steps. Only the first reads from the disk, if the page cache can hold the file.
+//
+//  1. A scanner verifies pages and checksums in the order of the file, with a part of it for each core (scan.go).
+//  2. bbolt visits the pages to find the free ones. That makes the whole mapping resident, so it precedes the load.
+//  3. Load decodes the versions on several goroutines, and builds the machine from them in revision order (decode.go).
+//
+// Steps 1 and 3 divide the work by the file's outline: its branch pages, and the list of its leaves (outline.go).
+//
 // # Crash safety
 //
 // bbolt writes the new pages, syncs, writes one of two meta pages, and syncs again. A crash at any point leaves the

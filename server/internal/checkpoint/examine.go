@@ -20,7 +20,7 @@ type Examined struct {
 // Examine reads a checkpoint as Open and Load do, holds the state in it against all invariants, and changes nothing. Its
 // errors are those of Open and Load. What could be told before an error is returned with it.
 func Examine(path string) (e Examined, err error) {
-	s, err := openWith(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	s, err := openWith(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout}, silent)
 	if err != nil {
 		return e, err
 	}

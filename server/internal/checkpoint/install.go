@@ -37,7 +37,7 @@ func (s *Store) Install(temp string) error {
 		return doing(err)
 	}
 	s.at("received")
-	if err := verifyPages(temp); err != nil { // time has passed since CheckReceived
+	if err := parallelScanner(s.log).verifyPages(temp); err != nil { // time has passed since CheckReceived
 		return doing(err)
 	}
 	var v verified
@@ -87,7 +87,7 @@ func adoptReceived(tx *bolt.Tx, old Meta) (verified, error) {
 
 // CheckReceived returns an error unless temp is an intact checkpoint of this cluster at index. It changes nothing.
 func (s *Store) CheckReceived(temp string, index uint64) error {
-	v, err := verify(temp)
+	v, err := parallelScanner(s.log).verify(temp)
 	own := s.Meta().ClusterID
 	switch {
 	case err != nil:

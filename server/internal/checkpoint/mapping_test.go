@@ -15,7 +15,7 @@ func TestMappingFollowsTheQuota(t *testing.T) {
 	for quota, want := range map[int64]int64{1 << 20: mapBytesMin, 8 << 30: 64 << 30, math.MaxInt64: mapBytesMax, -1: mapBytesMax} {
 		first := create(t, 2)
 		require.NoError(t, first.Close())
-		s, err := OpenForQuota(first.path, quota)
+		s, err := OpenForQuota(first.path, quota, silent)
 		require.NoError(t, err)
 		if _, limited := addressSpaceLeft(); limited {
 			want = min(s.file.db.mapped, mapBytesMin)

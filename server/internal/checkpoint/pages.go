@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"io"
 	"math"
+	"sync/atomic"
 )
 
 // The pages of a bbolt file, as far as reading takes. All numbers are in the byte order of the machine.
@@ -86,17 +87,35 @@ func readLayout(head []byte) (l layout, ok bool) {
 type walker struct {
 	file   io.ReaderAt
 	layout layout
-	seen   []uint64         // a bit a page
+	seen   pageSet
 	bufs   [depthMax][]byte // a page each level
 	names  map[string]bool  // buckets
 	enter  func(bucket []byte)
-	row    func(bucket, k, v []byte) error
+	row    rowFunc
+
+	// postpone, unless nil, gets each leaf of a bucket but the first, which is then not read. Its keys are only borrowed.
+	postpone  func(leaf)
+	leafDepth int // of the first leaf in the bucket that is being walked; 0 before it
 }
 
-// walk calls row for each row of each bucket, in order, and returns the names of the buckets. What row is given is only
-// valid until it returns; its error ends the walk. enter, unless nil, is called before each bucket, also an empty one.
-func walk(f io.ReaderAt, l layout, enter func([]byte), row func(bucket, k, v []byte) error) (map[string]bool, error) {
-	w := &walker{file: f, layout: l, seen: make([]uint64, l.pages/64+1), names: make(map[string]bool), enter: enter, row: row}
+// rowFunc gets a row, which is only valid until it returns. Its error ends the walk.
+type rowFunc func(bucket, k, v []byte) error
+
+// pageSet has a bit for each page. It is safe for concurrent use.
+type pageSet []atomic.Uint64
+
+func newPageSet(l layout) pageSet { return make(pageSet, l.pages/64+1) }
+
+// add reports whether the page was not in the set.
+func (s pageSet) add(id uint64) bool {
+	bit := uint64(1) << (id % 64)
+	return s[id/64].Or(bit)&bit == 0
+}
+
+// walk calls row for each row of each bucket, in order, and returns the names of the buckets. enter, unless nil,
+// is called before each bucket, also an empty one.
+func walk(f io.ReaderAt, l layout, enter func([]byte), row rowFunc) (map[string]bool, error) {
+	w := &walker{file: f, layout: l, seen: newPageSet(l), names: make(map[string]bool), enter: enter, row: row}
 	return w.names, w.page(l.root, 0, nil, nil, nil)
 }
 
@@ -106,9 +125,16 @@ func (w *walker) page(id uint64, depth int, bucket, low, high []byte) error {
 	if depth == depthMax {
 		return fmt.Errorf("page %d: deeper than %d levels: %w", id, depth, ErrDamaged)
 	}
+	if w.postpone != nil && bucket != nil && depth == w.leafDepth {
+		w.postpone(leaf{id: id, depth: depth, bucket: bucket, low: low, high: high})
+		return nil
+	}
 	p, err := w.read(id, depth)
 	if err != nil {
 		return err
+	}
+	if binary.NativeEndian.Uint16(p[8:]) == leafFlag {
+		w.leafDepth = depth
 	}
 	return w.elements(p, id, depth, bucket, low, high)
 }
@@ -131,10 +157,9 @@ func (w *walker) read(id uint64, depth int) ([]byte, error) {
 		return nil, fmt.Errorf("page %d has id %d and %d overflow pages: %w", id, binary.NativeEndian.Uint64(p), overflow, ErrDamaged)
 	}
 	for i := id; i <= id+overflow; i++ {
-		if w.seen[i/64]&(1<<(i%64)) != 0 {
+		if !w.seen.add(i) {
 			return nil, fmt.Errorf("page %d is used twice: %w", i, ErrDamaged)
 		}
-		w.seen[i/64] |= 1 << (i % 64)
 	}
 	if overflow == 0 {
 		return p, nil
@@ -197,6 +222,7 @@ func (w *walker) bucket(e element, depth int) error {
 		return fmt.Errorf("bucket %q: %w", e.k, ErrDamaged)
 	}
 	w.names[string(e.k)] = true
+	w.leafDepth = 0
 	if w.enter != nil {
 		w.enter(e.k)
 	}

@@ -15,11 +15,14 @@ type pass struct {
 	file io.ReaderAt
 }
 
+func (p pass) layout() layout {
+	size := p.DB().Info().PageSize
+	return layout{pageBytes: size, root: uint64(p.Cursor().Bucket().Root()), pages: uint64(p.Size()) / uint64(size)}
+}
+
 // allVersions is eachVersion from the first revision on. What fn is given is only valid until it returns.
 func (p pass) allVersions(fn func(k, row []byte) error) error {
-	size := p.DB().Info().PageSize
-	l := layout{pageBytes: size, root: uint64(p.Cursor().Bucket().Root()), pages: uint64(p.Size()) / uint64(size)}
-	_, err := walk(p.file, l, nil, func(bucket, k, row []byte) error {
+	_, err := walk(p.file, p.layout(), nil, func(bucket, k, row []byte) error {
 		if !bytes.Equal(bucket, keyBucket) {
 			return nil
 		}

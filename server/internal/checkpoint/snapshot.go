@@ -104,10 +104,7 @@ func (s *Snapshot) verify() error {
 	if !ok {
 		return fmt.Errorf("invalid meta page: %w", ErrDamaged)
 	}
-	if err := readAhead(snapshotPages{s}, l.size()); err != nil {
-		return err
-	}
-	_, err := verifyRows(snapshotPages{s}, l)
+	_, err := backgroundScanner.verifyRows(snapshotPages{s}, l)
 	if errors.Is(err, ErrForeign) { // it was this member's when it was opened
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}

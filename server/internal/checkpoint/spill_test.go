@@ -70,7 +70,7 @@ func TestSaveDoesNotWaitForASnapshotWithASmallMapping(t *testing.T) {
 	require.NoError(t, first.Close())
 	o := options()
 	o.InitialMmapSize = 0
-	s, err := openWith(first.path, o)
+	s, err := openWith(first.path, o, silent)
 	require.NoError(t, err)
 	m := reload(t, s, 0)
 	want := m.Digest()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"sync"
@@ -49,6 +50,7 @@ type Store struct {
 	// Immutable.
 	path    string
 	options *bolt.Options // also of an installed file
+	log     *slog.Logger
 	damaged wakeup.Signal // a read has found corruption
 
 	writing sync.Mutex   // held by Save, Install and Close
@@ -115,21 +117,22 @@ func build(path string, fill func(*database) error) error {
 
 // Open opens the checkpoint at path. It reads the whole file and refuses one that is damaged, foreign or in use, with
 // an error that wraps fs.ErrNotExist when there is none.
-func Open(path string) (*Store, error) { return OpenForQuota(path, 0) }
+func Open(path string) (*Store, error) { return OpenForQuota(path, 0, silent) }
 
 // OpenForQuota is Open for the life of a member, whose data may grow to quotaBytes, or without limit if that is negative.
-func OpenForQuota(path string, quotaBytes int64) (*Store, error) {
+// log gets the progress of each long verification and load.
+func OpenForQuota(path string, quotaBytes int64, log *slog.Logger) (*Store, error) {
 	o := options()
 	o.InitialMmapSize = mapBytes(quotaBytes)
-	s, err := openWith(path, o)
+	s, err := openWith(path, o, log)
 	if err == nil {
 		removeSpills(filepath.Dir(path))
 	}
 	return s, err
 }
 
-func openWith(path string, o *bolt.Options) (*Store, error) {
-	v, err := verify(path)
+func openWith(path string, o *bolt.Options, log *slog.Logger) (*Store, error) {
+	v, err := parallelScanner(log).verify(path)
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
@@ -148,7 +151,7 @@ func openWith(path string, o *bolt.Options) (*Store, error) {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
 	return &Store{
-		path: path, options: o, damaged: wakeup.New(),
+		path: path, options: o, log: log, damaged: wakeup.New(),
 		meta: v.meta, pos: v.position, runs: v.runs, file: &file{db: db, refs: 1},
 	}, nil
 }
@@ -158,63 +161,6 @@ func (s *Store) Meta() Meta {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.meta
-}
-
-// Load rebuilds the machine. HistoryBytes and Replaces of c are used; its Archive becomes s, and the rest comes from the checkpoint.
-func (s *Store) Load(c state.Config) (*state.Machine, error) {
-	var m *state.Machine
-	err := s.viewAll(func(tx pass) error {
-		unmap(tx.DB(), tx.Size()) // bbolt has visited every page to find the free ones
-		v, err := readRows(tx.Tx)
-		if err != nil {
-			return err
-		}
-		c.Archive, c.ClusterID, c.Members = s, v.identity.cluster, nil
-		m, err = load(tx, c, v)
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("load checkpoint %s: %w", s.path, err)
-	}
-	return m, nil
-}
-
-func load(all pass, c state.Config, file verified) (*state.Machine, error) {
-	tx := all.Tx
-	l, p := state.NewLoader(c), file.position
-	l.ClusterVersion(file.identity.format)
-	timeline, err := decodeTimeline(tx.Bucket(ownBucket).Get(timelineKey))
-	l.Timeline(timeline)
-	var v state.Fields
-	err = errors.Join(err,
-		loadRows(tx, leaseBucket, decodeLease, l.Lease),
-		loadRows(tx, membersBucket, decodeMember, l.Member),
-		loadRows(tx, removedBucket, decodeRemoved, l.RemovedMember),
-		loadAuth(tx, l),
-		loadNotices(tx, l),
-		loadQuotas(tx, l),
-		all.allVersions(func(k, row []byte) error {
-			if err := decodeVersion(&v, k, row); err != nil {
-				return err
-			}
-			return l.Version(v)
-		}))
-	if err != nil {
-		return nil, damaged(err)
-	}
-	m, err := l.Finish(p.index, p.term, p.revision, p.compact)
-	return m, damaged(err)
-}
-
-// loadRows decodes each row of a bucket and passes it to add.
-func loadRows[T any](tx *bolt.Tx, bucket []byte, decode func(k, row []byte) (T, error), add func(T) error) error {
-	return tx.Bucket(bucket).ForEach(func(k, row []byte) error {
-		v, err := decode(k, row)
-		if err != nil {
-			return err
-		}
-		return add(v)
-	})
 }
 
 // Size returns the bytes that the file uses and how many of them hold data; the rest is free for later Saves.

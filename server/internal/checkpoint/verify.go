@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
 	"runtime/debug"
 
@@ -21,14 +22,13 @@ type verified struct {
 }
 
 // verify reads every row of the file without writing to it. What it accepts is safe to open for writing.
-func verify(path string) (verified, error) {
+func (s scanner) verify(path string) (verified, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return verified{}, err
 	}
 	defer f.Close()
-	l, err := inspect(f)
-	if err != nil {
+	if _, err := inspect(f); err != nil {
 		return verified{}, err
 	}
 	// bbolt's lock, shared, without having bbolt look at any page but the meta pages.
@@ -36,15 +36,12 @@ func verify(path string) (verified, error) {
 	if err != nil {
 		return verified{}, err
 	}
-	if err := readAhead(f, l.size()); err != nil {
-		return verified{}, errors.Join(err, lock.Close())
-	}
-	v, err := verifyFile(f)
+	v, err := s.verifyFile(f)
 	return v, errors.Join(err, lock.Close())
 }
 
 // verifyPages checks as much of a file as bbolt needs to open it for writing: its pages, but not what the rows say.
-func verifyPages(path string) error {
+func (s scanner) verifyPages(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -54,9 +51,11 @@ func verifyPages(path string) error {
 	if err != nil {
 		return err
 	}
-	_, err = walk(f, l, nil, func(_, _, _ []byte) error { return nil })
+	_, err = s.scan(f, l, func() rowFunc { return ignoreRow })
 	return err
 }
+
+func ignoreRow(_, _, _ []byte) error { return nil }
 
 // inspect looks at the meta pages before bbolt does, which makes a new database of an empty file, maps a truncated one
 // and faults, and has the same words for everything else.
@@ -91,12 +90,12 @@ func readMeta(f *os.File) (layout, error) {
 }
 
 // verifyFile requires that nobody writes to f meanwhile.
-func verifyFile(f *os.File) (v verified, err error) {
+func (s scanner) verifyFile(f *os.File) (v verified, err error) {
 	l, err := inspect(f) // again: the file may have been written to before the lock was had
 	if err != nil {
 		return v, err
 	}
-	return verifyRows(f, l)
+	return s.verifyRows(f, l)
 }
 
 // VerifySnapshot checks a snapshot file that this program wrote: its hash, and every row. Unlike OpenSource it takes no
@@ -107,22 +106,14 @@ func VerifySnapshot(path string) error {
 		return err
 	}
 	if err = checkHash(f); err == nil {
-		_, err = verifyFile(f)
+		_, err = backgroundScanner.verifyFile(f)
 	}
 	return errors.Join(err, f.Close())
 }
 
 // verifyRows walks the tree that l describes, and compares its rows with their checksum.
-func verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
-	c := newCensus()
-	runs := make(runSet)
-	buckets, err := walk(f, l, nil, func(bucket, k, v []byte) error {
-		if isRun(k) && bytes.Equal(bucket, keyBucket) {
-			runs[runKey(k)] = struct{}{}
-		}
-		c.add(bucket, k, v)
-		return nil
-	})
+func (s scanner) verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
+	c, buckets, err := s.count(f, l)
 	if err != nil {
 		return v, err
 	}
@@ -141,17 +132,35 @@ func verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
 		return v, fmt.Errorf("content differs from its checksum (%d rows of %d): changed by another program, or %w",
 			c.content.rows, v.position.content.rows, ErrDamaged)
 	}
-	v.runs = runs
+	v.runs = c.runs
 	return v, nil
+}
+
+// count returns the census of all rows, and the names of the buckets.
+func (s scanner) count(f io.ReaderAt, l layout) (*census, map[string]bool, error) {
+	var parts []*census
+	buckets, err := s.scan(f, l, func() rowFunc {
+		part := newCensus()
+		parts = append(parts, part)
+		return part.addRow
+	})
+	all := newCensus()
+	for _, part := range parts {
+		all.merge(part)
+	}
+	return all, buckets, err
 }
 
 // census counts the rows of a walk as Save does, and keeps those that concern the file as a whole.
 type census struct {
 	content   content // of etcd's buckets
 	own, meta map[string][]byte
+	runs      runSet
 }
 
-func newCensus() *census { return &census{own: make(map[string][]byte), meta: make(map[string][]byte)} }
+func newCensus() *census {
+	return &census{own: make(map[string][]byte), meta: make(map[string][]byte), runs: make(runSet)}
+}
 
 func (c *census) add(bucket, k, v []byte) {
 	switch string(bucket) {
@@ -160,19 +169,38 @@ func (c *census) add(bucket, k, v []byte) {
 		return
 	case string(metaBucket):
 		c.meta[string(k)] = bytes.Clone(v)
+	case string(keyBucket):
+		if isRun(k) {
+			c.runs[runKey(k)] = struct{}{}
+		}
 	}
 	c.content.add(bucket, k, v)
+}
+
+// addRow is add as a rowFunc.
+func (c *census) addRow(bucket, k, v []byte) error {
+	c.add(bucket, k, v)
+	return nil
+}
+
+// merge adds the rows that another census has counted.
+func (c *census) merge(other *census) {
+	c.content.rows += other.content.rows
+	c.content.sum += other.content.sum
+	maps.Copy(c.own, other.own)
+	maps.Copy(c.meta, other.meta)
+	maps.Copy(c.runs, other.runs)
 }
 
 func (c *census) describe() (verified, error) {
 	return describe(c.own[string(identityKey)], c.own[string(stateKey)], c.meta[string(confStateKey)])
 }
 
-// readAheadBytes is the size of one read of readAhead.
+// readAheadBytes is the size of one read of readAhead or a forwardReader.
 const readAheadBytes = 256 << 10
 
-// readAhead reads the file once in order, into the page cache: the walk over its pages, and after it bbolt, which maps
-// the file for random access, would wait for a cold disk page by page. checkHash has the same effect.
+// readAhead reads the file once in order, into the page cache: a walk in the order of the rows would wait for
+// a cold disk page by page. checkHash has the same effect.
 func readAhead(f io.ReaderAt, size int64) error {
 	buf := make([]byte, min(size, readAheadBytes))
 	for offset := int64(0); offset < size; offset += readAheadBytes {

@@ -135,7 +135,8 @@ func (d *Dir) closeFiles() (err error) {
 
 // recover loads the checkpoint and opens the WAL.
 func (d *Dir) recover(c Config, rec *Recovered) (err error) {
-	if d.Checkpoint, err = checkpoint.OpenForQuota(d.layout.db(), c.QuotaBytes); err != nil {
+	d.Checkpoint, err = checkpoint.OpenForQuota(d.layout.db(), c.QuotaBytes, c.Logger)
+	if err != nil {
 		return err
 	}
 	meta := d.Checkpoint.Meta()
