@@ -24,6 +24,9 @@ type Received struct {
 // keptMax limits the received snapshots that wait to be installed.
 const keptMax = 3
 
+// receiveBufferBytes holds one frame of a transfer, which is then one write.
+const receiveBufferBytes = 256 << 10
+
 // errNoSnapshot: raft asks for a snapshot that is not here.
 var errNoSnapshot = errors.New("the snapshot was not received")
 
@@ -47,8 +50,11 @@ func (r *Received) Receive(index uint64, content io.Reader, check func(path stri
 		return "", err
 	}
 	defer func() { _ = os.Remove(f.Name()) }() // after the rename there is nothing of that name
-	_, err = io.Copy(&syncingWriter{file: f}, content)
-	err = errors.Join(err, f.Sync(), f.Close())
+	err = writeSynced(f, func(w io.Writer) error {
+		_, err := io.CopyBuffer(w, content, make([]byte, receiveBufferBytes))
+		return err
+	})
+	err = errors.Join(err, f.Close())
 	if err != nil {
 		return "", err
 	}

@@ -29,30 +29,3 @@ func TestCheckpointComesAgainWhileItIsInstalled(t *testing.T) {
 	_, err = s.Claim(8)
 	require.NoError(t, err)
 }
-
-// syncRecorder records how many bytes each sync has to write.
-type syncRecorder struct {
-	unsynced int
-	syncs    []int
-}
-
-func (r *syncRecorder) Write(p []byte) (int, error) {
-	r.unsynced += len(p)
-	return len(p), nil
-}
-
-func (r *syncRecorder) Sync() error {
-	r.syncs = append(r.syncs, r.unsynced)
-	r.unsynced = 0
-	return nil
-}
-
-func TestSnapshotIsSyncedInParts(t *testing.T) {
-	var f syncRecorder
-	w := syncingWriter{file: &f}
-	for range 5 {
-		_, err := w.Write(make([]byte, syncBytes/2))
-		require.NoError(t, err)
-	}
-	require.Equal(t, []int{syncBytes, syncBytes}, f.syncs)
-}

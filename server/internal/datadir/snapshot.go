@@ -87,7 +87,7 @@ func writeVerified(path string, fill func(w io.Writer) error, verify func(part s
 	if err != nil {
 		return fmt.Errorf("create snapshot: %w", err)
 	}
-	err = errors.Join(fill(&syncingWriter{file: f}), f.Sync(), f.Close())
+	err = errors.Join(writeSynced(f, fill), f.Close())
 	if err == nil {
 		err = verify(part)
 	}

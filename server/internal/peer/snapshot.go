@@ -142,6 +142,7 @@ type snapshotWriter struct {
 	stall time.Duration // for one frame
 	hash  hash.Hash
 	size  int64
+	frame []byte // reused
 }
 
 // copy sends head, data and end.
@@ -173,7 +174,8 @@ func (w *snapshotWriter) Write(p []byte) (int, error) {
 	for data := range slices.Chunk(p, chunkBytes) {
 		w.hash.Write(data)
 		w.size += int64(len(data))
-		if err := w.send(sealed(frameData, data)); err != nil {
+		w.frame = append(begin(w.frame), data...)
+		if err := w.send(seal(w.frame, frameData)); err != nil {
 			return 0, err
 		}
 	}
