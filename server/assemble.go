@@ -153,7 +153,6 @@ func (s *server) assembleNode(log replica.Recovered) (err error) {
 			Lead:    func(term uint64) { s.lessor.Lead(term) },
 			Watched: func() bool { return s.hub.Stats().Watchers > 0 },
 			LogLost: func(err error) { s.cluster.LogLost(err) },
-			Woke:    func() bool { return s.hub.Woke() },
 
 			AuthEvents: s.api.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
 			SyncTook: s.metrics.WALSync.Observe, ApplyTook: s.metrics.ApplyTook,

@@ -19,9 +19,9 @@ import (
 type peerHandler struct{ s *server }
 
 // Messages implements peer.Handler.
-func (h peerHandler) Messages(from uint64, ms []*raftpb.Message, more bool) {
+func (h peerHandler) Messages(from uint64, ms []*raftpb.Message) {
 	if h.s.cluster.Accepts(from, ms) {
-		h.s.node.Step(ms, more)
+		h.s.node.Step(ms)
 	}
 }
 
@@ -65,7 +65,7 @@ func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error
 		return fmt.Errorf("receive checkpoint %d from %s: %w", index, hex(from), err)
 	}
 	h.s.log.Info("checkpoint received", "from", hex(from), "index", index, "path", path)
-	h.s.node.Step([]*raftpb.Message{m}, false)
+	h.s.node.Step([]*raftpb.Message{m})
 	if st, err := h.s.node.Status(h.s.stopped); err == nil && st.Restored < index {
 		h.s.dir.Received.Forget(index) // entries came first, or another leader
 	}

@@ -2,9 +2,7 @@ package node
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -12,18 +10,16 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// appender writes the WAL. Everything in its mailbox becomes one batch, one write and one sync. Its own task does
-// that, or a peer's reader: see tryRun.
+// appender writes the WAL. Everything in its mailbox becomes one batch, one write and one sync.
 type appender struct {
 	cfg   *Config
 	inbox mailbox[*replica.Append]
 	// synced hands what is durable back to the loop.
 	synced func([]*replica.Append)
 
-	// busy is held by the goroutine that writes (invariant 1).
-	busy   sync.Mutex
-	spare  []*replica.Append // protected by busy
-	failed bool              // protected by busy: the member ends, and nothing more is written
+	// Owned by step.
+	spare  []*replica.Append
+	failed bool // the member ends, and nothing more is written
 
 	// release is set by Checkpointed, and carried out after the next write.
 	release atomic.Pointer[walRelease]
@@ -32,42 +28,8 @@ type appender struct {
 	later atomic.Pointer[raftpb.HardState]
 }
 
+// step writes what waits.
 func (a *appender) step() {
-	a.busy.Lock()
-	a.iterate()
-	a.busy.Unlock()
-	a.inbox.signal() // for what was added and not announced: see wake
-}
-
-// tryRun writes on the caller's goroutine unless a write is under way. It is for a peer's reader that has read all
-// input; a goroutine that must not wait for a suddenly slow disk must not call it.
-func (a *appender) tryRun() {
-	if a.busy.TryLock() {
-		a.iterate()
-		a.busy.Unlock()
-		a.inbox.signal()
-	}
-}
-
-// wake wakes the appender's task, unless a write is under way: the writer checks the mailbox afterwards (invariant 2).
-func (a *appender) wake() {
-	if a.busy.TryLock() {
-		a.busy.Unlock()
-		a.inbox.signal()
-	}
-}
-
-// inlineSyncMax is the longest sync that a peer's reader may wait for.
-const inlineSyncMax = time.Millisecond
-
-// mayWriteInline reports whether a peer's reader may write what waits itself: the last sync was fast, and there is no
-// checkpoint to install, which may take seconds.
-func (a *appender) mayWriteInline() bool {
-	return a.times.lastSync.Load() < int64(inlineSyncMax) && !a.inbox.has(func(w *replica.Append) bool { return w.Snapshot != nil })
-}
-
-// iterate writes what waits. The caller holds busy.
-func (a *appender) iterate() {
 	work := a.inbox.take(a.spare)
 	a.spare = work
 	if len(work) == 0 || a.failed {

@@ -11,18 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// A peer's reader writes the WAL itself only if that is quick.
-func TestInlineWrite(t *testing.T) {
-	a := idleNode(t, nil).appender
-	a.inbox.add(&replica.Append{Entries: []*raftpb.Entry{{}}})
-	require.True(t, a.mayWriteInline())
-	a.times.lastSync.Store(int64(inlineSyncMax))
-	require.False(t, a.mayWriteInline(), "a slow disk")
-	a.times.lastSync.Store(0)
-	a.inbox.add(&replica.Append{Snapshot: &raftpb.Snapshot{}})
-	require.False(t, a.mayWriteInline(), "a checkpoint")
-}
-
 // What gathers behind a slow sync is written in parts that the WAL takes.
 func TestLargeAppendsAreSplit(t *testing.T) {
 	config := wal.Config{Dir: t.TempDir(), Inline: true}
@@ -43,18 +31,6 @@ func TestLargeAppendsAreSplit(t *testing.T) {
 	require.Len(t, found.Entries, 3)
 	require.EqualValues(t, 3, found.HardState.GetCommit())
 	require.NoError(t, log.Close())
-}
-
-// A wake wakes the appender's task unless a write is under way, whose writer checks the mailbox afterwards.
-func TestWake(t *testing.T) {
-	a := idleNode(t, nil).appender
-	a.inbox.add(&replica.Append{})
-	a.busy.Lock()
-	a.wake()
-	require.Empty(t, a.inbox.task.(*goroutine).wake)
-	a.busy.Unlock()
-	a.wake()
-	require.Len(t, a.inbox.task.(*goroutine).wake, 1)
 }
 
 // An answer that tells others of a new term waits until the term is durable, even if

@@ -17,13 +17,13 @@
 //  4. Once a quorum has the entry, the loop hands it to the applier, which applies it under the Store's lock.
 //  5. The applier calls Hooks.Applied, advances the applied index, and completes the reads and proposals.
 //
-// Each stage has a task and a mutex. A caller that finds the mutex free may run the stage itself, which saves
-// a goroutine switch: any caller runs the loop, a peer's reader appends if syncs are fast, and the loop applies
-// short batches. Nothing waits for a batch to fill, except for the two limited delays flushDelay and groupCommitDelay.
+// Each stage has a task. The loop and the applier also have a mutex, and a caller that finds it free may run the stage
+// itself, which saves a goroutine switch: any caller runs the loop, and the loop applies short batches. Nothing waits for
+// a batch to fill, except for the two limited delays flushDelay and groupCommitDelay.
 //
 // The invariants:
 //
-//  1. A stage's mutex is taken before its mailbox is read, so entries are written and applied in log order
+//  1. A stage's mutex is taken before its mailbox is read, so entries are handed out and applied in log order
 //     whichever goroutine does it.
 //  2. No input is stranded: it is added before the TryLock, and the holder of the mutex checks the mailbox after
 //     unlocking.

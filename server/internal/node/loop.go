@@ -2,7 +2,6 @@ package node
 
 import (
 	"errors"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -119,7 +118,7 @@ func (l *loop) enter(in input, queueOnly bool) error {
 	}
 	l.inbox.add(in)
 	if !queueOnly {
-		l.tryRun(false)
+		l.tryRun()
 	}
 	return nil
 }
@@ -129,38 +128,28 @@ func (l *loop) appended(work []*replica.Append) {
 	for _, a := range work {
 		l.inbox.add(input{appended: a})
 	}
-	l.tryRun(false)
+	l.tryRun()
 }
 
-// tryRun runs an iteration unless one is running (invariant 2). With inlineWrite it may also write the WAL, and so wait
-// for the disk. The caller must not hold a lock that an iteration needs.
-func (l *loop) tryRun(inlineWrite bool) {
-	if !l.owner.TryLock() {
-		return
-	}
-	later := l.iterate()
-	l.owner.Unlock()
-	l.inbox.signal()
-	inline := inlineWrite && l.appender.mayWriteInline()
-	if !inline {
-		l.appender.wake()
-	}
-	if later != nil && l.cfg.Hooks.Woke() {
-		runtime.Gosched() // events first: a queue of lock waiters may wait for one of them
-	}
-	later.done()
-	if inline {
-		l.appender.tryRun()
+// tryRun runs an iteration unless one is running (invariant 2). The caller must not hold a lock that an iteration needs.
+func (l *loop) tryRun() {
+	if l.owner.TryLock() {
+		l.iterateAndUnlock()
 	}
 }
 
 // step runs an iteration for the loop's task or a timer.
 func (l *loop) step() {
 	l.owner.Lock()
+	l.iterateAndUnlock()
+}
+
+// iterateAndUnlock is called with owner held, and releases it before it wakes tasks and completes requests.
+func (l *loop) iterateAndUnlock() {
 	later := l.iterate()
 	l.owner.Unlock()
 	l.inbox.signal()
-	l.appender.wake()
+	l.appender.inbox.signal()
 	later.done()
 }
 

@@ -1,9 +1,6 @@
 package node
 
-import (
-	"slices"
-	"sync"
-)
+import "sync"
 
 // mailbox hands values from many goroutines to one task. A burst of puts costs one wake-up, and take returns all that
 // waits, so every stage batches.
@@ -57,13 +54,6 @@ func (m *mailbox[T]) empty() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.items) == 0
-}
-
-// has reports whether something waits for which f is true.
-func (m *mailbox[T]) has(f func(T) bool) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.ContainsFunc(m.items, f)
 }
 
 // isDue reports whether something was put or added that was not taken.

@@ -68,8 +68,8 @@ type Hooks struct {
 	Applied func(Batch)
 	// Install makes a received snapshot the durable checkpoint, by way of Node.Replace.
 	Install func(*raftpb.Snapshot) error
-	// Watched reports whether the member has watchers; Woke whether any got events since the last call.
-	Watched, Woke func() bool
+	// Watched reports whether the member has watchers.
+	Watched func() bool
 	// LogLost is called when the WAL lacks entries that this member has acknowledged.
 	LogLost func(error)
 	// SlowWrite is called by the loop at each tick during a slow WAL write.
@@ -190,16 +190,15 @@ func (n *Node) Stop() {
 // Do runs f, which must not block, in a later iteration of the loop. The caller may hold any lock.
 func (n *Node) Do(f func(*replica.Replica)) { n.loop.inbox.put(input{do: f}) }
 
-// Step hands over messages of a peer; more says that further ones have already arrived. The reader of a leader's bulk
-// connection may write the entries to the WAL itself, since only further entries wait behind it.
-func (n *Node) Step(ms []*raftpb.Message, more bool) {
+// Step hands over messages of a peer.
+func (n *Node) Step(ms []*raftpb.Message) {
 	if n.Leader() == 0 {
 		n.leadership.contact.Store(true)
 	}
 	for _, m := range ms {
 		n.loop.inbox.add(input{message: m})
 	}
-	n.loop.tryRun(!more && ms[len(ms)-1].GetType() == raftpb.MsgApp)
+	n.loop.tryRun()
 }
 
 // ReportUnreachable says that messages to a peer may be lost: raft probes it, and suspects it if it leads.

@@ -95,7 +95,7 @@ func newNode(t *testing.T, log WAL, scheduler Scheduler, voters ...uint64) *Node
 		CommandLimit: func() int { return 1 << 20 },
 		Hooks: Hooks{
 			Lead: func(uint64) {}, AuthEvents: func([]state.AuthEvent) {}, Applied: func(Batch) {},
-			Watched: never, Woke: never, LogLost: fail, Fail: fail, ApplyTook: func(time.Duration) {},
+			Watched: never, LogLost: fail, Fail: fail, ApplyTook: func(time.Duration) {},
 			SyncTook: func(float64) {}, SlowWrite: func(SlowWrite) {},
 		},
 	})

@@ -70,7 +70,7 @@ func (n *Node) ProposeInTerm(c state.Command, term uint64, to api.Completion) (P
 // Flush starts the work on everything that was proposed or read with a Completion, as one batch.
 func (n *Node) Flush() {
 	if n.loop.inbox.isDue() {
-		n.loop.tryRun(false)
+		n.loop.tryRun()
 	}
 }
 

@@ -37,7 +37,7 @@ func TestTransferWaitsForSlowSyncs(t *testing.T) {
 		n := newNode(t, instantWAL{}, NewGoroutines(func() time.Time { return now }), 1, 2, 3)
 		l := n.loop
 		hear := func(typ raftpb.MessageType) {
-			n.Step([]*raftpb.Message{{Type: typ.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(uint64(2))}}, false)
+			n.Step([]*raftpb.Message{{Type: typ.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(uint64(2))}})
 			l.appender.step()
 		}
 		l.r.Campaign()

@@ -17,7 +17,7 @@ type sink struct {
 	seen chan struct{}
 }
 
-func (s sink) Messages(_ uint64, ms []*raftpb.Message, _ bool) {
+func (s sink) Messages(_ uint64, ms []*raftpb.Message) {
 	for range ms {
 		s.seen <- struct{}{}
 	}
@@ -138,7 +138,7 @@ type answering struct {
 	node *node
 }
 
-func (h *answering) Messages(uint64, []*raftpb.Message, bool) {
+func (h *answering) Messages(uint64, []*raftpb.Message) {
 	h.node.Send([]*raftpb.Message{message(raftpb.MsgAppResp, 2, 1, 1)})
 }
 

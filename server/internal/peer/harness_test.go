@@ -73,7 +73,7 @@ func newRecorder() *recorder {
 	}
 }
 
-func (r recording) Messages(_ uint64, ms []*raftpb.Message, _ bool) {
+func (r recording) Messages(_ uint64, ms []*raftpb.Message) {
 	for _, m := range ms {
 		if r.onMessage != nil {
 			r.onMessage(m)

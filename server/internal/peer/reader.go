@@ -69,9 +69,6 @@ func (r *reader) next() (frameKind, []byte, error) {
 	return kind, r.body, nil
 }
 
-// more tells whether a part of the next frame is here already.
-func (r *reader) more() bool { return r.buffered.Buffered() > 0 }
-
 // Read reads from the connection. It moves the deadline, which is a timer, only once a quarter of its time has passed:
 // until then silence is up to a quarter shorter than it may be.
 func (r *reader) Read(p []byte) (int, error) {

@@ -148,7 +148,7 @@ func (t *Transport) receive(ctx context.Context, in *inbound) error {
 			t.counters.bytesReceived.Add(uint64(headerBytes + len(body)))
 			ms, err = decodeMessages(body, ms[:0])
 			if err == nil {
-				err = t.deliver(in.from, ms, in.in.more())
+				err = t.deliver(in.from, ms)
 			}
 			clear(ms)
 		case kind == frameQuestion && in.kind == kindControl:
@@ -166,7 +166,7 @@ func (t *Transport) receive(ctx context.Context, in *inbound) error {
 
 // deliver gives the messages of a frame to the handler, without those that must not reach raft: after a change of members
 // that is normal.
-func (t *Transport) deliver(from uint64, ms []*raftpb.Message, more bool) error {
+func (t *Transport) deliver(from uint64, ms []*raftpb.Message) error {
 	if t.ctx.Err() != nil {
 		return ErrClosed
 	}
@@ -184,7 +184,7 @@ func (t *Transport) deliver(from uint64, ms []*raftpb.Message, more bool) error 
 	}
 	if len(good) > 0 {
 		t.counters.messagesReceived.Add(uint64(len(good)))
-		t.cfg.Handler.Messages(from, good, more)
+		t.cfg.Handler.Messages(from, good)
 	}
 	return nil
 }

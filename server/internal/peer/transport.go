@@ -34,9 +34,9 @@ const (
 // Handler is what a Transport tells. Its methods are called from many goroutines at once, and never after Close.
 type Handler interface {
 	// Messages delivers the checked messages of one frame, in order, at least one. The handler owns them, but not the
-	// slice. more tells that others have arrived behind them. The connection waits meanwhile: what the other member sends
+	// slice. The connection waits meanwhile: what the other member sends
 	// stays in the socket's buffers, and if they are full for seconds, the session breaks.
-	Messages(from uint64, ms []*raftpb.Message, more bool)
+	Messages(from uint64, ms []*raftpb.Message)
 	// Snapshot delivers a checkpoint that member from streams; m is the MsgSnap, which the handler steps itself. It
 	// returns when the checkpoint is durable. r returns io.EOF only after size and SHA-256 were verified; returning
 	// nil before that is a failure. At most one runs at a time.

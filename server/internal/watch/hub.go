@@ -91,7 +91,6 @@ type Hub struct {
 	latest     atomic.Pointer[snapshot]
 	dispatched atomic.Int64 // events up to here stand in the queues of all live groups; written under mu
 	attached   atomic.Int64 // live groups: with none, publishing wakes nobody
-	woke       atomic.Bool  // see Woke
 
 	// replacing is held for reading while the archive is read, until the outcome is judged by the newest snapshot.
 	replacing sync.RWMutex
@@ -318,14 +317,10 @@ func (h *Hub) touch(s *Stream) {
 	}
 }
 
-// Woke reports whether a stream was woken for events since the last call.
-func (h *Hub) Woke() bool { return h.woke.Swap(false) }
-
 // wakeTouched wakes the streams that were given something and those that wait for revision at.
 func (h *Hub) wakeTouched(at int64) {
 	for _, s := range h.working.touched {
 		s.touched = false
-		h.woke.Store(true)
 		s.ready.Notify()
 	}
 	clear(h.working.touched)

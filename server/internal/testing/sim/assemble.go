@@ -32,7 +32,6 @@ func (n *member) assemble(rec replica.Recovered) {
 			Lead: n.leaderChanged, Applied: n.published, Install: n.install, Fail: n.fail, LogLost: n.fail,
 			SlowWrite: func(w node.SlowWrite) { n.watchdog.Observe(w) },
 			Watched:   func() bool { return slices.ContainsFunc(s.watchers, func(w *watcher) bool { return w.node == n }) },
-			Woke:      func() bool { return false },
 
 			AuthEvents: func([]state.AuthEvent) {}, SyncTook: func(float64) {}, ApplyTook: func(time.Duration) {},
 		},
@@ -54,7 +53,7 @@ func (n *member) assemble(rec replica.Recovered) {
 	n.reader = n.newTask(readerTask, func() {
 		messages := n.unread
 		if n.unread = nil; len(messages) > 0 {
-			n.driver.Step(messages, false)
+			n.driver.Step(messages)
 		}
 	})
 	n.driver.Do(func(r *replica.Replica) { n.rep = r })

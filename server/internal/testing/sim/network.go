@@ -179,7 +179,7 @@ func (n *member) readControl() {
 	messages := n.control
 	n.control = nil
 	if len(messages) > 0 {
-		n.driver.Step(messages, false)
+		n.driver.Step(messages)
 	}
 }
 

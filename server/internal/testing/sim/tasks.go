@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 )
 
-// readerTask reads the peers' bulk connections, and may write the WAL as the server's readers do.
+// readerTask reads the peers' bulk connections.
 const readerTask = "reader"
 
 // scheduler is a member's node.Scheduler: steps are events, and timers run on the member's clock.
@@ -19,7 +19,7 @@ func (c scheduler) Now() time.Time { return c.n.local(c.n.s.now - c.n.backdate) 
 // NewTask implements node.Scheduler.
 func (c scheduler) NewTask(name string, step func()) node.Task { return c.n.newTask(name, step) }
 
-// task is a node.Task. One that writes the WAL is a coroutine, so that the write can begin at one event and return at a
+// task is a node.Task. The appender is a coroutine, so that the write can begin at one event and return at a
 // later one. Only one event or coroutine runs at any time.
 type task struct {
 	n     *member
@@ -35,7 +35,7 @@ type task struct {
 
 func (n *member) newTask(name string, step func()) *task {
 	t := &task{n: n, name: name, step: step}
-	if name == node.AppenderTask || name == readerTask {
+	if name == node.AppenderTask {
 		var stop func()
 		t.next, stop = iter.Pull(t.coroutine)
 		n.s.coroutines = append(n.s.coroutines, stop)
@@ -77,7 +77,6 @@ func (t *task) run() {
 	n := t.n
 	switch {
 	case t.name == node.ApplierTask && n.applyStall.holds(t.run):
-	case t.name == node.AppenderTask && n.writing.holds(t.run): // the reader has the appender's mutex
 	case n.s.Mutant.is(LoopWaitsForDisk) && n.writing.holds(t.run):
 	case t.next == nil:
 		t.woken = false
