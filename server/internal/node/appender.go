@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// appender writes the WAL. Everything in its mailbox becomes one batch, one write and one sync.
+// appender writes the WAL. Everything in its mailbox, up to batchBytesMax, becomes one batch, one write and one sync.
 type appender struct {
 	cfg   *Config
 	inbox mailbox[*replica.Append]
@@ -63,11 +63,7 @@ func (a *appender) cut() error {
 // behind it.
 func (a *appender) append(work []*replica.Append) error {
 	for len(work) > 0 {
-		n := 0
-		for n < len(work) && work[n].Snapshot == nil {
-			n++
-		}
-		if n > 0 {
+		if n := groupLength(work); n > 0 {
 			if err := a.appendGroup(work[:n]); err != nil {
 				return err
 			}
@@ -80,6 +76,20 @@ func (a *appender) append(work []*replica.Append) error {
 		work = work[1:]
 	}
 	return nil
+}
+
+// groupLength returns how many of the first appends are written and reported together. It is 0 only for a snapshot.
+func groupLength(work []*replica.Append) int {
+	bytes := 0
+	for n, w := range work {
+		for _, e := range w.Entries {
+			bytes += len(e.GetData())
+		}
+		if w.Snapshot != nil || n > 0 && bytes > batchBytesMax {
+			return n
+		}
+	}
+	return len(work)
 }
 
 // appendGroup writes several appends as one batch. Later entries replace
@@ -103,9 +113,10 @@ func (a *appender) appendGroup(work []*replica.Append) error {
 	return nil
 }
 
-// batchBytesMax limits the entries of one WAL batch, unless one alone is larger. What
-// gathers behind a slow sync may be more than the WAL takes at once.
-const batchBytesMax = 16 << 20
+// batchBytesMax limits the entries of one WAL batch, unless one alone is larger. Two such batches and their headers fit
+// into a segment that was filled with zeros in the background. A larger batch needs a new buffer, and a segment of its own
+// that it has to wait for, so a member that is behind would write more slowly than the others, and fall further behind.
+const batchBytesMax = wal.DefaultSegmentBytes/2 - 128<<10
 
 // writeInParts writes b as one batch, or as several if it is large. Each has the hard
 // state, with a commit index that is not above its entries.

@@ -33,6 +33,28 @@ func TestLargeAppendsAreSplit(t *testing.T) {
 	require.NoError(t, log.Close())
 }
 
+// A member that is behind acknowledges as it writes, and needs no segment larger than those that are prepared.
+func TestBacklogIsAcknowledgedInParts(t *testing.T) {
+	log, err := wal.Create(wal.Config{Dir: t.TempDir(), Inline: true}, wal.Base{})
+	require.NoError(t, err)
+	data := make([]byte, wal.DefaultSegmentBytes/8)
+	var backlog []*replica.Append
+	for i := range uint64(10) {
+		entry := &raftpb.Entry{Index: new(i + 1), Term: new(uint64(1)), Data: data}
+		backlog = append(backlog, &replica.Append{Entries: []*raftpb.Entry{entry}, Sync: true})
+	}
+	var groups []int
+	a := idleNode(t, log).appender
+	a.synced = func(work []*replica.Append) {
+		groups = append(groups, len(work))
+		require.EqualValues(t, len(groups), log.Stats().Appends)
+		require.EqualValues(t, len(groups), log.Stats().Syncs)
+	}
+	require.NoError(t, a.append(backlog))
+	require.Equal(t, []int{3, 3, 3, 1}, groups)
+	require.NoError(t, log.Close())
+}
+
 // An answer that tells others of a new term waits until the term is durable, even if
 // it was written before, without a sync, and there is nothing else to write.
 func TestAnswerWaitsForWhatWasWrittenBefore(t *testing.T) {

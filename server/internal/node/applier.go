@@ -144,21 +144,32 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 	return a.check(err)
 }
 
-// shortCommands is how many commands the loop may apply itself: a fifth of a
-// millisecond.
-const shortCommands = 128
+// The loop may apply so many commands itself, with so many bytes: a fifth of a millisecond.
+const (
+	shortCommands = 128
+	shortBytes    = 128 << 10
+)
 
-// few reports whether w has few commands, and some: an election's empty entry
+// few reports whether w has few and small commands, and some: an election's empty entry
 // may start the leases' clock, which takes long.
 func few(w *replica.Apply) bool {
-	n := 0
+	var commands, bytes int
 	for i := range w.Entries {
-		n += len(w.Entries[i].Commands)
-		if n > shortCommands || len(w.Entries[i].Commands) == 0 {
+		e := &w.Entries[i]
+		commands += len(e.Commands)
+		bytes += commandBytes(e)
+		if commands > shortCommands || bytes > shortBytes || len(e.Commands) == 0 {
 			return false
 		}
 	}
 	return true
+}
+
+func commandBytes(e *replica.Entry) (n int) {
+	for _, c := range e.Commands {
+		n += len(c)
+	}
+	return n
 }
 
 // shortKeys is how many keys the ranges of the commands that the loop applies
@@ -284,9 +295,7 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	for i := range w.Entries {
 		e := &w.Entries[i]
 		results := a.cfg.Apply(m, e, commands[i])
-		for _, c := range e.Commands {
-			info.Bytes += int64(len(c))
-		}
+		info.Bytes += int64(commandBytes(e))
 		if e.ConfChange != nil {
 			e.Refused = e.Refused || results[0].Err != nil
 		}

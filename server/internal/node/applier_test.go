@@ -72,3 +72,10 @@ func TestReadsGoOnAfterFollowers(t *testing.T) {
 	require.True(t, told)
 	require.True(t, read.finished.Load())
 }
+
+// Heartbeats would wait while the loop copies and checksums the values.
+func TestLoopLeavesLargeValuesToTheApplier(t *testing.T) {
+	half := replica.Entry{Commands: [][]byte{make([]byte, shortBytes/2)}}
+	require.True(t, few(&replica.Apply{Entries: []replica.Entry{half, half}}))
+	require.False(t, few(&replica.Apply{Entries: []replica.Entry{half, half, half}}))
+}

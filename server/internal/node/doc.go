@@ -12,7 +12,7 @@
 //  1. Propose adds it to the loop's mailbox.
 //  2. The next loop iteration packs everything in the mailbox into one raft entry, sends it to the followers and
 //     hands it to the appender.
-//  3. The appender writes everything in its mailbox as one WAL batch with one sync (group commit), and reports it
+//  3. The appender writes its mailbox as one WAL batch of limited size with one sync (group commit), and reports it
 //     to the loop. Raft counts this member's copy, or acknowledges it to the leader, only then.
 //  4. Once a quorum has the entry, the loop hands it to the applier, which applies it under the Store's lock.
 //  5. The applier calls Hooks.Applied, advances the applied index, and completes the reads and proposals.
