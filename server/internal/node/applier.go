@@ -28,6 +28,7 @@ type applier struct {
 	spare    []applyWork // owned by step
 	later    completions // owned by step
 	answers  []answer    // protected by busy: working space
+	decoder  decoder     // protected by busy
 	sweeping bool        // protected by busy: a compaction has versions left to remove
 	failed   bool        // protected by busy: the member ends, and nothing more is applied
 
@@ -127,7 +128,8 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 	if a.sweeping || a.failed || !a.inbox.empty() {
 		return false
 	}
-	commands, err := decodeEntries(w)
+	defer a.decoder.reset()
+	commands, err := a.decoder.decode(w)
 	if err == nil {
 		if !a.store.mu.TryLock() {
 			return false
@@ -275,7 +277,8 @@ func (a *applier) apply(w *replica.Apply) error {
 }
 
 func (a *applier) applyPart(w *replica.Apply) error {
-	commands, err := decodeEntries(w)
+	defer a.decoder.reset()
+	commands, err := a.decoder.decode(w)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,9 @@ const (
 	zeroSync  = 4 << 20
 )
 
+// zeros is never written to.
+var zeros [zeroChunk]byte
+
 // errStopped ends the filling of a segment when the log is closed.
 var errStopped = errors.New("wal: stopped")
 
@@ -166,7 +169,6 @@ func zero(file disk.File, size int64, stop *atomic.Bool) (disk.File, error) {
 
 // zeroRange writes zeros, durably. It gives up with errStopped when stop is not nil and set.
 func zeroRange(file disk.File, from, to int64, stop *atomic.Bool) error {
-	zeros := make([]byte, min(zeroChunk, to-from))
 	for at, unsynced := from, int64(0); at < to; {
 		if stop != nil && stop.Load() {
 			return errStopped
