@@ -40,6 +40,8 @@ var scaleScenarios = []scaleScenario{
 	{stressGroup, "sweep", "latency of puts at 10 to 90 % of each side's own most", sweepRates},
 	{stressGroup, "expiry100k", "100,000 leases with a key each that end together", expireLeases},
 	{stressGroup, "rejoin", "a follower catches up beside a writer, from the log and by a snapshot", rejoinFollower},
+	{"jobs400k", "jobs400k", "400,000 waiting jobs of 256 bytes: resident memory", fillJobs},
+	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
 }
