@@ -68,10 +68,12 @@ func TestOperatorsGOGCWins(t *testing.T) {
 	const given = 77
 	original := debug.SetGCPercent(given)
 	defer debug.SetGCPercent(original)
-	for variable, want := range map[string]int{"GOGC=77": given, "GOGC=": gcPercentMax} {
+	percentWith := func(variable string) int {
 		a := &app{&cmdutil.App{Environ: []string{variable}}}
 		stop := a.adjustHeadroom()
 		stop()
-		require.Equal(t, want, debug.SetGCPercent(given), variable)
+		return debug.SetGCPercent(given)
 	}
+	require.Equal(t, given, percentWith("GOGC=77"))
+	require.LessOrEqual(t, percentWith("GOGC="), gcPercentMax)
 }

@@ -23,8 +23,8 @@ type leaf struct {
 	bucket, low, high []byte
 }
 
-// readOutline walks the branch pages. It also reads the first leaf of each bucket, which shows at which depth the others
-// are, and calls row for its rows.
+// readOutline walks the branch pages. It also reads the first leaf of each bucket, and calls row for its rows. bbolt keeps
+// all leaves of a bucket at one depth, so those rows precede the ones that are left out.
 func readOutline(f io.ReaderAt, l layout, row rowFunc) (*outline, error) {
 	o := &outline{file: f, layout: l, seen: newPageSet(l), buckets: make(map[string]bool)}
 	w := o.newWalker(f, row)

@@ -69,6 +69,9 @@ func scanPart(w *walker, part []leaf, p *progress) error {
 	return nil
 }
 
+// readAheadBytes is the size of one read of readAhead or a forwardReader.
+const readAheadBytes = 256 << 10
+
 // forwardReader buffers reads at ascending offsets. It reads across small gaps, at which the kernel would stop reading ahead.
 type forwardReader struct {
 	file   io.ReaderAt

@@ -106,6 +106,18 @@ func (s *Source) read() error {
 	return s.survey()
 }
 
+// readAhead reads the file once in order, into the page cache: a walk in the order of the rows would wait for
+// a cold disk page by page. checkHash has the same effect.
+func readAhead(f io.ReaderAt, size int64) error {
+	buf := make([]byte, min(size, readAheadBytes))
+	for offset := int64(0); offset < size; offset += readAheadBytes {
+		if _, err := f.ReadAt(buf, offset); err != nil && err != io.EOF {
+			return err
+		}
+	}
+	return nil
+}
+
 // About returns what the file holds.
 func (s *Source) About() About { return s.about }
 

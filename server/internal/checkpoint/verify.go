@@ -111,7 +111,7 @@ func VerifySnapshot(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// verifyRows walks the tree that l describes, and compares its rows with their checksum.
+// verifyRows scans the pages that l describes, and compares their rows with the checksum.
 func (s scanner) verifyRows(f io.ReaderAt, l layout) (v verified, err error) {
 	c, buckets, err := s.count(f, l)
 	if err != nil {
@@ -194,21 +194,6 @@ func (c *census) merge(other *census) {
 
 func (c *census) describe() (verified, error) {
 	return describe(c.own[string(identityKey)], c.own[string(stateKey)], c.meta[string(confStateKey)])
-}
-
-// readAheadBytes is the size of one read of readAhead or a forwardReader.
-const readAheadBytes = 256 << 10
-
-// readAhead reads the file once in order, into the page cache: a walk in the order of the rows would wait for
-// a cold disk page by page. checkHash has the same effect.
-func readAhead(f io.ReaderAt, size int64) error {
-	buf := make([]byte, min(size, readAheadBytes))
-	for offset := int64(0); offset < size; offset += readAheadBytes {
-		if _, err := f.ReadAt(buf, offset); err != nil && err != io.EOF {
-			return err
-		}
-	}
-	return nil
 }
 
 // readRows reads what the file says about itself, by way of bbolt.

@@ -3,6 +3,7 @@ package datadir
 import (
 	"errors"
 	"io"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -13,12 +14,12 @@ import (
 
 // gatedFile is a file whose syncs wait for their results.
 type gatedFile struct {
-	written int
+	written atomic.Int64
 	results chan error
 }
 
 func (f *gatedFile) Write(p []byte) (int, error) {
-	f.written += len(p)
+	f.written.Add(int64(len(p)))
 	return len(p), nil
 }
 
@@ -46,7 +47,7 @@ func TestSnapshotIsSyncedInParts(t *testing.T) {
 		f, done := startWriting()
 		for _, halves := range []int{4, 6, 7, 7} {
 			synctest.Wait()
-			require.Equal(t, halves*syncBytes/2, f.written, "one further part is written during a sync")
+			require.Equal(t, halves*syncBytes/2, int(f.written.Load()), "one further part is written during a sync")
 			require.Empty(t, done)
 			f.results <- nil
 		}

@@ -114,8 +114,8 @@ func (a *appender) appendGroup(work []*replica.Append) error {
 }
 
 // batchBytesMax limits the entries of one WAL batch, unless one alone is larger. Two such batches and their headers fit
-// into a segment that was filled with zeros in the background. A larger batch needs a new buffer, and a segment of its own
-// that it has to wait for, so a member that is behind would write more slowly than the others, and fall further behind.
+// into a segment. A larger batch needs a new buffer and a segment of its own, all of which is filled with zeros first. So a
+// member that is behind would write more slowly than the others, and fall further behind.
 const batchBytesMax = wal.DefaultSegmentBytes/2 - 128<<10
 
 // writeInParts writes b as one batch, or as several if it is large. Each has the hard

@@ -24,7 +24,7 @@
 // The invariants:
 //
 //  1. A stage's mutex is taken before its mailbox is read, so entries are handed out and applied in log order
-//     whichever goroutine does it.
+//     whichever goroutine does it. Only the appender's task writes them.
 //  2. No input is stranded: it is added before the TryLock, and the holder of the mutex checks the mailbox after
 //     unlocking.
 //  3. The loop never waits for the WAL, a peer or the Store's lock, so heartbeats and elections keep their time.

@@ -117,7 +117,7 @@ func (t *task) resume() {
 func (n *member) waitForDisk(start func(done func())) error {
 	t := n.running
 	if t == nil {
-		n.s.violate("liveness", "member %d waits for its disk outside of the appender and the bulk reader", n.id)
+		n.s.violate("liveness", "member %d waits for its disk outside of the appender", n.id)
 	}
 	n.writing.closed = true
 	start(t.resume)
