@@ -13,8 +13,7 @@ import (
 // The headroom is how far the heap may grow between two collections. It follows what a collection costs: a fixed part,
 // and the memory that must be scanned for pointers. Keys and values have none, so large ones need little headroom.
 const (
-	headroomBaseBytes  = 64 << 20
-	headroomPerScanned = 2
+	headroomBaseBytes = 64 << 20
 
 	// The limits of the headroom, in percent of the live heap.
 	gcPercentMin = 10
@@ -47,7 +46,7 @@ func readHeapStats() heapStats {
 
 // gcPercent returns the headroom as a value of GOGC.
 func (h heapStats) gcPercent() int {
-	headroom := headroomBaseBytes + headroomPerScanned*h.scannable
+	headroom := headroomBaseBytes + h.scannable
 	percent := 100 * headroom / max(h.live, 1)
 	return int(min(max(percent, gcPercentMin), gcPercentMax))
 }

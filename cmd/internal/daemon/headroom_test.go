@@ -19,8 +19,8 @@ func TestHeadroomFollowsTheScannableHeap(t *testing.T) {
 	}{
 		"before the first collection": {0, 0, 50},
 		"a small store":               {100, 5, 50},
-		"a million small keys":        {430, 120, 50},
-		"values of a kilobyte":        {1200, 120, 25},
+		"a million small keys":        {430, 120, 42},
+		"values of a kilobyte":        {1200, 120, 15},
 		"large values":                {1280, 15, 10},
 	} {
 		h := heapStats{live: c.liveMiB << 20, scannable: c.scannableMiB << 20}
