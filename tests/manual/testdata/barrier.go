@@ -1,0 +1,15 @@
+package snippets
+
+import (
+	"context"
+	"errors"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
+)
+
+var (
+	ctx  context.Context
+	c    *client.Client
+	work func(context.Context) error
+)

@@ -1,0 +1,12 @@
+package snippets
+
+import (
+	"context"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+var (
+	ctx context.Context
+	c   *client.Client
+)

@@ -1,0 +1,14 @@
+package snippets
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/counter"
+)
+
+var (
+	ctx context.Context
+	c   *client.Client
+)

@@ -1,0 +1,18 @@
+package snippets
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+)
+
+var (
+	ctx   context.Context
+	c     *client.Client
+	work  func(context.Context) error
+	write func(context.Context, fence.Token) error
+)

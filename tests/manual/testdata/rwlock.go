@@ -1,0 +1,16 @@
+package snippets
+
+import (
+	"context"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+)
+
+var (
+	ctx      context.Context
+	c        *client.Client
+	outdated func() bool
+	write    func(context.Context, fence.Token) error
+)
