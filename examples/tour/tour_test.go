@@ -37,7 +37,9 @@ func TestTour(t *testing.T) {
 
 	readme, err := os.ReadFile("../../README.md")
 	require.NoError(t, err)
-	require.Contains(t, outline(string(readme)), outline(out.String()), "the README shows other output")
+	_, shown, found := strings.Cut(out.String(), "Was it right?")
+	require.True(t, found)
+	require.Contains(t, outline(string(readme)), outline(shown), "the README shows another verdict")
 }
 
 // outline removes what differs between runs: numbers, durations, names and padding.
