@@ -29,7 +29,7 @@ import (
 // regression is a test of our recipes on a cluster.
 type regression func(t *testing.T, cluster *harness.Cluster)
 
-// regressions repeat what others have got wrong: see docs/internals/regressions.md.
+// regressions repeat what others have got wrong: see docs/internals/proofs.md.
 var regressions = []struct {
 	name string
 	run  regression

@@ -1,7 +1,7 @@
 // Command common runs etcd's own black-box suite, package tests/common of etcd
 // 3.7.3, with latchkey in the place of the etcd binary and stock etcdctl and
-// etcdutl, and the same suite with etcd itself. It writes a summary to
-// docs/internals/etcd-common.md and fails if a test that passes with etcd does not pass
+// etcdutl, and the same suite with etcd itself. It prints the totals, which
+// docs/internals/proofs.md quotes, and fails if a test that passes with etcd does not pass
 // with latchkey.
 //
 // It is a module of its own: the suite pulls in versions that the other
@@ -10,6 +10,4 @@
 //	go run .                  both servers, the whole suite: half an hour on two cores
 //	go run . -reuse etcd      the same, with etcd's results from the log of the last run
 //	go run . -servers latchkey -run 'TestAuth|TestMember'
-//
-// A run of one server or of some tests leaves the page as it is.
 package main

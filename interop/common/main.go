@@ -20,7 +20,6 @@ func main() {
 	var o options
 	flag.StringVar(&o.servers, "servers", "etcd,latchkey", "which servers to run")
 	flag.StringVar(&o.run, "run", "", "run only the tests that match, as go test's -run")
-	flag.StringVar(&o.out, "out", "docs/internals/etcd-common.md", "the page that a full run writes, from the root of the repository; empty for none")
 	flag.StringVar(&o.reuse, "reuse", "", "servers of which the results of an earlier run are taken from its log in -logs")
 	flag.DurationVar(&o.timeout, "timeout", time.Hour, "longest run of one server")
 	flag.StringVar(&o.logs, "logs", "", "directory for each server's whole output; empty for etcd-common-logs in the temporary directory")
@@ -32,8 +31,8 @@ func main() {
 }
 
 type options struct {
-	servers, run, out, logs, reuse string
-	timeout                        time.Duration
+	servers, run, logs, reuse string
+	timeout                   time.Duration
 }
 
 // suitePackage is etcd's suite; its fixtures are the certificates of its TLS
@@ -41,7 +40,6 @@ type options struct {
 const (
 	suitePackage = "go.etcd.io/etcd/tests/v3/common"
 	suiteModule  = "go.etcd.io/etcd/tests/v3"
-	suiteVersion = "3.7.3"
 )
 
 func (o options) main(ctx context.Context) error {
@@ -90,10 +88,8 @@ func (o options) main(ctx context.Context) error {
 		}
 		fmt.Println(results[server].Summary(server))
 	}
-	if o.out != "" && o.run == "" && len(results) == 2 { // the page has all tests of both servers
-		if err := os.WriteFile(filepath.Join(root, o.out), page(results), 0o644); err != nil {
-			return err
-		}
+	if len(results) == 2 {
+		printDifferences(results["etcd"], results["latchkey"])
 	}
 	return verdict(results)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -122,29 +121,14 @@ func (r Results) Summary(server string) string {
 	return fmt.Sprintf("%s: %d passed, %d failed, %d skipped", server, r.count(pass), r.count(fail), r.count(skip))
 }
 
-// page renders the results for docs/: the totals, and the tests whose outcome differs between the servers.
-func page(results map[string]Results) []byte {
-	var b bytes.Buffer
-	etcd, ours := results["etcd"], results["latchkey"]
-	fmt.Fprintf(&b, "# etcd's own test suite\n\n")
-	fmt.Fprintf(&b, "`make etcd-common` runs package `tests/common` of etcd %s against both servers, with `etcdctl` and `etcdutl` of that version.\n", suiteVersion)
-	fmt.Fprintf(&b, "It covers keys, transactions, watches, leases, users, members and maintenance, with and without TLS.\n")
-	fmt.Fprintf(&b, "Subtests count as tests.\n\n")
-	b.WriteString("| Server | Passed | Failed | Skipped by the suite |\n|---|---|---|---|\n")
-	for _, server := range slices.Sorted(maps.Keys(results)) {
-		r := results[server]
-		fmt.Fprintf(&b, "| %s | %d | %d | %d |\n", server, r.count(pass), r.count(fail), r.count(skip))
-	}
-	all := maps.Clone(etcd)
+// printDifferences lists the tests whose outcome differs between the servers.
+func printDifferences(etcd, ours Results) {
+	all := make(Results)
+	maps.Copy(all, etcd)
 	maps.Copy(all, ours)
-	differing := slices.DeleteFunc(all.Names(), func(name string) bool { return etcd[name] == ours[name] })
-	if len(differing) == 0 {
-		b.WriteString("\nEvery test has the same outcome on both.\n")
-		return b.Bytes()
+	for _, name := range all.Names() {
+		if etcd[name] != ours[name] {
+			fmt.Printf("%s: etcd %s, latchkey %s\n", name, cmp.Or(etcd[name], "not run"), cmp.Or(ours[name], "not run"))
+		}
 	}
-	b.WriteString("\n| Test | etcd | latchkey |\n|---|---|---|\n")
-	for _, name := range differing {
-		fmt.Fprintf(&b, "| %s | %s | %s |\n", name, cmp.Or(etcd[name], "not run"), cmp.Or(ours[name], "not run"))
-	}
-	return b.Bytes()
 }

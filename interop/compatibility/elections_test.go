@@ -196,7 +196,7 @@ func TestEtcdElectsAPhantom(t *testing.T) {
 	line(ctx, t, c, 1)
 	require.Empty(t, elected, "it has not noticed")
 	require.NoError(t, first.Resign(ctx))
-	require.NoError(t, <-elected, "etcd's client has no phantom any more: say so in docs/internals/regressions.md")
+	require.NoError(t, <-elected, "etcd's client has no phantom any more: say so in docs/internals/proofs.md")
 	_, err = ours.Leader(ctx)
 	require.ErrorIs(t, err, election.ErrNoLeader, "nobody leads in truth")
 }
