@@ -17,18 +17,19 @@ var (
 	healthAlias   = regexp.MustCompile(`cluster-health|endpoint health`)
 )
 
-// guides returns the pages for users.
+// guides returns the pages for users, without the one that describes earlier releases.
 func guides(t *testing.T) map[string]string {
 	t.Helper()
 	pages := manual(t)
 	maps.DeleteFunc(pages, func(name, _ string) bool { return path.Dir(name) != "docs" && path.Dir(name) != "docs/recipes" })
+	delete(pages, "docs/upgrade.md")
 	return pages
 }
 
-func TestGuidesNameNoRelease(t *testing.T) {
-	for name, text := range guides(t) {
+func TestOnlyUpgradePagesNameReleases(t *testing.T) {
+	for name, text := range manual(t) {
 		found := releaseNumber.FindStringSubmatch(text)
-		if name == "docs/upgrade.md" {
+		if name == "docs/upgrade.md" || name == "CHANGELOG.md" {
 			require.NotNil(t, found)
 		} else if found != nil {
 			t.Errorf("%s names the release %s; that belongs in docs/upgrade.md", name, found[1])
