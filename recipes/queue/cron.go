@@ -42,6 +42,9 @@ const (
 )
 
 // Cron is an entry that enqueues a job at each tick of a schedule.
+//
+// A tick that SkipIfUnfinished or Unique drops is logged at debug level, and as a warning once one job has blocked the
+// entry for an hour.
 type Cron[T any] struct {
 	Name     string // the same in all processes; without "/"
 	Schedule string // see ParseSchedule
@@ -392,7 +395,7 @@ func (q *core) Crons(ctx context.Context) (map[string]time.Time, error) {
 // CronEntry describes a cron entry that has been started.
 type CronEntry struct {
 	Name     string
-	Schedule string    // empty if only releases before 0.3.0 have run the entry
+	Schedule string    // empty if it was not recorded
 	Since    time.Time // when it got that schedule, or was started
 	Last     time.Time // tick; zero before the first
 }

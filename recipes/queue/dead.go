@@ -14,6 +14,9 @@ import (
 
 // DeadLetters are the jobs that failed too often, were discarded, or crashed too many workers. They stay until they are
 // redriven or purged, or exceed WithDeadMaxAge or WithDeadMaxCount.
+//
+// Without such a limit, Run and Jobs warn every ten minutes while the letters take an estimated tenth of the store's or
+// their prefix's quota.
 type DeadLetters struct{ core *core }
 
 // Dead returns the queue's dead letters.
@@ -64,8 +67,8 @@ func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (n int, err error) {
 }
 
 // Trim deletes the dead letters that exceed WithDeadMaxAge or WithDeadMaxCount, oldest first, and returns how many. Run
-// and Jobs do this automatically, and so does a Receive that has added a letter. A dead letter written by an earlier
-// release has no time of death, so its age counts from when it was enqueued. It is a request.
+// and Jobs do this automatically, and so does a Receive that has added a letter. If a letter has no time of death, its
+// age counts from when it was enqueued. It is a request.
 func (d *DeadLetters) Trim(ctx context.Context) (int, error) {
 	n, err := d.core.store.Dead.Trim(ctx)
 	return n, d.core.wrap("trim dead letters of", err)

@@ -31,8 +31,9 @@ var errAckInPanic = errors.New("acknowledged by a deferred call during a panic, 
 // stays claimed, as long as the worker lives. After its context has ended, it stays claimed until Finish, at most for the
 // session's stop time.
 //
-// A caller that is still busy with a delivery one stop time after its timeout counts as an abandoned [Handler]. The job
-// then goes to one other caller. If it stops that one too, its further attempts fail without a delivery.
+// A caller that is still busy with a delivery one stop time after its timeout counts as an abandoned [Handler]. With
+// Receive, that applies to the first unfinished delivery. The job then goes to one other caller. If it stops that one
+// too, its further attempts fail without a delivery, until one of the callers continues.
 type Delivery[T any] struct {
 	Job[T]
 	// Err is set if the value could not be decoded. The job must still be finished.
@@ -146,8 +147,9 @@ func (d *Delivery[T]) inProgress() bool {
 // return to the queue, and unfinished ones do at Finish or after the stop time. An error, if there is one, is yielded last;
 // see Run. It is a wait.
 //
-// When ctx ends, a running body keeps its job for the drain timeout, and a failure counts no attempt. The loop waits for
-// deliveries that the body has passed on only if [WithDrainTimeout] is given; otherwise they have the stop time.
+// When ctx ends, a running body keeps its job for the drain timeout, and a failure counts no attempt. [Discard] and the
+// delay of [Snooze] or [Retry] still apply, unless they wrap ctx's error. The loop waits for deliveries that the body
+// has passed on only if [WithDrainTimeout] is given; otherwise their contexts end at once, and they have the stop time.
 func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Delivery[T], error] {
 	return func(yield func(*Delivery[T], error) bool) {
 		o, err := newRunOptions(opts)

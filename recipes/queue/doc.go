@@ -22,24 +22,45 @@
 //	              └──────── dead
 //	               Redrive
 //
-// This package is part of the core. Its extras, which get no new features, are [Queue.Receive], [WithWeights] and
-// [WithFleetRate]. See "Core and extras" in docs/recipes/README.md.
+// This package is part of the core. Its extras are [Queue.Receive], [WithWeights] and [WithFleetRate]. See "Core and
+// extras" in docs/recipes/README.md. The guide docs/recipes/queue.md has an example for each task.
 //
 // # Guarantees
 //
-//   - When Enqueue returns, the job is stored on a majority of members. It stays until it is done, canceled, purged,
-//     expired by its [TTL], or dead. Dead letters ([Queue.Dead]) stay until they are redriven, purged or trimmed.
-//   - What a caller passes may be reused when the call returns.
-//   - A job is done only after its handler has returned nil. It runs again if its worker dies or loses its session
-//     before the completion is stored.
-//   - Writes staged in [RawJob.Tx] commit in the same transaction as the job's completion, exactly once.
-//   - A claim is stored before the handler runs, so crashes are counted, separately from failures. Too many of either
-//     make the job a dead letter; see [WithMaxAttempts] and [WithMaxCrashes].
-//   - Within a shard, jobs of one priority are claimed in commit order.
-//   - The jobs of a [Group] run one at a time in commit order, regardless of priorities, delays, retries and crashes.
-//   - Group order, [Unique] keys and [WithMaxLength] hold for every way to enqueue, Cron and Redrive included.
-//   - A ready job starts within 2 s if a worker that may run it has a free slot, except in a burst in one shard that
-//     needs more than about 50 workers. A worker keeps shards and claims only while it can start their jobs soon.
+//   - Durability: when Enqueue returns, the job is stored on a majority of members. It stays until it is done,
+//     canceled, purged, expired by its [TTL], or dead. Dead letters ([Queue.Dead]) stay until they are redriven, purged
+//     or trimmed.
+//   - Arguments: what a caller passes may be reused when the call returns.
+//   - At least once: a job is done only after its handler has returned nil. It runs again if its worker dies or loses
+//     its session before the completion is stored.
+//   - Transactions: writes staged in [RawJob.Tx] commit with the job's completion, exactly once.
+//   - Slow transactions: a job staged by [Queue.EnqueueTx] commits however long its caller works.
+//   - Shard order: within a shard, jobs of one priority are claimed in commit order.
+//   - Group order: the jobs of a [Group] run one at a time in commit order, regardless of priorities, delays, retries
+//     and crashes.
+//   - Resharding: after [Queue.Reshard], a group keeps its order and waits only for its own jobs.
+//   - Ways to enqueue: group order, [Unique] keys, [WithMaxLength] and the check of a TTL hold however a job is
+//     enqueued, also by Cron or Redrive.
+//   - Combined options: the limits on order, uniqueness, attempts, length, concurrency and rate hold with any set of
+//     options.
+//   - Windows: the [Window] of a unique key lasts for the given time, also across changes of the cluster's leader.
+//   - Free slots: a ready job starts within 2 s if a worker that may run it has a free slot, except in a burst in one
+//     shard that needs more than about 50 workers. A worker keeps shards and claims only while it can start their jobs
+//     soon.
+//   - Faulty handlers: in Run, Jobs and Receive, no job is lost if a handler edits or keeps its input, commits twice,
+//     ignores a refused commit, panics, or is abandoned in one process.
+//   - Timeouts: a job that times out is next tried in a worker where it has not, if one takes it within the time that
+//     [WithTimeout] states. So workers that always time out cause no dead letters while a healthy one has room.
+//   - Hung jobs: a job that hangs takes one slot in each of two workers, and its failures are counted. A slow handler
+//     whose context has not ended is not abandoned.
+//   - Crashes of workers: a claim is stored before the handler runs, so crashes are counted, separately from failures.
+//     A crash does not make a dead letter of a job that had not started; see [WithMaxCrashes].
+//   - Lost sessions of workers: a worker that loses its session and joins again causes no dead letters.
+//   - Expired jobs: an expired job is counted once. Workers log expired and dead jobs, and report them to the client's
+//     hooks.
+//   - Packed jobs: canceling a job that a [Producer] has packed does not affect the others in its key.
+//   - Repeated opens: a queue can be opened in every request.
+//   - Re-created queues: a queue that is deleted and created again inherits no cached state and no keys.
 //
 // Not guaranteed:
 //   - Order between shards or between packed and single jobs, or strict priority while a shard changes owner.
@@ -53,37 +74,64 @@
 //     context or session ends first, or the queue or cluster is re-created meanwhile.
 //   - A job of a [Producer] fails: it is logged, its [Pending] has the error, and the next Flush or Close reports it.
 //   - A worker stops: it returns its waiting jobs at once, and running jobs get [WithDrainTimeout] to finish.
-//   - A worker dies: others adopt its jobs when its lease expires, after one TTL (10 s by default). Each change of the
-//     cluster's leader can add a full TTL. A job's first crash counts even if it had not started, and never makes it a
-//     dead letter. Later crashes count only while it runs, and such suspects start up to 10 s apart. One whose
-//     next crash would bury it runs beside no other suspect.
-//   - A worker loses its session: its jobs' contexts end with [ErrClaimLost]. It waits a second for the handlers and
-//     joins again, and then the jobs count no crash; they do if Run ends with the session, as under [WithSession].
-//     Their commits succeed only until another worker adopts the claims.
+//   - A worker dies: others adopt its jobs when its lease expires; package client says when that is. The jobs count a
+//     crash; see [WithMaxCrashes].
+//   - A worker loses its session: its jobs' contexts end with [ErrClaimLost]. It gives the handlers their stop time
+//     (see [Handler]) and joins again, and then the jobs count no crash; they do if Run ends with the session, as under
+//     [WithSession]. Their commits succeed only until another worker adopts the claims.
 //   - A handler panics or exceeds [WithTimeout], or the store refuses its Tx: the attempt fails. After a conflict or on a
 //     full store it does not: the repeat backs off, is logged, and is shown in [Stats].
-//   - A handler is still running after its stop time, at least 1 s: it is abandoned, logged, and counted in [Stats]. It keeps
-//     its slot, and its Tx is discarded. The job's next attempts, in another worker first, may run alongside it;
-//     see [Handler]. A worker that has no other slot leaves its shards to others until a handler returns.
-//   - A job expires or becomes a dead letter: the worker logs it and reports it to the client's hooks.
+//   - A handler is still running after its stop time, at least 1 s: it is abandoned, logged, counted in [Stats], and
+//     reported to the hooks. It keeps its slot, and its Tx is discarded. The job's next attempts, in another worker
+//     first, may run alongside it; see [Handler]. A worker that has no other slot leaves its shards to others until a
+//     handler returns.
 //   - The cluster is unreachable, or history is compacted: Run, Jobs, Receive, Cron, Wait and producers wait and
 //     continue. Enqueue and the other calls fail at their deadline, by default the client's RequestTimeout.
-//   - The store is 90 % full: enqueueing gets [client.ErrNoSpace], unless the queue holds less than a quarter of what
-//     is free below 95 %. A job's Tx may fill the store to 94 % in any case. On etcd before
-//     3.6, or without permission to call Status, only [WithMaxLength] protects the store.
+//   - The store is nearly full: enqueueing gets [client.ErrNoSpace], or a [*client.QuotaError] for the quota of a
+//     prefix. A job's Tx that has no room waits. docs/capacity.md has the thresholds. On etcd before 3.6, or without
+//     permission to call Status, only [WithMaxLength] protects the store.
 //   - The store is full: Stats, Cancel, Purge and Delete work. On Latchkey with cluster version 2 or later, workers
 //     drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
-//   - The quota of a prefix is 90 % full: enqueueing gets a [*client.QuotaError]. Workers drain a full prefix, but a job
-//     whose Tx or result stores more there than the job frees waits for space once half of the reserve is used.
-//   - Jobs fail near the quota of the store or a prefix: beyond 90 % a retry stores no error. Beyond 92 % only the client
-//     may know its attempts and delay, so another process can run the job early. A dead letter can then lack its error.
-//     If it has no room, which takes a packed job or a kept result, the job is retried instead.
 //   - The cluster is re-created: the queue is created again unless it was opened with [MustExist]. Wait returns
 //     [ErrNotFound] for lost jobs.
 //   - The queue is deleted: workers and calls such as Pause end with [ErrNoQueue], and the next enqueue creates it
 //     again. A call uses the settings of the queue that exists when it starts, and never changes a later one.
 //   - A clock is wrong: delays, cron ticks and expiry, also that of dead letters, are early or late. So is the end of a
 //     [Window] during which the cluster's leader has changed.
+//
+// # Retries without room
+//
+// A failure takes space: its error, its counts, and for a packed job or one in a group a key of its own. Near a quota,
+// workers store less, so that the queue can drain when its handlers succeed again; see docs/capacity.md. First they
+// omit the errors. Then they log "no room to store retries", and leave a failed or snoozed job in the store as it was.
+// The job frees its slot and keeps its place in its group. The client keeps its attempts and delay in memory, at about
+// 700 bytes for each key and 24 for each packed job. In that state:
+//   - Another process can run the job early, and with a lower Attempt. Each process counts its own attempts, so
+//     together they can exceed [WithMaxAttempts].
+//   - A failed job is still offered to other workers first. While there are some, its first two timeouts count no
+//     attempt.
+//   - Stats and Get show the job as ready, so rescheduling it to the present has no effect.
+//   - Each Receive reads past all such jobs. Use Run or Jobs for a large backlog.
+//   - A packed job is retried only when the other jobs of its chunk have stopped running. Those stay with their worker
+//     meanwhile.
+//   - The dead letter of a packed job, or of one with a kept result, needs another key. Without room for it, the job is
+//     retried after at least 10 s, despite WithMaxAttempts or [Discard].
+//
+// A worker still needs one more key for a chunk in which some jobs succeed and many fail. It also needs one to record
+// that a job with a [TTL] has started, after which it never expires. If these keys have no room, the worker logs that.
+// Healthy jobs then wait for the failing ones, and their own TTL can pass. A worker that stops stores the keys anyway,
+// one for each slot. A thousand or more in one outage can leave too little of the reserve to drain the queue; then
+// raise the quota.
+//
+// # Long backlogs
+//
+// Enqueueing, a worker's start and Stats read a bounded number of keys. There are exceptions, because only a chunk's
+// key has its number of jobs, and only a job's value has its group: see [Queue.Stats], [WithMaxLength], [Group],
+// [Queue.Get] and [Queue.Resolve].
+//
+// Every response also has the count of its whole range. Latchkey finds that without visiting the keys, even at an older
+// revision while the changes since then are among the 16 MiB of events in memory. etcd visits them, so there a count,
+// and each page of [Queue.Items], takes time in proportion to the backlog.
 //
 // # Limits and keys
 //

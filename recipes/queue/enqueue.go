@@ -45,6 +45,11 @@ func Priority(n int) EnqueueOption { return func(o *enqueueOptions) { o.Priority
 
 // Group puts the job in a group. A group's jobs run one at a time across all workers, in the order in which they were
 // enqueued. A failing job blocks the later ones until it is done or dead. The name has at most 256 bytes.
+//
+// Groups make a worker read more. Before its first job of any group in a shard, it reads the shard's delayed jobs with
+// their payloads, once in a process; jobs without a group do not wait for that. If all jobs that it has read wait for
+// their groups, it reads on until it finds one that can run. After [Queue.Reshard], a group's new job makes it read the
+// group's old shard.
 func Group(name string) EnqueueOption { return func(o *enqueueOptions) { o.Group = name } }
 
 // Unique makes Enqueue return [ErrDuplicate] while a job with the same key is in the queue, or for the period that
@@ -137,9 +142,14 @@ func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, er
 // way to [client.ErrConflict], and the transaction runs again. A unique key that has become free or taken by the commit
 // is a conflict too; another holder or the end of a [Window] is not. So call it after slow work, not before.
 //
-// In [RawJob.Tx], the job that ends does not count: one successor always fits into its queue, and may have its unique key,
-// unless that has a [Window]. In any handler's transaction, the commit waits for space in the store. A handler that returns
-// ErrFull fails an attempt; return [Snooze] to wait for room in another queue without one.
+// In [RawJob.Tx], the job that ends does not count: one successor always fits into its queue, and may have its unique
+// key, unless that has a [Window]. In any handler's transaction, the commit waits for space in the store. A handler
+// that returns ErrFull fails an attempt; return [Snooze] to wait for room in another queue without one. If the job's
+// own queue is full, return the error instead: jobs that all need more room than they free block each other until one
+// becomes a dead letter.
+//
+// A job that is refused with ErrDuplicate still counts towards the transaction's limit on operations, unless a Window
+// holds its key.
 func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, error) {
 	id, err := q.stage(tx, v, opts)
 	if err != nil && !errors.Is(err, ErrDuplicate) {

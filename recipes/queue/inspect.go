@@ -28,12 +28,12 @@ type Info struct {
 	ID        ID
 	State     State
 	Payload   []byte
-	Messages  int // 1, unless Get was given the ID of a whole chunk, as releases before 0.3.0 list them
+	Messages  int // 1, unless Get was given the ID of a whole chunk
 	Attempts  int // failed attempts
 	Crashes   int
 	Enqueued  time.Time
 	Due       time.Time // of a delayed job
-	Died      time.Time // of a dead letter; zero if a worker of an earlier release wrote it
+	Died      time.Time // of a dead letter; zero if it was not recorded
 	Group     string
 	Priority  int
 	Header    map[string]string
@@ -41,7 +41,7 @@ type Info struct {
 	Worker    string // the worker that has claimed it
 	// Started is when the attempt of a running job began. A worker stores that only after 5 to 10 s; until then it is zero.
 	Started time.Time
-	// History has the last five failed attempts, oldest first. A worker of a release before 0.3.0 does not keep it.
+	// History has the last five failed attempts, oldest first.
 	History []FailedAttempt
 
 	cursor string
@@ -115,7 +115,7 @@ func (q *core) infos(jobs iter.Seq2[admin.Job, error]) iter.Seq2[Info, error] {
 }
 
 // Get returns a queued job or dead letter, or [ErrNotFound]. For a delayed, packed or missing job it reads the keys of
-// all delayed jobs in the shard. It is a request.
+// all delayed jobs in the shard, as do Cancel and Reschedule. It is a request.
 func (q *core) Get(ctx context.Context, id ID) (Info, error) {
 	j, err := q.admin.Get(ctx, string(id))
 	return infoOf(j), wrapJob("get", id, err)

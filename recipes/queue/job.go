@@ -73,10 +73,17 @@ type Job[T any] struct {
 // is retried; see [WithBackoff], [Retry], [Snooze] and [Discard].
 //
 // ctx ends when the job must stop, with the cause [ErrClaimLost], [ErrCancelled] or [ErrTimeout], or at the drain
-// timeout. A handler that is still running one stop time later is abandoned: it keeps its slot until it returns, and its
-// result is ignored. A job that has timed out then goes to another worker. If there is none, or the job hangs there too,
-// it is retried in the same slot, and while two calls hang there, further attempts fail without a call. So a job that
-// always hangs takes one slot in each of two workers.
+// timeout. A handler that is still running one stop time later is abandoned: it keeps its slot until it returns, and
+// its result and Tx are ignored. The wait is at least a second. After the client's Close or an outage, it lasts for as
+// long as the client keeps the lease, at most a TTL.
+//
+// An abandoned job that has timed out then goes to another worker. If there is none, or the job hangs there too, it is
+// retried in the same slot, and while two calls hang there, further attempts fail without a call. So a job that always
+// hangs takes one slot in each of two workers.
+//
+// While a job is retried in its slot, Get shows it as running. Its failures are counted at once, and their errors are
+// stored when it leaves the slot. A packed job's failures are stored only then, or when it fails after the other jobs
+// of its chunk have ended.
 type Handler[T any] func(ctx context.Context, j *Job[T]) error
 
 // RawHandler is a handler of jobs of any type.
@@ -91,7 +98,11 @@ type Middleware func(next RawHandler) RawHandler
 // refuses the transaction for another reason, such as a failed guard or [client.ErrTooManyOps], the attempt has failed.
 // Use [Queue.EnqueueTx] to stage jobs for this or other queues.
 //
-// Its Commit is refused. Keys are in the namespace of the client that opened the queue. A job from [NewJob] has an in-memory transaction.
+// A job ends only with its commit, so a guard of [client.Tx.Require] cannot skip it. Read the key and return nil
+// instead.
+//
+// The transaction's Commit is refused. Keys are in the namespace of the client that opened the queue. A job from
+// [NewJob] has an in-memory transaction.
 func (j *RawJob) Tx() *client.Tx { return j.state().Tx() }
 
 // SetResult sets the value, encoded as JSON, that Wait returns for a job enqueued with KeepResult. It is stored when

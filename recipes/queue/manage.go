@@ -24,8 +24,7 @@ func (q *core) Resume(ctx context.Context) error {
 }
 
 // Cancel removes a job or dead letter. If the job is running, its handler's context ends with [ErrCancelled], and its
-// result and Tx are discarded. Jobs that a Producer has packed with it are not affected, except that those running on a
-// worker of a release before 0.3.0 start again. It is a request.
+// result and Tx are discarded. Jobs that a Producer has packed with it are not affected. It is a request.
 //
 // Cancel frees the job's [Unique] key at once, unless it has a [Window]. A new job with that key can then start while the
 // handler is still stopping. If both jobs are in one [Group], the new one waits, at most for the stop time.
@@ -70,8 +69,7 @@ func (q *core) Reschedule(ctx context.Context, id ID, at time.Time) error {
 }
 
 // Reshard changes the number of shards. New jobs go to the new shards while workers empty the old ones, which are then
-// removed. To keep their order, a group's new jobs wait until its jobs in the old shards have ended. Workers of
-// releases before 0.3.0 make every group wait until the old shards are empty. It is a request.
+// removed. To keep their order, a group's new jobs wait until its jobs in the old shards have ended. It is a request.
 //
 // Errors include [ErrOption], [ErrMismatch] if too many old shards still have jobs, and [client.ErrConflict] if other
 // processes keep changing the configuration.

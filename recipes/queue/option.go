@@ -58,7 +58,15 @@ func WithSession(s *client.Session) Option { return func(o *options) { o.session
 func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = n } }
 
 // WithMaxCrashes sets the number of worker crashes after which a job becomes a dead letter. Default 5. The first crash
-// only makes a job a suspect, so 1 acts as 2. A lost session after which the worker joins again is no crash.
+// only makes a job a suspect, so 1 acts as 2.
+//
+// When a worker dies, each job that it had claimed counts a crash, even if it had not started. For a suspect, only
+// crashes during its runs count. Suspects start up to 10 s apart, and one that is a single crash from the limit runs
+// beside no other suspect of the queue. It does run beside new jobs, and beside other queues in its process. So a long
+// job can become a dead letter because several other jobs crash workers, or because its workers are killed repeatedly.
+//
+// A worker that has lost its session looks crashed, so each of its jobs records a crash. Joining again removes that
+// record, though a job that is then delayed for more than ten minutes may keep it.
 func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n } }
 
 // WithBackoff sets how long a job waits after its n-th failed attempt, from 1.
@@ -75,6 +83,9 @@ func WithBackoff(f func(attempt int) time.Duration) Option {
 // together they can exceed the limit by what they add in a second, and by what running handlers have staged. Jobs that
 // a Producer has packed into one key all count until the last of them has ended. A job can always replace itself by
 // one other; see [Queue.EnqueueTx]. Default: no limit.
+//
+// If the queue has packed jobs and more than n/64 keys, counting reads the keys of all jobs that were not delayed. A
+// client that enqueues does so at least once a second, and for each refusal.
 func WithMaxLength(n int) Option { return func(o *options) { o.maxLength = n } }
 
 // WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d.

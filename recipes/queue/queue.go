@@ -52,7 +52,8 @@ const (
 )
 
 // Open returns the named queue, and creates it if necessary. ctx applies only to the call. The Queue needs no closing,
-// and can be opened in every request: its writers, leases and limits belong to the client and the name. It is a request.
+// and can be opened in every request: that costs two reads, and its writers, leases and limits belong to the client and
+// the name, and are freed when idle. It is a request.
 //
 // A name has at most 256 bytes and may contain slashes. A segment after a slash must not be empty or one of the letters
 // i, j, k, m, p, r, u, w and x, which the queue uses for its own keys. Package recipes/names builds a valid name from

@@ -25,6 +25,9 @@ const (
 // WithTimeout limits how long a call of a job's handler may take. Then its context ends with [ErrTimeout], and the
 // attempt fails unless the handler still returns nil. [Handler] says what happens if it does not return. A job can have
 // its own limit, see [Timeout]. Default: no limit.
+//
+// After a timeout, the retry is reserved for workers that have not tried the job, for twice the timeout and at least
+// 30 s.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // Timeout limits how long each call of the job's handler may take, instead of [WithTimeout]. It is rounded up to

@@ -37,13 +37,13 @@ type Stats struct {
 	// enqueued or, if it was delayed, became due. It is zero if there is none. Jobs behind
 	// a claimed job of their group cannot run.
 	Oldest time.Time
-	// StalledSince is zero unless, for at least five minutes, jobs have been due, running, snoozed or waiting for a retry, and
-	// none has succeeded. It is when that began, within 30 s. There is no stall while a job with a timeout above five minutes
-	// runs within it, unless one without such a timeout has run for five minutes, or jobs have only failed or snoozed for as
-	// long as that timeout. It goes by a sample of the jobs, and by the clocks of the workers and producers. It is also zero
-	// while a worker before 0.4.0 runs, and until a later one has joined.
+	// StalledSince is zero unless, for at least five minutes, jobs have been due, running, snoozed or waiting for a
+	// retry, and none has succeeded. It is when that began, within 30 s. There is no stall while a job with a timeout
+	// above five minutes runs within it, unless one without such a timeout has run for five minutes, or jobs have only
+	// failed or snoozed for as long as that timeout. It goes by a sample of the jobs, and by the clocks of the workers
+	// and producers.
 	StalledSince time.Time
-	// Expired counts the jobs that their TTL has dropped since the queue was created, except on workers before 0.3.0.
+	// Expired counts the jobs that their TTL has dropped since the queue was created.
 	Expired int64
 	// Abandoned is the sum of the workers' abandoned handlers.
 	Abandoned int
@@ -65,7 +65,7 @@ type Failures struct {
 	// Total counts the failed attempts since the queue was created. Moved counts those of the [Queue.Departures] that were
 	// neither a success nor a cancellation. Both are for monitoring: a crash or a lost response makes them inexact.
 	Total, Moved int64
-	// Unreported is the number of workers of releases before 0.3.0, whose attempts none of this includes.
+	// Unreported is the number of workers that do not report their attempts; see docs/upgrade.md.
 	Unreported int
 }
 
@@ -85,8 +85,8 @@ func (q *core) EstimateStats(ctx context.Context) (st Stats, estimated bool, err
 	return statsOf(counted), estimated, q.wrap("stats of", err)
 }
 
-// EstimateCounts is EstimateStats without Oldest, StalledSince, CrashedJob and Crashes, so it reads no payload. It takes a
-// chunk of release 0.1.0 for one job. It is a request.
+// EstimateCounts is EstimateStats without Oldest, StalledSince, CrashedJob and Crashes, so it reads no payload. It is a
+// request.
 func (q *core) EstimateCounts(ctx context.Context) (st Stats, estimated bool, err error) {
 	counted, estimated, err := q.admin.EstimateStats(ctx, true)
 	return statsOf(counted), estimated, q.wrap("stats of", err)

@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// Whoever breaks the loop gives back what he has not ended; what he has is in the
+// A caller that breaks the loop gives back what it has not ended; what it has is in the
 // store.
 func testJobs(t *testing.T, h *harness) {
 	q := h.open(queue.WithShards(1))

@@ -53,7 +53,7 @@ func testWorkAll(t *testing.T, h *harness) {
 	}
 }
 
-// A queue with one shard is first in, first out, whoever works.
+// A queue with one shard is first in, first out, with any worker.
 func testOrder(t *testing.T, h *harness) {
 	const jobs = 120
 	q := h.open(queue.WithShards(1))
@@ -439,7 +439,7 @@ func testDelay(t *testing.T, h *harness) {
 	require.WithinDuration(t, begin.Add(time.Hour), left[0].Due, time.Minute)
 }
 
-// Each tick fires once, whoever is there to fire it.
+// Each tick fires once, whichever processes run the entry.
 func testCron(t *testing.T, h *harness) {
 	q := h.open()
 	ctx, stop := context.WithCancel(h.Ctx)

@@ -238,7 +238,7 @@ func testEnqueueTx(t *testing.T, h *harness) {
 		if _, err := tx.Get("stock"); err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
-		if runs++; runs == 1 { // somebody else is faster
+		if runs++; runs == 1 { // another writer is faster
 			_, err := h.Client.Put(h.Ctx, "stock", []byte("1"))
 			require.NoError(t, err)
 		}
