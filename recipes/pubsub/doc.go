@@ -11,7 +11,8 @@
 //
 // [Topic.Publish] sends one message, [Topic.PublishTx] sends it in the caller's transaction, and a [Publisher] packs
 // many into each commit. [Topic.Subscribe] yields all messages from a [Start]. A [Group] divides the topic's partitions
-// among its members, and stores a cursor for each:
+// among its members, which are the running calls of [Group.Run] and [Group.Batches]. It stores a cursor for each
+// partition:
 //
 //	             ┌─► partition 0 ─┬─► member A
 //	Publish ─key─┼─► partition 1 ─┘
@@ -19,37 +20,55 @@
 //
 // [Merge] and [Match] read several topics in one order.
 //
-// This package is part of the core. Its extras, which get no new features, are [Merge], [Match] and the deprecated
-// request and reply ([Service]). See "Core and extras" in docs/recipes/README.md.
+// This package is part of the core. Its extras are [Merge], [Match] and the deprecated request and reply ([Service]).
+// See "Core and extras" in docs/recipes/README.md. The guide docs/recipes/pubsub.md has an example for each task.
 //
 // # Guarantees
 //
-//   - When Publish returns, the message is stored on a majority of members, exactly once.
-//   - All subscribers see a topic in one order, the commit order. One publisher's messages are in call order, as long
-//     as it has one commit in flight. Offsets are unique in the cluster, and also order messages across topics.
-//   - A subscriber gets every retained message once and without gaps, across failovers and compactions, and uses
-//     bounded memory.
-//   - A group, or a [Durable] subscription, handles each message at least once. Writes in [Msg.Tx] commit with the
-//     cursor, exactly once. A message whose commit was refused is delivered again, whatever its handler returns.
-//   - Messages with the same key are handled one at a time and in order, across failures and membership changes.
-//   - Free slots take a partition's messages in the order of their offsets. With a [WithConcurrency] of 1 and no
-//     retries, a partition is handled in exactly that order.
-//   - Members own equal shares of the partitions. A member that is draining, or has no slot left, keeps only the
-//     partitions in which a handler is running. A member that joins interrupts no handler.
-//   - Messages are kept as long as the [Retention] requires. A topic exceeds its limits by at most a tenth plus one
-//     trimming pass. A new topic needs a limit, or [Unlimited]. An unused topic is trimmed by its next consumer, before
-//     that reads, and by the clients that use other topics of its namespace.
-//   - Messages that are trimmed before a group or a durable subscription has handled them are counted in [Lag], logged,
-//     and reported to the Drop hook of the process that trims, whether the consumer is running or not.
+//   - Durability: when Publish returns, the message is stored on a majority of the cluster's servers, exactly once.
+//   - One order: all subscribers see a topic in commit order. One publisher's messages are in call order, as long as it
+//     has one commit in flight.
+//   - Unique offsets: offsets are unique in the cluster, and also order messages across topics.
+//   - Windows: a dedup id lasts for its window, also across changes of the cluster's leader.
+//   - No gaps: a subscriber gets every retained message once, across failovers and compactions.
+//   - Stalled subscribers: a subscriber uses bounded memory, however far it falls behind.
+//   - At least once: a group, or a [Durable] subscription, handles each retained message at least once.
+//   - Transactions: writes in [Msg.Tx] commit with the cursor, exactly once. If the store refuses the commit, the
+//     message is delivered again even if the handler returns nil. The exception is a failed condition that the handler
+//     has itself passed to [client.Tx.Require]: nil then acknowledges the message, unless a required lock or other hold
+//     is lost.
+//   - Slow transactions: a message staged by [Topic.PublishTx] commits however long its caller works.
+//   - Key order: messages with the same key are handled one at a time and in order, across failures and membership
+//     changes. Once a message is a dead letter, the later ones pass it.
+//   - Offset order: free slots take a partition's messages in the order of their offsets. With a [WithConcurrency] of 1
+//     and no retries, a partition is handled in exactly that order.
+//   - Postponed messages: other keys pass a postponed message, up to the limits that [Snooze] states. A partition that
+//     postponed messages keep at a limit is reported by [Lag.Blocked].
+//   - Failing keys: within those limits a failing key delays no other, whatever the size of its messages. Dead letters
+//     that are redriven in the order of [Group.Dead] keep their key's order.
+//   - Faulty handlers: in Run, Batches and durable subscriptions, no message is lost if a handler edits or keeps its
+//     input, commits twice, ignores a refused commit, panics, or is abandoned in one process.
+//   - Timeouts: a message that times out is next tried in a member where it has not. So members that always time out
+//     cause no dead letters while a healthy one has room.
+//   - Hung messages: a message that hangs takes one slot in each of at most three members. A member does not lose a
+//     partition because a handler is slow in it.
+//   - Crashes of members: lost sessions, restores and other messages' crashes make no message a dead letter, within the
+//     limits that [WithMaxCrashes] states.
+//   - Replay: a replay delivers a redriven message once, with the exceptions that [Group.Seek] lists.
+//   - Retention and balance: messages are kept as long as the [Retention] requires, and members own equal shares of the
+//     partitions. A member that is draining, or has no slot left, keeps only the partitions in which a handler is
+//     running. A member that joins interrupts no handler.
+//   - Trimmed messages: messages that are trimmed before a group or a durable subscription has handled them are logged,
+//     and reported to the Drop hook of the process that trims, whether the consumer is running or not. They are also
+//     counted in [Lag], except on a full etcd or when the reserve is used up. A reader without a stored cursor has no
+//     count, and only logs a warning; see [After].
+//   - Wrong clocks: a host with a wrong clock does not delete fresh messages, within the limits that [MaxAge] states.
+//   - Repeated opens: a topic can be opened in every request.
+//   - Re-created topics: a message whose publish is acknowledged after its topic was created again is delivered.
 //
 // Not guaranteed:
 //   - Exactly-once effects outside the store.
 //   - Any order between publishers other than the commit order.
-//   - A count of the trimmed messages for a reader without a stored cursor. Every reader logs a warning when it begins or
-//     resumes at a position that is trimmed.
-//   - A stored count of what is trimmed on a full etcd, or when the reserve is used up. The process that trims logs it.
-//     The first pass that can write again usually sets TrimmedUnknown in [Lag], and readers then warn. It can miss a small
-//     deletion, and a consumer that has moved on by then; see "Messages that were not handled" in docs/recipes/pubsub.md.
 //
 // # Failure handling
 //
@@ -63,15 +82,14 @@
 //   - A handler fails, panics or times out: the message is retried after [WithBackoff], and becomes a dead letter after
 //     [WithMaxAttempts], which is logged. Its key waits, and the partition's other keys continue within the limits
 //     that [Snooze] states. With Batches the whole partition waits.
-//   - A handler times out in one member: the partition moves to a member in which the message has not, for the next attempt.
 //   - A handler is still running after its stop time, at least 1 s: it is abandoned, logged and counted in [Lag]. It keeps
 //     its slot, and its Tx is refused. The member gives up its partitions for a second, so that another one tries the
 //     message. If there is none, the message is retried in the same slot. While two of its calls hang, only a third
 //     member in which nothing hangs calls it; other attempts fail without a call.
 //   - A member has no slot left: its other partitions move. That is at once if all its handlers are abandoned, and
 //     otherwise when none has returned for 5 s, the timeout, or four times its slowest recent call, whichever is longest.
-//   - A member dies: its partitions move when its lease expires, after one TTL. Each change of the cluster's leader can
-//     add a full TTL. The new owner resumes at the stored cursor, so the last 50 ms or 64 messages may be handled again.
+//   - A member dies: its partitions move when its lease expires; package client says when that is. The new owner
+//     resumes at the stored cursor, so the last 50 ms or 64 messages may be handled again.
 //   - A member is paused or cut off: its handlers' contexts end before its lease expires, and its later commits get
 //     [ErrLost].
 //   - After one death in a partition, [WithMaxCrashes] more members die while the same message is running: it becomes
@@ -83,17 +101,29 @@
 //     They end only with their context or a permanent error.
 //   - The cluster is re-created or restored: missing topics and groups are created again. Groups and durable
 //     subscriptions resume at their restored cursors, and other subscriptions at the time of their last message.
-//   - A host's clock is wrong: a lease measures ages too, so messages expire at most a fifth of [MaxAge] plus 2 s early.
-//     After a change of the cluster's leader, it ends a dedup window early or late. Dead letters, and releases before 0.3.0, go by the hosts' clocks alone.
-//   - The store is 90 % full: publishing gets [client.ErrNoSpace], unless the topic holds less than a quarter of what
-//     is free below 95 %.
+//   - A host's clock is wrong: dead letters expire early or late, and so does a dedup window during which the cluster's
+//     leader has changed. For messages, see [MaxAge].
+//   - The store is nearly full: publishing gets [client.ErrNoSpace], or a [*client.QuotaError] for the quota of a
+//     prefix. A handler's Tx that has no room waits, and a message whose dead letter has none is retried instead.
+//     docs/capacity.md has the thresholds.
 //   - The store is full: trimming continues, and on Latchkey so do consumers. On etcd they wait, and SetRetention trims
 //     but cannot store the new limits.
-//   - The quota of a prefix is 90 % full: publishing gets a [*client.QuotaError]. Trimming and consumers continue at a full
-//     prefix, but a message whose Tx adds keys or bytes there waits for space once half of the reserve is used.
-//   - Messages fail beyond 92 % of the quota of the store or a prefix: one whose dead letter has no room is retried instead.
 //   - The topic is deleted: publishers and consumers get [ErrNoTopic]. If it is created again, later calls on the
 //     same [Topic] value use the new one, with its partitions and retention.
+//
+// # The size of a cursor
+//
+// When one key falls behind the others, because it is postponed, busy or slow, the partition's cursor lists each
+// message that has passed it. At 12 bytes an offset that is up to 52 KB, and more with longer revisions. Each [Msg.Tx]
+// writes the whole cursor, which counts towards the size of its request. So 4,096 messages that pass one other write
+// about 100 MB of history, although the partition is not blocked.
+//
+// Latchkey compacts history beyond --history-bytes, so its default quota does not fill, but watchers have less history
+// to resume from. etcd keeps the history until it is compacted, so set its --auto-compaction-retention. No option
+// shortens the list. To write less:
+//   - Move a message that must wait to a queue.
+//   - Create the topic with more partitions. Only one of them has the list, which grows more slowly, to the same limit.
+//   - Return nil without Tx if the handler is idempotent. Messages that are handled within 50 ms then share a write.
 //
 // # Names and keys
 //

@@ -48,7 +48,8 @@ func (g *Group[T]) do(operation string, f func() error) error {
 //
 // To shut down, cancel ctx and wait for Run. It starts no more handlers, gives the running ones [WithDrainTimeout],
 // stores its progress, releases its partitions and returns ctx's error. h's context ends after that timeout, and with
-// [ErrLost] when the partition is lost. Run waits at most a second for a handler whose context has ended.
+// [ErrLost] when the partition is lost. A handler that is still running one stop time later, and at least a second, is
+// abandoned: Run does not wait for it.
 //
 // Run outlasts outages, a full store and the loss of the client's session. In a restored cluster it resumes at the
 // restored cursors, and in a re-created one it creates the topic and group again. Other errors include [ErrName],
@@ -133,7 +134,13 @@ func (t *Topic[T]) deliver(in *group.Message) (*Msg[T], error) {
 // they are handling at the time may be handled again. Errors include [ErrName] and [ErrNoTopic]. It is a request.
 //
 // A message that was redriven is delivered once: where it was published, or if that is trimmed or before the start
-// position, where it was redriven.
+// position, where it was redriven. The same holds for a deleted group that is created again. The group logs each copy
+// that it skips. Where it cannot tell, it delivers the copy, so a message can come more than once in these cases:
+//   - A second Seek has moved the group past the replayed original, since only the last one counts. To avoid that,
+//     purge the dead letters that a replay has handled.
+//   - Trimming has overtaken the replay, so that [Lag.Trimmed] has grown, and has also deleted the original.
+//   - The original is not in the replay and has failed in two earlier replays, so that its copies do not refer to each
+//     other.
 func (g Group[T]) Seek(ctx context.Context, to Start) error {
 	return g.do("seek ", func() error {
 		t, err := g.topic.handle.Refresh(ctx)

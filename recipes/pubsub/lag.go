@@ -13,26 +13,35 @@ import (
 )
 
 // Lag reports how far a group or a durable subscription is behind its topic.
+//
+// On a full etcd, or when the reserve is used up, a trimming pass deletes messages although it cannot store their
+// count. It still logs the count and calls the Drop hook. The first pass that can write again finds the messages
+// missing and sets TrimmedUnknown, and readers then warn. It misses the loss in these cases:
+//   - The consumer has moved on before that pass.
+//   - No whole segment was deleted. A segment is usually what was published between two passes. A topic without a size
+//     limit may have to lose two.
+//   - The store accepted the topic's new beginning, and refused only the consumer's count.
 type Lag struct {
 	// Messages is how many messages of the topic's are behind the cursors. Those
 	// that are being handled, or were handled and not stored yet, are among them.
 	Messages   int64
 	Partitions []PartitionLag
 	// Trimmed counts the messages that retention has deleted before they were handled, since the consumer was created.
-	// Neither catching up nor Seek resets it. It goes by the stored cursors, so a running consumer may still handle some
-	// of them, if it had begun to read them.
+	// Neither catching up nor Seek resets it. It goes by the stored cursors, so a running consumer may still handle
+	// some of them, if it had begun to read them. A redriven message counts for every consumer, although only its group
+	// gets it.
 	Trimmed int64
-	// TrimmedUnknown means that Trimmed is only a lower bound: a release before 0.3.0, which does not count, has trimmed
-	// beyond the cursors, or the store was too full to record a count.
+	// TrimmedUnknown means that Trimmed is only a lower bound: messages beyond the cursors were trimmed without a
+	// stored count, as on a full store. It can also be set for an idle consumer that has lost nothing.
 	TrimmedUnknown bool
 	// Failing counts the messages that have failed or are repeated, and are neither handled nor dead letters yet.
 	Failing int64
 	// Errors counts those messages by the first 256 bytes of their last error. It has the four most common errors of
-	// each partition, and none from members before 0.3.0.
+	// each partition.
 	Errors map[string]int
-	// StalledSince is zero unless, for at least five minutes, a group has had unhandled messages and none has succeeded. It is
-	// when that began. There is no stall while the oldest message has a timeout above five minutes and runs within it. It goes
-	// by the clocks of the members and publishers, and is zero while a member before 0.4.0 was the last to own a partition.
+	// StalledSince is zero unless, for at least five minutes, a group has had unhandled messages and none has
+	// succeeded. It is when that began. There is no stall while the oldest message has a timeout above five minutes and
+	// runs within it. It goes by the clocks of the members and publishers.
 	StalledSince time.Time
 	// Members are the running members of a group.
 	Members []Member
@@ -48,7 +57,7 @@ type PartitionLag struct {
 	Messages  int64
 	// Blocked means that the messages of all keys wait, because postponed messages or unusually long calls keep the
 	// partition at one of the limits that [Snooze] describes. A backlog alone does not block it. It stays set for 15 s
-	// after the cause has ended, unless the partition catches up. Members before 0.5.0 do not report it.
+	// after the cause has ended, unless the partition catches up.
 	Blocked bool
 }
 

@@ -76,8 +76,7 @@ type Msg[T any] struct {
 // UID returns a name that no other message has, in any topic or cluster. Use it as the idempotency key of effects outside
 // [Msg.Tx]. Unlike the offset, it is the same after a redrive, and is not used again after a restore.
 //
-// It is empty in a dead letter that a release before 0.4.0 has written. Such a release also gives a message a new UID
-// when it buries or redrives it.
+// It is empty in a dead letter that was stored without one; see docs/upgrade.md.
 func (m *Msg[T]) UID() string { return m.uid.String() }
 
 // NewMsg returns a message for a unit test of a handler, which needs no server. Its
@@ -113,11 +112,14 @@ type committer interface {
 // turn, so keep fn short; only ctx limits it. A timeout while Tx waits counts no attempt.
 //
 // If the store refuses the transaction, the message is delivered again, even if the error is ignored. In a group that
-// is a failed attempt, except after conflicts or an outage. An error that fn has made itself is left to the handler,
-// unless PublishTx or EnqueueTx has failed before it, for another reason than a duplicate.
+// is a failed attempt, except after conflicts or an outage. Conflicts and waits for space are logged, and appear in
+// [Lag.Errors]. An error that fn has made itself is left to the handler, unless PublishTx or EnqueueTx has failed
+// before it, for another reason than a duplicate.
 //
-// A failed guard of [client.Tx.Require] is left to the handler too, unless the transaction requires a lock, leadership or
-// other hold that is lost: that is a refusal. After a refusal, a Tx whose fn does nothing skips the message.
+// A failed guard of [client.Tx.Require] is left to the handler too, unless the transaction requires a lock, leadership
+// or other hold that is lost: that is a refusal. After a refusal, a Tx whose fn does nothing skips the message. Require
+// is checked before the transaction's reads. Pass a condition that depends on a read to [client.Tx.If] instead, so that
+// an outdated read runs fn again.
 //
 // Errors include fn's error, [ErrLost] or [ErrTaken] if another consumer has the cursor, and [ErrNoCursor]. Nothing was
 // committed unless the error is [client.ErrUncertain].

@@ -14,15 +14,26 @@ import (
 )
 
 // Retention limits what a topic keeps. Messages that exceed any limit are deleted, oldest first. Publishers and
-// consumers trim in passes up to ten seconds apart, so a topic can exceed a limit by a tenth plus one pass. Limits apply
-// also to messages that have not been handled; [Lag] counts those.
+// consumers trim in passes up to ten seconds apart, so a topic can exceed a limit by a tenth plus what is published
+// between two passes. The messages of one commit are deleted together. Limits apply also to messages that have not been
+// handled; [Lag] counts those.
+//
+// A topic without running publishers and consumers is trimmed to its age and size limits by other clients that may
+// write to it:
+//   - by its next reader, other than [Topic.Retained], before that reads, if a message exceeds Age by a tenth;
+//   - by a client that has trimmed any topic of the namespace in the background, every 10 minutes plus 10 s for each
+//     topic;
+//   - by a publisher in the namespace that gets [client.ErrNoSpace], at most once a minute.
+//
+// These clients delete a message for its age only when both their own clock and a lease of the cluster show the full
+// Age. Until then, a new reader can get expired messages. The lease starts to time a message at the next pass, or when
+// its publisher pauses or closes its client, and not before Age is first set. The time between the last pass and a
+// change of the cluster's leader does not count.
 type Retention struct {
-	// Age is how long messages are kept. A host with a wrong clock can shorten it by a fifth plus 2 s at most.
-	// After Age is changed, such a host can delete the existing messages earlier than that.
+	// Age is how long messages are kept. See [MaxAge] for the effect of wrong clocks.
 	Age time.Duration `json:"age,omitempty"`
 	// Bytes limits what the messages take of the store's quota: their values, keys and headers, plus about 330 bytes of
 	// overhead for each record. A record is one message, or those that a [Publisher] commits to a partition together.
-	// A limit that a release before 0.5.0 has set omits the overhead, until it is removed and set again.
 	// Dedup ids and dead letters are not counted.
 	Bytes int64 `json:"bytes,omitempty"`
 	// Messages limits the number of messages.
@@ -60,9 +71,21 @@ func bound(set func(*store.Retention)) Option {
 }
 
 // MaxAge makes a topic keep messages for d.
+//
+// A host with a wrong clock shortens d by at most a fifth plus 2 s. That bound is weaker for the messages that exist at
+// the first trimming pass after the age is changed:
+//   - If it was lowered, the bound is a fifth of the earlier value. If it was set for the first time, there is none.
+//     This lets [Topic.Trim] apply the new age at once.
+//   - If it was raised, there is no bound for messages that had already expired. The others can lose the bound if a
+//     pass runs during the change and the topic is then idle for the earlier age.
 func MaxAge(d time.Duration) Option { return bound(func(r *store.Retention) { r.Age = d }) }
 
 // MaxBytes makes a topic keep n bytes of messages, with their overhead in the store; see [Retention].
+//
+// A client trims after each n/4 bytes that it publishes, but at least 64 KiB, and waits for that pass, so it cannot
+// outrun trimming. Each client counts only its own bytes, so each can add that much between two passes. With many fast
+// clients a publish can wait for the whole RequestTimeout before it succeeds, because its pass starts over whenever
+// another client's is stored first.
 func MaxBytes(n int64) Option { return bound(func(r *store.Retention) { r.Bytes = n }) }
 
 // MaxMessages makes a topic keep n messages.
@@ -70,6 +93,10 @@ func MaxMessages(n int64) Option { return bound(func(r *store.Retention) { r.Mes
 
 // Interest makes a topic keep a message until all existing groups and durable subscriptions have handled it. If there
 // are none, nothing is kept.
+//
+// The messages that were published between two trimming passes are freed together, once all of them are handled. So a
+// burst can fill a small quota although the consumers keep up. [MaxBytes] prevents that, but also deletes unhandled
+// messages.
 func Interest() Option { return bound(func(r *store.Retention) { r.Interest = true }) }
 
 // Unlimited allows a topic that keeps everything, until the store is full.

@@ -62,14 +62,18 @@ func WithMaxAttempts(n int) RunOption {
 // before it becomes a dead letter with [ErrCrashed]. Default 3. A member that loses its session and joins again has not
 // died.
 //
-// The last of those calls is set apart from other causes, unless n is 1: the member must first stay alive without the
-// message for up to a minute, and the client's other handlers then pause for up to 90 s.
+// Before the last try of a message that is suspected of crashing members, the member holds it back for up to a minute.
+// If the process crashes anyway, the message is not blamed. The client's other handlers, also those of queues, then
+// pause so that the message runs alone. The pause lasts at most 90 s, so that a handler that hangs, or needs another
+// one, cannot stop the process. A crash later in that call still counts, whatever caused it, since a message may take
+// any time to kill its process. With an n of 1 there is neither a wait nor a pause.
 func WithMaxCrashes(n int) RunOption {
 	return func(c *runConfig) { c.MaxCrashes = atLeast(c, "WithMaxCrashes", n, 1) }
 }
 
 // WithBackoff sets the pause after each failed attempt, counted from 1. The default, also for nil, starts at 100 ms,
-// doubles up to 30 s, and is shortened by a random amount of up to half.
+// doubles up to 30 s, and is shortened by a random amount of up to half. The default 20 attempts then last about four
+// and a half minutes; raise [WithMaxAttempts] to outlast a longer failure.
 func WithBackoff(f func(attempt int) time.Duration) RunOption {
 	if f == nil {
 		f = defaultBackoff

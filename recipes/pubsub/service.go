@@ -36,7 +36,6 @@ func NewService[Req, Res any](c *client.Client, name string) *Service[Req, Res] 
 //
 // Each request runs on one server, also while servers join and leave. It goes to another only if that one dies, loses
 // its session, or does not finish it within Serve's drain. A handler can then run twice; the first response wins.
-// While a server of a release before 0.3.0 is running, a request can also run twice when any server joins or leaves.
 //
 // Errors include [ErrNoServer] if no server is running, [ErrRemote] with the text of the handler's error, [ErrName] and
 // ctx's error.

@@ -106,10 +106,13 @@ func Raw() client.Codec[[]byte] { return client.Raw() }
 // Open returns the named topic, and creates it if necessary. A new topic needs a retention: [MaxAge], [MaxBytes],
 // [MaxMessages], [Interest] or [Unlimited]. It is a request.
 //
-// Open raises each limit of an existing topic for which it names a higher one, while the stored limit is the one that an
-// Open has recorded. It never lowers, adds or removes a limit, and one that [Topic.SetRetention] has changed stays. A
-// difference that remains is logged once. A limit from before 0.5.0 is recorded by an Open that names the same value.
-// Open also warns once if the topic's MaxBytes is above 80 % of the store's quota, or of that of its prefix.
+// Open raises each limit of an existing topic for which it names a higher one, unless its user may not write or etcd is
+// full. It never lowers, adds or removes a limit. A change by [Topic.SetRetention] overrides it: if Open stored 24 h
+// and an operator sets 1 h, an Open with 48 h changes nothing. Once the limit is set back to 24 h, Open can raise it
+// again.
+//
+// A difference that remains is logged once. Open also warns once if the topic's MaxBytes is above 80 % of the store's
+// quota, or of that of its prefix.
 //
 // The topic is in the client's namespace. Open is safe to repeat; if ctx ends, the topic may or may not have been
 // created, or its limits raised.
