@@ -2,16 +2,27 @@ package snippets
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 type Order struct{ ID int }
 
 var (
-	ctx    context.Context
-	c      *client.Client
-	orders *pubsub.Topic[Order]
+	ctx            context.Context
+	c              *client.Client
+	orders, billed *pubsub.Topic[Order]
+	later          *queue.Queue[Order]
+	handle         func(context.Context, *pubsub.Msg[Order]) error
+	ship, record   func(context.Context, Order) error
+	insert         func(context.Context, []*pubsub.Msg[Order]) error
+	lastTrimmed    int64
+
+	errNoAddress, errTryLater error
 )

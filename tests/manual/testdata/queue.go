@@ -2,6 +2,10 @@ package snippets
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -14,8 +18,13 @@ import (
 type Mail struct{ To string }
 
 var (
-	ctx  context.Context
-	c    *client.Client
-	q    *queue.Queue[Mail]
-	send func(context.Context, string) error
+	ctx       context.Context
+	c         *client.Client
+	q         *queue.Queue[Mail]
+	send      func(context.Context, string) error
+	handle    func(context.Context, *queue.Job[Mail]) error
+	signups   *queue.Queue[string]
+	addresses []string
+
+	errNoMailbox, errMailboxFull, errTryLater error
 )
