@@ -95,7 +95,8 @@ func (g *Gate) Hold(ctx context.Context) error {
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
-// Once the session of [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost].
+// Any caller's Open opens the gate, also a former holder's after another has taken it over. But once the session of
+// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost].
 //
 // If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
 // [WithSession] holds. Without that option, it logs and returns ctx's error.

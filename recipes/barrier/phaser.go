@@ -57,7 +57,8 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 }
 
 // AwaitAdvance waits until the given phase has ended, and returns the current one. The caller need not be registered.
-// It outlasts outages, with a new session if the client's is lost. It is a wait.
+// It outlasts outages, with a new session if the client's is lost, and a restore, which can take the phase back. So a
+// member should pass [Registered.Context]. It is a wait.
 //
 // It returns [ErrBroken] if the phase was broken or reset, also long afterwards. If 32 later phases have been broken too,
 // it cannot tell, and returns [client.ErrUncertain]. Other errors are ctx's, [ErrLost] if a session given by

@@ -8,6 +8,34 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
+// How a phase works
+//
+// A phase is one meeting of the members. A generation of a cyclic barrier or a phaser is one phase. That of a double
+// barrier is two: the members gather to start, then work "inside" and meet again to finish.
+//
+// One key, the record, holds the settings, the number of the current phase, and how the previous phase ended. There is no
+// coordinator. Any process changes the record, by compare-and-swap, so each decision is made once.
+//
+//	join ──► arrive ──► the last arrival writes the next record ──► all see it, and continue
+//	           a loss or a failure marks the record as broken ──► all get ErrBroken, and leave ──► a new phase
+//
+// The steps are:
+//
+//  1. A member joins by creating a member key with its session's lease, and incrementing a counter of joins. If that makes
+//     more members than parties, it removes the key again and waits for a free slot. If all earlier members are gone,
+//     their counters are deleted first.
+//  2. A member arrives by creating an arrival key, in a transaction that also counts the members and arrivals. While a
+//     double barrier gathers, the join of step 1 is the arrival.
+//  3. The member that finds enough arrivals writes the record of the next phase, with the list of the members, and deletes
+//     the arrival keys. This is called a trip. It fails, and is considered again, if a member has joined or left since the
+//     count. With an action, the record first names the member that runs it, and that member writes the trip afterwards.
+//  4. Every process watches the record. A member continues when the record has a later phase than the one it waits for.
+//  5. A member that leaves or withdraws deletes its keys and increments a counter of exits. One that dies only loses its
+//     keys, with its lease. So the number of lost members is joins - exits - member keys. Every process watches the
+//     deletion of member keys, then counts, and applies the [LossPolicy].
+//  6. A phase is broken by writing the reason into the record: by a member that fails, or after a loss by any process. It
+//     then admits no members. When the last member key is gone, any process deletes the counters and starts a new phase.
+
 // LossPolicy determines what happens to a generation when a member is lost: its process died, its session ended, or its
 // key was deleted. It does not apply to a member that withdraws or fails. All members must use the same policy.
 type LossPolicy uint8

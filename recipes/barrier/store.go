@@ -22,6 +22,7 @@ const (
 
 // store reads and writes one barrier in the cluster. Its fields never change, so it has no lock, and any goroutine may
 // call it. It does not know the members of this process, which write their own keys with txn and counts.
+// "How a phase works" in record.go describes the whole protocol.
 //
 // A change of the record has three steps:
 //

@@ -18,20 +18,19 @@
 // the cache, and [Cache.Sync] until all acknowledged writes are. [NewPersistent] is the writing side: it keeps one key
 // in the store while the process lives.
 //
-// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
-// docs/recipes/README.md.
+// This package is an extra. See "Core and extras" in docs/recipes/README.md.
 //
 // # Guarantees
 //
-//   - A [View], and each call on a Cache, shows exactly what the store held under the prefix at one revision. A
-//     transaction is seen whole or not at all.
-//   - [Cache.Rev] never decreases, unless the cluster is re-created or restored.
-//   - After WaitRev with the revision of a write, every read reflects that write.
-//   - Each [Cache.Events] loop gets every change once, in revision order, and can rebuild the content from them. If
-//     history was compacted or the loop is more than 1,024 events behind, it gets one [Resynced] with the difference
-//     from what it has seen. A value that changed and changed back does not appear in the difference.
-//   - Reads take no lock. A stalled loop blocks neither the cache nor other loops; it only retains the memory of what
-//     has changed since.
+//   - One revision: a [View], and each call on a Cache, shows exactly what the store held under the prefix at one
+//     revision. A transaction is seen whole or not at all.
+//   - No going back: [Cache.Rev] never decreases, unless the cluster is re-created or restored.
+//   - Own writes: after WaitRev with the revision of a write, every read reflects that write.
+//   - Events: each [Cache.Events] loop gets every change once, in revision order, and can rebuild the content from
+//     them. If history was compacted or the loop is more than 1,024 events behind, it gets one [Resynced] with the
+//     difference from what it has seen. A value that changed and changed back does not appear in the difference.
+//   - Reads never block: reads take no lock. A stalled loop blocks neither the cache nor other loops; it only retains
+//     the memory of what has changed since.
 //
 // The cache is not guaranteed to be current. It lags by the delivery time of an event, or for the length of an outage;
 // see [Cache.Stale]. To act on the newest state, compare the item's revision in a transaction.
@@ -52,8 +51,7 @@
 //     every 5 s.
 //
 // For a [Persistent]:
-//   - The process dies: the key is deleted when the lease expires, after one TTL. Each change of the cluster's leader
-//     can add a full TTL.
+//   - The process dies: the key is deleted when the lease expires; see "Sessions and trust" in package client.
 //   - The key is deleted, or the session is lost: the key is written again, and [Persistent.States] reports it.
 //   - A write is rejected: it is retried. Wait and Set return a permanent error at once.
 //   - Another writer has the key, even a Persistent of the same client: Wait reports [ErrTaken], and the key is written

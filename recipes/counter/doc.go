@@ -9,19 +9,19 @@
 //	ids := counter.NewSequence(c, "invoice-ids", 100) // one update for every 100 ids
 //	id, err := ids.Next(ctx)
 //
-// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
-// docs/recipes/README.md.
+// This package is an extra. See "Core and extras" in docs/recipes/README.md.
 //
 // # Guarantees
 //
-//   - Operations on an [Int64] are linearizable, and each update is applied exactly once. A missing counter is 0.
-//   - [Value.Set] is also applied exactly once, so a delayed request cannot overwrite a newer value. [Value.TrySet]
-//     compares the store's 64-bit revision, which never repeats, even if the key was deleted in between.
-//   - An update keeps the key's lease. A counter whose key was created with a lease is 0 again when that ends. A [Sequence]
-//     takes its key off a lease.
-//   - Watch yields the current value, and then each change once and in order.
-//   - A [Sequence] never issues a number twice. Numbers increase within one Sequence object, and blocks increase across
-//     objects. There are gaps, because a process that exits loses the rest of its block.
+//   - Counters: operations on an [Int64] are linearizable, and each update is applied exactly once. A missing counter
+//     is 0.
+//   - Values: [Value.Set] is also applied exactly once, so a delayed request cannot overwrite a newer value.
+//     [Value.TrySet] compares the store's 64-bit revision, which never repeats, even if the key was deleted in between.
+//   - Leases: an update keeps the key's lease. A counter whose key was created with a lease is 0 again when that ends.
+//     A [Sequence] takes its key off a lease.
+//   - Watches: Watch yields the current value, and then each change once and in order.
+//   - Sequences: a [Sequence] never issues a number twice. Numbers increase within one Sequence object, and blocks
+//     increase across objects. There are gaps, because a process that exits loses the rest of its block.
 //
 // # Failure handling
 //

@@ -19,8 +19,8 @@
 // [Services] and [Drain] are for operators. Package [github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc]
 // is a gRPC resolver.
 //
-// This package is part of the core. Its extras, which get no new features, are the strategies of a [Provider]:
-// [RoundRobin], [LeastLoaded], [ConsistentHash] and [ZoneFirst]. See "Core and extras" in docs/recipes/README.md.
+// This package is part of the core. Its extras are the strategies of a [Provider]: [RoundRobin], [LeastLoaded],
+// [ConsistentHash] and [ZoneFirst]. See "Core and extras" in docs/recipes/README.md.
 //
 // # Waits and requests
 //
@@ -31,24 +31,27 @@
 //
 // # Guarantees
 //
-//   - An id belongs to one instance. A second registration, even in the same process, gets [ErrDuplicateID].
-//   - A registration that loses its session or key restores itself with its latest value. It ends only with Close, when
-//     another instance takes its id, or when the client or a session given by [WithSession] ends.
-//   - Each snapshot shows the service at one revision, and a transaction's changes are in one snapshot. Every join,
-//     change and loss is reported, also after a reconnect. Revisions go back only if the cluster was re-created or
-//     restored. Only that and compaction can hide a change, and then the snapshot is marked Resynced.
-//   - A [Provider] picks from the instances that are up and not ejected. If there are none, it falls back to ejected,
-//     then draining, then recently lost instances. A failure of the cluster therefore does not take down a working
-//     service.
-//   - A Provider applies a change without visiting the other instances. A snapshot is a copy of all of them.
+//   - Unique ids: an id belongs to one instance. A second registration, even in the same process, gets
+//     [ErrDuplicateID].
+//   - Registrations: a registration that loses its session or key restores itself with its latest value. It ends only
+//     with Close, when another instance takes its id, or when the client or a session given by [WithSession] ends. An
+//     instance that dies is reported as lost.
+//   - Watchers: each snapshot shows the service at one revision, and a transaction's changes are in one snapshot. Every
+//     join, change and loss is reported, also after a reconnect. Revisions go back only if the cluster was re-created
+//     or restored. Only that and compaction can hide a change, and then the snapshot is marked Resynced.
+//   - Balancing: a [Provider] picks from the instances that are up and not ejected for failing requests, and the
+//     built-in strategies divide requests by weight. If there are none, it falls back to ejected, then draining, then
+//     recently lost instances. A failure of the cluster therefore does not take down a working service.
+//   - Cost of a change: a Provider applies a change without visiting the other instances. A snapshot is a copy of all
+//     of them.
+//   - Withdrawal: an instance that has withdrawn gets no calls. Watchers report it as lost, but no provider or resolver
+//     falls back on it. "When all instances are lost" in docs/recipes/discovery.md has the limits.
 //
 // # Failure handling
 //
-//   - An instance dies or is cut off: watchers see it as lost when its lease expires, one TTL after the last renewal.
-//     Each change of the cluster's leader can add a full TTL. If it is still alive, it registers again.
+//   - An instance dies or is cut off: watchers see it as lost when its lease expires; see "Sessions and trust" in
+//     package client. If it is still alive, it registers again.
 //   - Its health check fails, hangs or panics: with [WithHealth], it withdraws until it is healthy again; see [Health].
-//     Watchers report it as lost, but no provider or resolver falls back on it. "When all instances are lost" in
-//     docs/recipes/discovery.md has the limits.
 //   - It panics: a deferred Drain or Close withdraws it in the same way.
 //   - Requests to it fail: the provider ejects it for a while, and logs that. If too many fail, such as a whole zone, nine
 //     requests in ten go to the instances that do not; see [Ejection].
@@ -62,8 +65,8 @@
 //   - A program restarts with the same id before its old lease has expired: Register fails, or waits with [WithWait].
 //     The default, a random id, avoids this.
 //   - The key is deleted by hand: it is written again. Drain the instance instead.
-//   - The store is full: registrations work from Latchkey's reserve (see [client.WithReserve]). On etcd, or once that is
-//     used up, Register and Update get [client.ErrNoSpace], and existing registrations wait for space.
+//   - The store is full: if it has no reserve left (see docs/capacity.md), Register and Update get [client.ErrNoSpace],
+//     and existing registrations wait for space.
 //   - Permission is denied: Watch ends. Registrations, providers and resolvers log the error and retry.
 //   - A value does not decode: its key is listed in the snapshot's Invalid and reported to OnTrouble.
 //

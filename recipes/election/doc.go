@@ -19,8 +19,8 @@
 // lets a restarted process lead again at once, at the risk of overlapping with a predecessor that still runs.
 // [Election.IsLeader] and [Election.ReadyHandler] tell a scheduler or a load balancer whether this process leads.
 //
-// This package is part of the core. Its extras, which get no new features, are priorities ([WithPriority]), preemption
-// ([WithPreempt]) and health checks ([WithHealth]). See "Core and extras" in docs/recipes/README.md.
+// This package is part of the core. Its extras are priorities ([WithPriority]), preemption ([WithPreempt]) and health
+// checks ([WithHealth]). See "Core and extras" in docs/recipes/README.md.
 //
 // # Waits and requests
 //
@@ -31,20 +31,27 @@
 //
 // # Guarantees
 //
-//   - There is at most one leader at any revision: the candidate whose key has the smallest create revision. It leads
-//     until its key is deleted by Resign, by an operator or with its lease. A new candidate can only ask it to step
-//     down.
-//   - The term is the create revision of the leader's key. It is larger than every earlier term and does not change.
-//   - Campaign returns only after it has confirmed, in one step, that its key exists, has its lease and is first. A
-//     candidate whose session ended while it waited is never elected. [Leadership.Valid] is then true until the key is
-//     seen to be deleted or the session is lost.
-//   - [Leadership.Txn] and [Leadership.Guard] fail once the key is gone, however late the request arrives. They can
-//     still succeed between the loss of the session and the expiry of its lease, when no other process leads.
-//   - The next leader starts only after the resignation, or the session's stop time after [Leadership.Context] has ended:
-//     2 s by default, see "Stopping" in package client. There is no such time if an operator deletes the key or revokes the
-//     lease, or a candidate with the same [WithIdentity] replaces the leader. Check the term against those.
-//   - Joining reads a bounded number of keys, however many candidates wait. The first candidate reads all priorities.
-//   - A step-down request is addressed to one term and cannot affect a later leader.
+//   - One leader: there is at most one leader at any revision: the candidate whose key has the smallest create
+//     revision. It leads until its key is deleted by Resign, by an operator or with its lease. A new candidate can only
+//     ask it to step down.
+//   - Terms: the term is the create revision of the leader's key. It is larger than every earlier term and does not
+//     change.
+//   - Confirmed election: Campaign returns only after it has confirmed, in one step, that its key exists, has its lease
+//     and is first. A candidate whose session ended while it waited is never elected. [Leadership.Valid] is then true
+//     until the key is seen to be deleted or the session is lost.
+//   - Fencing: [Leadership.Txn] and [Leadership.Guard] fail once the key is gone, however late the request arrives.
+//     They can still succeed between the loss of the session and the expiry of its lease, when no other process leads.
+//   - Stop time: the next leader starts only after the resignation, or the session's stop time after
+//     [Leadership.Context] has ended; see "Stopping" in package client. There is no such time if an operator deletes
+//     the key or revokes the lease, or a candidate with the same [WithIdentity] replaces the leader. Check the term
+//     against those.
+//   - Cost of joining: joining reads a bounded number of keys, however many candidates wait. The first candidate reads
+//     all priorities.
+//   - Step-down requests: a step-down request is addressed to one term and cannot affect a later leader.
+//   - Local check of leadership: [Election.IsLeader] fails before another candidate leads, also in a process that was
+//     frozen. The exceptions are those of the stop time.
+//   - No needless wait: with any set of options, no healthy candidate is left waiting while the leadership is free, and
+//     priorities hold.
 //
 // A candidate that becomes first yields, before it has led, to the successor that the last leader named, or else to the
 // candidate with the highest priority if that is above its own. It rejoins at the end of the queue. Meanwhile a fresh
@@ -60,8 +67,8 @@
 // A lost leadership ends the leader's context with a [*LostError], which matches [ErrLost] and its reason. A waiting
 // Campaign returns the same error. A lost handle never recovers; Run campaigns again, with a new session if necessary.
 //
-//   - The leader dies: the next candidate leads when the lease expires, one TTL after the last renewal. Each change of
-//     the cluster's leader can add a full TTL. Observers see the new leader, or a vacancy.
+//   - The leader dies: the next candidate leads when the lease expires; see "Sessions and trust" in package client.
+//     Observers see the new leader, or a vacancy.
 //   - The leader's key is deleted: its context ends at once with [ErrDeleted].
 //   - The cluster is unreachable: the leadership stays valid for [Leadership.Remaining]. Campaign waits until its
 //     context or session ends. Run and Observe outlast the outage.
@@ -69,9 +76,8 @@
 //   - The caller's context ends: Campaign returns at once. A request in flight is undone in the background.
 //     Run waits for its function.
 //   - History is compacted: candidates, leaders and observers read again and continue.
-//   - The store is full: elections work from Latchkey's reserve (see [client.WithReserve]); the leader's own writes are
-//     refused. On etcd, or once the reserve is used up, the leader continues and can resign, a new Campaign gets
-//     [client.ErrNoSpace], and Run retries.
+//   - The store is full: if it has no reserve left (see docs/capacity.md), the leader continues and can resign, a new
+//     Campaign gets [client.ErrNoSpace], and Run retries.
 //   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the new
 //     state. Terms can repeat unless the restore raised the revision.
 //   - The password or a permission is revoked: Run and Observe return the error once the cluster rejects the client.

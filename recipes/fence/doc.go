@@ -26,9 +26,9 @@
 //
 // # Guarantees
 //
-//   - The tokens of one lock strictly increase from holder to holder.
-//   - Once a Gate has admitted a token for a resource, it never admits a smaller one for that resource. It admits an
-//     equal token, so a holder can write many times.
+//   - Tokens: the tokens of one lock strictly increase from holder to holder.
+//   - Fencing: once a Gate has admitted a token for a resource, it never admits a smaller one for that resource. It
+//     admits an equal token, so a holder can write many times.
 //
 // A Gate is in memory. A resource that outlives its process must store the newest token with its data, and call
 // [Gate.Raise] after a restart.

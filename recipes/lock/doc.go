@@ -7,8 +7,9 @@
 //
 // [Lock.Acquire] waits for the lock and [Lock.TryAcquire] does not. Both return a [Held]: one acquisition, with a
 // fencing token, a context that ends with it, and a transaction that commits only while it lasts. [AcquireAll] takes
-// several locks at once. For operators, [Inspect], [Watch] and [List] show holders and waiters, [RequestRelease] asks a
-// holder to release, and [Break] takes a lock away. All but List also work on read-write locks and semaphores.
+// several locks at once, and [Lock.OncePer] admits one caller in each period. For operators, [Inspect], [Watch] and
+// [List] show holders and waiters, [RequestRelease] asks a holder to release, and [Break] takes a lock away. All but
+// List also work on read-write locks and semaphores.
 //
 // A lock belongs to a session, by default the client's. It is not reentrant: without [WithReentrant], a holder that
 // acquires it again with the lock's context gets [ErrWouldDeadlock]. With any other context it waits like any contender.
@@ -19,8 +20,8 @@
 //	accounts/7/1a2b   created at revision 9    watches the key of revision 7
 //	accounts/7/77c0   created at revision 12   watches the key of revision 9
 //
-// This package is part of the core. Its extras, which get no new features, are barging ([WithBarging]) and upgrades
-// ([RWLock.ULock], [RWLock.TryULock], [UpgradeableHeld]). See "Core and extras" in docs/recipes/README.md.
+// This package is part of the core. Its extras are barging ([WithBarging]) and upgrades ([RWLock.ULock],
+// [RWLock.TryULock], [UpgradeableHeld]). See "Core and extras" in docs/recipes/README.md.
 //
 // # Waits and requests
 //
@@ -41,19 +42,27 @@
 //
 // # Guarantees
 //
-//   - A lock has at most one holder at any revision. A contender holds it from the revision at which no older key is
-//     left, until its own key is deleted by Release, by an operator or with its lease.
-//   - Waiters are served in the order in which their requests reached the cluster. Goroutines that share a session
-//     share one position in the queue, and are served one at a time in the order of their calls. TryAcquire never waits
-//     in the queue.
-//   - The fencing token is the key's create revision. It is larger than every earlier holder's and does not change
-//     during the hold.
-//   - [Held.Txn] and [Held.Guard] fail once the key is gone, however late the request arrives. They can still succeed
-//     between the loss of the session and the expiry of its lease, when no other process holds the lock.
-//   - The next holder starts only after the release, or the session's stop time after [Held.Context] has ended: 2 s by
-//     default, see "Stopping" in package client. [Break] and a revoked lease give no such time.
-//   - AcquireAll creates all its keys at one revision. Of any two callers, one is ahead in every queue that they share,
-//     so they cannot deadlock.
+//   - One holder: a lock has at most one holder at any revision. A contender holds it from the revision at which no
+//     older key is left, until its own key is deleted by Release, by an operator or with its lease.
+//   - Order: waiters are served in the order in which their requests reached the cluster. Goroutines that share a
+//     session share one position in the queue, and are served one at a time in the order of their calls. TryAcquire
+//     never waits in the queue.
+//   - Tokens: the fencing token is the key's create revision. It is larger than every earlier holder's and does not
+//     change during the hold.
+//   - Fencing: [Held.Txn] and [Held.Guard] fail once the key is gone, however late the request arrives. They can still
+//     succeed between the loss of the session and the expiry of its lease, when no other process holds the lock.
+//   - Stop time: the next holder starts only after the release, or the session's stop time after [Held.Context] has
+//     ended; see "Stopping" in package client. [Break] and a revoked lease give no such time.
+//   - Sets of locks: AcquireAll takes all locks or none, and creates all its keys at one revision. Of any two callers,
+//     one is ahead in every queue that they share, so they cannot deadlock.
+//   - Writers and permits: a read-write lock's writer is its only holder. A semaphore grants no permits beyond its
+//     limit.
+//   - No needless wait: with any set of options, no caller is refused or left waiting while what it asks for is free. A
+//     lock is not free during its delay, or while an earlier caller waits for it.
+//   - Periods: with [Lock.OncePer], each period has at most one run. A schedule that shifts within the tolerance that
+//     OncePer describes loses none.
+//   - Locks of etcd's clients: a Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and the v3lock
+//     service, so they exclude each other.
 //
 // A lock alone is not mutual exclusion: a paused holder can resume after its lease has expired, and act before it
 // notices. [Held.Valid] narrows that window to the time between the check and the effect. Only a resource that rejects
@@ -64,8 +73,8 @@
 // A lost lock ends the holder's context with a [*LostError], which matches [ErrLost] and its reason. A waiter returns
 // the same error. A lost handle never recovers; acquire again.
 //
-//   - The holder dies: the next waiter gets the lock when the lease expires, one TTL after the last renewal, plus any
-//     [WithDelay]. Each change of the cluster's leader can add a full TTL.
+//   - The holder dies: the next waiter gets the lock when the lease expires (see "Sessions and trust" in package
+//     client) and any [WithDelay] has passed.
 //   - The key is deleted, taken away by [Break], or overwritten without its lease: the context ends at once with
 //     [ErrDeleted], [ErrBroken] or [ErrDetached], and the next waiter gets the lock.
 //   - A member of the cluster fails, or history is compacted: no effect.
@@ -77,36 +86,15 @@
 //     after a create without a response, a key that appears late is removed.
 //   - The caller's context ends: Acquire returns at once and leaves no key. A request in flight is undone in the
 //     background.
-//   - The store is full: all kinds of locks work from Latchkey's reserve (see [client.WithReserve]); a holder's own writes
-//     are refused. On etcd, or once the reserve is used up, new calls get [client.ErrNoSpace] and hold nothing, even if
-//     etcd has applied the write that it refused. Holders, Release and Break are unaffected, and waiters keep their positions.
+//   - The store is full: if it has no reserve left (see docs/capacity.md), new calls get [client.ErrNoSpace] and hold
+//     nothing, even if etcd has applied the write that it refused. Holders, Release and Break are unaffected, and
+//     waiters keep their positions.
 //   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again. The new cluster
 //     can grant the lock before a holder has noticed, unless it starts at least a TTL after the old one has stopped.
 //   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
 //     passes on when the lease expires.
 //   - The client (at 250,000) or the server has no watches left: a holder polls its key every second instead, and further
 //     acquisitions of the session get [client.ErrLimit].
-//
-// # Once in each period
-//
-// A lock keeps runs from overlapping, but every caller gets its turn. With [Lock.OncePer], only one does:
-//
-//	err := lock.New(c, "jobs/nightly").OncePer(24*time.Hour).Do(ctx, nightly) // the others get ErrSkipped
-//
-// The holder records its run under the lock, before it starts. Periods do not overlap, and each has one run. The time
-// since a run is taken from the hosts' clocks, and corrected to within two seconds by a lease of the cluster.
-//
-// The failures above apply, and also:
-//   - The run fails, or its holder dies: it counts. Delete the key "<name>.once" to allow another.
-//   - The run outlasts its period: the next period's callers wait for the lock, and one of them runs. The wait does not
-//     move later periods.
-//   - A response is lost: the record is written again until its outcome is known. If the context or the session ends
-//     first, the record is removed in the background, and the error says that the period may be left without a run.
-//   - A host's clock is wrong: no effect, except for a warning in the log and [SkippedError.Skew].
-//   - A clock is wrong and the cluster's leader has changed since the run: a host that is ahead of the last runner can
-//     run early, once. One that is behind waits at most until a period after that change.
-//   - The period changes: the shorter one applies until the next run.
-//   - The cluster is re-created or restored: runs that it does not know of do not count.
 //
 // # Read-write locks
 //
@@ -158,8 +146,7 @@
 // acquisition read more. A key of another recipe directly under the name gives [ErrConflict]. So does a key that is not
 // attached to the lease in its name, such as a counter "seats/4711" under the lock "seats"; that key is never changed.
 //
-// A Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and the v3lock service, so they exclude each
-// other. etcd's clients also wait for deeper keys, which is stricter but safe. An RWLock works with etcd's experimental
+// etcd's clients also wait for deeper keys, which is stricter but safe. An RWLock works with etcd's experimental
 // recipe.RWMutex, provided that no program upgrades or downgrades.
 //
 // # Costs

@@ -70,8 +70,9 @@ func (l *Lock) take(ctx context.Context, acquire func(context.Context) (*hold, e
 //
 // Do returns fn's error, joined with the error of a loss or a failed release. That error also matches
 // [client.ErrUncertain], because fn has run; an error from before fn does not. The release is a request that also
-// outlasts a cancellation of ctx; at ctx's deadline, Do leaves it to the background without an error. If fn panics or
-// calls runtime.Goexit, Do releases the lock and lets the panic or exit continue.
+// outlasts a cancellation of ctx; at ctx's deadline, Do leaves it to the background without an error. The release also
+// continues in the background if ctx is canceled during a known outage. If fn panics or calls runtime.Goexit, Do
+// releases the lock and lets the panic or exit continue.
 //
 // [client.Client.Close] ends fn's context and keeps the lock until fn has returned. A function that is still running one
 // TTL after its context ended is logged.

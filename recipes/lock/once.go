@@ -30,12 +30,53 @@ const (
 // Acquire and TryAcquire return [ErrSkipped], without waiting for the holder. A waiter is skipped as soon as another
 // run starts.
 //
-// A period begins with the call that runs, not at a time of day, and not when that call gets the lock. The next run may
-// start a tenth of the period early, and its own period then begins when the current one ends; punctual starts make up for
-// that. A run counts from its start, even if it fails or its process dies.
-// Callers without OncePer neither count nor are skipped. See "Once in each period" in the package documentation.
+// The holder records its run in the key "<name>.once" before it starts. The run counts even if it fails or its process
+// dies; delete that key to allow another. If the period is not positive, or is longer than ten years, every call
+// returns [ErrPeriod].
 //
-// If the period is not positive, or is longer than ten years, every call returns [ErrPeriod].
+// # When a run is due
+//
+// A period begins with the call that runs, not when that call gets the lock. It is not tied to a time of day, so there
+// is no boundary that two hosts could fall on either side of.
+//
+// The next run may start a tenth of the period early: 2.4 hours for a daily job. Early starts do not add up, because an
+// early run's period begins only when the current one ends. After a start that is 2 hours early, the next is thus due
+// in 23.6 hours instead of 21.6; a few punctual starts restore the full tolerance. A caller that tries constantly runs
+// about once a period: on average, its gaps are shorter by at most its polling interval plus a thousandth of the
+// period.
+//
+//   - A schedule's gaps vary by more than a tenth: pass the shortest, such as 672 hours for a month.
+//   - A run starts late, or by hand: its period begins then. A scheduled start more than a tenth before the end of that
+//     period is skipped.
+//   - A run outlasts its period: the next period's callers wait for the lock, and one of them runs. The wait does not
+//     move later periods.
+//   - The period changes: the shorter one applies until the next run.
+//
+// # Failures and clocks
+//
+// The time since a run is taken from the hosts' clocks, and corrected to within two seconds by a lease of the cluster.
+//
+//   - A host's clock is wrong, even by years: no effect, except for a warning in the log and [SkippedError.Skew].
+//   - A clock is wrong and the cluster's leader has changed since the run: a host that is ahead of the last runner can
+//     run early, once. One that is behind waits at most until a period after that change.
+//   - A response is lost: the record is written again until its outcome is known, and the run counts once.
+//   - The call fails before the run starts: the record is removed, in the background if necessary, and the client's
+//     next call waits for that. If the removal is unconfirmed, the error says that the period may be left without a
+//     run.
+//   - The cluster is re-created or restored: runs that it does not know of do not count. For the others, a restore acts
+//     like a change of leader. If etcd restores it and adds less than 1,000,000,000 to the revision, the period may
+//     start again instead.
+//
+// # With other calls and options
+//
+//   - TryAcquire returns [ErrHeld] if a run is due but the lock is held, as by the last period's run or by a host that
+//     is just starting. The call does not use up the period.
+//   - With [WithDelay], a due run waits for the delay. A skipped caller does not.
+//   - With [WithReentrant], a nested call with a period is skipped like any other. One without a period shares the
+//     lock.
+//   - Skipped callers see the [WithOwner] of the run. A restart with the same owner is skipped too.
+//   - [WithSession] and [WithInfo] apply to the lock as usual. The record outlives the session.
+//   - Callers without OncePer, including etcd's clients, use the same lock, but neither count nor are skipped.
 func (l *Lock) OncePer(period time.Duration) *Lock {
 	return &Lock{target: l.target, once: &once{target: l.target, key: l.Name() + layout.OnceSuffix, period: period}}
 }

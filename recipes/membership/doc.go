@@ -11,8 +11,7 @@
 //
 // [Members] yields a [View] of the group after each change.
 //
-// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
-// docs/recipes/README.md.
+// This package is an extra. See "Core and extras" in docs/recipes/README.md.
 //
 // # Waits and requests
 //
@@ -23,29 +22,29 @@
 //
 // # Guarantees
 //
-//   - An id belongs to one member. A second Join gets [ErrDuplicateID]. A membership that loses its session or key
-//     restores itself.
-//   - Each view shows the group at one revision, and each revision that changes it has its own view. Revisions go back
-//     only if the cluster was re-created or restored. Only that and compaction can hide a change, and then the view is
-//     marked Resynced.
-//   - Items are assigned by rendezvous hashing of member ids and item names. All members therefore agree without
-//     coordination, and a member that joins or leaves moves only the items that it gains or held.
-//   - With [WithEvenAssignment] on all members, the numbers of items of members with the same list differ by at most one.
-//     Items that only some members list are divided evenly among those.
-//   - Each item is a lock. When it moves, the old member's function returns, then the lock is released, and only then
-//     does the new member start.
-//   - Two functions serve an item at once only if a process was paused beyond its lease. For that case each [Share] has
-//     a fencing token, and a transaction that commits only while it is held.
+//   - Unique ids: an id belongs to one member. A second Join gets [ErrDuplicateID]. A membership that loses its session
+//     or key restores itself.
+//   - Watchers: each view shows the group at one revision, and each revision that changes it has its own view.
+//     Revisions go back only if the cluster was re-created or restored. Only that and compaction can hide a change, and
+//     then the view is marked Resynced.
+//   - Default assignment: items are assigned by rendezvous hashing of member ids and item names. All members therefore
+//     agree without coordination, and a member that joins or leaves moves only the items that it gains or held.
+//   - Even assignment: with [WithEvenAssignment] on all members, the numbers of items of members with the same list
+//     differ by at most one. Items that only some members list are divided evenly among those. Every item is also
+//     served while only some members have the option.
+//   - Moving items: each item is a lock. When it moves, the old member's function returns, then the lock is released,
+//     and only then does the new member start.
+//   - Fencing: two functions serve an item at once only if a process was paused beyond its lease. For that case each
+//     [Share] has a fencing token, and a transaction that commits only while it is held.
 //
 // # Failure handling
 //
-//   - A member dies or is cut off: its items move when its lease expires, one TTL after the last renewal. Each change
-//     of the cluster's leader can add a full TTL. If it is still alive, its functions' contexts end before that, and it
-//     joins again.
+//   - A member dies or is cut off: its items move when its lease expires; see "Sessions and trust" in package client.
+//     If it is still alive, its functions' contexts end before that, and it joins again.
 //   - There is a long outage, or the cluster is re-created or restored: [Partitioner.Run] continues, and acquires its
 //     items when it can.
-//   - The store is full: members and partitioners work from Latchkey's reserve (see [client.WithReserve]). On etcd, or once
-//     that is used up, Join and Update get [client.ErrNoSpace], and Run waits for space.
+//   - The store is full: if it has no reserve left (see docs/capacity.md), Join and Update get [client.ErrNoSpace], and
+//     Run waits for space.
 //   - Run is stopped: the member withdraws at once, and each item moves when its function has returned.
 //   - A function ignores its context: it keeps its item while it runs and the session lives, and is logged after one TTL.
 //   - The client is closed: the functions' contexts end, and the items move when the functions have returned and the
@@ -54,8 +53,7 @@
 //   - A function returns a transient error of the client: its item is released and acquired again after a pause.
 //   - A function fails otherwise, or panics: with [WithRetry] the same, and OnTrouble gets the error. Without it, Run
 //     releases all items and returns the error.
-//   - Members have different items, as during a deploy: all items are served, and [OnTrouble] gets [ErrItemsDiffer]. A
-//     member of 0.1.0 counts as having every item.
+//   - Members have different items, as during a deploy: all items are served, and [OnTrouble] gets [ErrItemsDiffer].
 //   - Only some members have WithEvenAssignment: all use the default assignment, and OnTrouble gets [ErrModesDiffer].
 //   - A member's metadata has another type: Members lists it in Invalid. Assignment is unaffected.
 //   - A share's key is deleted: the share is lost and acquired again.

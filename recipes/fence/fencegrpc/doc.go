@@ -14,8 +14,7 @@
 //	var gate fence.Gate
 //	s := grpc.NewServer(grpc.UnaryInterceptor(fencegrpc.UnaryServer(&gate, "invoices")))
 //
-// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
-// docs/recipes/README.md.
+// This package is an extra. See "Core and extras" in docs/recipes/README.md.
 //
 // # Guarantees
 //
