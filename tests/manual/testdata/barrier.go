@@ -3,13 +3,16 @@ package snippets
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
 var (
-	ctx  context.Context
-	c    *client.Client
-	work func(context.Context) error
+	ctx         context.Context
+	c           *client.Client
+	importShard func(ctx context.Context, shard, shards int) error
+	work        func(context.Context) error
 )

@@ -2,17 +2,22 @@ package snippets
 
 import (
 	"context"
+	"database/sql"
 	"errors"
+	"fmt"
+	"os"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/names"
 )
 
 var (
-	ctx   context.Context
-	c     *client.Client
-	work  func(context.Context) error
-	write func(context.Context, fence.Token) error
+	ctx    context.Context
+	c      *client.Client
+	work   func(context.Context) error
+	db     *sql.DB
+	userID string
 )
