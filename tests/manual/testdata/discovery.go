@@ -3,6 +3,7 @@ package snippets
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/signal"
 	"syscall"

@@ -11,6 +11,7 @@ import (
 var (
 	ctx      context.Context
 	c        *client.Client
+	read     func(context.Context) error
 	outdated func() bool
 	write    func(context.Context, fence.Token) error
 )

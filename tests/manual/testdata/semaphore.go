@@ -2,6 +2,7 @@ package snippets
 
 import (
 	"context"
+	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/lock"
