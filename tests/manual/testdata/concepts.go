@@ -1,12 +1,7 @@
 package snippets
 
 import (
-	"context"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-)
-
-var (
-	ctx context.Context
-	c   *client.Client
 )
