@@ -24,5 +24,6 @@ func TestMain(m *testing.M) {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	testrun.Overlap()
 	testrun.TempInMemory()
+	testrun.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }
