@@ -23,14 +23,20 @@ const closeTimeout = time.Second
 //  2. It ends the sessions' contexts with [ErrClosed], and so those of locks, leaderships, functions and handlers.
 //  3. It waits until the functions, handlers and actions that recipes are running have returned and have given up what they
 //     held, and until handles are released. Meanwhile the leases are renewed and requests work, except those that need a
-//     session.
-//  4. It revokes the leases, and ends watches and pending calls with [ErrClosed].
+//     session, as enqueueing does.
+//  4. It revokes the leases, also those of sessions that were lost or closed earlier, and ends watches and pending
+//     calls with [ErrClosed].
 //
 // Close waits for a handle for at most the stop time of its session, and then revokes the lease. It waits for a function for
 // at most the TTL, and then leaves that lease to expire, unless its session was lost. Both are logged. A function that calls
 // Close itself thus waits for one TTL: it should cancel a context instead. Each wait for the cluster takes at most a second.
 //
-// Close returns when all of the client's goroutines have exited. Later calls wait for the first.
+// Close thus does not wait for the end of an outage. If it cannot store results and releases, it logs a warning; they
+// can then count as crashes, and finished work runs again. To keep the results through a short outage, cancel the
+// context and wait for Run before calling Close.
+//
+// With nothing held, only the revocation takes time. Close returns when all of the client's goroutines have exited.
+// Later calls wait for the first.
 func (c *Client) Close() error {
 	if c.core.closing.CompareAndSwap(false, true) {
 		c.core.beginClose()

@@ -41,7 +41,7 @@ type Status struct {
 	Errors    []string
 
 	// LatchkeyVersion is the release that the member runs, and ClusterVersion the highest version of commands and formats
-	// that all members support. Both are zero on etcd, before Latchkey 0.3.0, and behind a proxy that drops metadata.
+	// that all members support. Both are zero on etcd, and behind a proxy that drops metadata.
 	LatchkeyVersion string
 	ClusterVersion  int
 
@@ -50,10 +50,10 @@ type Status struct {
 	BackupInterval time.Duration
 	LastBackup     time.Time
 	Certificates   []CertificateExpiry
-	// Connected are the other members to which it has been connected for at least a second. It is empty before Latchkey 0.4.0.
+	// Connected are the other members to which it has been connected for at least a second.
 	Connected []uint64
 	// Accounts are the few users that hold the largest part of one of the member's limits, the largest first. It is empty
-	// unless the caller is root or authentication is off, and before Latchkey 0.4.0.
+	// unless the caller is root or authentication is off.
 	Accounts []AccountUsage
 }
 

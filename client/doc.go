@@ -16,8 +16,41 @@
 //   - [Typed] stores values of one Go type under a prefix.
 //   - [Client.Namespace] confines a client to a prefix.
 //
-// This package is part of the core, and has no extras. Some of its names are only for the recipes, and are listed
-// below. See "Core and extras" in docs/recipes/README.md.
+// docs/client.md is the guide to this package. Some names are only for the recipes, and are listed below.
+//
+// # Guarantees
+//
+// These add to the guarantees of the store, and have the same assumptions; see docs/guarantees.md.
+//
+//   - Unknown outcomes: a write whose outcome is unknown returns [ErrUncertain].
+//   - One cluster: a client uses one cluster. By itself it moves only when a majority of its endpoints, and all that
+//     respond, belong to a new one.
+//   - Fallback and pinning: a client uses an advertised URL only with proof of the same cluster, and a pinned client
+//     uses no other cluster.
+//   - Reads of earlier states: a serializable or historical read shows exactly one revision.
+//   - Resumed loops: a second loop over the same watch skips no event silently.
+//   - Watches of etcd's clients: they too resume an interrupted watch without loss, if their login and permissions are
+//     valid by then.
+//   - Typed writes: typed reads return what a typed write has acknowledged.
+//   - Keys of recipes: typed values and caches neither show nor harm the keys of locks and elections.
+//   - Slow members: a lease that is being renewed does not expire because a disk stalls or a member is slow to apply
+//     writes.
+//   - Lease expiry: a lease's keys are deleted in one revision.
+//   - Suspension: on a machine that was suspended past a session's deadline, the session and its holders' contexts end
+//     within 250 ms of waking.
+//   - Failed grants: a failed [Client.Grant] or [Client.NewSession] leaves no lease. If it may have created one, the
+//     client revokes that in the background.
+//
+// These hold for the functions and handles of all recipes:
+//
+//   - Notice of a loss: a holder's context ends with the cause when its lock is lost.
+//   - Giving up a handle: a handle can be given up with any context, also its own or one that has ended. A directly
+//     deferred call, such as Ack, does not report work as finished during a panic.
+//   - Shutdown: on a healthy cluster, functions and handlers have a TTL after [Client.Close] before the next holder
+//     starts. The program may cancel, close the client, stop an embedded member and return in any order. Such a stop
+//     counts as no crash: it starts no lock delay, and costs no job or message an attempt.
+//   - Faulty functions: an error of a function that a recipe runs is returned or logged. A function that hangs is
+//     logged, and Run never calls one in a tight loop.
 //
 // # Outcomes
 //
@@ -64,6 +97,12 @@
 // error and its cause, and after a request's deadline also [ErrUnavailable]. [IsTransient] reports whether starting over
 // can succeed. The reads of a [Tx] belong to its Update, or are requests with the context of Begin.
 //
+// The client's next call on a recipe's name waits for that cleanup, so a retry is never refused by its own first
+// attempt, or queued behind it.
+//
+// With a context that has ended, Release waits for up to a second, and not at all in a known outage. A delivery whose
+// own context has ended can no longer be completed: Ack says so, and its job runs again.
+//
 // [Client.HashKV], [Client.Defragment] and [Client.Compact] with [Physical] are long requests: their time grows with the
 // store. Unless the context has a deadline or Config.RequestTimeout is set, they last as long as the member works on them
 // and responds to health checks.
@@ -84,6 +123,11 @@
 // deadline is 7.99 s after t0. At the deadline, or when the server reports that the lease is gone, the session is
 // [Lost] for good, and its context ends with a [*SessionError]. From t0 + TTL on, the client revokes the lease as soon
 // as it reaches the cluster and the session's functions have stopped, so that the keys do not block other clients.
+//
+// With a long stop time, the session is Suspect after three quarters of the time until the deadline, if that is sooner.
+//
+// The expiry has no upper bound. A new leader restarts every lease's timer, so each change of leader can add a full TTL
+// to the lease of a dead process.
 //
 // Renewals are sent every TTL/6, or up to 10 % sooner. One that is not acknowledged within TTL/8 (200 ms to 1 s) is sent
 // to another member, so the failure of one member does not make a session [Suspect].
@@ -125,23 +169,45 @@
 // call [OnTrouble]. It logs "cluster regained" when the outage ends. [Client.SetEndpoints] replaces the endpoints of a
 // running client.
 //
+// Behind an HTTP proxy, which it recognizes by a Server, Via or Date response header, the client sends each request as
+// its own RPC instead of on a shared stream. See "Proxies" in docs/etcd.md.
+//
 // # One cluster
 //
 // A client uses the endpoints of one cluster only. It checks every connection before its first request, and then every
 // 30 s, or every 5 s while it is in use. An endpoint leads to another cluster if the cluster id or Latchkey's random
 // identity differs, if the revision or the raft index has gone back or jumped, or if its history does not match that of
-// the other endpoints. The client logs such an endpoint, names it in errors, and does not use it.
+// the other endpoints. The client logs "not using an endpoint", names it in errors, and sends it no caller's request.
 //
 // At its start the client asks all endpoints, and waits up to a second for those that are still connecting. If they belong
 // to different clusters, calls fail with [ErrUnavailable] and the two endpoints until that is corrected.
 //
-// It moves to a re-created or restored cluster only when a majority of its endpoints, and all that respond, belong to the
-// new one. Sessions and watches then end with [ErrClusterChanged] before any result from the new cluster is returned, and
-// [Client.Epoch] increases. The recipes reload their state. A client with Config.ClusterID never moves.
+// A restore, a forced start and a rollback of the data each make a new cluster. The client moves to it only when a
+// majority of its endpoints, and all that respond, belong to it, or when [Client.SetEndpoints] has replaced them all.
+// Until then, calls that its own cluster cannot serve fail with ErrUnavailable and the reason for each endpoint. A
+// member that responds without a leader also keeps the client from moving.
 //
-// etcd has no identity. There the client can mistake a cluster for its own if that has the same id and has passed the old
-// revision and raft index, no other endpoint can be compared with it, and the client has no session or only one endpoint.
-// Give each etcd cluster its own initial cluster token.
+// When it moves, sessions and watches end with [ErrClusterChanged] before any result from the new cluster is returned,
+// and [Client.Epoch] increases. The recipes reload their state. A program that keeps revisions uses [Txn.InEpoch].
+//
+// So a client with one endpoint follows wherever that leads, unless Config.ClusterID pins it. A pin from Latchkey,
+// "<id>/<identity>", accepts only that cluster, and no endpoint that hides the identity. A pin from etcd, "<id>",
+// accepts any cluster with that id at the start, and afterwards only a history that continues the known one.
+//
+// # Clusters without an identity
+//
+// etcd has no identity, its gRPC proxy hides Latchkey's, and Latchkey has none below cluster version 3. Clusters with
+// the same flags also share their id, so give each its own initial cluster token.
+//
+// There the client compares revisions, raft indexes and member lists between endpoints, and looks for the lease of one
+// of its sessions. It needs no permission for that. These checks have limits:
+//   - A client without a session does not fall back to advertised URLs.
+//   - The client can mistake a cluster with the same id for its own. That takes three conditions: the cluster has
+//     passed the known revision and raft index, no other endpoint can be compared with it, and the client has no
+//     session or only one endpoint.
+//   - With several endpoints, it can report ErrClusterChanged if its lease was revoked while all were disconnected.
+//   - A pinned client refuses an etcd member that starts without its data, until the data is back. It can mistake that
+//     member for its own if other clients write to it until it passes the known revision and raft index.
 //
 // # Watches
 //
@@ -170,11 +236,19 @@
 // preemption or a failed health check. It cannot hold when an operator breaks a lock or revokes a lease, or while the
 // process is paused. Only a guarded transaction or a fencing token protects against those.
 //
-// # Shutting down
+// # After a lost session
 //
-// Cancel the contexts, call [Client.Close] and wait for the goroutines, in any order. Close ends the contexts of all holders.
-// It keeps their locks and claims until functions and handlers have returned, at most for a TTL, and until handles are
-// released, at most for the stop time. With nothing held, it does not wait.
+// A loss counts as a crash, so it starts a lock delay. The holder of a handle, as from Acquire, has the stop time. The
+// body of a loop over jobs or batches counts as a function, for which the client tries to keep the lease.
+//
+// While it keeps a lease for one holder, after a loss or in Close, the client deletes the keys of the session's
+// finished holders and waiters. So release a handle even if it is lost. A queue's worker is one holder: its shards wait
+// for its last handler. The key of a lock that starts its delay stays until the revocation.
+//
+// On the default session, a waiter for a lock, permits or a leadership joins the end of the wait queue if the client
+// reconnects within a TTL of its last renewal. Otherwise it gets the recipe's ErrLost. It also gets that if a holder in
+// its session needs more than a quarter of the stop time, because its caller may be that holder. Give slow holders
+// their own session to avoid that.
 //
 // # Names for the recipes
 //

@@ -34,7 +34,7 @@ const (
 // first, and the other can never be executed any more. Which one it was, the marker's value tells.
 //
 // The condition of a marker's first transaction is that there is none. So it would hold again for a request that is still
-// on its way if somebody deleted the marker in these seconds.
+// on its way if another client deleted the marker in these seconds.
 type marker struct {
 	session *Session
 	ns      string

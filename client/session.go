@@ -211,8 +211,8 @@ func (s *Session) Doubt() {
 	s.lease.RenewNow()
 }
 
-// gone says whether the session is Lost, and asks the server if that is not known here: for whoever was told that some
-// lease does not exist.
+// gone reports whether the session is Lost, and asks the server if that is not known here. It is for a caller that was
+// told that some lease does not exist.
 func (s *Session) gone(ctx context.Context) bool {
 	if s.State() != Lost {
 		if _, err := s.core.keepAliveOnce(ctx, s.id); errors.Is(err, ErrLeaseNotFound) {

@@ -203,7 +203,7 @@ func (r *txRun) settle(resp *pb.TxnResponse, m *marker) (Revision, error) {
 	}
 	if !resp.Succeeded {
 		if m != nil {
-			m.found(resp.Responses[0]) // the conflict may be that somebody has deleted it
+			m.found(resp.Responses[0]) // the conflict may be that another client has deleted it
 		}
 		return 0, nil
 	}

@@ -9,8 +9,7 @@
 //
 // docs/observability.md lists what each recipe reports.
 //
-// This package is part of the core, and has no extras. Package client lists the names that are only for the recipes.
-// See "Core and extras" in docs/recipes/README.md.
+// Package client lists the names that are only for the recipes.
 package hooks
 
 import (

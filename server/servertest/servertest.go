@@ -9,7 +9,7 @@
 // A cluster can lose a member ([Cluster.Kill], [Cluster.Stop]) and get it back
 // ([Cluster.Restart]), so a test can show what a program does then. All members may be down at once.
 //
-// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
+// docs/testing.md has complete tests.
 package servertest
 
 import (
