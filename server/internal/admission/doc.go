@@ -33,6 +33,12 @@
 //
 // A lease that does not fit fails with ResourceExhausted, "latchkey: too many leases".
 //
+// A lease is charged to the name of the user who granted it. One from before a restore has no owner, and counts only
+// toward the cap.
+//
+// With a small Config.Bytes, the cap of Calls is still five of the largest messages, and "(no login)" may hold eight.
+// An account with a small share may use four for calls, regardless of the ratio.
+//
 // # A unary call
 //
 //  1. The connection is charged to the first user on it whose share it fits, and is then free for all others. Until then a
@@ -48,6 +54,9 @@
 //  5. A write, or a read of more than 16,384 visits, takes a turn of Work.
 //  6. The response takes twice its size of Calls (JSON: five times) until it is written. If that and the cost of step 4 exceed
 //     1 GiB, the call fails at once with ResourceExhausted, "latchkey: response larger than max".
+//
+// A JSON request costs six times its size in step 4. The work of a write is 64 visits for each operation, one for every
+// 2 bytes, and one for each key in its ranges.
 //
 // A write that may return more than 256 keys takes step 6 before it is proposed. Any other write, and one whose response has
 // grown since, gets the memory while it is applied and cannot wait: 128 KiB always, and more if it fits. Otherwise the write
@@ -79,6 +88,9 @@
 // that error once the account is half full. A watcher that does not fit is refused in a response with the reason
 // "etcdserver: too many requests", and its stream goes on.
 //
+// A stream also pays for its last request, for each watcher 400 bytes and its keys, and through a proxy about 100 KiB
+// more. JSON keep-alive requests of up to about 250 leases count among the 16 streams that always open.
+//
 // A watch stream builds no more messages while 64 KiB are unwritten. A message that takes more than 16 KiB waits for Events;
 // if the wait runs out, the stream ends with the error of a stream that does not fit. A shorter message, or a pipe's, waits at
 // most until its own stream's earlier ones are written. An account pays once for a large event that many streams send.
@@ -99,6 +111,8 @@
 //  4. A connection with an unfinished unary request, which for two sweeps completes none and sends less than 64 KiB, is closed
 //     if the account is blamed for Calls. Without blame it stays open, but after ten such sweeps the calls in its receive queues
 //     are refused. A request is finished with its last byte: no rule covers a client that then does not half-close.
+//
+// A JSON stream that one of these rules ends is cut off without an error message.
 //
 // # Invariants
 //

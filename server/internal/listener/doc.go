@@ -21,6 +21,16 @@
 // while no user needs it. A user is known only from a request, so with authentication a full member still serves new
 // connections for a short time, in the overflow. One that is charged there swaps places with the oldest uncharged one.
 //
+//   - The overflow has up to 1,024 connections, each for the handshake timeout. When it is full, a new connection
+//     replaces the oldest once that has had overflowGrace.
+//   - Root is served uncharged if it has no room. It keeps 16 such connections; further ones last as long as others in
+//     the overflow. From a host at its limit only root is served, and only while the overflow has room.
+//   - A connection stays uncharged while its user's share is full, or if an embedding program's interceptor adds its
+//     credentials.
+//   - Without authentication there is no overflow. A request beyond a limit fails after 0.5 s. While 32 connections
+//     wait for that, more are closed at once.
+//   - Of its limit on open files, the member keeps 224 for other uses, and a 32nd, up to 1,024, for the overflow.
+//
 // Invariants:
 //
 //  1. Charged connections are within the limits, and the pool's cap is [Gate.Capacity]. So if a share has room, a place is

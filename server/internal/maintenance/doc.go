@@ -9,4 +9,11 @@
 //
 // Compactor and Quota have no goroutine: the Checkpointer calls them after each checkpoint. A decision of the leader
 // is proposed without waiting and made again if it was lost.
+//
+// What each user has taken from the store's reserve is not stored. A member that restarts grants each user's share
+// again, or without authentication the whole reserve.
+//
+// A member that a CORRUPT alarm names serves again after a restart if its rebuilt state has the majority's fingerprint,
+// or its checkpoint has the majority's hash. For that comparison, as for --corrupt-check-time, all members hash at the
+// same time. Each has 5 s to begin, and may then take as long as it stays connected.
 package maintenance

@@ -34,6 +34,25 @@
 //     therefore safe to propose again.
 //  6. After a failed WAL write or apply, that stage does nothing more, and nothing of its batch is acknowledged.
 //
+// # Catching up
+//
+// A member that is behind gets entries from the leader's WAL, which keeps twice the live data, between 8 and 256 MiB. A
+// new member, or one that is further behind, first gets a snapshot:
+//
+//  1. The leader sends its checkpoint, which the member syncs every 4 MiB. This fails after a minute without progress.
+//  2. The member verifies the file, and discards a corrupt one. This fails after a minute without a connection.
+//  3. The member loads the file, without a time limit, and serves serializable reads from its old data meanwhile.
+//  4. The leader sends the entries that were written since, up to 32 MiB in each round trip. Under fast writes a
+//     distant member stays about two round trips behind.
+//
+// The leader keeps its WAL for the member throughout, so one snapshot is enough. Another may be needed if the leader
+// changes, if the member is silent for a minute, or if more is written meanwhile than the size of the checkpoint plus
+// 256 MiB. A failed transfer is repeated at once. After further failures the leader pauses for up to a minute, or until
+// the member reconnects.
+//
+// In step 3, the old and the new data share equal values. Keys and changed values are in memory twice. A member that
+// runs out of memory then has the new checkpoint already, and loads only that at its next start.
+//
 // # Time and I/O
 //
 // The WAL, the transport and the [Scheduler] come from [Config]. Each stage is a step function that the scheduler calls
