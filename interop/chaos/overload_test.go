@@ -20,7 +20,7 @@ import (
 const (
 	overloadQuota  = 64 << 20
 	overloadBudget = 64 << 20
-	// advisedMemory is what docs/operations.md advises for them.
+	// advisedMemory is what docs/capacity.md advises for them.
 	advisedMemory = overloadQuota*3/2 + 3*overloadBudget + 128<<20
 	// overloadFor is how long each excessive client runs at least, and overloadTTL the holder's TTL, which that exceeds.
 	overloadFor = 4500 * time.Millisecond

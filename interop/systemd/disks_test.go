@@ -15,7 +15,7 @@ const (
 
 func (c *cluster) addDataDisks() {
 	c.t.Helper()
-	c.onAll(c.blocks("operations", "A data disk", 1)[0])
+	c.onAll(c.blocks("deploy", "A data disk", 1)[0])
 }
 
 // rebootWithLateDisk requires that no member starts before its disk of that label is there.
@@ -38,7 +38,7 @@ func lateDataDisks(c *cluster) {
 	c.onAll(dataIsOnDisk)
 	c.rebootWithLateDisk("latchkey")
 
-	start := c.inline(c.section("operations", "A data disk"), "systemctl start")
+	start := c.inline(c.section("deploy", "A data disk"), "systemctl start")
 	c.onAll("touch /disks/latchkey.missing")
 	c.reboot("stop")
 	for _, m := range c.members {

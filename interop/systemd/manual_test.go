@@ -84,7 +84,7 @@ func inSource(r release.Release, commands string) string {
 // install follows the deployment up to the start.
 func (c *cluster) install(machines ...*machine) {
 	c.t.Helper()
-	c.follow(inSource(release.Current, c.blocks("operations", deployHeading, 2)[0]), machines...)
+	c.follow(inSource(release.Current, c.blocks("deploy", deployHeading, 2)[0]), machines...)
 	c.configure(machines...)
 }
 
@@ -109,7 +109,7 @@ func (c *cluster) configure(machines ...*machine) {
 // found starts the installed members for the first time.
 func (c *cluster) found() {
 	c.t.Helper()
-	c.onAll(c.blocks("operations", deployHeading, 2)[1])
+	c.onAll(c.blocks("deploy", deployHeading, 2)[1])
 	c.check("founded")
 }
 

@@ -24,9 +24,11 @@ func earlier(version string) release.Release {
 	return release.Earlier[slices.IndexFunc(release.Earlier, func(r release.Release) bool { return r.Version == version })]
 }
 
+// oldSection finds a heading in a release's pages on deployment and recovery. Up to 0.5.0, operations.md has both.
 func (c *cluster) oldSection(r release.Release, heading string) *manual.Section {
 	c.t.Helper()
-	return manual.Parse(onHost(c.t, checkout, "git", "show", r.Commit+":docs/operations.md")).Find(c.t, heading)
+	pages := onHost(c.t, checkout, "git", "grep", "-h", "--no-line-number", "^", r.Commit, "--", "docs/deploy.md", "docs/operations.md")
+	return manual.Parse(pages).Find(c.t, heading)
 }
 
 // installOld follows a release's deployment up to the start, and returns the remaining commands.
@@ -47,7 +49,7 @@ func (c *cluster) installOld(r release.Release) (start string) {
 // update gives a machine the current program and unit.
 func (c *cluster) update(m *machine) {
 	m.run(inSource(release.Current, "install bin/latchkey /usr/local/bin/"))
-	m.run(inSource(release.Current, c.blocks("operations", "Update the unit", 1)[0]))
+	m.run(inSource(release.Current, c.blocks("deploy", "Update the unit", 1)[0]))
 	require.Equal(c.t, onHost(c.t, checkout, "cat", "deploy/systemd/latchkey.service"), m.read(unitFile))
 }
 

@@ -215,10 +215,10 @@ func FuzzConfigFile(f *testing.F) {
 	})
 }
 
-// The file in docs/operations.md is one that a member takes; only its TLS is
+// The file in docs/deploy.md is one that a member takes; only its TLS is
 // not tried here.
 func TestConfigFileOfTheDocumentation(t *testing.T) {
-	doc, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "operations.md"))
+	doc, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "deploy.md"))
 	require.NoError(t, err)
 	_, rest, _ := strings.Cut(string(doc), "```yaml\n")
 	text, _, ok := strings.Cut(rest, "```")

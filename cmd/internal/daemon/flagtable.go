@@ -52,7 +52,7 @@ var memberFlags = []flagGroup{
 
 var operationFlags = []flagGroup{
 	{"History and space", []serverFlag{
-		{"quota-backend-bytes", "BYTES", "2147483648", "live data beyond which puts are refused; negative for no limit",
+		{"quota-backend-bytes", "BYTES", "2147483648", "most live data and history to store; negative for no limit",
 			into(parseBytes, func(c *server.Config) *int64 { return &c.QuotaBytes })},
 		{"auto-compaction-mode", "periodic|revision", "periodic", "how auto-compaction-retention is read",
 			into(parseKeyword, func(c *server.Config) *string { return &c.AutoCompactionMode })},
