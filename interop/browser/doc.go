@@ -3,5 +3,5 @@
 //
 //	go test .                                    # needs chromium in PATH
 //	go test -run TestScreenshots -shots DIR .    # every page: wide and narrow, light and dark
-//	go test -run TestScreenshots -readme .       # writes docs/console.png
+//	go test -run TestScreenshots -manual .       # writes docs/images/console-*.png; needs pngquant
 package browser

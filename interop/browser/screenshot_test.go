@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"image/png"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -16,32 +17,78 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/console"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 var (
 	shots  = flag.String("shots", "", "write screenshots of every page to this `directory`")
-	readme = flag.Bool("readme", false, "write docs/console.png")
+	manual = flag.Bool("manual", false, "write docs/images/console-*.png; needs pngquant")
 )
 
 func TestScreenshots(t *testing.T) {
 	c := startDemo(t)
 	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
 	b.open("")
-	if *readme {
-		backoff.Sleep(t.Context(), 75*time.Second) // for the trends, and for a lock to be held long
-	}
 	b.see("#attention", "dead letter")
 	b.see("main", "db/migration")
 	shot := b.screenshot()
 	size, err := png.DecodeConfig(bytes.NewReader(shot))
 	require.NoError(t, err)
 	require.Equal(t, 1360, size.Width)
-	if *readme {
-		require.NoError(t, os.WriteFile("../../docs/console.png", shot, 0o644))
+	if *manual {
+		illustrateDemo(b)
+		illustrateTutorial(b)
 	}
 	if *shots != "" {
 		saveEveryPage(b, c)
 	}
+}
+
+func illustrateDemo(b tab) {
+	backoff.Sleep(b.t.Context(), 70*time.Second) // for the trends, and for a lock to be held long
+	b.illustrate("overview")
+	b.open("queue?name=thumbnails")
+	backoff.Sleep(b.t.Context(), 30*time.Second) // rates are measured only while the page is open
+	b.illustrate("queue")
+	b.open("topic?name=orders")
+	b.illustrate("topic")
+	b.open("cluster")
+	b.illustrate("cluster")
+}
+
+// illustrateTutorial shows the dead letter of docs/tutorial.md.
+func illustrateTutorial(b tab) {
+	path, err := program()
+	require.NoError(b.t, err)
+	cluster := servertest.One(b.t)
+	for _, args := range [][]string{
+		{"queue", "push", "mail", "bob", "--attempts=1"},
+		{"queue", "work", "mail", "--max=1", "--", "sh", "-c", "echo the mail server is down >&2; exit 1"},
+	} {
+		cmd := exec.CommandContext(b.t.Context(), path, args...)
+		cmd.Env = append(os.Environ(), "LATCHKEY_ENDPOINTS="+cluster.Endpoints()[0])
+		out, err := cmd.CombinedOutput()
+		require.NoError(b.t, err, string(out))
+	}
+	b.base = serve(b.t, cluster.Client(), console.Config{})
+	b.open("queue?name=mail&state=dead")
+	b.see("main", "the mail server is down")
+	b.illustrate("dead-letters")
+}
+
+// illustrate writes the open page to the manual's images. A long page ends after the last row or section that fits.
+func (b tab) illustrate(name string) {
+	const width, minHeight, maxHeight = 1280, 312, 860
+	b.do(chromedp.EmulateViewport(width, maxHeight))
+	height := eval[int64](b, `Math.ceil(Math.max(...[...document.querySelectorAll('main section, main tbody tr')]
+		.map(e => e.getBoundingClientRect().bottom + (e.matches('tr') ? 0 : 14))
+		.filter(bottom => bottom <= innerHeight)))`)
+	b.do(chromedp.EmulateViewport(width, max(height, minHeight)))
+	reduce := exec.CommandContext(b.t.Context(), "pngquant", "--strip", "-")
+	reduce.Stdin = bytes.NewReader(b.screenshot())
+	reduced, err := reduce.Output()
+	require.NoError(b.t, err)
+	require.NoError(b.t, os.WriteFile("../../docs/images/console-"+name+".png", reduced, 0o644))
 }
 
 func saveEveryPage(b tab, c *client.Client) {
