@@ -11,6 +11,36 @@
 //
 // This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 //
+// # Actions
+//
+// An action on selected rows first asks a question that counts them, and then changes only those. Its result says how
+// many were already gone.
+//
+//   - "All" takes at most 250,000 rows and scans for at most 30 seconds. The question says if it stopped.
+//   - A question can be answered once, within 10 minutes.
+//   - Revoking a lease, resetting a barrier and requesting a release would also affect what has arrived since the
+//     question. So they do nothing if a key, party or holder was added.
+//   - A button or a question is void once its queue, topic, group, dead letter, instance or candidate has been
+//     replaced, or the cluster restored or re-created. That is checked just before the change, not in its transaction.
+//   - An action stops at its first error, after 10 minutes, or when its page is closed. The result and the log say how
+//     many rows it had changed. If a response from the cluster is lost, the result says that the outcome is unknown,
+//     and more rows may have changed than it counts.
+//   - Other jobs that a Producer has packed into the same key are not affected. Deleting only some jobs of a key takes
+//     one transaction for each, so it is slow for thousands of jobs.
+//
+// # Reads
+//
+// Figures come from package [github.com/latchkey-go/latchkey/observe/sampler]. In addition, open pages read:
+//
+//   - The overview: a few failed jobs and dead letters, for their errors.
+//   - Jobs or keys: 50 rows, however many there are. For dead letters, the server sorts the keys of all of them.
+//   - A job that has moved or ended: the keys of its shard's delayed jobs.
+//   - A short job ID: the keys of all the queue's jobs, for at most 3 seconds.
+//   - The leases, or the keys of a lease: the whole list, because the API has no paging for it. It is reused for a
+//     second per 1,000 entries, and the page shows its age.
+//   - The list of namespaces: a sample of values, for the sizes.
+//   - A live tail or watch: changes, until two minutes after its page is closed.
+//
 // # Design
 //
 //	request -> host and origin checks -> visitor -> page, event stream or action
@@ -25,6 +55,7 @@
 // All pages lie in one directory and link to each other relatively, so the handler
 // needs only the last segment of the path and never knows where it is mounted. A chosen
 // namespace is a subdirectory with the same pages, so links, forms and streams stay in it.
+// The queues of "shop/" are at /ns=shop~/queues.
 package console
 
 import (

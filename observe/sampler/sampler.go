@@ -6,21 +6,38 @@
 // interval, and less often if reading it is slow, so the load on the cluster does not
 // grow with the number of callers. Results are shared too and must not be modified.
 //
-// A namespace can be any prefix, and a lock can have any name, so there is no prefix to
-// list. The sampler scans the names of the keys once, and then asks which have changed. It
-// reads the values of the recipes' own records only, and keeps no watch, so without a
-// caller it is sent no jobs, messages or other data. A call reads the oldest job of a
-// queue, for its age, and [Sampler.Sizes] a sample of all values. To find a stall, a call reads a
-// few jobs of a queue that has had no success for five minutes; of such a group the oldest
-// message is read, also without a caller. To find a crash, the lease of each election's
-// leader is read about once per TTL.
+// A namespace is found by the settings of its queues and topics as Latchkey writes them, so settings that were
+// reformatted by hand are missed. A user who may read only some keys sees the namespaces among those. [Sampler.Survey]
+// covers all namespaces and says what it could not read; [Sampler.In] selects one.
 //
-// A namespace is found by its queues and topics. [Sampler.Survey] covers all namespaces
-// and says what it could not read; [Sampler.In] selects one.
-//
-// It uses only the public client and recipes, so it works on etcd and in a namespace.
+// The sampler uses only the public client and recipes, so it works on etcd and in a namespace.
 //
 // This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
+//
+// # Reads
+//
+// A namespace can be any prefix, and a lock can have any name, so there is no prefix to list. The sampler scans the
+// names of the keys once, skipping jobs and messages, and then asks which have changed. By default it asks every second
+// while it has callers, otherwise every 10 seconds, and less often if that is slow. It reads the values of the recipes'
+// own records only, such as a lock's owner. etcd before 3.7 loads the other values without sending them, and any etcd
+// counts keys in time proportional to their number.
+//
+// A call also reads:
+//
+//   - the oldest job of a queue, for its age, and up to 8 jobs whose worker has died, for their crashes;
+//   - a few jobs of a queue that has had no success for five minutes, to find a stall;
+//   - in [Sampler.Sizes], a sample of all values.
+//
+// With or without a caller, the sampler reads:
+//
+//   - the oldest message of a consumer group that has had no success for five minutes;
+//   - the lease of each election's leader, with the names of its keys, about once per TTL, to find a crash (at most 200
+//     leases);
+//   - the next candidate of an election with a stored error, through a watch, so that a short term also ends the report
+//     (at most 200 elections).
+//
+// A member outside the client's endpoints is asked at the client URLs that it advertises. A URL that a client would not
+// fall back to, such as localhost on another machine or http beside https endpoints, is not used.
 package sampler
 
 import (

@@ -48,7 +48,8 @@ func (s Size) cost() int { return s.received / sizeRate }
 
 // Sizes measures the keys below each of some prefixes. The API tells the size of a value
 // only by sending it, so this reads up to 256 values or about 2 MiB of each prefix, and
-// then uses the result for a second for each 20 kB.
+// then uses the result for a second for each 20 kB. An estimate assumes that keys whose
+// names differ only in numbers have values of similar size.
 func (s *Sampler) Sizes(ctx context.Context, prefixes ...string) ([]Size, error) {
 	return each(ctx, s.root.tasks, prefixes, func(prefix string) Size {
 		in := s.In(prefix)

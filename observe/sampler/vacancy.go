@@ -21,11 +21,25 @@ const (
 
 // Vacancy is an election without a leader or a service without an instance that is up, unless an orderly shutdown is the
 // reason.
+//
+// The sampler cannot always tell a failure from a shutdown:
+//
+//   - A program that resigns, or closes its registration or client, before it exits with an error is not reported.
+//   - A panic is a failure in Election.Run, and if a deferred Leadership.Resign or Registration.Close removes the key,
+//     even if the program recovers. It looks like a shutdown if Client.Close or another goroutine removes the key, or
+//     if the context's deadline has passed.
+//   - A leader's crash differs from a shutdown only in that its lease expires. It is not reported if the sampler cannot
+//     read the lease, or if the leader came and went between two scans. Nor is a failed leader reported if its
+//     successor crashes before a scan has seen it lead.
+//   - A full store can refuse the record of a failure; see docs/capacity.md. An instance's crash is missed if its
+//     history is compacted before the next scan, as in a full store.
+//   - An outage or a restore ends leases, which counts as a crash. A process that was shut down after the snapshot is
+//     reported, and repeated outages can look like a crash loop.
 type Vacancy struct {
 	Name string
 	Kind Kind // Election or Service
-	// Unhealthy counts the candidates or instances whose health checks have failed for a minute, except those of releases
-	// before 0.4.0. Error is that of the first.
+	// Unhealthy counts the candidates or instances whose health checks have failed for a minute.
+	// Error is that of the first.
 	Unhealthy int
 	Error     string
 	// Lost is set if there are none of those. It is when the sampler saw that the last leader or instance had crashed or

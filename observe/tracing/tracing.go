@@ -4,6 +4,9 @@
 //
 //	c, err := client.New(client.Config{Endpoints: endpoints, Hooks: tracing.New(tracing.Config{}).Hooks()})
 //
+// A header that the caller sets takes precedence. A job or message that the headers would push over a size limit goes
+// without them. A queue's Producer still packs traced jobs.
+//
 // It uses OpenTelemetry's API only. The program chooses the SDK and the exporter.
 //
 // This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.

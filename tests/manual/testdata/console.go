@@ -8,6 +8,6 @@ import (
 )
 
 var (
-	c   *client.Client
-	mux *http.ServeMux
+	c         *client.Client
+	endpoints []string
 )
