@@ -22,8 +22,13 @@
 // `latchkey lock` passes on the exit code of its command, and has a few of its
 // own; see `latchkey help lock`.
 //
-// The commands are part of the core. The extras, which get no new features, are counter, render, and flags that select
-// an extra, such as --url for push delivery. See "Core and extras" in docs/recipes/README.md.
+// The commands are part of the core. The extras are counter, render, and flags that select an extra, such as --url for
+// push delivery. See "Core and extras" in docs/recipes/README.md.
+//
+// # Guarantees
+//
+//   - Commands: on Linux, a command that runs under a lease, and its process group, are gone before that lease expires.
+//     "What is not promised" in docs/commands.md lists the exceptions.
 package main
 
 import (

@@ -13,7 +13,7 @@ const workerUnit = "mail-worker"
 
 // worker runs the worker's unit with testdata/send-mail. Whatever interrupts a job, it ends exactly once.
 func worker(c *cluster) {
-	const heading = "Under systemd and cron"
+	const heading = "Run a worker under systemd"
 	c.install(c.members...)
 	c.found()
 	m := c.members[0]
