@@ -18,22 +18,58 @@
 //
 // Jobs and messages come from a pool for each queue or group, which has workers only while it has callers.
 //
-// Invariants:
-//
-//  1. A line promises no more time than the session has left, and the lease lasts a stop time longer. So a caller that the
-//     agent cannot tell about a loss misses a line, and has the stop time before the next holder starts.
-//  2. The agent gives a hold away only when its caller has finished, or the session's stop time after the latest time that it
-//     has promised. A caller finishes with its receipt or, without release=explicit, by closing the connection. Shutdown and
-//     Client.Close wait for that. After a job's timeout, the queue counts the stop time from the timeout.
-//  3. A completion, or the release of a lock or leadership, succeeds only once it is stored. A repeated one gets the same
-//     response, or learns that the agent cannot tell.
-//  4. A job or message whose first line was written and that is not completed or released counts as a failed attempt,
-//     unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller never read,
-//     counts nothing, unless it times out.
-//  5. A subscription that may have skipped messages says so.
-//  6. A request whose path differs from its header Latchkey-Path reaches no route.
-//
 // The agent stores nothing of its own, and works on etcd too. All callers act as the client's user, in its namespace.
 //
 // This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
+//
+// # Guarantees
+//
+//   - Promises: a line promises no more time than the session has left, and the lease lasts a stop time longer. So a
+//     caller that the agent cannot tell about a loss misses a line, and has the stop time before the next holder
+//     starts.
+//   - Stop time through the agent: the next holder starts only when the last has finished, or one stop time after its
+//     job's timeout or the latest time that the agent has promised it. A caller finishes with its receipt or, without
+//     release=explicit, by closing the connection.
+//   - Releases: a completion, or the release of a lock or leadership, succeeds only once it is stored. A repeated one
+//     gets the same response, or learns that the agent cannot tell. With release=explicit, a broken connection keeps
+//     its hold for the promised time and the stop time. A caller that stops reading loses its hold.
+//   - Attempts: a job or message whose first line was written and that is not completed or released counts as a failed
+//     attempt, unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller
+//     never read, counts nothing, unless it times out.
+//   - Draining: a draining agent grants locks only while a job or message is held, and none to a caller that sends
+//     "Latchkey-Handler: false".
+//   - Subscriptions: a subscription that may have skipped messages says so, within the limits under "Gaps".
+//   - Killed processes: no job or message is lost or reordered when workers, agents and leaders are killed.
+//   - Names behind a proxy: a request whose path differs from its header Latchkey-Path reaches no route. So a Python or
+//     Node call whose name a proxy has changed fails before anything is held or stored.
+//   - Python and Node clients: they tell a holder of a loss or of silence before another can hold, and resume workers
+//     and subscriptions without losing or reordering work.
+//   - Blocked runtimes: a Python or Node handler that blocks its runtime keeps its job until its timeout, or else for
+//     30 minutes.
+//   - Python processes: processes that get an Agent by a fork or by pickling never use the same connection. A hold
+//     stays with its process, and is entered once.
+//
+// # The promised time
+//
+// When the promised time ends depends on why the hold does:
+//
+//   - The agent is cut off, frozen or killed: one stop time before its lease can expire.
+//   - The agent drains: at the drain's deadline, unless an earlier line has promised more.
+//   - A leader is asked to step down: as last promised. It is not extended.
+//   - A job times out: 250 ms after the timeout, for clients that keep a margin. The line "lost" comes at the timeout,
+//     and the stop time counts from there.
+//   - The program closes the http.Server or the client: as last promised. [Agent.Shutdown] and Client.Close wait for
+//     the hold to end.
+//
+// No promise covers a broken lock, a revoked lease, a canceled job, or a close of the client's default session.
+//
+// # Gaps
+//
+// If a topic is trimmed beyond a subscriber's id, the agent looks for missed messages in the store's history. If that
+// is compacted, or the id is more than 10,000 revisions old, it cannot tell and sends the event "gap". This concerns a
+// subscriber that resumes from a message's own id, or that was disconnected within about 20 seconds of the topic's last
+// message.
+//
+// etcd gives a re-created cluster the same id. A subscriber that resumes there is told of the gap only if the revisions
+// show it.
 package agent

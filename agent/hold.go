@@ -92,7 +92,8 @@ func (h *hold) endBy(t time.Time) {
 	}
 }
 
-// validity returns how long a line may promise (invariant 1), and the error with which the hold would end then.
+// validity returns how long a line may promise (guarantee "Promises"), and the error with which the hold would end
+// then.
 func (h *hold) validity(now time.Time) (time.Duration, error) {
 	valid, expired := min(h.remaining(), promiseMax), client.ErrSessionExpired
 	timeout, hasTimeout := h.ctx.Deadline()
@@ -108,8 +109,8 @@ func (h *hold) validity(now time.Time) (time.Duration, error) {
 	return valid, expired
 }
 
-// keep writes the lines of a hold until it ends, and is the only place that gives one away (invariant 2). It returns an
-// error only if it has written nothing.
+// keep writes the lines of a hold until it ends, and is the only place that gives one away (guarantee "Stop time
+// through the agent"). It returns an error only if it has written nothing.
 func (a *Agent) keep(r *request, h *hold) error {
 	session, leave, err := a.enter(h.ctx)
 	if err != nil {

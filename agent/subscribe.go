@@ -138,8 +138,8 @@ func (s *subscription) check(ctx context.Context) error {
 	}
 }
 
-// follow sends the messages after s.at, and an event before those that may follow a gap (invariant 5). A position that is
-// trimmed is no gap by itself, because the trimmed revisions after it may have had no messages.
+// follow sends the messages after s.at, and an event before those that may follow a gap (guarantee "Subscriptions"). A
+// position that is trimmed is no gap by itself, because the trimmed revisions after it may have had no messages.
 func (s *subscription) follow(ctx context.Context, out *events) error {
 	for {
 		if !s.span.foreign(s.at) {

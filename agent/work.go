@@ -76,7 +76,7 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 	return a.keep(r, h)
 }
 
-// unfinished returns the verdict on work whose hold has ended without one (invariant 4).
+// unfinished returns the verdict on work whose hold has ended without one (guarantee "Attempts").
 func unfinished(r *request, key poolKey, h *hold, ended error) verdict {
 	abandoned := errors.Is(ended, errGone) || errors.Is(ended, errUnread) && h.reading.began
 	if !abandoned || !r.streaming {
@@ -106,7 +106,7 @@ func (a *Agent) fail(r *request) error {
 	return a.finish(r, v)
 }
 
-// finish passes a verdict to the request that has the receipt, and responds with the outcome (invariant 3).
+// finish passes a verdict to the request that has the receipt, and responds with the outcome (guarantee "Releases").
 func (a *Agent) finish(r *request, v verdict) error {
 	o, err := a.receipts.finish(r.Context(), r.name, v)
 	switch {
