@@ -63,8 +63,8 @@ func WithMaxAttempts(n int) RunOption {
 // died.
 //
 // Before the last try of a message that is suspected of crashing members, the member holds it back for up to a minute.
-// If the process crashes anyway, the message is not blamed. The client's other handlers, also those of queues, then
-// pause so that the message runs alone. The pause lasts at most 90 s, so that a handler that hangs, or needs another
+// If the process crashes anyway, the message is not blamed. Otherwise the client's other handlers, also those of
+// queues, pause so that it runs alone. The pause lasts at most 90 s, so that a handler that hangs, or needs another
 // one, cannot stop the process. A crash later in that call still counts, whatever caused it, since a message may take
 // any time to kill its process. With an n of 1 there is neither a wait nor a pause.
 func WithMaxCrashes(n int) RunOption {

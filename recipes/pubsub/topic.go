@@ -107,9 +107,8 @@ func Raw() client.Codec[[]byte] { return client.Raw() }
 // [MaxMessages], [Interest] or [Unlimited]. It is a request.
 //
 // Open raises each limit of an existing topic for which it names a higher one, unless its user may not write or etcd is
-// full. It never lowers, adds or removes a limit. A change by [Topic.SetRetention] overrides it: if Open stored 24 h
-// and an operator sets 1 h, an Open with 48 h changes nothing. Once the limit is set back to 24 h, Open can raise it
-// again.
+// full. It never lowers, adds or removes a limit. A change by [Topic.SetRetention] overrides it: Open raises that
+// limit again only after it is set back to the value that an Open last stored.
 //
 // A difference that remains is logged once. Open also warns once if the topic's MaxBytes is above 80 % of the store's
 // quota, or of that of its prefix.

@@ -29,7 +29,7 @@ type RawJob struct {
 	Group    string
 	Priority int
 	Header   map[string]string
-	// LastError is the error of the last failed run. Runs that fail while a prefix quota is 90 % full do not set it.
+	// LastError is the error of the last failed run. Runs that fail near a quota may not set it.
 	LastError string
 
 	attempt *worker.Attempt // see state
@@ -74,8 +74,8 @@ type Job[T any] struct {
 //
 // ctx ends when the job must stop, with the cause [ErrClaimLost], [ErrCancelled] or [ErrTimeout], or at the drain
 // timeout. A handler that is still running one stop time later is abandoned: it keeps its slot until it returns, and
-// its result and Tx are ignored. The wait is at least a second. After the client's Close or an outage, it lasts for as
-// long as the client keeps the lease, at most a TTL.
+// its result and Tx are ignored. The worker waits at least a second before that. After the client's Close or an outage,
+// it waits for as long as the client keeps the lease, at most a TTL.
 //
 // An abandoned job that has timed out then goes to another worker. If there is none, or the job hangs there too, it is
 // retried in the same slot, and while two calls hang there, further attempts fail without a call. So a job that always
