@@ -97,8 +97,8 @@
 // error and its cause, and after a request's deadline also [ErrUnavailable]. [IsTransient] reports whether starting over
 // can succeed. The reads of a [Tx] belong to its Update, or are requests with the context of Begin.
 //
-// The client's next call on a recipe's name waits for that cleanup, so a retry is never refused by its own first
-// attempt, or queued behind it.
+// The client's next call on a recipe's name waits for the cleanup of a call that was given up, so a retry is never
+// refused by its own first attempt, or queued behind it.
 //
 // With a context that has ended, Release waits for up to a second, and not at all in a known outage. A delivery whose
 // own context has ended can no longer be completed: Ack says so, and its job runs again.
@@ -124,7 +124,8 @@
 // [Lost] for good, and its context ends with a [*SessionError]. From t0 + TTL on, the client revokes the lease as soon
 // as it reaches the cluster and the session's functions have stopped, so that the keys do not block other clients.
 //
-// With a long stop time, the session is Suspect after three quarters of the time until the deadline, if that is sooner.
+// The session is Suspect after TTL/2 or after three quarters of the time until the deadline, whichever is sooner. With
+// a TTL of 10 s and a stop time of 5 s, that is after 3.7 s.
 //
 // The expiry has no upper bound. A new leader restarts every lease's timer, so each change of leader can add a full TTL
 // to the lease of a dead process.
@@ -190,7 +191,7 @@
 // When it moves, sessions and watches end with [ErrClusterChanged] before any result from the new cluster is returned,
 // and [Client.Epoch] increases. The recipes reload their state. A program that keeps revisions uses [Txn.InEpoch].
 //
-// So a client with one endpoint follows wherever that leads, unless Config.ClusterID pins it. A pin from Latchkey,
+// A client with one endpoint follows wherever that leads, unless Config.ClusterID pins it. A pin from Latchkey,
 // "<id>/<identity>", accepts only that cluster, and no endpoint that hides the identity. A pin from etcd, "<id>",
 // accepts any cluster with that id at the start, and afterwards only a history that continues the known one.
 //

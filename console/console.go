@@ -30,7 +30,8 @@
 //
 // # Reads
 //
-// Figures come from package [github.com/latchkey-go/latchkey/observe/sampler]. In addition, open pages read:
+// Figures come from package [github.com/latchkey-go/latchkey/observe/sampler], and each login has its own sampler.
+// In addition, open pages read:
 //
 //   - The overview: a few failed jobs and dead letters, for their errors.
 //   - Jobs or keys: 50 rows, however many there are. For dead letters, the server sorts the keys of all of them.
