@@ -108,7 +108,8 @@ func (t *Topic[T]) decoding(h func(context.Context, *Msg[T]) error) RawHandler {
 		}
 		return h(ctx, &Msg[T]{
 			Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Key: raw.Key, Header: raw.Header,
-			Time: raw.Time, Value: v, Attempt: raw.Attempt, Crashes: raw.Crashes, LastError: raw.LastError, cursor: raw.cursor,
+			Time: raw.Time, Value: v, Attempt: raw.Attempt, Crashes: raw.Crashes, LastError: raw.LastError,
+			uid: raw.uid, cursor: raw.cursor,
 		})
 	}
 }

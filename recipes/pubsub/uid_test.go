@@ -69,3 +69,16 @@ func TestUIDOutlastsRetriesAndRedrives(t *testing.T) {
 		}
 	})
 }
+
+func TestHandlerBehindMiddlewareGetsTheUID(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 2, func(r *groupRig) {
+		r.publish("k", "a", "b")
+		seen := make(chan string, 2)
+		r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
+			seen <- m.UID()
+			return nil
+		}, pubsub.WithMiddleware(func(next pubsub.RawHandler) pubsub.RawHandler { return next }))
+		require.Equal(r, r.uids(r.topic), []string{<-seen, <-seen})
+	})
+}
