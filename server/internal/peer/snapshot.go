@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -64,8 +65,8 @@ func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 	})
 }
 
-// pauseAfterFailedSnapshot delays the report of a repeated failure, and with it the next transfer. A new session ends the
-// pause, since the member may have been repaired and restarted.
+// pauseAfterFailedSnapshot delays the report of a repeated failure, and with it the next transfer. A change of any member's
+// session ends the pause: the receiver may have been repaired and restarted, or the quorum may need it now.
 func (r *remote) pauseAfterFailedSnapshot() {
 	failures := int(r.failed.Add(1))
 	if failures == 1 {
@@ -73,12 +74,21 @@ func (r *remote) pauseAfterFailedSnapshot() {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, snapshotBackoff.Delay(failures-2))
 	defer cancel()
-	session := r.since.Load()
+	sessions := r.t.sessionStarts()
 	for backoff.Sleep(ctx, r.t.timing.pulse) {
-		if now := r.since.Load(); now != nil && now != session {
+		if !maps.Equal(sessions, r.t.sessionStarts()) {
 			return
 		}
 	}
+}
+
+// sessionStarts identifies the current session with each member. It has nil for a member without one.
+func (t *Transport) sessionStarts() map[uint64]*time.Time {
+	starts := make(map[uint64]*time.Time)
+	for id, r := range *t.peers.Load() {
+		starts[id] = r.since.Load()
+	}
+	return starts
 }
 
 // sendSnapshot returns nil when the member has said that it has the checkpoint durably.

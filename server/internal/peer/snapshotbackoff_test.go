@@ -53,3 +53,25 @@ func TestFailingSnapshotBacksOff(t *testing.T) {
 		require.Less(t, time.Since(restarted), 3*time.Second, "a restart ends the pause")
 	})
 }
+
+func TestLossOfAnotherMemberEndsTheSnapshotPause(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		sender, receiver, _ := snapshotPair(t, newBlob(1000))
+		receiver.onSnapshot = func(uint64, *raftpb.Message, io.Reader) error { return errors.New("disk is full") }
+		join(t, sender, receiver)
+		other := start(t, 3, "")
+		other.SetPeers(map[uint64][]string{1: sender.url})
+		sender.SetPeers(map[uint64][]string{2: receiver.url, 3: other.url})
+		for range 8 {
+			sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
+			require.False(t, <-sender.sent)
+		}
+
+		sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
+		time.Sleep(time.Second)
+		other.stop()
+		lost := time.Now()
+		require.False(t, <-sender.sent)
+		require.LessOrEqual(t, time.Since(lost), time.Second)
+	})
+}
