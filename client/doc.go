@@ -243,13 +243,16 @@
 // body of a loop over jobs or batches counts as a function, for which the client tries to keep the lease.
 //
 // While it keeps a lease for one holder, after a loss or in Close, the client deletes the keys of the session's
-// finished holders and waiters. So release a handle even if it is lost. A queue's worker is one holder: its shards wait
-// for its last handler. The key of a lock that starts its delay stays until the revocation.
+// finished holders and waiters. So release a handle when its work has stopped, even if it is lost. After a loss, a lock
+// or leadership still passes on no sooner than its lease could have expired. A queue's worker is one holder: its shards
+// wait for its last handler. The key of a lock that starts its delay stays until the revocation, as do a program's own
+// keys.
 //
 // On the default session, a waiter for a lock, permits or a leadership joins the end of the wait queue if the client
 // reconnects within a TTL of its last renewal. Otherwise it gets the recipe's ErrLost. It also gets that if a holder in
-// its session needs more than a quarter of the stop time, because its caller may be that holder. Give slow holders
-// their own session to avoid that.
+// any lost session of the client needs more than a quarter of the stop time, because its caller may be that holder. A
+// waiter that joins again has a new session. If it relies on keys of its own on the old lease, pass that session with
+// the recipe's WithSession, so that the wait ends with it.
 //
 // # Names for the recipes
 //

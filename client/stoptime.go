@@ -85,10 +85,16 @@ func (s *Session) LeaseRemaining() time.Duration {
 	return remaining
 }
 
-// HoldersFinishWithin is for recipes. It waits until the session has no holders, and reports whether that has happened within d
-// and before the end of ctx. It is a wait.
+// HoldersFinishWithin is for recipes. It waits until the session has no holders, nor has any other session of the client that has
+// ended and awaits its revocation. It reports whether that has happened within d and before the end of ctx. It is a wait.
 func (s *Session) HoldersFinishWithin(ctx context.Context, d time.Duration) bool {
-	return s.holders.wait(ctx, d)
+	deadline := time.Now().Add(d)
+	for _, session := range append(s.core.unrevokedSessions(), s) {
+		if !session.holders.wait(ctx, time.Until(deadline)) {
+			return false
+		}
+	}
+	return true
 }
 
 // end ends the session's context, which starts the waits for its holders. Only the first call has an effect.

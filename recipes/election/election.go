@@ -73,8 +73,8 @@ func (e *Election[T]) Name() string { return e.name }
 //
 // ctx applies only to the wait: the leadership then lasts until Resign or a loss. A Campaign that gives up leaves no
 // candidate; a request still in flight is undone in the background. If an outage ends the client's default session, and is
-// over before that session's lease could expire, the candidate joins again, provided that the session's holders finish
-// within a quarter of the stop time.
+// over before that session's lease could expire, the candidate joins again, provided that the holders of all lost sessions
+// finish within a quarter of the stop time.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
 // codec's error, the client's errors that waiting cannot resolve, and [ErrWouldDeadlock].

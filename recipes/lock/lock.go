@@ -35,8 +35,8 @@ func (l *Lock) Name() string { return l.target.names[0] }
 // ctx applies only to the wait: the lock is then held until it is released or lost. An Acquire that gives up leaves no
 // key; a request still in flight is undone in the background. A waiter keeps its position through transient errors
 // while its session lives. If an outage ends the client's default session, and is over before that session's lease could
-// expire, the waiter joins the end of the queue, provided that the session's holders finish
-// within a quarter of the stop time.
+// expire, the waiter joins the end of the queue, provided that the holders of all lost sessions
+// finish within a quarter of the stop time.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName],
 // [ErrWouldDeadlock] if ctx ends with a hold of this lock (see [WithReentrant]) or a leadership of the same name,

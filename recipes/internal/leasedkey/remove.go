@@ -66,6 +66,8 @@ func (c *Claim) deleteLater(inUse bool) {
 	case !inUse && errors.Is(session.Err(), client.ErrSessionExpired):
 		c.spec.Scope.Abandon(func(life context.Context) { _ = c.deleteByLease(life) }) // or the lease's revocation does
 	case inUse && c.spec.Delayed && !lifecycle.Closing(session): // they end with the lease
+	case inUse && session.Err() != nil:
+		context.AfterFunc(c.released, func() { lifecycle.DeleteReleased(c.spec.Client, session, c.deleteEach(c.Guard())...) })
 	case session.Err() != nil:
 		context.AfterFunc(c.released, c.deleteFinished)
 	}

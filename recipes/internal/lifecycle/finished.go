@@ -3,8 +3,10 @@ package lifecycle
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -15,6 +17,26 @@ import (
 // ops must be idempotent, and do only what the lease's revocation would. They are committed in the background. No call waits
 // for that, because the revocation follows in any case.
 func DeleteFinished(c *client.Client, s *client.Session, ops ...client.Op) {
+	beforeRevocation(c, s, func(ctx context.Context) { commit(ctx, c, ops) })
+}
+
+// DeleteReleased is [DeleteFinished] for keys whose deletion admits the next holder. That one may claim other keys of the
+// lease, such as a registration's, so the revocation is to delete them all together. DeleteReleased acts only if other holders
+// delay the revocation. After a loss, that is not due before the lease could have expired.
+func DeleteReleased(c *client.Client, s *client.Session, ops ...client.Op) {
+	beforeRevocation(c, s, func(ctx context.Context) {
+		if ended, ok := errors.AsType[*client.SessionError](s.Err()); ok && errors.Is(ended, client.ErrSessionExpired) {
+			ctx = s.RenewalContext()
+			backoff.Sleep(ctx, time.Until(ended.Renewed.Add(s.TTL())))
+		}
+		if !s.HoldersFinishWithin(ctx, 0) && ctx.Err() == nil {
+			commit(ctx, c, ops)
+		}
+	})
+}
+
+// beforeRevocation runs f in the background if the session has ended and its lease may still exist.
+func beforeRevocation(c *client.Client, s *client.Session, f func(context.Context)) {
 	ended := s.Err()
 	if ended == nil || errors.Is(ended, client.ErrSessionRevoked) || errors.Is(ended, client.ErrClusterChanged) {
 		return
@@ -23,9 +45,13 @@ func DeleteFinished(c *client.Client, s *client.Session, ops ...client.Op) {
 		if Closing(s) {
 			ctx = s.RenewalContext() // so that no deletions delay the revocation
 		}
-		_ = retry.Do(ctx, func() error {
-			_, err := c.Txn().Then(ops...).Commit(client.WithReserve(ctx))
-			return err
-		})
+		f(ctx)
+	})
+}
+
+func commit(ctx context.Context, c *client.Client, ops []client.Op) {
+	_ = retry.Do(ctx, func() error {
+		_, err := c.Txn().Then(ops...).Commit(client.WithReserve(ctx))
+		return err
 	})
 }

@@ -16,15 +16,17 @@ const promptPart = 4
 // before its lease can expire, but a waiter has nothing to stop. Rejoin therefore tries to get the next session until that
 // expiry. It returns nil if the waiter is to join the queue again, and otherwise the error of the wait.
 //
-// The caller may hold something else in s, such as the first of two locks, and rely on the error to learn of that loss. So it
-// joins again only if all holders of s finish promptly. Otherwise it gets the error while it still has time to stop.
+// The caller may hold something else, such as the first of two locks, and rely on the error to learn of that loss. So it joins
+// again only if the holders of all lost sessions finish promptly. Otherwise it gets the error while it still has time to stop.
+// Another session can be lost later in the outage, so that is checked again at its end.
 func Rejoin(ctx context.Context, c *client.Client, s *client.Session, err error) error {
 	lost, ok := errors.AsType[*client.SessionError](err)
 	if !ok || lost.ID != s.ID() || !errors.Is(lost, client.ErrSessionExpired) || ctx.Err() != nil {
 		return err
 	}
+	holdersFinish := func() bool { return s.HoldersFinishWithin(ctx, s.StopTime()/promptPart) }
 	switch {
-	case s.HoldersFinishWithin(ctx, s.StopTime()/promptPart) && hasSessionBy(ctx, c, lost.Renewed.Add(s.TTL())):
+	case holdersFinish() && hasSessionBy(ctx, c, lost.Renewed.Add(s.TTL())) && holdersFinish():
 		return nil
 	case ctx.Err() != nil:
 		return errors.Join(err, retry.Why(ctx))

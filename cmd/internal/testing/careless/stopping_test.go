@@ -126,6 +126,57 @@ func TestFinishedHolderDoesNotWaitForTheOthersOfItsSession(t *testing.T) {
 	}
 }
 
+// A successor may claim what the last holder had on its lease, such as the id of a registration.
+func TestLastHoldEndsTogetherWithTheOtherKeysOfItsLease(t *testing.T) {
+	for i, h := range queued() {
+		for _, e := range sample(i, sessionEnds) {
+			runStage(t, h.name+"/"+e.name, h, func(s *stage) {
+				fn, _ := s.stopsIn(retryPause)
+				s.startHolder(fn)
+				lease := s.holder.session().ID()
+				put, err := s.holder.client.Put(s.Context(), "primary", nil, client.WithLease(lease))
+				require.NoError(s, err)
+				e.cause(s, s.holder)
+				for ev, err := range s.rival.client.Watch(s.Context(), "primary", client.FromRevision(put.Revision+1)) {
+					require.NoError(s, err)
+					require.Equal(s, s.leasedKeys(lease, put.Revision), s.leasedKeys(lease, ev.KV.ModRevision-1))
+					break
+				}
+			})
+		}
+	}
+}
+
+// leasedKeys returns the keys that a lease had at a revision.
+func (s *stage) leasedKeys(lease client.LeaseID, rev client.Revision) (keys []string) {
+	all, err := s.rival.client.Get(s.Context(), "", client.Prefix(), client.AtRevision(rev))
+	require.NoError(s, err)
+	for _, kv := range all.KVs {
+		if kv.Lease == lease {
+			keys = append(keys, kv.Key)
+		}
+	}
+	return keys
+}
+
+// The program releases its lost handle without waiting for the goroutine that works under it.
+func TestLostHoldKeepsItsStopTimeAfterARelease(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, holds[0], false)
+		held, err := lock.New(s.holder.client, name).Acquire(t.Context())
+		require.NoError(t, err)
+		requireKept := s.keepLease(s.holder)
+		s.holder.loseSession()
+		<-held.Context().Done()
+		lost := time.Now()
+		require.ErrorIs(t, held.Release(t.Context()), lock.ErrLost)
+		_, err = lock.New(s.rival.client, name).Acquire(t.Context())
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, time.Since(lost), stopTime)
+		requireKept()
+	})
+}
+
 // queued returns the holds whose waiters stand in a queue.
 func queued() []hold {
 	return slices.DeleteFunc(holdsAndHandles(), func(h hold) bool { return h.traits&rejoins == 0 })
@@ -208,7 +259,35 @@ func TestWaiterFailsInALongerOutage(t *testing.T) {
 	}
 }
 
-func TestWaiterJoinsAgainOnlyIfTheHoldersOfItsSessionFinish(t *testing.T) {
+// keepInOwnSession makes the rival take a lock in a new session, and never release it.
+func keepInOwnSession(sessionTTL time.Duration) func(*stage) {
+	return func(s *stage) {
+		own, err := s.rival.client.NewSession(s.Context(), client.SessionTTL(sessionTTL))
+		require.NoError(s, err)
+		_, err = lock.New(s.rival.client, "first", lock.WithSession(own)).Acquire(s.Context())
+		require.NoError(s, err)
+	}
+}
+
+func TestWaiterFailsIfAnotherSessionIsLostLaterInTheOutage(t *testing.T) {
+	for _, h := range sample(0, queued()) {
+		runStage(t, h.name, h, func(s *stage) {
+			s.startHolder(obedient)
+			s.startWaiter()
+			session := s.rival.session()
+			session.Doubt() // renews it now, so that it is lost one second before the other
+			s.member.Elapse(time.Second)
+			keepInOwnSession(ttl)(s)
+			s.rival.cut(session.LeaseRemaining() - 500*time.Millisecond)
+			s.holder.cancel()
+			<-s.rival.done
+			require.ErrorIs(s, s.rival.err, client.ErrSessionExpired)
+			require.Zero(s, s.rivalCalls.Load())
+		})
+	}
+}
+
+func TestWaiterJoinsAgainOnlyIfTheHoldersOfLostSessionsFinish(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hold func(*stage)
 		want error
@@ -217,6 +296,8 @@ func TestWaiterJoinsAgainOnlyIfTheHoldersOfItsSessionFinish(t *testing.T) {
 			_, err := lock.New(s.rival.client, "first").Acquire(s.Context())
 			require.NoError(s, err)
 		}},
+		"that lock's own session is lost too": {want: lock.ErrLost, hold: keepInOwnSession(ttl / 2)},
+		"that lock's own session is not lost": {hold: keepInOwnSession(3 * ttl)},
 		"another function stops promptly": {hold: func(s *stage) {
 			fn, _ := s.stopsIn(retryPause)
 			s.background(func(ctx context.Context) {
