@@ -29,7 +29,7 @@ type RawJob struct {
 	Group    string
 	Priority int
 	Header   map[string]string
-	// LastError is the error of the last failed run. Runs that fail near a quota may not set it.
+	// LastError is the error of the last failed run. Near a quota it may be empty, or refer to the worker's log.
 	LastError string
 
 	attempt *worker.Attempt // see state

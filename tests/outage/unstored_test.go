@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -39,11 +41,16 @@ func queueWithoutRoom(t *testing.T, kind string, values []string, opts ...queue.
 	q, err := queue.Open[string](s.ctx, c.Namespace("a/"), "jobs", queue.WithShards(1), queue.WithMaxAttempts(1000))
 	require.NoError(t, err)
 	s.sendKind(q, kind, values, opts...)
+	s.leaveNoRoom()
+	return s, q, warnings
+}
+
+// leaveNoRoom fills the prefix of team a, and half of its reserve.
+func (s *teams) leaveNoRoom() {
 	s.setQuota("a/", reserveBytes/2)
 	s.fillWithPuts("a")
 	s.setQuota("a/", 1<<10)
 	s.member.Elapse(10 * time.Second) // until the client notices the quota
-	return s, q, warnings
 }
 
 // sendKind enqueues the values as one of jobKinds.
@@ -385,4 +392,82 @@ func TestLeavingConsumersStartFewJobsWithATTL(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOmittedErrorIsNotShownAsAnEarlierOne(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := newTeams(t, 1<<30)
+		c, _ := s.member.WarningClient()
+		q, err := queue.Open[string](s.ctx, c.Namespace("a/"), "jobs")
+		require.NoError(t, err)
+		// This one's dead letter takes the room that every queue has for some.
+		require.NoError(t, errorOf(q.Enqueue(s.ctx, strings.Repeat("x", 64<<10), queue.Attempts(1))))
+		same, err := q.Enqueue(s.ctx, errDown.Error(), queue.Attempts(2))
+		require.NoError(t, err)
+		other, err := q.Enqueue(s.ctx, "bad address", queue.Attempts(2))
+		require.NoError(t, err)
+		s.work(q, func(j *job) error {
+			if j.Attempt == 1 {
+				return queue.Retry(errDown, time.Minute)
+			}
+			return errors.New(j.Value)
+		})
+		s.member.Elapse(time.Second)
+		s.leaveNoRoom()
+		s.member.Elapse(time.Minute)
+		for id, want := range map[queue.ID]string{same: errDown.Error(), other: "see the worker's log"} {
+			letter, err := q.Get(s.ctx, id)
+			require.NoError(t, err)
+			require.Equal(t, queue.Dead, letter.State)
+			require.Equal(t, want, letter.LastError)
+		}
+	})
+}
+
+// On an etcd that is not compacted, each write of the cursor would take more space than the letter.
+func TestMessagesWithoutRoomForALetterAreRetriedWithoutWrites(t *testing.T) {
+	const messages = 20
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := newTeams(t, 1<<30)
+		c, _ := s.member.WarningClient()
+		topic, err := pubsub.Open[string](s.ctx, c.Namespace("a/"), "events", pubsub.Unlimited())
+		require.NoError(t, err)
+		for range messages {
+			require.NoError(t, errorOf(topic.Publish(s.ctx, strings.Repeat("x", 40<<10))))
+		}
+		s.leaveNoRoom()
+		group := topic.Group("g")
+		var calls atomic.Int64
+		ctx, cancel := context.WithCancel(s.ctx)
+		var consumer sync.WaitGroup
+		defer consumer.Wait()
+		defer cancel()
+		consumer.Go(func() {
+			assert.ErrorIs(t, group.Run(ctx, func(context.Context, *pubsub.Msg[string]) error {
+				calls.Add(1)
+				return errDown
+			}, pubsub.WithMaxAttempts(1)), context.Canceled)
+		})
+		s.member.Elapse(5 * time.Second)
+		lag, err := group.Lag(s.ctx)
+		require.NoError(t, err)
+		require.Positive(t, lag.Failing)
+		require.Equal(t, lag.Messages, lag.Failing)
+
+		before, err := c.Get(s.ctx, "unused")
+		require.NoError(t, err)
+		s.member.Elapse(3 * time.Minute)
+		after, err := c.Get(s.ctx, "unused")
+		require.NoError(t, err)
+		require.Greater(t, calls.Load(), 10*lag.Failing)
+		require.Less(t, int(after.Revision-before.Revision), messages)
+
+		s.setQuota("a/", 64<<20)
+		s.member.Elapse(time.Minute)
+		letters, err := group.DeadCount(s.ctx)
+		require.NoError(t, err)
+		require.EqualValues(t, messages, letters)
+	})
 }

@@ -67,14 +67,20 @@ func (r *retrier) handleOne(d *delivery) bool {
 	for r.pause(d, pause) && !r.tracker.handled(d) {
 		call, err := r.attempt(d)
 		v := r.judge([]*delivery{d}, call, err)
+		unburied := false
 		if v.Kind == attempt.Dead && !r.interrupted(err) {
 			v, letterSize = r.letters.admit(d, v)
+			unburied = v.Kind != attempt.Dead
 		}
 		call.report(v)
 		if v.Kind == attempt.Done || r.interrupted(err) {
 			break
 		}
 		r.record(d, v)
+		// A write for each attempt would add more history than the letter needs space. Lag needs the first failure.
+		if !unburied || d.failures == 1 {
+			r.tracker.storeSoon()
+		}
 		if v.Kind == attempt.Dead {
 			r.letters.bury(d, v.Err)
 			break

@@ -115,6 +115,7 @@ func (t *tracker) history(d *delivery) (_ history, lastError string) {
 }
 
 // recordAttempt adds an attempt that has not succeeded to a message's history. failed says that it counts as a failure.
+// The next write of the cursor stores it.
 func (t *tracker) recordAttempt(d *delivery, v attempt.Verdict, failed bool) {
 	text := store.ShortError(v.Err)
 	t.mu.Lock()
@@ -130,8 +131,10 @@ func (t *tracker) recordAttempt(d *delivery, v attempt.Verdict, failed bool) {
 	if v.Requested {
 		d.delay = v.Delay.Milliseconds()
 	}
-	t.dirty.Notify()
 }
+
+// storeSoon asks for a write of the cursor.
+func (t *tracker) storeSoon() { t.dirty.Notify() }
 
 // recordRepeat adds a repeat to a message's history, and returns how many it has.
 func (t *tracker) recordRepeat(d *delivery, cause error) int {

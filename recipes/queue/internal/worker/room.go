@@ -17,6 +17,8 @@ const (
 	urgentRetries = 8
 	// excusedTimeouts is the count of repeats up to which excuseTimeout applies.
 	excusedTimeouts = 2
+	// omittedError replaces a stored error when that of a later attempt has no room.
+	omittedError = "see the worker's log"
 )
 
 // admit asks for room for a record of the job's failure, which counts as unwritten until the job is closed.
@@ -68,10 +70,13 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 		details.Kind = space.Letter
 		details.Prefixes = []string{schema.DeadPrefix}
 	}
-	if j.admit(details) == nil {
+	switch {
+	case j.admit(details) == nil:
 		j.item.History = history
-	} else {
-		end.Error = ""
+	case j.item.LastError == "", j.item.LastError == end.StoredError():
+		end.Error = "" // keeps the stored one
+	case end.Error != "":
+		end.Error = omittedError
 	}
 	if end.Kind != scheduler.Retry || j.retryIsFree {
 		return
