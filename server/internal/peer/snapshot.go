@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"maps"
 	"net"
 	"os"
 	"slices"
@@ -29,6 +28,10 @@ const lingerTimeout = time.Second
 
 // snapshotBackoff spaces the transfers to a member while they fail. Each one reads the whole checkpoint.
 var snapshotBackoff = backoff.Policy{Min: time.Second, Max: time.Minute}
+
+// snapshotPauseDegraded limits that pause while another member is down, because the quorum may then need the receiver. It is
+// shorter than the outage that a client's session survives by default.
+const snapshotPauseDegraded = 3 * time.Second
 
 var (
 	errBusy           = errors.New("a snapshot is being received already")
@@ -65,8 +68,8 @@ func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 	})
 }
 
-// pauseAfterFailedSnapshot delays the report of a repeated failure, and with it the next transfer. A change of any member's
-// session ends the pause: the receiver may have been repaired and restarted, or the quorum may need it now.
+// pauseAfterFailedSnapshot delays the report of a repeated failure, and with it the next transfer. A new session ends the
+// pause, since the member may have been repaired and restarted.
 func (r *remote) pauseAfterFailedSnapshot() {
 	failures := int(r.failed.Add(1))
 	if failures == 1 {
@@ -74,21 +77,26 @@ func (r *remote) pauseAfterFailedSnapshot() {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, snapshotBackoff.Delay(failures-2))
 	defer cancel()
-	sessions := r.t.sessionStarts()
+	session := r.since.Load()
+	began := time.Now()
 	for backoff.Sleep(ctx, r.t.timing.pulse) {
-		if !maps.Equal(sessions, r.t.sessionStarts()) {
+		if now := r.since.Load(); now != nil && now != session {
+			return
+		}
+		if time.Since(began) >= snapshotPauseDegraded && r.anotherIsDown() {
 			return
 		}
 	}
 }
 
-// sessionStarts identifies the current session with each member. It has nil for a member without one.
-func (t *Transport) sessionStarts() map[uint64]*time.Time {
-	starts := make(map[uint64]*time.Time)
-	for id, r := range *t.peers.Load() {
-		starts[id] = r.since.Load()
+// anotherIsDown reports whether any other member has no session.
+func (r *remote) anotherIsDown() bool {
+	for _, other := range *r.t.peers.Load() {
+		if other != r && other.since.Load() == nil {
+			return true
+		}
 	}
-	return starts
+	return false
 }
 
 // sendSnapshot returns nil when the member has said that it has the checkpoint durably.

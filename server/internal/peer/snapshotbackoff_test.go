@@ -54,7 +54,7 @@ func TestFailingSnapshotBacksOff(t *testing.T) {
 	})
 }
 
-func TestLossOfAnotherMemberEndsTheSnapshotPause(t *testing.T) {
+func TestSnapshotPauseIsShortWhileAnotherMemberIsDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		sender, receiver, _ := snapshotPair(t, newBlob(1000))
 		receiver.onSnapshot = func(uint64, *raftpb.Message, io.Reader) error { return errors.New("disk is full") }
@@ -68,10 +68,16 @@ func TestLossOfAnotherMemberEndsTheSnapshotPause(t *testing.T) {
 		}
 
 		sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
-		time.Sleep(time.Second)
+		time.Sleep(10 * time.Second)
+		require.Empty(t, sender.sent)
 		other.stop()
 		lost := time.Now()
 		require.False(t, <-sender.sent)
 		require.LessOrEqual(t, time.Since(lost), time.Second)
+
+		began := time.Now()
+		sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
+		require.False(t, <-sender.sent)
+		require.Equal(t, 3*time.Second, time.Since(began))
 	})
 }
