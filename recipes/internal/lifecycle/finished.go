@@ -10,6 +10,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
+// revocationWait is how long a released key waits for the revocation, which follows at once unless other holders delay it.
+const revocationWait = 50 * time.Millisecond
+
 // DeleteFinished deletes the keys of a finished holder or waiter whose session has ended. They would otherwise block other
 // clients for as long as the lease is kept for the session's other holders. It does nothing if the session is live, or its
 // lease is gone.
@@ -21,15 +24,15 @@ func DeleteFinished(c *client.Client, s *client.Session, ops ...client.Op) {
 }
 
 // DeleteReleased is [DeleteFinished] for keys whose deletion admits the next holder. That one may claim other keys of the
-// lease, such as a registration's, so the revocation is to delete them all together. DeleteReleased acts only if other holders
-// delay the revocation. After a loss, that is not due before the lease could have expired.
+// lease, such as a registration's, so the revocation is to delete them all together. DeleteReleased therefore acts only once
+// the revocation is overdue. After a loss, it is not due before the lease could have expired.
 func DeleteReleased(c *client.Client, s *client.Session, ops ...client.Op) {
 	beforeRevocation(c, s, func(ctx context.Context) {
 		if ended, ok := errors.AsType[*client.SessionError](s.Err()); ok && errors.Is(ended, client.ErrSessionExpired) {
 			ctx = s.RenewalContext()
 			backoff.Sleep(ctx, time.Until(ended.Renewed.Add(s.TTL())))
 		}
-		if !s.HoldersFinishWithin(ctx, 0) && ctx.Err() == nil {
+		if backoff.Sleep(ctx, revocationWait) {
 			commit(ctx, c, ops)
 		}
 	})

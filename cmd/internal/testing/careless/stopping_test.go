@@ -126,6 +126,22 @@ func TestFinishedHolderDoesNotWaitForTheOthersOfItsSession(t *testing.T) {
 	}
 }
 
+func TestCloseDoesNotKeepAFinishedHoldForAnotherSession(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, holds[0], false)
+		s.startHolder(obedient)
+		s.startRival()
+		other, err := s.holder.client.NewSession(t.Context())
+		require.NoError(t, err)
+		leave, err := other.Enter()
+		require.NoError(t, err)
+		defer leave()
+		s.async(s.holder.client.Close)
+		s.member.Elapse(retryPause)
+		require.Positive(t, s.rivalCalls.Load())
+	})
+}
+
 // A successor may claim what the last holder had on its lease, such as the id of a registration.
 func TestLastHoldEndsTogetherWithTheOtherKeysOfItsLease(t *testing.T) {
 	for i, h := range queued() {
