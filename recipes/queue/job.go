@@ -29,7 +29,8 @@ type RawJob struct {
 	Group    string
 	Priority int
 	Header   map[string]string
-	// LastError is the error of the last failed run. Near a quota it may be empty, or refer to the worker's log.
+	// LastError is the error of the last failed run. Near a quota it may be empty, be that of an earlier run, or
+	// refer to the worker's log.
 	LastError string
 
 	attempt *worker.Attempt // see state
