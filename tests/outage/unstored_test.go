@@ -425,6 +425,42 @@ func TestOmittedErrorIsNotShownAsAnEarlierOne(t *testing.T) {
 	})
 }
 
+// While a call hangs, its job is retried in its slot. A grouped job's retries need no room after the first, but their errors do.
+func TestHungJobKeepsAnErrorThatRepeatsWithoutRoom(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := newTeams(t, 1<<30)
+		c, _ := s.member.WarningClient()
+		q, err := queue.Open[string](s.ctx, c.Namespace("a/"), "jobs", queue.WithTimeout(time.Second))
+		require.NoError(t, err)
+		id, err := q.Enqueue(s.ctx, "job", queue.Group("g"))
+		require.NoError(t, err)
+		hang, endHang := context.WithCancel(s.ctx)
+		defer endHang()
+		var latest atomic.Pointer[job]
+		s.work(q, func(j *job) error {
+			latest.Store(j)
+			if j.Attempt == 2 {
+				<-hang.Done()
+			}
+			return queue.Retry(errDown, time.Minute)
+		})
+		s.member.Elapse(90 * time.Second)
+		require.Equal(t, 3, latest.Load().Attempt)
+
+		s.leaveNoRoom()
+		s.member.Elapse(2 * time.Minute)
+		require.Equal(t, 5, latest.Load().Attempt)
+		assert.Equal(t, errDown.Error(), latest.Load().LastError)
+
+		endHang()
+		s.member.Elapse(time.Second)
+		stored, err := q.Get(s.ctx, id)
+		require.NoError(t, err)
+		assert.Equal(t, errDown.Error(), stored.LastError)
+	})
+}
+
 // On an etcd that is not compacted, each write of the cursor would take more space than the letter.
 func TestMessagesWithoutRoomForALetterAreRetriedWithoutWrites(t *testing.T) {
 	const messages = 20

@@ -81,7 +81,7 @@ func (j Job) StoreFailures(n int, lastError string, history schema.History) bool
 		return false
 	}
 	c.Failures += n
-	c.LastError = End{Error: lastError}.StoredError()
+	c.LastError = cmp.Or(End{Error: lastError}.StoredError(), c.LastError)
 	c.History = history
 	c.Tried = withTried(j.Item().Tried, c.shard.env.fleet.self)
 	c.shard.journal.dirty = true

@@ -195,7 +195,7 @@ func (j *job) run(a *Attempt) {
 // loop, while the job's goroutine waits.
 func (j *job) countFailure(end *scheduler.End) {
 	j.releaseRecords()
-	j.item.LastError = end.Error
+	j.item.LastError = cmp.Or(end.Error, j.item.LastError)
 	if end.Free {
 		return
 	}
