@@ -70,7 +70,7 @@ func (m *marshaler) encode(v any) ([]byte, error) {
 			HTTPStatus: http.StatusText(code), Code: int(s.GetCode()),
 		}}), nil
 	}
-	b, err := m.JSONPb.Marshal(v)
+	b, err := m.encodeWithSpaces(v)
 	if err != nil {
 		return nil, err
 	}
@@ -78,6 +78,17 @@ func (m *marshaler) encode(v any) ([]byte, error) {
 	var compact bytes.Buffer
 	err = json.Compact(&compact, b)
 	return compact.Bytes(), err
+}
+
+// encodeWithSpaces returns protojson's encoding. It sizes a message's buffer in advance, because growing it allocates five
+// times the document, and a member with a large store has little headroom for garbage.
+func (m *marshaler) encodeWithSpaces(v any) ([]byte, error) {
+	message, unary := v.(proto.Message)
+	if !unary {
+		return m.JSONPb.Marshal(v)
+	}
+	estimate := proto.Size(message) * 3 / 2 // base64 takes 4/3; the rest is for the fields' names
+	return m.MarshalAppend(make([]byte, 0, estimate), message)
 }
 
 // plain is JSON as it is, without HTML's entities.
