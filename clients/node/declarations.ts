@@ -13,3 +13,18 @@ export async function usage(agent: declared.Agent, signal: AbortSignal): Promise
   await agent.enqueue("mail", {}, { dealy: 1 });
   return agent.lock("nightly", { wait: 0 }, async ({ token }) => token);
 }
+
+export async function confirming(agent: declared.Agent): Promise<void> {
+  await agent.work("reports", (job) => job.confirm());
+  await agent.lock("nightly", ({ confirm }) => confirm());
+}
+
+// A program's tests call its callbacks with values of their own, so these types must not gain required members.
+export async function fakes(agent: declared.Agent, item: declared.Item, holder: declared.Holder<void>, handler: declared.Handler): Promise<void> {
+  const { signal } = new AbortController();
+  const holding: declared.Holding = { signal, stopping: signal, check() {} };
+  await holder({ ...holding, token: 1 });
+  await handler({ ...holding, ...item, attempt: 1 });
+  await agent.lock("nightly", holder);
+  await agent.work("mail", handler);
+}

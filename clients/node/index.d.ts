@@ -22,6 +22,10 @@ export interface Holding {
    * agent's promise, it gives the hold up, as reading `signal.aborted` does: await `confirm` first.
    */
   readonly check: () => void;
+}
+
+/** Each Hold and Delivery that an Agent passes to a callback also has this. */
+export interface Confirmable {
   /** Is `check` for code that may have blocked the event loop: it first reads what the agent has sent. It rejects with Lost. */
   readonly confirm: () => Promise<void>;
 }
@@ -113,23 +117,27 @@ export interface SubscribeOptions extends TopicOptions {
 /** A return completes the work. An exception fails the attempt; see also Discard and Retry. */
 export type Handler<T = unknown> = (delivery: Delivery<T>) => unknown;
 export type Holder<R> = (hold: Hold) => R | PromiseLike<R>;
+/** A Handler that may call `confirm`. */
+export type ConfirmingHandler<T = unknown> = (delivery: Delivery<T> & Confirmable) => unknown;
+/** A Holder that may call `confirm`. */
+export type ConfirmingHolder<R> = (hold: Hold & Confirmable) => R | PromiseLike<R>;
 /** The last arguments of a call: options, which may be left out, and a callback. */
 export type WithOptions<O, F> = [callback: F] | [options: O, callback: F];
 
 export class Agent {
   constructor(options?: AgentOptions);
   /** Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early. */
-  lock<R>(name: string, ...args: WithOptions<HoldOptions, Holder<R>>): Promise<R>;
+  lock<R>(name: string, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Is lock for a leadership. As in Go, a value that is a string or bytes is stored unchanged, and others as JSON. */
-  lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, Holder<R>>): Promise<R>;
+  lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Adds a job once, and returns its id. The value is sent as JSON, unless it is a Uint8Array. */
   enqueue(queue: string, value: unknown, options?: EnqueueOptions): Promise<string>;
   /** Publishes a message like enqueue, and returns its offset. */
   publish(topic: string, value: unknown, options?: PublishOptions): Promise<string>;
   /** Calls the handler for each job, through any outage. */
-  work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, Handler<T>>): Promise<void>;
+  work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, ConfirmingHandler<T>>): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
-  consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, Handler<T>>): Promise<void>;
+  consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, ConfirmingHandler<T>>): Promise<void>;
   /** Yields each message once, through any outage, and what this Agent publishes after the call. It throws Gap if some may be missing. */
   subscribe<T = unknown>(topic: string, options?: SubscribeOptions): AsyncGenerator<Message<T>, void>;
 }

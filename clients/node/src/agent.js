@@ -20,8 +20,8 @@ const TIMEOUT_MAX = 300_000;
  * @typedef {import("../index.js").WorkOptions} WorkOptions
  */
 /** @template O, F @typedef {import("../index.js").WithOptions<O, F>} WithOptions */
-/** @template R @typedef {import("../index.js").Holder<R>} Holder */
-/** @template T @typedef {import("../index.js").Handler<T>} Handler */
+/** @template R @typedef {import("../index.js").ConfirmingHolder<R>} Holder */
+/** @template T @typedef {import("../index.js").ConfirmingHandler<T>} Handler */
 
 /**
  * The holds whose callbacks have started the running code.

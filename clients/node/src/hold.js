@@ -94,7 +94,7 @@ export class Holding {
 
   /**
    * Returns what a callback gets.
-   * @returns {import("../index.js").Holding}
+   * @returns {import("../index.js").Holding & import("../index.js").Confirmable}
    */
   view() {
     const { signal } = this.#aborter;

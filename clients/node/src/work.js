@@ -12,12 +12,13 @@ const TAKE_WAIT = 30_000;
 const REASON_MAX = 4096;
 
 /** @typedef {import("./http.js").Transport} Transport */
+/** @template T @typedef {import("../index.js").ConfirmingHandler<T>} Handler */
 
 /**
  * Runs one loop for each unit of concurrency. An error in any of them stops all.
  * @template T
  * @param {Transport} transport @param {import("./http.js").Request} request @param {string} what
- * @param {import("../index.js").WorkOptions} options @param {import("../index.js").Handler<T>} handler
+ * @param {import("../index.js").WorkOptions} options @param {Handler<T>} handler
  */
 export async function work(transport, request, what, { concurrency = 1, signal, ...rest }, handler) {
   refuseUnknown(rest);
@@ -62,7 +63,7 @@ export async function work(transport, request, what, { concurrency = 1, signal, 
 
 /**
  * @template T
- * @param {Holding} holding @param {import("../index.js").Handler<T>} handler @param {AbortSignal} stop
+ * @param {Holding} holding @param {Handler<T>} handler @param {AbortSignal} stop
  * @param {(error: Error) => void} onError
  */
 async function deliver(holding, handler, stop, onError) {
@@ -74,7 +75,7 @@ async function deliver(holding, handler, stop, onError) {
   }
 }
 
-/** @template T @param {Holding} holding @param {import("../index.js").Handler<T>} handler @param {(error: Error) => void} onError */
+/** @template T @param {Holding} holding @param {Handler<T>} handler @param {(error: Error) => void} onError */
 async function run(holding, handler, onError) {
   const { attempt, last_error: lastError } = holding.first;
   try {
