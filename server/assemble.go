@@ -82,11 +82,12 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	s.peers = peer.New(peer.Config{
 		ID: s.identity.MemberID, ClusterID: s.identity.ClusterID,
 		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Network: s.peerNetwork(),
-		Describe:    func(ctx context.Context, asker uint64) ([]byte, error) { return s.cluster.Describe(ctx, asker) },
-		Introduced:  func(d peer.Description) { s.cluster.Introduced(d) },
-		Verify:      func(ctx context.Context, id uint64, refusal error) error { return s.cluster.Verify(ctx, id, refusal) },
-		UnknownPeer: func(id uint64) { s.cluster.NoteUnknown(id) },
-		Versions:    cluster.OfferedVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
+		CheckCommits: func(ctx context.Context) error { return s.node.CheckCommits(ctx) },
+		Describe:     func(ctx context.Context, asker uint64) ([]byte, error) { return s.cluster.Describe(ctx, asker) },
+		Introduced:   func(d peer.Description) { s.cluster.Introduced(d) },
+		Verify:       func(ctx context.Context, id uint64, refusal error) error { return s.cluster.Verify(ctx, id, refusal) },
+		UnknownPeer:  func(id uint64) { s.cluster.NoteUnknown(id) },
+		Versions:     cluster.OfferedVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
 	})
 	if err := s.assembleNode(rec.Log); err != nil {
 		return err

@@ -29,10 +29,6 @@ const lingerTimeout = time.Second
 // snapshotBackoff spaces the transfers to a member while they fail. Each one reads the whole checkpoint.
 var snapshotBackoff = backoff.Policy{Min: time.Second, Max: time.Minute}
 
-// snapshotPauseDegraded limits that pause while another member is down, because the quorum may then need the receiver. It is
-// shorter than the outage that a client's session survives by default.
-const snapshotPauseDegraded = 3 * time.Second
-
 var (
 	errBusy           = errors.New("a snapshot is being received already")
 	errStalled        = errors.New("snapshot makes no progress")
@@ -69,7 +65,7 @@ func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 }
 
 // pauseAfterFailedSnapshot delays the report of a repeated failure, and with it the next transfer. A new session ends the
-// pause, since the member may have been repaired and restarted.
+// pause, since the member may have been repaired and restarted. So do writes that do not commit: the quorum may need it.
 func (r *remote) pauseAfterFailedSnapshot() {
 	failures := int(r.failed.Add(1))
 	if failures == 1 {
@@ -78,25 +74,14 @@ func (r *remote) pauseAfterFailedSnapshot() {
 	ctx, cancel := context.WithTimeout(r.ctx, snapshotBackoff.Delay(failures-2))
 	defer cancel()
 	session := r.since.Load()
-	began := time.Now()
 	for backoff.Sleep(ctx, r.t.timing.pulse) {
 		if now := r.since.Load(); now != nil && now != session {
 			return
 		}
-		if time.Since(began) >= snapshotPauseDegraded && r.anotherIsDown() {
+		if check := r.t.cfg.CheckCommits; check != nil && check(ctx) != nil {
 			return
 		}
 	}
-}
-
-// anotherIsDown reports whether any other member has no session.
-func (r *remote) anotherIsDown() bool {
-	for _, other := range *r.t.peers.Load() {
-		if other != r && other.since.Load() == nil {
-			return true
-		}
-	}
-	return false
 }
 
 // sendSnapshot returns nil when the member has said that it has the checkpoint durably.

@@ -3,6 +3,7 @@
 package peer
 
 import (
+	"context"
 	"errors"
 	"io"
 	"sync/atomic"
@@ -54,14 +55,18 @@ func TestFailingSnapshotBacksOff(t *testing.T) {
 	})
 }
 
-func TestSnapshotPauseIsShortWhileAnotherMemberIsDown(t *testing.T) {
+func TestSnapshotPauseEndsWhenWritesDoNotCommit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		var stalled atomic.Bool
 		sender, receiver, _ := snapshotPair(t, newBlob(1000))
+		sender.cfg.CheckCommits = func(context.Context) error {
+			if stalled.Load() {
+				return errors.New("no write was committed")
+			}
+			return nil
+		}
 		receiver.onSnapshot = func(uint64, *raftpb.Message, io.Reader) error { return errors.New("disk is full") }
 		join(t, sender, receiver)
-		other := start(t, 3, "")
-		other.SetPeers(map[uint64][]string{1: sender.url})
-		sender.SetPeers(map[uint64][]string{2: receiver.url, 3: other.url})
 		for range 8 {
 			sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
 			require.False(t, <-sender.sent)
@@ -70,14 +75,14 @@ func TestSnapshotPauseIsShortWhileAnotherMemberIsDown(t *testing.T) {
 		sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
 		time.Sleep(10 * time.Second)
 		require.Empty(t, sender.sent)
-		other.stop()
-		lost := time.Now()
-		require.False(t, <-sender.sent)
-		require.LessOrEqual(t, time.Since(lost), time.Second)
-
+		stalled.Store(true)
 		began := time.Now()
+		require.False(t, <-sender.sent)
+		require.LessOrEqual(t, time.Since(began), time.Second)
+
+		began = time.Now()
 		sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
 		require.False(t, <-sender.sent)
-		require.Equal(t, 3*time.Second, time.Since(began))
+		require.Equal(t, sender.timing.pulse, time.Since(began), "later transfers still pause")
 	})
 }

@@ -68,6 +68,8 @@ type Config struct {
 	// OpenSnapshot opens the checkpoint that goes with a MsgSnap. It is given a copy and may rewrite the metadata of its
 	// snapshot to those of the checkpoint; Data is not sent. It is called on the goroutine that sends the checkpoint.
 	OpenSnapshot func(m *raftpb.Message) (Snapshot, error)
+	// CheckCommits, if set, fails if the cluster does not commit writes. That ends the pause between failing snapshots.
+	CheckCommits func(ctx context.Context) error
 	// Describe returns what [Inquire] is told, at most 1 MiB. asker is 0 unless a member, of any cluster, inquires.
 	Describe func(ctx context.Context, asker uint64) ([]byte, error)
 	// Introduced gets the description of a member that has inquired.
