@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
+	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/internal/giveup"
 )
 
@@ -59,13 +60,26 @@ func (c *Client) close() {
 		sessions[i] = l.Owner().(sessionOwner).s
 	}
 	c.warnOfOtherNamespaces(sessions)
+	stuck := co.endSessions(sessions, leases)
+	co.revokeSessions(stuck)
+	co.stop()
+	co.logLimits().Close()
+}
+
+// endSessions ends the sessions, which have these leases, and waits for their holders and cleanups. It returns the leases
+// whose functions have not returned.
+func (co *core) endSessions(sessions []*Session, leases []*renew.Lease) (stuck []LeaseID) {
+	// The holders of each session delay the revocation of all, so HoldersFinishWithin must count them.
+	for _, s := range sessions {
+		done := s.beginRevocation()
+		defer done()
+	}
 	// Sessions end first for this process, so that nothing relies on keys that the revocation is about to delete.
 	for i, s := range sessions {
 		l := leases[i]
 		s.end(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-l.SinceRenewal())}, l.StopTime(), l.TTL())
 		s.announce()
 	}
-	var stuck []LeaseID
 	for i, s := range sessions {
 		s.awaitHolders(co.ctx)
 		if s.awaitFunctions() || s.leaseCtx.Err() != nil { // a lease that was lost is revoked in any case
@@ -85,9 +99,7 @@ func (c *Client) close() {
 	for _, s := range sessions {
 		s.warnOfHolders()
 	}
-	co.revokeSessions(stuck)
-	co.stop()
-	co.logLimits().Close()
+	return stuck
 }
 
 // Close ends the session locally at once, and with it the contexts of its holders. It waits until those have returned or

@@ -10,8 +10,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// revocationWait is how long a released key waits for the revocation, which follows at once unless other holders delay it.
-const revocationWait = 50 * time.Millisecond
+// holdersWait is how long a released key waits for the other holders, so that those that stop together end together.
+const holdersWait = 50 * time.Millisecond
 
 // DeleteFinished deletes the keys of a finished holder or waiter whose session has ended. They would otherwise block other
 // clients for as long as the lease is kept for the session's other holders. It does nothing if the session is live, or its
@@ -24,15 +24,15 @@ func DeleteFinished(c *client.Client, s *client.Session, ops ...client.Op) {
 }
 
 // DeleteReleased is [DeleteFinished] for keys whose deletion admits the next holder. That one may claim other keys of the
-// lease, such as a registration's, so the revocation is to delete them all together. DeleteReleased therefore acts only once
-// the revocation is overdue. After a loss, it is not due before the lease could have expired.
+// lease, such as a registration's, so the revocation is to delete them all together. DeleteReleased therefore acts only if
+// other holders delay the revocation. After a loss, that is not due before the lease could have expired.
 func DeleteReleased(c *client.Client, s *client.Session, ops ...client.Op) {
 	beforeRevocation(c, s, func(ctx context.Context) {
 		if ended, ok := errors.AsType[*client.SessionError](s.Err()); ok && errors.Is(ended, client.ErrSessionExpired) {
 			ctx = s.RenewalContext()
 			backoff.Sleep(ctx, time.Until(ended.Renewed.Add(s.TTL())))
 		}
-		if backoff.Sleep(ctx, revocationWait) {
+		if !s.HoldersFinishWithin(ctx, holdersWait) && ctx.Err() == nil {
 			commit(ctx, c, ops)
 		}
 	})

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/overrun"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -161,6 +163,35 @@ func TestLastHoldEndsTogetherWithTheOtherKeysOfItsLease(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Only another holder is a reason to pass a lock on before the other keys of its lease are gone.
+func TestReleasedLockWaitsForASlowRevocation(t *testing.T) {
+	const latency = 500 * time.Millisecond
+	slowRevoke := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if strings.HasSuffix(method, "/LeaseRevoke") {
+			backoff.Sleep(ctx, latency)
+		}
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		s := newStage(t, holds[0], false)
+		c, _ := s.member.ClientWith(client.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(slowRevoke)}})
+		session, err := c.NewSession(ctx)
+		require.NoError(t, err)
+		_, err = c.Put(ctx, "primary", nil, client.WithLease(session.ID()))
+		require.NoError(t, err)
+		held, err := lock.New(c, name, lock.WithSession(session)).Acquire(ctx)
+		require.NoError(t, err)
+
+		s.async(func() error { return session.Close(context.Background()) })
+		<-held.Context().Done()
+		require.ErrorIs(t, held.Release(ctx), lock.ErrLost)
+		_, err = lock.New(s.rival.client, name).Acquire(ctx)
+		require.NoError(t, err)
+		require.Empty(t, s.leasedKeys(session.ID(), 0))
+	})
 }
 
 // leasedKeys returns the keys that a lease had at a revision.
