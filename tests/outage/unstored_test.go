@@ -427,6 +427,8 @@ func TestOmittedErrorIsNotShownAsAnEarlierOne(t *testing.T) {
 
 // While a call hangs, its job is retried in its slot. A grouped job's retries need no room after the first, but their errors do.
 func TestHungJobKeepsAnErrorThatRepeatsWithoutRoom(t *testing.T) {
+	const storedBytes = 1024
+	text := strings.Repeat("x", 2*storedBytes)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		s := newTeams(t, 1<<30)
@@ -443,7 +445,7 @@ func TestHungJobKeepsAnErrorThatRepeatsWithoutRoom(t *testing.T) {
 			if j.Attempt == 2 {
 				<-hang.Done()
 			}
-			return queue.Retry(errDown, time.Minute)
+			return queue.Retry(errors.New(text), time.Minute)
 		})
 		s.member.Elapse(90 * time.Second)
 		require.Equal(t, 3, latest.Load().Attempt)
@@ -451,13 +453,13 @@ func TestHungJobKeepsAnErrorThatRepeatsWithoutRoom(t *testing.T) {
 		s.leaveNoRoom()
 		s.member.Elapse(2 * time.Minute)
 		require.Equal(t, 5, latest.Load().Attempt)
-		assert.Equal(t, errDown.Error(), latest.Load().LastError)
+		assert.Equal(t, text, latest.Load().LastError)
 
 		endHang()
 		s.member.Elapse(time.Second)
 		stored, err := q.Get(s.ctx, id)
 		require.NoError(t, err)
-		assert.Equal(t, errDown.Error(), stored.LastError)
+		assert.Equal(t, text[:storedBytes], stored.LastError)
 	})
 }
 

@@ -73,7 +73,7 @@ func (j *job) fitEnd(end *scheduler.End, history schema.History) {
 	switch {
 	case j.admit(details) == nil:
 		j.item.History = history
-	case j.item.LastError == "", j.item.LastError == end.StoredError():
+	case j.item.LastError == "", j.item.LastError == end.Error, j.item.LastError == end.StoredError():
 		end.Error = "" // keeps the stored one
 	case end.Error != "":
 		end.Error = omittedError
