@@ -69,7 +69,7 @@ func (c *Client) close() {
 // endSessions ends the sessions, which have these leases, and waits for their holders and cleanups. It returns the leases
 // whose functions have not returned.
 func (co *core) endSessions(sessions []*Session, leases []*renew.Lease) (stuck []LeaseID) {
-	// The holders of each session delay the revocation of all, so HoldersFinishWithin must count them.
+	// The holders of each session delay the revocation of all, so HoldersDelayRevocation must count them.
 	for _, s := range sessions {
 		done := s.beginRevocation()
 		defer done()

@@ -259,7 +259,7 @@
 // These names are exported only because the recipes are other packages. They stay compatible like all others, but a
 // program needs them only to write a recipe of its own:
 //   - Shutdown: [Session.Hold], [Session.Enter], [Session.LeaseContext], [Session.RenewalContext], [Session.LeaseRemaining],
-//     [Session.HoldersFinishWithin], [Client.Closing], [Client.Cleanup], [Client.Go].
+//     [Session.HoldersFinishWithin], [Session.HoldersDelayRevocation], [Client.Closing], [Client.Cleanup], [Client.Go].
 //   - State that calls share: [Local], [TxLocal].
 //   - Transactions shared with a caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In], [Compare.AsHold],
 //     [Tx.StageLate], [LateWrite], [Tx.CheckReads], [Tx.Drains].

@@ -97,6 +97,16 @@ func (s *Session) HoldersFinishWithin(ctx context.Context, d time.Duration) bool
 	return true
 }
 
+// HoldersDelayRevocation is for recipes. It reports whether the revocation of a session that has ended still waits for a holder
+// after d: one of the session, or one of any session if [Client.Close] has ended it. It returns false if ctx ends. It is a wait.
+func (s *Session) HoldersDelayRevocation(ctx context.Context, d time.Duration) bool {
+	finishWithin := s.holders.wait
+	if errors.Is(s.Err(), ErrClosed) {
+		finishWithin = s.HoldersFinishWithin
+	}
+	return !finishWithin(ctx, d) && ctx.Err() == nil
+}
+
 // end ends the session's context, which starts the waits for its holders. Only the first call has an effect.
 func (s *Session) end(cause error, stopTime, ttl time.Duration) {
 	s.ending.Do(func() {

@@ -27,6 +27,7 @@ var noRow = []string{
 	"client.Client.UserRoles", "client.Client.Users", "client.Client.Watch", "client.Client.WatchBatches",
 	"client.Session.States", "client.Typed.Get", "client.Typed.GetTx", "client.Typed.List", "client.Typed.ListTx",
 	"client.Typed.Watch", "client.Client.Quotas", "client.Client.QuotasOf", "client.Session.HoldersFinishWithin",
+	"client.Session.HoldersDelayRevocation",
 	"counter.Int64.Get", "counter.Int64.Watch", "counter.Value.Get", "counter.Value.Watch",
 	"discovery.List", "discovery.Losses", "discovery.NewProvider", "discovery.Provider.Pick", "discovery.Provider.PickKey",
 	"discovery.Provider.Wait", "discovery.Services", "discovery.Watch", "membership.Members",

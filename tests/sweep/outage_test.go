@@ -18,6 +18,7 @@ import (
 var local = []string{
 	"client.Client.Begin", "client.WithReserve", "client.WithoutReserve", "client.TimeoutPerRequest", "election.Election.IsLeader",
 	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Do", "fence.Gate.DoContext", "client.Session.HoldersFinishWithin",
+	"client.Session.HoldersDelayRevocation",
 }
 
 // irregular are the rows whose timing has more to it than their call's kind.

@@ -32,7 +32,7 @@ func DeleteReleased(c *client.Client, s *client.Session, ops ...client.Op) {
 			ctx = s.RenewalContext()
 			backoff.Sleep(ctx, time.Until(ended.Renewed.Add(s.TTL())))
 		}
-		if !s.HoldersFinishWithin(ctx, holdersWait) && ctx.Err() == nil {
+		if s.HoldersDelayRevocation(ctx, holdersWait) {
 			commit(ctx, c, ops)
 		}
 	})

@@ -165,7 +165,7 @@ func TestLastHoldEndsTogetherWithTheOtherKeysOfItsLease(t *testing.T) {
 	}
 }
 
-// Only another holder is a reason to pass a lock on before the other keys of its lease are gone.
+// Only a holder that delays the revocation is a reason to pass a lock on before the other keys of its lease are gone.
 func TestReleasedLockWaitsForASlowRevocation(t *testing.T) {
 	const latency = 500 * time.Millisecond
 	slowRevoke := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -184,6 +184,14 @@ func TestReleasedLockWaitsForASlowRevocation(t *testing.T) {
 		require.NoError(t, err)
 		held, err := lock.New(c, name, lock.WithSession(session)).Acquire(ctx)
 		require.NoError(t, err)
+
+		unrelated, err := c.NewSession(ctx)
+		require.NoError(t, err)
+		release, err := unrelated.Hold()
+		require.NoError(t, err)
+		defer release()
+		s.async(func() error { return unrelated.Close(context.Background()) })
+		<-unrelated.Context().Done()
 
 		s.async(func() error { return session.Close(context.Background()) })
 		<-held.Context().Done()
