@@ -74,7 +74,7 @@ spec:
                 matchLabels: {app: latchkey}
       containers:
         - name: latchkey
-          image: latchkey:0.6.0
+          image: latchkey:0.7.0
           args: [server]
           env:
             - name: POD_NAME

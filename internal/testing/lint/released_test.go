@@ -42,6 +42,8 @@ var releasedLinks = map[string][]string{
 		"learner-not-promoted",
 		"partition-blocked",
 		"prefix-full",
+		// Since 0.6.0.
+		"disk-full",
 	},
 	// The packages' documentation, since 0.5.0.
 	"docs/recipes/README.md": {"core-and-extras"},
