@@ -85,10 +85,10 @@ func (co *core) endSessions(sessions []*Session, leases []*renew.Lease) (stuck [
 		if s.awaitFunctions() || s.leaseCtx.Err() != nil { // a lease that was lost is revoked in any case
 			continue
 		}
-		s.overrun.Do(func() {
+		if s.overrun.CompareAndSwap(false, true) {
 			co.log.Warn("a function has not returned one TTL after Close; its lease is left to expire",
 				"lease", s.id.String(), "ttl", leases[i].TTL(), "advice", "return when the context ends, or raise SessionTTL")
-		})
+		}
 		stuck = append(stuck, s.id)
 	}
 	// With a stuck function the cleanups have had a TTL, and some wait for that function.

@@ -229,9 +229,10 @@
 // that needs longer sets Config.SessionStopTime or [SessionStopTime], and raises the TTL with it: a session survives an
 // outage of about five sixths of its TTL less the stop time.
 //
-// After the trust deadline, the client keeps trying to renew the lease until the functions and handlers that recipes are
-// running have returned, at most for a TTL. If it reconnects before the lease expires, the next holder thus waits for them.
-// The session stays lost. A wait for a holder that runs out is logged.
+// After the trust deadline, the client keeps trying to renew the lease until the session's holders have finished, at most
+// for a TTL. A holder is a function or handler that a recipe is running, or a handle that is not released: a lock, a
+// leadership, a barrier's party, a gate, a delivery. If the client reconnects before the lease expires, the next holder thus
+// waits for them. The session stays lost. A wait for a holder that runs out is logged.
 //
 // The rule holds for every end that the process causes or can foresee: the trust deadline, a Close, a drain, a timeout, a
 // preemption or a failed health check. It cannot hold when an operator breaks a lock or revokes a lease, or while the
@@ -239,14 +240,15 @@
 //
 // # After a lost session
 //
-// A loss counts as a crash, so it starts a lock delay. The holder of a handle, as from Acquire, has the stop time. The
-// body of a loop over jobs or batches counts as a function, for which the client tries to keep the lease.
+// A loss counts as a crash, so it starts a lock delay. Release a handle when its work has stopped, even if it is lost: one
+// that is never released delays its successor until a TTL after the loss. [Client.Close] and [Session.Close] wait for a
+// handle only until one stop time after the loss.
 //
 // While it keeps a lease for one holder, after a loss or in Close, the client deletes the keys of the session's
-// finished holders and waiters. So release a handle when its work has stopped, even if it is lost. After a loss, a lock
-// or leadership still passes on no sooner than its lease could have expired. A queue's worker is one holder: its shards
-// wait for its last handler. The key of a lock that starts its delay stays until the revocation, as do a program's own
-// keys.
+// finished holders and waiters. After a loss, a lock, a leadership, a party's slot or a gate still passes on no sooner than
+// its lease could have expired. A registration's key goes when it is closed, or after the stop time. A queue's worker is
+// one holder: its shards wait for its last handler or delivery. The key of a lock that starts its delay stays until the
+// revocation, as do a program's own keys.
 //
 // On the default session, a waiter for a lock, permits or a leadership joins the end of the wait queue if the client
 // reconnects within a TTL of its last renewal. Otherwise it gets the recipe's ErrLost. It also gets that if a holder in

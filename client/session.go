@@ -73,9 +73,9 @@ type Session struct {
 	holders   pending // handles and functions; see Hold
 	functions pending // see Enter
 	ending    sync.Once
-	stopBy    time.Time // when the stop time is over; set before ctx ends
-	returnBy  time.Time // when the wait for functions is over; set before ctx ends
-	overrun   sync.Once // logs that a wait for holders has run out
+	stopBy    time.Time   // when the stop time is over; set before ctx ends
+	returnBy  time.Time   // when the longest wait for holders is over; set before ctx ends
+	overrun   atomic.Bool // it was logged that a wait for holders has run out
 
 	revoked sync.Once   // Close has begun to revoke
 	doubted atomic.Bool // Doubt was called, and Client.Session has not asked the server since
@@ -155,10 +155,10 @@ func (o sessionOwner) Lost(end renew.End) (keep bool) {
 	}
 	// A program's own keys have the rest of the TTL. Only monotonic time counts: the wall clock may have been set.
 	s.revokeLater(end.TTL - end.Elapsed)
-	if s.functions.count() == 0 {
+	if s.holders.count() == 0 {
 		return false
 	}
-	return co.start(s.renewForFunctions)
+	return co.start(s.renewForHolders)
 }
 
 // whyExpired returns why no renewal was acknowledged in time, or nil if that is not known.

@@ -13,9 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/overrun"
 )
 
-// releaseTime is how long a function that has outlasted the stop time has to release its handle after it has returned.
-const releaseTime = 250 * time.Millisecond
-
 // SessionStopTime is the session's stop time, instead of Config.SessionStopTime. Zero selects the default for its TTL.
 func SessionStopTime(d time.Duration) SessionOption {
 	return sessionOption(func(c *sessionConfig) { c.stopTime = d })
@@ -38,9 +35,10 @@ func checkStopTime(stopTime, ttl time.Duration) error {
 // "Stopping" in the package documentation.
 func (s *Session) StopTime() time.Duration { return s.lease.StopTime() }
 
-// Hold is for recipes, which call it before they return a handle that relies on the session. [Client.Close] and
-// [Session.Close] then keep the lease until release is called, at most for the stop time. release may be called
-// repeatedly. If the session has ended, Hold returns its error, and the handle must not be used.
+// Hold is for recipes, which call it before they return a handle that relies on the session. The client then keeps the lease
+// until release is called: after the trust deadline at most for a TTL, and in [Client.Close] and [Session.Close] at most for
+// the stop time. release may be called repeatedly. If the session has ended, Hold returns its error, and the handle must not
+// be used.
 func (s *Session) Hold() (release func(), err error) {
 	s.holders.add() // before the check, because Close ends the session before it counts
 	if err := s.Err(); err != nil {
@@ -51,9 +49,8 @@ func (s *Session) Hold() (release func(), err error) {
 	return func() { once.Do(s.holders.done) }, nil
 }
 
-// Enter is [Session.Hold] for a user's function. After [Client.Close] or the trust deadline, the client goes on renewing the
-// lease until leave is called, at most for a TTL. leave must be called once. If the session has ended, Enter returns its
-// error, and the function must not be called.
+// Enter is [Session.Hold] for a user's function, for which [Client.Close] too keeps the lease for up to a TTL. leave must be
+// called once. If the session has ended, Enter returns its error, and the function must not be called.
 func (s *Session) Enter() (leave func(), err error) {
 	s.functions.add()
 	release, err := s.Hold()
@@ -68,7 +65,7 @@ func (s *Session) Enter() (leave func(), err error) {
 }
 
 // RenewalContext is for recipes. It ends when the client no longer tries to renew the lease, which can be later than the
-// end of the session; see [Session.Enter]. It does not say that renewals succeed: [Session.LeaseRemaining] does.
+// end of the session; see [Session.Hold]. It does not say that renewals succeed: [Session.LeaseRemaining] does.
 func (s *Session) RenewalContext() context.Context { return s.renewalCtx }
 
 // LeaseRemaining is for recipes that can stop a function by force. Between [Session.Enter] and leave, it returns how long
@@ -123,18 +120,16 @@ func (s *Session) awaitFunctions() bool {
 	return s.functions.wait(s.renewalCtx, time.Until(s.returnBy))
 }
 
-// renewForFunctions ends the renewals of a lost session after its functions.
-func (s *Session) renewForFunctions() {
-	for !s.functions.wait(s.renewalCtx, s.LeaseRemaining()) && s.renewalCtx.Err() == nil {
+// renewForHolders ends the renewals of a lost session when its holders have finished, or one TTL after the session's end.
+func (s *Session) renewForHolders() {
+	for !s.holders.wait(s.renewalCtx, s.LeaseRemaining()) && s.renewalCtx.Err() == nil {
 		if s.LeaseRemaining() == 0 {
-			s.warnOfHolders() // the lease can end now, although a restarted cluster would still renew it
+			// The lease can end now, although a restarted cluster would still renew it. A blocked log must not prolong that.
+			s.core.start(s.warnOfHolders)
 			break
 		}
 	}
-	returned := s.awaitFunctions()
-	if returned && time.Now().After(s.stopBy) {
-		s.holders.wait(s.renewalCtx, releaseTime)
-	}
+	s.holders.wait(s.renewalCtx, time.Until(s.returnBy))
 	s.lease.End(ErrSessionExpired)
 }
 
@@ -143,9 +138,9 @@ func (s *Session) warnOfHolders() {
 	if s.holders.count() == 0 || errors.Is(s.Err(), ErrSessionRevoked) {
 		return
 	}
-	s.overrun.Do(func() {
+	if s.overrun.CompareAndSwap(false, true) {
 		s.core.log.Warn(overrun.Message, "lease", s.id.String(), "stop_time", s.StopTime(), "ttl", s.TTL())
-	})
+	}
 }
 
 // awaitHolders waits until the lease may be revoked: all holders have finished, or have had the stop time. It returns

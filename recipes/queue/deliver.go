@@ -29,7 +29,7 @@ var errAckInPanic = errors.New("acknowledged by a deferred call during a panic, 
 
 // Delivery is a job pulled by Jobs or Receive. The caller must finish it with Ack or Finish. Until then it
 // stays claimed, as long as the worker lives. After its context has ended, it stays claimed until Finish, at most for the
-// session's stop time.
+// session's stop time. After the loss of the session, the limit is a TTL.
 //
 // A caller that is still busy with a delivery one stop time after its timeout counts as an abandoned [Handler]. With
 // Receive, that applies to the first unfinished delivery. The job then goes to one other caller. If it stops that one

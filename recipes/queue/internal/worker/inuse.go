@@ -3,8 +3,10 @@ package worker
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/overrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
@@ -25,22 +27,51 @@ func (*InUseError) Error() string { return ErrReturned.Error() }
 func (*InUseError) Unwrap() error { return ErrReturned }
 
 // deliver makes the call of a pulling worker. It waits for the caller outside the handler, because a delivery is a handle:
-// one that is left unfinished does not hang, and delays Client.Close only for the stop time.
+// one that is left unfinished does not hang, and delays its worker and Client.Close only for the stop time.
 func (j *job) deliver(ctx context.Context, call attempt.Call) error {
 	release, err := call.Session.Hold()
 	if err != nil {
 		return j.slot.Call(ctx, call) // which does not call the handler
 	}
 	err = j.slot.Call(ctx, call)
-	if inUse, ok := errors.AsType[*InUseError](err); ok && !inUse.await(call.Session.StopTime()) {
-		if call.Session.Err() != nil {
-			return err // the session logs the holders that are not released
-		}
+	inUse, ok := errors.AsType[*InUseError](err)
+	switch {
+	case !ok || inUse.await(call.Session.StopTime()):
+		release()
+	case call.Session.Err() == nil:
 		j.member.conf.Store.Subject().Log.Warn(overrun.Message, "id", call.ID, "stop_time", call.Session.StopTime())
+		release()
+	case errors.Is(call.Session.Err(), client.ErrSessionExpired):
+		j.member.late.add(call.Session, inUse.Finished, release)
+	default: // Close waits no longer, and logs the holders that are not released
 	}
-	release()
 	return err
 }
+
+// lateDeliveries are those of a lost session that their callers still have after the stop time. The client keeps the lease
+// for them, so their member's keys must stay too.
+type lateDeliveries struct {
+	pending sync.WaitGroup
+}
+
+// add calls release when finished is closed, unless the client gives up the lease first. The session logs that case.
+func (l *lateDeliveries) add(session *client.Session, finished <-chan struct{}, release func()) {
+	l.pending.Add(1)
+	err := session.Client().Go(func(context.Context) {
+		defer l.pending.Done()
+		select {
+		case <-finished:
+			release()
+		case <-session.RenewalContext().Done():
+		}
+	})
+	if err != nil { // the client is closed
+		l.pending.Done()
+	}
+}
+
+// wait returns when all deliveries are finished, or the client has given up their lease.
+func (l *lateDeliveries) wait() { l.pending.Wait() }
 
 // await reports whether the caller finishes within the stop time.
 func (e *InUseError) await(stopTime time.Duration) bool {

@@ -44,6 +44,7 @@ type member struct {
 	completer *completer
 	memory    *memory
 	unwritten atomic.Int64 // see space.Record.Unwritten
+	late      lateDeliveries
 
 	events chan func()
 	tasks  sync.WaitGroup // all goroutines but those of jobs

@@ -93,9 +93,14 @@ func (m *member) leave() {
 func (w *Worker) deleteLastMember() {
 	m := w.last
 	w.last = nil
-	if m != nil && m.session.LeaseContext().Err() != nil {
-		lifecycle.DeleteFinished(m.conf.Store.Client, m.session, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id)))
+	if m == nil || m.session.LeaseContext().Err() == nil {
+		return
 	}
+	c := m.conf.Store.Client
+	_ = c.Go(func(context.Context) { // fails only after Close
+		m.late.wait()
+		lifecycle.DeleteFinished(c, m.session, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id)))
+	})
 }
 
 // fleetChanged passes an update of the shared keys to the scheduler.
