@@ -51,19 +51,40 @@ func (b *base) scope() lifecycle.Scope { return lifecycle.For(b.client, b.name) 
 
 // watch returns the barrier's shared watch, which the caller must release.
 func (b *base) watch(ctx context.Context) (*sharedWatch, error) {
+	s, err := b.session(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return b.watchIn(ctx, s)
+}
+
+// session returns the session of the barrier's next member, or what is wrong with the barrier's arguments.
+func (b *base) session(ctx context.Context) (*client.Session, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
-	s := b.opts.session
-	if s == nil {
-		var err error
-		s, err = lifecycle.Session(ctx, b.client, nil)
-		if err != nil {
-			return nil, fmt.Errorf("barrier %q: %w", b.name, err)
-		}
+	if b.opts.session != nil {
+		return b.opts.session, b.checkSession(b.opts.session)
 	}
+	s, err := lifecycle.Session(ctx, b.client, nil)
+	if err != nil {
+		return nil, fmt.Errorf("barrier %q: %w", b.name, err)
+	}
+	return s, nil
+}
+
+// checkSession returns a *LostError if s has ended.
+func (b *base) checkSession(s *client.Session) error {
 	if err := s.Err(); err != nil {
-		return nil, &LostError{Name: b.name, Reason: err, At: time.Now()}
+		return &LostError{Name: b.name, Reason: err, At: time.Now()}
+	}
+	return nil
+}
+
+// watchIn is watch for the members of s.
+func (b *base) watchIn(ctx context.Context, s *client.Session) (*sharedWatch, error) {
+	if err := b.checkSession(s); err != nil {
+		return nil, err
 	}
 	return watches.open(ctx, b.client, s, b.name, b.terms)
 }
@@ -87,14 +108,22 @@ func (b *base) Reset(ctx context.Context) error {
 
 // join returns a new member. That of a double barrier is inside by then.
 //
-// It first waits for the cleanups of earlier calls. The work runs in the background, so that a caller can give up while
-// a response is outstanding, and the key is removed when that response has arrived.
+// It first waits for the cleanups of earlier calls, and for the keys of this client's lost members. The work runs in the
+// background, so that a caller can give up while a response is outstanding, and the key is removed when that response has
+// arrived.
 func (b *base) join(ctx context.Context) (*member, error) {
 	scope := b.scope()
 	if err := scope.Settle(ctx); err != nil {
 		return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
 	}
-	sw, err := b.watch(ctx)
+	s, err := b.session(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.awaitEarlierMembers(ctx); err != nil { // after b.session, during which the previous session may end
+		return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
+	}
+	sw, err := b.watchIn(ctx, s)
 	if err != nil {
 		return nil, err
 	}

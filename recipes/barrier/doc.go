@@ -68,10 +68,13 @@
 // members have left or are lost. A call that waits for that, or for a slot that a member with its own session and name
 // has, logs a warning and says so in its error.
 //
+// After the loss of a session, a client that reconnects in time keeps a member's key until that member calls Leave or Fail:
+// at least for the stop time, and at most for a TTL. Its Enter, Join and Register wait until such keys are gone.
+//
 //   - A member dies or is cut off: it is lost when its lease expires; see "Sessions and trust" in package client.
 //   - A member's process restarts before its old lease has expired: it counts twice until then, even with the same
-//     [WithMember], so a generation can start with too few live members. Delay restarts, or check [Arrival.Members] for
-//     a repeated name.
+//     [WithMember], so a generation can start with too few live members. A cluster that returns from an outage
+//     gives that lease a new TTL, so a fixed delay of restarts is not enough. Check [Arrival.Members] for a repeated name.
 //   - A member's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail, also in a function
 //     that recovers. [Latch.CountDown], and [Gate.Open] without a session, are refused if they are deferred directly.
 //     To report the work as finished anyway, make the call after the function that recovers has returned.

@@ -49,6 +49,7 @@ func (g *Gate) Name() string { return g.name }
 // closed without a session is left unchanged. It is a request.
 //
 // When the session or the client is closed, the gate stays closed until this client calls Open, at most for the stop time.
+// After a loss of the session, the limit is a TTL.
 //
 // Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, and [ErrLost] if the session
 // has ended.
@@ -96,7 +97,8 @@ func (g *Gate) Hold(ctx context.Context) error {
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
 // Any caller's Open opens the gate, also a former holder's after another has taken it over. But once the session of
-// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost].
+// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost]. If that session is lost, Open waits
+// until one stop time after the loss before it opens the session's own gate, and continues in the background after an error.
 //
 // If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
 // [WithSession] holds. Without that option, it logs and returns ctx's error.
@@ -130,9 +132,28 @@ func (g *Gate) Open(ctx context.Context) error {
 		reporter.For(g.client, g.name).Log.Warn("gate is not opened, because the context of Open has ended", "cause", err)
 	}
 	if err != nil {
+		g.deleteRemains()
 		return fmt.Errorf("open gate %q: %w", g.name, err)
 	}
 	return nil
+}
+
+// deleteRemains opens the gate in the background if g.session has ended and still holds it.
+func (g *Gate) deleteRemains() {
+	if g.session == nil {
+		return
+	}
+	ours := []client.Compare{client.Lease(g.name).Equal(g.session.ID())}
+	open := client.OpTxn(ours, []client.Op{client.OpDelete(g.name)}, nil)
+	lifecycle.Remains{Client: g.client, Session: g.session, Attempt: lifecycle.Commit(g.client, open), Held: true}.Delete()
+}
+
+// awaitStopTime waits until the gate of a lost session may open. A goroutine may still be working behind it.
+func (g *Gate) awaitStopTime(ctx context.Context) error {
+	if lifecycle.AwaitExpiry(ctx, g.session) {
+		return nil
+	}
+	return fmt.Errorf("%w: the session is lost, so the gate opens after the stop time: %w", client.ErrUncertain, retry.Why(ctx))
 }
 
 // open ends the hold that the gate has now. A request that is repeated or arrives late spares a later one.
@@ -149,10 +170,13 @@ func (g *Gate) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if kv.Lease != g.session.ID() {
-		if err := g.checkSession(ctx); err != nil { // after the read, which may have outlasted the session
-			return err
-		}
+	if kv.Lease == g.session.ID() {
+		err = g.awaitStopTime(ctx)
+	} else {
+		err = g.checkSession(ctx) // after the read, which may have outlasted the session
+	}
+	if err != nil {
+		return err
 	}
 	sameKey := client.CreateRevision(g.name).Equal(kv.CreateRevision)
 	sameHolder := client.Lease(g.name).Equal(kv.Lease)
@@ -187,10 +211,11 @@ func (g *Gate) giveUp(ctx context.Context) error {
 		if errors.Is(err, client.ErrNotFound) {
 			return nil
 		}
-		if err == nil && kv.Lease == g.session.ID() {
-			tx.Delete(g.name)
+		if err != nil || kv.Lease != g.session.ID() {
+			return err
 		}
-		return err
+		tx.Delete(g.name)
+		return g.awaitStopTime(ctx)
 	})
 }
 

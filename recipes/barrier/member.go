@@ -67,7 +67,7 @@ func newMember(ctx context.Context, sw *sharedWatch, b *base, phase uint64) *mem
 	return m
 }
 
-// hold makes Close give the member its stop time, until the program gives it up or its key is gone. A member of a
+// hold counts the member as a holder of its session, until the program gives it up or its key is gone. A member of a
 // broken barrier still counts, because the next generation waits only for its key.
 func (m *member) hold() error {
 	sw := m.watch
@@ -427,12 +427,15 @@ type exit struct {
 	task *lifecycle.Task // the writes; set in once
 	done chan struct{}   // closed after the writes and, if the member has finished, the end of the phase
 	err  error           // of finishing or failing; readable when done is closed
+	// afterSession says that the session ended while the program had the handle. It is set in once.
+	afterSession bool
 }
 
 // beginExit ends the membership unless an earlier call has, and returns the state after that.
 func (m *member) beginExit(e exitRequested) memberState {
 	m.exit.once.Do(func() {
 		s := m.apply(e)
+		m.exit.afterSession = m.watch.session.Err() != nil
 		m.exit.task = m.scope.Start(func(context.Context) { m.writeExit(s) })
 		m.releaseHold() // after Start, so that Close does not pass between the two
 	})
@@ -706,7 +709,7 @@ func (m *member) withdraw() bool {
 		}
 	})
 	if err != nil {
-		m.deleteFinished()
+		m.deleteRemains()
 	}
 	if !started {
 		m.detach()
@@ -719,6 +722,7 @@ func (m *member) withdraw() bool {
 func (m *member) remove(counters ...string) {
 	defer m.detach()
 	if m.snapshot().created == 0 {
+		m.deleteRemains() // the end of the session may have interrupted a creation that was applied
 		return
 	}
 	ctx := m.watch.session.LeaseContext()
@@ -727,24 +731,21 @@ func (m *member) remove(counters ...string) {
 		return err
 	})
 	if err != nil {
-		m.deleteFinished()
+		m.deleteRemains()
 	}
 }
 
-// deleteFinished deletes the leased keys of a member whose session has ended, once its action has returned. The other
+// deleteRemains deletes the leased keys of a member whose session has ended, once its action has returned. The other
 // members see a loss.
-func (m *member) deleteFinished() {
+func (m *member) deleteRemains() {
 	sw := m.watch
-	_ = sw.client.Go(func(life context.Context) { // fails only after Close
-		if returned := m.runningAction(); returned != nil {
-			select {
-			case <-returned:
-			case <-life.Done():
-				return
-			}
-		}
-		lifecycle.DeleteFinished(sw.client, sw.session, client.OpDelete(m.key), client.OpDelete(m.arrivalKey))
-	})
+	lifecycle.Remains{
+		Client:  sw.client,
+		Session: sw.session,
+		Attempt: lifecycle.Commit(sw.client, client.OpDelete(m.key), client.OpDelete(m.arrivalKey)),
+		Stopped: m.runningAction(),
+		Held:    m.exit.afterSession,
+	}.Delete()
 }
 
 // removal returns the writes of remove.

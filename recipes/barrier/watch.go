@@ -76,16 +76,21 @@ func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 	return sw
 }
 
-// start starts follow, and makes the watch fail with its session until stop is called. The caller holds registry.mu.
+// start starts follow. Until stop is called, the end of the session makes the watch fail, and makes the client's next joins
+// wait for the session's member keys. The caller holds registry.mu.
 func (sw *sharedWatch) start() (stop func() bool) {
-	stop = context.AfterFunc(sw.session.Context(), func() {
+	stopDelay := earlierMembers(sw.client, sw.name).AfterSession(sw.session, sw.awaitNoMemberKeys)
+	stopFailing := context.AfterFunc(sw.session.Context(), func() {
 		sw.fail(sw.lost(sw.session.Err()))
 	})
 	if err := sw.spawn(sw.follow); err != nil {
 		sw.end(err)
 		sw.markReady()
 	}
-	return stop
+	return func() bool {
+		stopDelay()
+		return stopFailing()
+	}
 }
 
 // spawn runs f on a goroutine that the session's client waits for when it is closed. f must return when the session

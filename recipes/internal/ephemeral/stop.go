@@ -2,8 +2,10 @@ package ephemeral
 
 import (
 	"context"
+	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/overrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 )
 
@@ -11,7 +13,7 @@ import (
 func (k *Key) endsWith(s *client.Session) bool { return k.cfg.Session != nil || lifecycle.Closing(s) }
 
 // hold counts an exclusive Key as a holder of s, until its owner has stopped or it moves to another session. The returned
-// channel is closed at that time.
+// channel is closed at that time, or one stop time after s has ended the Key.
 func (k *Key) hold(s *client.Session) (stopped <-chan struct{}) {
 	done := make(chan struct{})
 	if !k.cfg.Exclusive {
@@ -24,18 +26,31 @@ func (k *Key) hold(s *client.Session) (stopped <-chan struct{}) {
 		return done
 	}
 	err = k.cfg.Client.Go(func(life context.Context) {
-		defer close(done)
 		finished := k.awaitOwner(life, s)
-		// The session logs a holder that is not released. Client.Close is an orderly way to remove a Key.
-		if finished || lifecycle.Closing(s) {
+		if finished || lifecycle.Closing(s) { // Client.Close is an orderly way to remove a Key
 			release()
+			close(done)
+			return
 		}
+		close(done)
+		k.releaseLate(s, release)
 	})
 	if err != nil {
 		release()
 		close(done)
 	}
 	return done
+}
+
+// releaseLate ends the hold of an owner that has outlasted the stop time, when it calls Remove. If the client gives up the
+// lease first, the session logs the hold.
+func (k *Key) releaseLate(s *client.Session, release func()) {
+	select {
+	case <-k.givenUp:
+		k.cfg.Client.Logger().Warn(overrun.Message, "key", k.cfg.Key, "stop_time", s.StopTime())
+		release()
+	case <-s.RenewalContext().Done():
+	}
 }
 
 // awaitOwner waits until the Key or s ends. If s ends the Key, it then waits for Remove. It returns false if the stop time
@@ -70,13 +85,32 @@ func (w *writer) awaitStop(ctx context.Context) {
 	}
 }
 
-// deleteFinished deletes our key in the background once its owner has stopped, because Session.Close may still wait for other
-// holders.
-func (w *writer) deleteFinished() {
-	key := w.cfg.Key
-	ours := []client.Compare{client.ModRevision(key).Equal(w.stored.ModRevision), client.Lease(key).Equal(w.session.ID())}
-	_ = w.cfg.Client.Go(func(life context.Context) { // fails only after Client.Close
-		w.awaitStop(life)
-		lifecycle.DeleteFinished(w.cfg.Client, w.session, client.OpTxn(ours, []client.Op{client.OpDelete(key)}, nil))
-	})
+// deleteRemains deletes our key in the background, after the end of the session has kept remove from that. The key would
+// otherwise refuse the next owner until the lease is revoked.
+func (w *writer) deleteRemains() {
+	remains := lifecycle.Remains{Client: w.cfg.Client, Session: w.session, Stopped: w.stopped, Scope: &w.scope}
+	switch ended := w.session.Err(); {
+	case errors.Is(ended, client.ErrSessionExpired):
+		remains.Attempt = w.readAndDelete
+	case errors.Is(ended, client.ErrSessionClosed) && w.ours():
+		remains.Attempt = lifecycle.Commit(w.cfg.Client, deleteUnchanged(w.cfg.Key, w.stored.ModRevision, w.session.ID()))
+	default:
+		return
+	}
+	remains.Delete()
+}
+
+// readAndDelete makes one attempt to delete the key if it is ours, whatever was last seen of it.
+func (w *writer) readAndDelete(ctx context.Context) error {
+	kv, err := w.cfg.Client.GetOne(ctx, w.cfg.Key)
+	if err != nil || !w.owns(kv) {
+		return err
+	}
+	return lifecycle.Commit(w.cfg.Client, deleteUnchanged(kv.Key, kv.ModRevision, kv.Lease))(ctx)
+}
+
+// deleteUnchanged deletes a key if it has that mod revision and that lease.
+func deleteUnchanged(key string, rev client.Revision, lease client.LeaseID) client.Op {
+	unchanged := []client.Compare{client.ModRevision(key).Equal(rev), client.Lease(key).Equal(lease)}
+	return client.OpTxn(unchanged, []client.Op{client.OpDelete(key)}, nil)
 }

@@ -383,12 +383,7 @@ func (w *writer) remove(ctx context.Context) {
 	if err != nil { // that of the last attempt; an earlier one may have been applied
 		cause := errors.Join(w.session.Err(), err)
 		w.removeErr = fmt.Errorf("remove key %q: %w: the session ended before a response arrived: %w", w.cfg.Key, client.ErrUncertain, cause)
-	}
-	if err != nil && errors.Is(w.session.Err(), client.ErrSessionExpired) {
-		w.scope.Abandon(w.deleteExpired)
-	}
-	if err != nil && errors.Is(w.session.Err(), client.ErrSessionClosed) && w.ours() {
-		w.deleteFinished()
+		w.deleteRemains()
 	}
 }
 
@@ -409,21 +404,6 @@ func (w *writer) putLast(last func([]byte) []byte) error {
 		}
 	}
 	return nil
-}
-
-// deleteExpired deletes our key after the session has expired and the owner has stopped. A restarted cluster extends
-// the lease, and until the client has revoked that, the key would refuse this process's next attempt.
-func (w *writer) deleteExpired(ctx context.Context) {
-	w.awaitStop(ctx)
-	_ = retry.Do(ctx, func() error { // after a refusal, the key goes with its lease
-		kv, err := w.cfg.Client.GetOne(ctx, w.cfg.Key)
-		if err != nil || !w.owns(kv) {
-			return err
-		}
-		unchanged := client.ModRevision(kv.Key).Equal(kv.ModRevision)
-		_, err = w.cfg.Client.Txn().If(unchanged, client.Lease(kv.Key).Equal(kv.Lease)).Then(client.OpDelete(kv.Key)).Commit(ctx)
-		return err
-	})
 }
 
 func (w *writer) deleteOurs() error {

@@ -34,9 +34,8 @@
 //  4. Release waits for the removal as a request. If it gives up, the removal continues, and the client's next Take or Try
 //     on the name waits for it.
 //
-// A claim that fails, is given up or is lost has the same removal. If the session ends first, the lease deletes the keys.
-// The client may keep that lease for other holders, and a restarted cluster extends it. So the keys are also deleted in the
-// background: a waiter's at once, and a holder's when it has released them.
+// A claim that fails, is given up or is lost has the same removal. If the session ends first, the removal passes the keys to
+// [lifecycle.Remains], which deletes a waiter's at once, and a holder's after it has released them.
 //
 // # Invariants
 //

@@ -30,18 +30,19 @@ func (c *Claim) remove(context.Context) {
 		}
 		left = gone || c.outcome != nil
 	case c.uncertain:
-		left = c.deleteByLease(c.spec.Session.LeaseContext()) != nil
+		ctx := c.spec.Session.LeaseContext()
+		left = retry.Do(ctx, func() error { return c.deleteByLease(ctx) }) != nil
 		if left {
 			c.turn.suspect()
 		}
 	case c.interrupted:
-		c.deleteFinished()
+		left = true
 	}
 	if lost != nil {
 		c.outcome = lost
 	}
 	if left {
-		c.deleteLater(lost != nil && c.granted.Load())
+		c.deleteRemains(lost != nil && c.granted.Load())
 	}
 	c.spec.give(c.turn)
 	c.workers.Wait()
@@ -58,30 +59,35 @@ func (c *Claim) awaitHolder() {
 	}
 }
 
-// deleteLater deletes keys that remain because their session has ended. inUse says that their holder has lost them, and may
+// deleteRemains deletes keys that remain because their session has ended. held says that their holder has lost them, and may
 // still be running.
-func (c *Claim) deleteLater(inUse bool) {
-	session := c.spec.Session
-	switch {
-	case !inUse && errors.Is(session.Err(), client.ErrSessionExpired):
-		c.spec.Scope.Abandon(func(life context.Context) { _ = c.deleteByLease(life) }) // or the lease's revocation does
-	case inUse && c.spec.Delayed && !lifecycle.Closing(session): // they end with the lease
-	case inUse && session.Err() != nil:
-		context.AfterFunc(c.released, func() { lifecycle.DeleteReleased(c.spec.Client, session, c.deleteEach(c.Guard())...) })
-	case session.Err() != nil:
-		context.AfterFunc(c.released, c.deleteFinished)
+func (c *Claim) deleteRemains(held bool) {
+	remains := lifecycle.Remains{
+		Client:  c.spec.Client,
+		Session: c.spec.Session,
+		Attempt: lifecycle.Commit(c.spec.Client, c.deleteEach(c.ownership())...),
+		Held:    held,
+		Delayed: c.spec.Delayed,
+		Scope:   &c.spec.Scope,
 	}
+	switch {
+	case held:
+		remains.Stopped = c.released.Done()
+	case errors.Is(c.spec.Session.Err(), client.ErrSessionExpired):
+		remains.Attempt = c.deleteByLease // with the operations of OnRelease
+	}
+	remains.Delete()
 }
 
-// deleteFinished deletes the keys in the background. Without a token, it identifies them by their lease.
-func (c *Claim) deleteFinished() {
+// ownership returns for each key the condition that it is this claim's. Without a token, it identifies them by their lease.
+func (c *Claim) ownership() []client.Compare {
 	ours := c.Guard()
 	if c.Token() == 0 {
 		for i := range ours {
 			ours[i] = client.Lease(c.Key(i)).Equal(c.spec.Session.ID())
 		}
 	}
-	lifecycle.DeleteFinished(c.spec.Client, c.spec.Session, c.deleteEach(ours)...)
+	return ours
 }
 
 // deleteEach returns operations that delete the i-th key if the i-th condition holds.
@@ -108,8 +114,7 @@ func (s *Spec) spawn(f func()) {
 	}
 }
 
-// deleteByLease deletes the keys if they have the session's lease, whatever their token. It repeats the request until the
-// cluster responds or ctx ends.
+// deleteByLease makes one attempt to delete the keys if they have the session's lease, whatever their token.
 func (c *Claim) deleteByLease(ctx context.Context) error {
 	txn := c.spec.Client.Txn()
 	for _, k := range c.spec.Keys {
@@ -119,10 +124,8 @@ func (c *Claim) deleteByLease(ctx context.Context) error {
 	if c.spec.OnRelease != nil {
 		txn.Then(c.spec.OnRelease(c)...)
 	}
-	return retry.Do(ctx, func() error {
-		_, err := txn.Commit(client.WithReserve(ctx))
-		return err
-	})
+	_, err := txn.Commit(client.WithReserve(ctx))
+	return err
 }
 
 // delete deletes the keys that still have the claim's token, and repeats that until it gets a response. If they are gone

@@ -9,6 +9,8 @@
 // some recipes use a new key for each attempt; nor a session, because registrations outlive sessions. A [Task] is background
 // work in a scope. It is a cleanup if it releases or undoes something, and it is abandoned when no caller waits for it.
 //
+// Once a session has ended, [Remains] owns the deletion of the keys that its holders and waiters still have.
+//
 // # Waits and requests
 //
 // Every call of a recipe that uses the cluster is of one of two kinds, and has no timeout of its own:
@@ -26,7 +28,8 @@
 //  2. [Scope.Settle] returns nil only when every task that was abandoned before it began has ended, and every task that
 //     those have abandoned. It waits for no later ones, so concurrent calls cannot starve it. Every call that creates
 //     keys calls it first.
-//  3. A task waits only for the cluster and for its own subtasks: never for a holder, and never in Settle.
+//  3. A task waits only for the cluster and for its own subtasks: never for a holder, and never in Settle. A task of
+//     [Scope.AfterSession] may wait for a holder of a session that has ended, which has at most a TTL.
 //  4. A task ends with its client at the latest. Client.Close waits briefly for cleanups, and then revokes the leases.
 //  5. A scope without abandoned tasks takes no memory and no goroutine.
 package lifecycle

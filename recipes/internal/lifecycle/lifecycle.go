@@ -70,6 +70,28 @@ func (s Scope) Abandon(cleanup func(context.Context)) *Task {
 	return t
 }
 
+// AfterSession runs wait in the background when a session ends, unless stop was called while the session was live. From the
+// moment that it ends, [Scope.Settle] waits for that task. The context of wait ends when the client is closed.
+//
+// The task is no cleanup: it may wait for a holder, and client.Close does not wait for it.
+func (s Scope) AfterSession(session *client.Session, wait func(context.Context)) (stop func()) {
+	t := s.newTask()
+	t.after = session
+	t.Abandon()
+	cancel := context.AfterFunc(session.Context(), func() {
+		if Closing(session) { // no call follows
+			t.finish()
+			return
+		}
+		t.start(wait)
+	})
+	return func() {
+		if session.Err() == nil && cancel() {
+			t.finish()
+		}
+	}
+}
+
 // Run calls attempt in the background and returns its error, or that of ctx as soon as ctx ends. So attempt can wait for
 // the response to a write, which it needs in order to undo the write, after its caller has given up. Otherwise it must
 // return when ctx ends.
@@ -105,20 +127,27 @@ func (s Scope) Run(ctx context.Context, attempt func() error, undo func(context.
 	}
 }
 
-// spawn runs work on a goroutine that the client waits for when it is closed.
+// spawn starts a new task.
 func (s Scope) spawn(work func(context.Context)) *Task {
-	t := &Task{scope: s, done: make(chan struct{})}
+	t := s.newTask()
+	t.start(work)
+	return t
+}
+
+func (s Scope) newTask() *Task { return &Task{scope: s, done: make(chan struct{})} }
+
+// start runs work on a goroutine that the client waits for when it is closed.
+func (t *Task) start(work func(context.Context)) {
 	run := func(ctx context.Context) {
 		defer t.finish()
 		work(ctx)
 	}
-	if err := s.client.Go(run); err != nil {
+	if err := t.scope.client.Go(run); err != nil {
 		// The client is closed, so its requests fail at once. The work still has to free what it holds in this process.
 		closed, cancel := context.WithCancelCause(context.Background())
 		cancel(err)
 		go run(closed)
 	}
-	return t
 }
 
 // Task is background work in a scope. It is safe for concurrent use.
@@ -126,6 +155,8 @@ type Task struct {
 	scope Scope
 	done  chan struct{}
 	state taskState
+	// after is the session whose end starts a task of AfterSession, or nil.
+	after *client.Session
 	// allowClose is set once the task is a cleanup, which client.Close waits for.
 	allowClose func()
 }
@@ -195,13 +226,17 @@ func (t *Task) finish() {
 	close(t.done)
 }
 
-// find returns the abandoned tasks of the names.
+// find returns the abandoned tasks of the names, except those that start only when a live session ends.
 func (t *table) find(names []string) []*Task {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var tasks []*Task
 	for _, name := range names {
-		tasks = append(tasks, t.abandoned[name]...)
+		for _, task := range t.abandoned[name] {
+			if task.after == nil || task.after.Err() != nil {
+				tasks = append(tasks, task)
+			}
+		}
 	}
 	return tasks
 }

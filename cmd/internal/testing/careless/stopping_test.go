@@ -70,8 +70,8 @@ func (s *stage) stopsIn(d time.Duration) (fn function, stopped func() bool) {
 	}, done.Load
 }
 
-func TestReconnectedClientKeepsTheHoldOfARunningFunction(t *testing.T) {
-	for _, h := range holds {
+func TestReconnectedClientKeepsTheHoldOfAFunctionOrHandle(t *testing.T) {
+	for _, h := range holdsAndHandles() {
 		runStage(t, h.name, h, func(s *stage) {
 			s.holder.retries = true
 			s.rival.retries = true
@@ -216,20 +216,70 @@ func (s *stage) leasedKeys(lease client.LeaseID, rev client.Revision) (keys []st
 
 // The program releases its lost handle without waiting for the goroutine that works under it.
 func TestLostHoldKeepsItsStopTimeAfterARelease(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		s := newStage(t, holds[0], false)
-		held, err := lock.New(s.holder.client, name).Acquire(t.Context())
-		require.NoError(t, err)
-		requireKept := s.keepLease(s.holder)
-		s.holder.loseSession()
-		<-held.Context().Done()
-		lost := time.Now()
-		require.ErrorIs(t, held.Release(t.Context()), lock.ErrLost)
-		_, err = lock.New(s.rival.client, name).Acquire(t.Context())
-		require.NoError(t, err)
-		require.GreaterOrEqual(t, time.Since(lost), stopTime)
-		requireKept()
-	})
+	for _, w := range handles {
+		if w.traits&delays != 0 || w.feed != nil { // a delay lasts longer, and a finished job has no successor
+			continue
+		}
+		runStage(t, w.name, w.hold(), func(s *stage) {
+			s.rival.retries = true
+			h := s.take(w)
+			s.startRival()
+			requireKept := s.keepLease(s.holder)
+			s.holder.loseSession()
+			<-h.ctx.Done()
+			s.async(func() error {
+				_ = h.giveUp(h.ctx) // it may report the loss
+				return nil
+			})
+			s.member.Elapse(stopTime - time.Millisecond)
+			require.Zero(s, s.rivalCalls.Load())
+			s.requireRivalSoon()
+			requireKept()
+		})
+	}
+}
+
+func TestForgottenHandleDelaysItsSuccessorForATTLAfterALoss(t *testing.T) {
+	for _, w := range handles {
+		if w.traits&delays != 0 {
+			continue
+		}
+		runStage(t, w.name, w.hold(), func(s *stage) {
+			s.rival.retries = true
+			s.take(w)
+			s.startRival()
+			s.holder.loseSession()
+			s.member.Elapse(ttl - time.Millisecond)
+			require.Zero(s, s.rivalCalls.Load())
+			s.requireRivalSoon()
+		})
+	}
+}
+
+func TestHandleThatFinishesLateEndsTheWaitAtOnce(t *testing.T) {
+	register := handleWay{name: "Register", take: func(ctx context.Context, p *party) (handle, error) {
+		instance := discovery.Instance[int]{Service: "mail", Addr: "a.example:80"}
+		r, err := discovery.Register(ctx, p.client, instance, discovery.WithSession(p.session()))
+		if err != nil {
+			return handle{}, err
+		}
+		return handle{r.Context(), r.Close}, nil
+	}}
+	for _, w := range append(slices.Clone(handles), register) {
+		runStage(t, w.name, w.hold(), func(s *stage) {
+			h := s.take(w)
+			lease := s.holder.session().ID()
+			s.holder.loseSession()
+			s.member.Elapse(ttl / 2)
+			_, err := s.rival.client.TimeToLive(s.Context(), lease)
+			require.NoError(s, err)
+
+			_ = h.giveUp(s.Context()) // it may report the loss
+			s.member.Elapse(retryPause)
+			_, err = s.rival.client.TimeToLive(s.Context(), lease)
+			require.ErrorIs(s, err, client.ErrLeaseNotFound)
+		})
+	}
 }
 
 // queued returns the holds whose waiters stand in a queue.

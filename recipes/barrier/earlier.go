@@ -1,0 +1,51 @@
+package barrier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+)
+
+// errEarlierMember is why a join waits in awaitEarlierMembers.
+var errEarlierMember = errors.New("a lost member of this client still has its key, which goes when that member leaves, " +
+	"or at most a TTL after the loss")
+
+// earlierMembers returns the scope in which a client's joins wait for its members of sessions that have ended. It differs
+// from base.scope, for which Reset waits too.
+func earlierMembers(c *client.Client, name string) lifecycle.Scope {
+	return lifecycle.For(c, name+layout.BarrierDir)
+}
+
+// awaitEarlierMembers waits until the barrier has no member key of a session of this client that has ended. The barrier would
+// count that key as another party, and its deletion would break the generation of the new member.
+func (b *base) awaitEarlierMembers(ctx context.Context) error {
+	if err := earlierMembers(b.client, b.name).Settle(ctx); err != nil {
+		return fmt.Errorf("%w: %w", errEarlierMember, retry.GaveUp(ctx, b.client))
+	}
+	return nil
+}
+
+// awaitNoMemberKeys returns when the watch's session has no member key, or the keys cannot be read.
+func (sw *sharedWatch) awaitNoMemberKeys(ctx context.Context) {
+	conf := follow.Config{
+		Key:   sw.store.keys.members + layout.NumberedPrefix(int64(sw.session.ID())),
+		Range: client.Prefix(),
+		Watch: []client.WatchOption{client.WithoutPuts()},
+	}
+	keys := 0
+	for u, err := range follow.Held(ctx, sw.client, conf, nil) {
+		if u.Reset {
+			keys = len(u.KVs)
+		}
+		keys -= len(u.Events)
+		if err != nil || keys <= 0 {
+			return
+		}
+	}
+}
