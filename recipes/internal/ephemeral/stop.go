@@ -2,7 +2,6 @@ package ephemeral
 
 import (
 	"context"
-	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/overrun"
@@ -88,16 +87,13 @@ func (w *writer) awaitStop(ctx context.Context) {
 // deleteRemains deletes our key in the background, after the end of the session has kept remove from that. The key would
 // otherwise refuse the next owner until the lease is revoked.
 func (w *writer) deleteRemains() {
-	remains := lifecycle.Remains{Client: w.cfg.Client, Session: w.session, Stopped: w.stopped, Scope: &w.scope}
-	switch ended := w.session.Err(); {
-	case errors.Is(ended, client.ErrSessionExpired):
-		remains.Attempt = w.readAndDelete
-	case errors.Is(ended, client.ErrSessionClosed) && w.ours():
-		remains.Attempt = lifecycle.Commit(w.cfg.Client, deleteUnchanged(w.cfg.Key, w.stored.ModRevision, w.session.ID()))
-	default:
-		return
-	}
-	remains.Delete()
+	lifecycle.Remains{
+		Client:  w.cfg.Client,
+		Session: w.session,
+		Attempt: w.readAndDelete,
+		Stopped: w.stopped,
+		Scope:   &w.scope,
+	}.Delete()
 }
 
 // readAndDelete makes one attempt to delete the key if it is ours, whatever was last seen of it.
@@ -106,11 +102,7 @@ func (w *writer) readAndDelete(ctx context.Context) error {
 	if err != nil || !w.owns(kv) {
 		return err
 	}
-	return lifecycle.Commit(w.cfg.Client, deleteUnchanged(kv.Key, kv.ModRevision, kv.Lease))(ctx)
-}
-
-// deleteUnchanged deletes a key if it has that mod revision and that lease.
-func deleteUnchanged(key string, rev client.Revision, lease client.LeaseID) client.Op {
-	unchanged := []client.Compare{client.ModRevision(key).Equal(rev), client.Lease(key).Equal(lease)}
-	return client.OpTxn(unchanged, []client.Op{client.OpDelete(key)}, nil)
+	unchanged := client.ModRevision(kv.Key).Equal(kv.ModRevision)
+	_, err = w.cfg.Client.Txn().If(unchanged, client.Lease(kv.Key).Equal(kv.Lease)).Then(client.OpDelete(kv.Key)).Commit(ctx)
+	return err
 }
