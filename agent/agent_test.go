@@ -41,10 +41,10 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 			"POST consume/t?max-age=1h":              "group is required",
 			"POST fail/R?dead=true&delay=1s":         "cannot be combined",
 			"POST lock/a?release=never":              "close or explicit",
-			"POST lock/a/":                           "invalid lock name",
-			"POST campaign/a/":                       "invalid election name",
+			"POST lock/a//b":                         "invalid lock name",
+			"POST campaign/a//b":                     "invalid election name",
 			"POST campaign/a?wait=0s":                "must be positive",
-			"GET leader/a/":                          "invalid election name",
+			"GET leader/a//b":                        "invalid election name",
 			"GET subscribe/t?max-age=1h&from=oldest": "latest or earliest",
 		} {
 			require.Contains(t, s.refused(errInvalid, request, "").Detail, detail, request)

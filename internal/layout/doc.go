@@ -1,7 +1,8 @@
 // Package layout owns the names of the recipes' keys. The recipes build their keys from it, and whatever lists, samples or
 // completes names parses keys with it. docs/internals/keys.md has the values and the protocols.
 //
-// Every key may follow a client's namespace, which is any prefix.
+// Every key may follow a client's namespace, which is any prefix. The name of a lock, semaphore or election is used as it is,
+// also if it ends in a slash: "a/" has the keys "a//<lease>" and "a/.delay".
 //
 //	lock             <name>/<lease>  <name>.delay  <name>.once
 //	read-write lock  <name>/read/<lease>.<n>  <name>/write/<lease>.<n>  <name>.req/<token>

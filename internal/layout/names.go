@@ -104,6 +104,12 @@ func Split(key string) (parent, last string) {
 	return key[:max(at, 0)], key[at+1:]
 }
 
+// LastSegment returns the last segment of a name, ignoring any slashes at its end.
+func LastSegment(name string) string {
+	_, last := Split(strings.TrimRight(name, "/"))
+	return last
+}
+
 // CutDir returns the name in a key "<name><dir><segment>", and whether the key has that form.
 func CutDir(key, dir string) (name string, ok bool) {
 	return strings.CutSuffix(key[:strings.LastIndexByte(key, '/')+1], dir)

@@ -87,9 +87,10 @@
 //
 // # Names and keys
 //
-// A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
-// recipes/names builds a valid name from any text. Do not use one name for both a lock and an election: they have the
-// same keys. docs/internals/keys.md describes the keys and values.
+// A name may end in slashes, and "a/" is another election than "a". It must not be empty, contain "//" before those
+// slashes, or have "read", "write", "g" or "d" as its last segment before them. Package recipes/names builds a valid name
+// from any text. Do not use one name for both a lock and an election: they have the same keys. docs/internals/keys.md
+// describes the keys and values.
 //
 // Only keys directly under "<name>/" take part. One that belongs to another recipe, or is not attached to the lease in
 // its name, gives [ErrConflict], which also ends Run.

@@ -57,7 +57,7 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 		e.health = e.newChecker(o.health)
 	}
 	e.codec, e.err = codecOf[T](o.codec)
-	if err := naming.CheckContended(ErrName, name); err != nil {
+	if err := naming.CheckLock(ErrName, name); err != nil {
 		e.err = err
 	}
 	e.replaced.Store(o.identity == "")

@@ -62,7 +62,7 @@
 //   - Periods: with [Lock.OncePer], each period has at most one run. A schedule that shifts within the tolerance that
 //     OncePer describes loses none.
 //   - Locks of etcd's clients: a Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and the v3lock
-//     service, so they exclude each other.
+//     service, so they exclude each other. The name must be exactly the same, with any slash at its end.
 //
 // A lock alone is not mutual exclusion: a paused holder can resume after its lease has expired, and act before it
 // notices. [Held.Valid] narrows that window to the time between the check and the effect. Only a resource that rejects
@@ -139,8 +139,9 @@
 //
 // # Names and keys
 //
-// A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
-// recipes/names builds a valid name from any text. docs/internals/keys.md describes the keys and values.
+// A name may end in slashes, and "a/" is another lock than "a". It must not be empty, contain "//" before those slashes,
+// or have "read", "write", "g" or "d" as its last segment before them. Package recipes/names builds a valid name from any
+// text. docs/internals/keys.md describes the keys and values.
 //
 // Only keys directly under "<name>/" take part, so locks on "a" and "a/b" are independent. Deeper keys only make an
 // acquisition read more. A key of another recipe directly under the name gives [ErrConflict]. So does a key that is not

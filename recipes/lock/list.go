@@ -108,7 +108,7 @@ func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys [
 // listed returns the lock of which one of the candidates is a contender, if it is one.
 func listed(kv client.KV) (name string, c Contender, ok bool) {
 	named, ok := layout.ContenderOf(kv.Key, kv.Value, int64(kv.Lease))
-	if !ok || naming.CheckContended(ErrName, named.Name) != nil {
+	if !ok || naming.CheckLock(ErrName, named.Name) != nil {
 		return "", Contender{}, false
 	}
 	return named.Name, contenderOf(kv), true

@@ -116,7 +116,7 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token) er
 
 // find returns the contender with the token.
 func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Contender, error) {
-	if err := naming.CheckContended(ErrName, name); err != nil {
+	if err := naming.CheckLock(ErrName, name); err != nil {
 		return Contender{}, err
 	}
 	if t == 0 { // as a filter, it would match every key

@@ -33,7 +33,7 @@ func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []O
 		t.record.OwnerID = ProcessID()
 	}
 	for _, name := range names {
-		t.err = naming.CheckContended(ErrName, name)
+		t.err = naming.CheckLock(ErrName, name)
 		if t.err != nil {
 			break
 		}

@@ -123,7 +123,7 @@ func testCompacted(t *testing.T, h *harness) {
 }
 
 func testInvalidNames(t *testing.T, h *harness) {
-	for _, name := range []string{"", "a/", "a//b", "a/read", "write", "g", "a/d"} {
+	for _, name := range []string{"", "a//b", "a/read", "a/read/", "write", "g", "a/d"} {
 		e := election.New[string](h.Client, name)
 		require.Equal(t, name, e.Name())
 		_, err := e.Campaign(h.Ctx, "x")

@@ -36,6 +36,33 @@ func TestCheckStatesTheBrokenRule(t *testing.T) {
 	}
 }
 
+func TestOnlyALockNameMayEndInASlash(t *testing.T) {
+	errName := errors.New("invalid name")
+	for _, name := range []string{"a/", "/my-lock/", "a//", "/", "read/a/"} {
+		require.NoError(t, CheckLock(errName, name))
+		require.ErrorContains(t, CheckContended(errName, name), `must not end in "/"`)
+	}
+}
+
+func TestRefusedLockNameWarnsOfEtcdsClients(t *testing.T) {
+	errName := errors.New("invalid name")
+	for name, says := range map[string]string{
+		"a//b":    `must not contain "//"`,
+		"//a/":    `must not contain "//"`,
+		"a/write": `must not have the last segment "write"`,
+		"a/read/": `must not have the last segment "read"`,
+		"d//":     `must not have the last segment "d"`,
+	} {
+		err := CheckLock(errName, name)
+		require.ErrorIs(t, err, errName)
+		require.ErrorContains(t, err, says)
+		require.ErrorContains(t, err, "stop all of them before")
+	}
+	err := CheckLock(errName, "")
+	require.ErrorIs(t, err, errName)
+	require.NotContains(t, err.Error(), "etcd")
+}
+
 func TestTruncate(t *testing.T) {
 	for text, want := range map[string]string{"": "", "abcd": "abcd", "abcde": "abcd", "abcé": "abc", "a\xff": "a\uFFFD", "ab\xff": "ab"} {
 		require.Equal(t, want, Truncate(text, 4), "%q", text)

@@ -32,9 +32,28 @@ func Check(errName error, name string, rules ...Rule) error {
 	return nil
 }
 
-// CheckContended is [Check] with the rules for the names of locks, semaphores,
-// elections and barriers.
+// CheckContended is [Check] with the rules for the names of barriers, gates and latches.
 func CheckContended(errName error, name string) error { return Check(errName, name, Path, Unreserved) }
+
+// CheckLock is [Check] with the rules for the names of locks, semaphores and elections. etcd's clients accept every
+// name, so the error also says how to change one that they use.
+func CheckLock(errName error, name string) error {
+	err := Check(errName, name, lockPath, Unreserved)
+	if err == nil || name == "" {
+		return err
+	}
+	return fmt.Errorf("%w; if etcd's clients use this name, stop all of them before you start a program with another name, "+
+		"or both will hold at once", err)
+}
+
+// lockPath is [Path], except that the name may end in slashes, as it often does for etcd's clients. The keys of "a/" are
+// below "a/", but have a further slash or begin with a dot there, so "a" takes them for those of a nested name.
+func lockPath(name string) string {
+	if strings.Contains(strings.TrimRight(name, "/"), "//") {
+		return `must not contain "//" except at its end`
+	}
+	return NotEmpty(name)
+}
 
 // NotEmpty refuses the empty name.
 func NotEmpty(name string) string {
@@ -44,8 +63,7 @@ func NotEmpty(name string) string {
 	return ""
 }
 
-// Path requires segments between slashes. Only the first segment may be empty:
-// any other would make the keys look like those of another name.
+// Path requires segments between slashes. Only the first segment may be empty.
 func Path(name string) string {
 	switch {
 	case strings.HasSuffix(name, "/"):
@@ -75,7 +93,7 @@ func Segment(name string) string {
 // Unreserved refuses a last segment that a recipe uses below its own name, see
 // [layout.ReservedBy].
 func Unreserved(name string) string {
-	last := name[strings.LastIndexByte(name, '/')+1:]
+	last := layout.LastSegment(name)
 	if recipe := layout.ReservedBy(last); recipe != "" {
 		return fmt.Sprintf("must not have the last segment %q, which is reserved for the keys of a %s", last, recipe)
 	}

@@ -53,7 +53,7 @@ func testAllTogether(t *testing.T, h *harness) {
 	h.release(local.MustSucceed())
 	h.AwaitKeys("", 0)
 
-	for _, names := range [][]string{nil, {"a", "b/"}, make([]string, 0, 3), tooMany()} {
+	for _, names := range [][]string{nil, {"a", "b//c"}, make([]string, 0, 3), tooMany()} {
 		_, err = lock.AcquireAll(h.Ctx, h.Client, names)
 		require.ErrorIs(t, err, lock.ErrName)
 	}

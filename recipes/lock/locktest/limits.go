@@ -177,7 +177,7 @@ func testSemaphoreCompacted(t *testing.T, h *harness) {
 }
 
 func testSemaphoreNames(t *testing.T, h *harness) {
-	for _, name := range []string{"", "/", "a/", "a//b", "a/read", "write", "x/g", "d"} {
+	for _, name := range invalidNames {
 		s := lock.NewSemaphore(h.Client, name, 1)
 		require.ErrorIs(t, second(s.Acquire(h.Ctx, 1)), lock.ErrName, "%q", name)
 		require.ErrorIs(t, second(s.TryAcquire(h.Ctx, 1)), lock.ErrName, "%q", name)

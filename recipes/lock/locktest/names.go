@@ -135,8 +135,11 @@ func testNestedRace(t *testing.T, h *harness) {
 	h.release(rival)
 }
 
+// invalidNames are refused by every kind of lock.
+var invalidNames = []string{"", "a//b", "a//b/", "a/read", "a/read/", "write", "x/g", "x/g//", "d", "d/"}
+
 func testInvalidNames(t *testing.T, h *harness) {
-	for _, name := range []string{"", "/", "a/", "a//b", "a/read", "write", "x/g", "d"} {
+	for _, name := range invalidNames {
 		l := lock.New(h.Client, name)
 		_, err := l.Acquire(h.Ctx)
 		require.ErrorIs(t, err, lock.ErrName, "%q", name)

@@ -171,7 +171,7 @@ func testOnceInvalid(t *testing.T, h *harness) {
 		require.ErrorIs(t, err, lock.ErrPeriod)
 		require.ErrorContains(t, err, period.String())
 	}
-	_, err := lock.New(c, "job/").OncePer(day).Acquire(h.Ctx)
+	_, err := lock.New(c, "job/read").OncePer(day).Acquire(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrName)
 	require.Zero(t, w.Calls())
 

@@ -72,7 +72,7 @@ func testBreak(t *testing.T, h *harness) {
 	require.ErrorIs(t, lock.Break(h.Ctx, operator, "job", held.Token()), lock.ErrNotHeld)
 	require.True(t, next.Valid(), "a token is broken, not whoever holds the lock")
 	h.release(next)
-	require.ErrorIs(t, lock.Break(h.Ctx, operator, "a/", 1), lock.ErrName)
+	require.ErrorIs(t, lock.Break(h.Ctx, operator, "a//b", 1), lock.ErrName)
 }
 
 // Clients of etcd can be broken, but not asked.
@@ -141,7 +141,7 @@ func testWatchInfo(t *testing.T, h *harness) {
 	cancel()
 	for range infos { // until the loop has ended
 	}
-	for _, err := range lock.Watch(h.Ctx, h.Client, "a/") {
+	for _, err := range lock.Watch(h.Ctx, h.Client, "a//b") {
 		require.ErrorIs(t, err, lock.ErrName)
 	}
 }

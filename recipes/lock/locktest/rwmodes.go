@@ -348,7 +348,7 @@ func testRWHerd(t *testing.T, h *harness) {
 }
 
 func testRWNames(t *testing.T, h *harness) {
-	for _, name := range []string{"", "/", "a/", "a//b", "a/read", "write", "x/g", "d"} {
+	for _, name := range invalidNames {
 		l := lock.NewRW(h.Client, name)
 		require.ErrorIs(t, second(l.RLock(h.Ctx)), lock.ErrName, "%q", name)
 		require.ErrorIs(t, second(l.TryLock(h.Ctx)), lock.ErrName, "%q", name)
