@@ -97,6 +97,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Names/Invalid", Run: testInvalidNames},
 		{Name: "Names/Data", Run: testDataIsNoCandidate},
 		{Name: "Names/Nested", Run: testNested},
+		{Name: "Names/Slash", Run: testSlash},
 		{Name: "Names/Conflicts", Run: testConflicts},
 	},
 	Concurrent: []conformance.Case[harness]{
