@@ -44,11 +44,20 @@ func TestLikelyMistakesGetAWarning(t *testing.T) {
 	_, _, errOut := sh.run("", "exec-watch", "k", "--rev=1", "--", "/no/such")
 	require.Contains(t, errOut, "the first change will fail")
 
-	for name, warns := range map[string]bool{"jobs/a": true, "jobs": false} {
+	for _, c := range []struct {
+		heldKey, name string
+		warns         bool
+	}{
+		{"jobs/a/1f", "jobs/a", true},
+		{"jobs/a/1f", "jobs", false},
+		{"jobs/a/1f", "jobs/a/", false},
+		{"jobs/a//1f", "jobs/a/", true},
+		{"jobs/a//1f", "jobs/a", false},
+	} {
 		var errOut strings.Builder
-		a := newApp(t, strings.NewReader(""), io.Discard, &errOut, []string{"LATCHKEY_LOCK_KEY=jobs/a/1f"})
-		code := run(t.Context(), a, []string{"lock", name, "--endpoints=" + sh.endpoints, "--", "true"})
-		require.Equal(t, cmdutil.ExitOK, code, name)
-		require.Equal(t, warns, strings.Contains(errOut.String(), "both wait forever"), name)
+		a := newApp(t, strings.NewReader(""), io.Discard, &errOut, []string{"LATCHKEY_LOCK_KEY=" + c.heldKey})
+		code := run(t.Context(), a, []string{"lock", c.name, "--endpoints=" + sh.endpoints, "--", "true"})
+		require.Equal(t, cmdutil.ExitOK, code, "%+v", c)
+		require.Equal(t, c.warns, strings.Contains(errOut.String(), "both wait forever"), "%+v", c)
 	}
 }

@@ -103,8 +103,7 @@ func lockNames(ctx context.Context, c *client.Client, prefix string, recipes []s
 		if err != nil || len(names) == cmdutil.CompletionsMax {
 			break
 		}
-		_, last := layout.Split(name)
-		refused := layout.ReservedBy(last) != "" // etcd's clients can hold such a name
+		refused := layout.ReservedBy(layout.LastSegment(name)) != "" // etcd's clients can hold such a name
 		if !refused && !slices.Contains(names, name) {
 			names = append(names, name)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"strconv"
 	"time"
 
@@ -88,7 +87,8 @@ func newLockCommand(a *app) *cobra.Command {
 			if once {
 				o.notStarted = forgetRun
 			}
-			if key := a.Getenv("LATCHKEY_LOCK_KEY"); key != "" && path.Dir(key) == args[0] && !o.try && !o.bounded {
+			outer, _ := layout.Split(a.Getenv("LATCHKEY_LOCK_KEY"))
+			if outer != "" && outer == args[0] && !o.try && !o.bounded {
 				a.Notef("this command was started under lock %q; if that holder waits for it, both wait forever", args[0])
 			}
 			return a.runLocked(c.Context(), args[1:], o, func(ctx context.Context, cl *client.Client) (holding, []string, error) {
