@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 func TestChangedPathChangesNothing(t *testing.T) {
@@ -42,6 +43,22 @@ func TestChangedPathReachesNoRouteWithoutAName(t *testing.T) {
 		New(nil, Config{}).ServeHTTP(w, r)
 		require.Equal(t, http.StatusBadRequest, w.Code, path)
 	}
+}
+
+func TestNameMayEndInASlash(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		for _, path := range []string{"lock/a", "lock/a/", "lock//", "campaign/%2Fb%2F"} {
+			s.do(200, "POST "+path, "")
+		}
+		s.refused(errHeld, "POST lock/a%2F?wait=0s", "")
+		var held []string
+		for info, err := range lock.List(t.Context(), c.c, "") {
+			require.NoError(t, err)
+			held = append(held, info.Name)
+		}
+		require.Equal(t, []string{"/", "/b/", "a", "a/"}, held)
+	})
 }
 
 func TestPathMayBeEncodedDifferently(t *testing.T) {

@@ -44,7 +44,7 @@ func TestClientsKeepValuesAndReportErrors(t *testing.T) {
 	only := map[string]string{"python": "forking", "node": "early"}
 	eachLanguage(s, func(p *programs) {
 		p.env = []string{"LATCHKEY_AGENT_TOKEN=secret\r\n"}
-		for _, scenario := range []string{"values", "failures", "raising", "nested", only[p.language]} {
+		for _, scenario := range []string{"values", "failures", "raising", "nested", "slashed", only[p.language]} {
 			p.start(url, scenario).succeed()
 		}
 	})

@@ -47,6 +47,19 @@ func (p *program) useLocks() {
 	p.awaitKeys("jobs/nightly.delay jobs/daily.once jobs/config/read/ jobs/config/write/ jobs/config.req/ jobs/builds.limit")
 }
 
+// useSlashes uses names that end in a slash, whose helper keys are below the same names without it.
+func (p *program) useSlashes() {
+	p.hold("ported/lock")
+	p.hold("ported/lock/", lock.WithDelay(time.Minute))
+	p.must(errorOf(lock.NewRW(p.client, p.made.add(rwlocks, "ported/config/")).RLock(p.ctx)))
+	p.must(lock.RequestRelease(p.ctx, p.client, "ported/config/", lock.Request{By: "bob"}))
+	p.must(errorOf(lock.NewSemaphore(p.client, p.made.add(semaphores, "ported/builds/"), 2).Acquire(p.ctx, 1)))
+	e := election.New[string](p.client, p.made.add(elections, "ported/leader/"))
+	p.must(errorOf(e.Campaign(p.ctx, "ann")))
+	p.run(func() error { return e.RequestStepDown(p.ctx, "upgrade") })
+	p.awaitKeys("ported/lock/.delay ported/config/.req/ ported/builds/.limit ported/leader/.prio/ ported/leader/.req/")
+}
+
 func (p *program) useElections() {
 	e := election.New[string](p.client, p.made.add(elections, "app/leader"), election.WithSession(p.session),
 		election.WithCodec(client.JSON[string]()), election.WithIdentity("ann"), election.WithPriority(1), election.WithPreempt(),

@@ -28,6 +28,7 @@ func Run(t *testing.T, c *client.Client, command Command) {
 	inner := newProgram(t, c.Namespace(namespace))
 	defer inner.stop()
 	for _, p := range []*program{root, inner} {
+		p.useSlashes()
 		p.useLocks()
 		p.useElections()
 		p.useBarriers()

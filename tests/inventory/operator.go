@@ -79,6 +79,11 @@ func (o operator) checkPages(dir string, made names) {
 		path := dir + page + "s"
 		assert.ElementsMatch(o.t, want, find(`<td><a href="\./`+page+`\?[^"]*">(.*?)</a>`, o.page(path)), "page %s", path)
 	}
+	for page, name := range map[string]string{"lock": "ported/lock/", "election": "ported/leader/"} {
+		link := page + "?name=" + name
+		assert.Contains(o.t, o.page(dir+page+"s"), `href="./`+link+`"`)
+		assert.Contains(o.t, o.page(dir+link), "</a> "+name, "the title of page %s", link)
+	}
 	overview := o.page(dir)
 	healthy := strings.Contains(overview, "Nothing needs attention") // on etcd, with a note about backups
 	assert.True(o.t, healthy, "findings: %s", find(`(?s)<li data-level=(.*?)</li>`, overview))

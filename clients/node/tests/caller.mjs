@@ -311,6 +311,11 @@ const scenarios = {
 
   escaped: () => agent.lock(`${name}/%2F?#+;'\u00e4\u{1f511} `, () => {}),
 
+  async slashed() {
+    const lead = () => agent.lead(`${name}//`, "address", () => {});
+    await agent.lock(name, () => agent.lock(`${name}/`, { wait: 0 }, lead));
+  },
+
   async failures() {
     await agent.enqueue(`${name}/never`, 1);
     await take(`${name}/never`, 1, () => Promise.reject(new Retry(Number.MAX_SAFE_INTEGER)));

@@ -340,6 +340,11 @@ def escaped():
     agent.lock(name + "/%2F?#+;'\u00e4\U0001f511 ").release()
 
 
+def slashed():
+    with agent.lock(name), agent.lock(name + "/", wait=0):
+        agent.lead(name + "//", "address").release()
+
+
 def failures():
     def fail(job):
         raise [KeyError("to"), latchkey.Retry(0), latchkey.Discard("for good")][job.attempt - 1]
