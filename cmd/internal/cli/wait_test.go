@@ -26,12 +26,12 @@ func TestInvalidNameIsNoTimeout(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		sh := newShell(t)
 		for line, code := range map[string]int{
-			"lock a/ -- true": cmdutil.ExitFailed, "elect a/ v -- true": cmdutil.ExitFailed, "barrier wait a/": cmdutil.ExitError,
-			"barrier enter a/ --count=2 -- true": cmdutil.ExitFailed, "rwlock a/ -- true": cmdutil.ExitFailed,
-			"semaphore a/ --limit=1 -- true": cmdutil.ExitFailed, "elect step-down a/": cmdutil.ExitError,
+			"lock a//b -- true": cmdutil.ExitFailed, "elect a//b v -- true": cmdutil.ExitFailed, "barrier wait a//b": cmdutil.ExitError,
+			"barrier enter a//b --count=2 -- true": cmdutil.ExitFailed, "rwlock a//b -- true": cmdutil.ExitFailed,
+			"semaphore a//b --limit=1 -- true": cmdutil.ExitFailed, "elect step-down a//b": cmdutil.ExitError,
 		} {
 			errOut := sh.fails(code, withWait(line, "0")...)
-			require.Regexp(t, `invalid \w+ name: "a/"`, errOut)
+			require.Regexp(t, `invalid \w+ name: "a//b"`, errOut)
 			require.NotContains(t, errOut, "timed out")
 		}
 	})
