@@ -57,8 +57,9 @@ func (d *Delivery[T]) Context() context.Context { return d.ctx }
 //
 // It returns [ErrClaimLost] if another worker has the job, and [ErrClosed] if the delivery was finished before. If the
 // store refuses the transaction, Ack returns that error and the job is retried as in Run: [client.ErrConflict] counts no
-// attempt. On a full store Ack waits. If ctx or the worker's session ends while the completion is being written, the
-// error also matches [client.ErrUncertain]. A transaction that reaches no member within RequestTimeout fails.
+// attempt. On a full store Ack waits. If ctx or the worker's session ends while the completion is being written, or the
+// store refuses a transaction that was resent, the error also matches [client.ErrUncertain]. A transaction that reaches no
+// member within RequestTimeout fails.
 func (d *Delivery[T]) Ack(ctx context.Context) error {
 	if panicstack.DeferredInPanic() {
 		return d.Finish(ctx, errAckInPanic)

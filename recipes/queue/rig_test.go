@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
@@ -53,9 +54,9 @@ type process struct {
 	cut    func(time.Duration)
 }
 
-func (r *rig) connect() *process {
+func (r *rig) connect(opts ...grpc.DialOption) *process {
 	p := &process{rig: r}
-	p.client, p.cut = r.ClientWith(client.Config{Logger: r.log.Logger(slog.LevelInfo), Hooks: hooks.Set{
+	p.client, p.cut = r.ClientWith(client.Config{DialOptions: opts, Logger: r.log.Logger(slog.LevelInfo), Hooks: hooks.Set{
 		Begin: func(ctx context.Context, a hooks.Activity) (context.Context, func(hooks.Result)) {
 			r.add(string(a.Kind), 1)
 			return ctx, func(res hooks.Result) { r.add(string(a.Kind)+" "+string(res.Outcome), 1) }

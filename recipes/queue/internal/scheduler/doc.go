@@ -40,7 +40,10 @@
 //     changes, or only deletes keys that are never used again.
 //  8. A failed condition does not show that a write was not executed. The keys that are read afterwards decide.
 //  9. A journal has one write in flight. A resent write that was not executed stays uncertain until the journal changes,
-//     and is recognized by its value if it is executed meanwhile.
+//     and is recognized by its value if it is executed meanwhile. That includes the write in a packed job's transaction
+//     (tx.go), whose handler's conditions can fail and then hold again. The journal is rewritten at once as a fence, and
+//     the job and other transactions wait for that. An unpacked job needs no fence: each of its ends deletes its item,
+//     which every copy compares.
 //  10. A write that creates a journal compares "missing", which holds again once the journal is deleted. A duplicate can
 //     thus revive a journal while the token is unchanged. Its claims are void: the next write replaces them, and a worker
 //     that has resent such a write makes one more after it has lost the token.

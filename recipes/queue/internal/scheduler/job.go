@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -98,79 +97,3 @@ func (j Job) record() string {
 
 // exists is the condition that the item has not ended and was not cancelled.
 func (c *claim) exists() schema.Compare { return schema.CreateIs(c.Key, c.Create) }
-
-// TxGuard returns the conditions and operations that end the job inside its handler's transaction. TxDone must follow.
-// If ok is false, a write of the journal is in flight, and the caller asks again later.
-func (j Job) TxGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
-	c, s := j.claim, j.claim.shard
-	switch {
-	case c.item.Chunk == 0:
-		return []schema.Compare{s.journal.exists(), c.exists()}, appendCompletion(nil, c.item), true
-	case c.cancelled.Has(j.part):
-		return []schema.Compare{c.exists(), schema.Missing(c.Key)}, nil, true // cannot hold
-	case s.journal.inFlight != nil || s.owner.taking:
-		return nil, nil, false
-	}
-	var t schema.Txn
-	c.Done = c.Done.With(j.part)
-	s.journal.changes = slices.Insert(s.journal.changes, 0, &change{job: j, awaited: true}) // first, so that it is not postponed
-	s.compose(&journalWrite{}, &t, false)
-	notCancelled := schema.Missing(schema.CancelKey(schema.PartID(c.item.Job, j.part)))
-	return []schema.Compare{s.journal.unchanged(), c.exists(), notCancelled}, t.Then, true
-}
-
-// TxEnd is the outcome of a handler's transaction.
-type TxEnd uint8
-
-// The outcomes of a handler's transaction.
-const (
-	Committed TxEnd = iota
-	Refused         // nothing was executed, for a reason other than the guard
-	Unguarded       // the guard failed: the job is lost or cancelled, or an earlier attempt was executed
-)
-
-// TxDone takes the outcome of the transaction and its revision. For Unguarded it takes the journal and the item as they
-// were read afterwards (invariant 8). It reports whether the job has ended; if not, the run continues.
-func (j Job) TxDone(outcome TxEnd, rev int64, journal, item schema.KV) (ended bool) {
-	c, s := j.claim, j.claim.shard
-	if c.item.Chunk == 0 {
-		if ended = outcome == Committed || outcome == Unguarded && journal.Create == s.journal.create && item.Create != c.Create; ended {
-			s.onEnded(rev, j)
-		} else if outcome == Unguarded {
-			s.checkJournal(journal)
-		}
-		return ended
-	}
-	if w := s.journal.inFlight; w != nil && len(w.changes) > 0 && w.changes[0].job == j { // else it was cancelled before TxGuard
-		s.journal.inFlight = nil
-		if s.onPartTx(j, w, outcome, rev, journal) {
-			return true
-		}
-	}
-	if ended = c.cancelled.Has(j.part) && outcome == Unguarded; ended {
-		c.running, s.env.out.ended = c.running.Without(j.part), append(s.env.out.ended, j)
-	}
-	return ended
-}
-
-// onPartTx applies or reverts the write of the journal in a packed job's transaction, and reports whether it was executed.
-func (s *Shard) onPartTx(j Job, w *journalWrite, outcome TxEnd, rev int64, journal schema.KV) bool {
-	c := j.claim
-	switch {
-	case c.over:
-		return false
-	case outcome == Committed:
-		s.apply(w, rev, 0)
-	case outcome == Unguarded && journal.Mod != s.journal.mod && w.produced(journal):
-		s.apply(w, journal.Mod, journal.Create)
-	default:
-		c.Done = c.Done.Without(j.part) | c.cancelled
-		s.journal.changes, s.journal.dirty = slices.DeleteFunc(s.journal.changes, func(ch *change) bool { return ch.job == j }), true
-		if outcome == Unguarded {
-			s.checkJournal(journal)
-		}
-		return false
-	}
-	c.running = c.running.Without(j.part)
-	return true
-}

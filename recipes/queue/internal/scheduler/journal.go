@@ -42,6 +42,17 @@ type journalWrite struct {
 	removed   []*claim // ended or parked
 	parked    []parkedJournal
 	offers    bool
+
+	tx       Job  // the packed job whose handler's transaction has the write, if any
+	txResent bool // see Job.MarkTxResent
+}
+
+func (w *journalWrite) isTx() bool { return w.tx != Job{} }
+
+// refutedBy reports whether a key is the chunk that a handler's transaction would have deleted with the journal. If so,
+// the journal is missing because another worker has adopted it.
+func (w *journalWrite) refutedBy(item schema.KV) bool {
+	return w.isTx() && w.value == nil && w.tx.claim.id() == ItemID{Key: item.Key, Create: item.Create}
 }
 
 // produced reports whether the stored journal is as the write leaves it.
@@ -82,6 +93,14 @@ func (j *journal) unresolved() []*journalWrite {
 	return j.uncertain
 }
 
+// uncertainTx returns the uncertain write of a handler's transaction, or nil. There is at most one.
+func (j *journal) uncertainTx() *journalWrite {
+	if i := slices.IndexFunc(j.uncertain, (*journalWrite).isTx); i >= 0 {
+		return j.uncertain[i]
+	}
+	return nil
+}
+
 // exists is the condition that no other worker has adopted the journal (invariant 2).
 func (j *journal) exists() schema.Compare { return schema.CreateIs(j.key, j.create) }
 
@@ -115,6 +134,9 @@ func (s *Shard) writeJournal() {
 		t.If = append(t.If, schema.Missing(schema.PauseKey))
 	} else if adoptable != "" {
 		s.adopt(adoptable, w, t)
+	}
+	if u := j.uncertainTx(); u != nil {
+		t.Else = append(t.Else, schema.Get(u.tx.claim.Key)) // last; see refutedBy
 	}
 	s.compose(w, t, true)
 	if w.offers {
@@ -216,7 +238,8 @@ func (s *Shard) onJournalResponse(w *journalWrite, resp *schema.Response, resent
 	default:
 		s.unfollow()
 	}
-	earlier := slices.IndexFunc(j.uncertain, func(u *journalWrite) bool { return u.produced(stored) })
+	chunk := resp.Results[len(resp.Results)-1].First() // if a transaction is uncertain
+	earlier := slices.IndexFunc(j.uncertain, func(u *journalWrite) bool { return u.produced(stored) && !u.refutedBy(chunk) })
 	switch {
 	case stored.Mod == j.mod: // not executed, but a copy can be while the token is unchanged
 		s.revert(w)
@@ -247,6 +270,9 @@ func (s *Shard) apply(w *journalWrite, mod, create int64) {
 	s.journal.executed(w, mod, create)
 	s.feed.noteRevision(mod)
 	s.foreign.remove(w.adopted, false)
+	if w.isTx() {
+		w.tx.endByTx()
+	}
 	for _, c := range w.added {
 		s.own(c)
 	}

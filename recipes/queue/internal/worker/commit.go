@@ -13,8 +13,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// commit ends the job in its handler's transaction. If the job has not ended, nothing was executed and err says why:
-// after client.ErrConflict the handler may try again. If it has, err is nil or ErrCancelled.
+// commit ends the job in its handler's transaction. If the job has not ended, err says why: after client.ErrConflict the
+// handler may try again, and at most one of its transactions is executed. If it has, err is nil or ErrCancelled.
 func (j *job) commit(a *Attempt) (ended bool, err error) {
 	m := j.member
 	guard, ops, ok := j.awaitGuard()
@@ -88,19 +88,46 @@ func (j *job) sendTx(tx *client.Tx) (rev client.Revision, resent bool, err error
 
 // resolveTx finds out why the guard did not hold, or whether an earlier request of the transaction was executed.
 func (j *job) resolveTx(commitErr error, resent bool) (ended bool, err error) {
+	if resent {
+		j.member.call(j.claim.MarkTxResent)
+		j.txResent = true
+	}
 	reads := []schema.Op{schema.Get(j.claim.JournalKey()), schema.Get(j.item.Key), schema.Get(schema.CancelKey(j.item.Job))}
 	res, err := j.member.read(schema.Txn{Then: reads})
 	if err != nil {
-		return j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}), commitErr
+		j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{})
+		return j.awaitFence(commitErr)
 	}
 	journal, item, cancelled := res.Results[0].First(), res.Results[1].First(), res.Results[2].First().Key != ""
+	mayBeOwn := resent || j.txResent && !j.packed // an unpacked job's earlier transactions are not fenced
 	switch {
 	case !j.txDone(scheduler.Unguarded, res.Revision, journal, item):
-		return false, commitErr
-	case !resent || cancelled:
-		return true, ErrCancelled // the job is gone, and not by this transaction
+		return j.awaitFence(commitErr)
+	case !mayBeOwn || cancelled:
+		return true, ErrCancelled // the job is gone, and not by a transaction of its handler
 	}
 	return true, nil
+}
+
+// awaitFence waits until no copy of a transaction that seems to have failed can change the journal. It returns commit's
+// results, which are those of a success if a copy was executed meanwhile.
+func (j *job) awaitFence(commitErr error) (ended bool, err error) {
+	j.member.await(func() (fenced bool) {
+		fenced, ended = j.claim.TxFenced()
+		return fenced || j.member.ctx.Err() != nil
+	})
+	if ended {
+		return true, nil
+	}
+	return false, commitErr
+}
+
+// ackError returns the error of a refused transaction for the caller of Ack.
+func (j *job) ackError(err error) error {
+	if j.txResent && !errors.Is(err, client.ErrUncertain) {
+		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+	}
+	return err
 }
 
 // txDone passes the outcome of the transaction to the scheduler, and returns whether the job has ended.

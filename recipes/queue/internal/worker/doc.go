@@ -14,7 +14,8 @@
 //     at a time; what arrives meanwhile is the next one.
 //  3. The loop starts the job in a slot, on a goroutine of its own (job.go), which calls the handler.
 //  4. If the handler has used a transaction, the job commits it together with its own completion (commit.go), and calls
-//     the handler again after a conflict. While the store is full, it repeats the commit alone.
+//     the handler again after a conflict. While the store is full, it repeats the commit alone. If a packed job's commit
+//     was resent and then refused, the job first waits for a write of the journal, which fences the earlier requests.
 //  5. Otherwise the verdict on the result decides the job's end (outcome.go). The loop passes that to the scheduler, and the
 //     completer writes it. A failure stores only what has room (room.go); the client remembers the rest (memory.go).
 //

@@ -35,6 +35,7 @@ type job struct {
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
 	slot     *attempt.Slot
 	failures int   // that countFailure could not pass to the scheduler
+	txResent bool  // a request of a transaction has had no response
 	recorded int64 // its part of member.unwritten; the loop owns it from finish on
 
 	// The loop owns these.
@@ -219,7 +220,7 @@ func (j *job) attempt(a *Attempt) (end *scheduler.End, err error) {
 		err = verdict.Err
 	}
 	if !committed && result.Refused != nil && j.member.conf.Pull {
-		j.member.call(func() { a.resolve(err) }) // the caller of Ack gets the error
+		j.member.call(func() { a.resolve(j.ackError(err)) }) // the caller of Ack gets the error
 	}
 	j.report(span, end, err)
 	return end, err
