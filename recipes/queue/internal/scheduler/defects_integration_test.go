@@ -11,7 +11,7 @@ import (
 // Each defect that is planted is found within the seeds that TestModel runs.
 func TestModelFindsDefects(t *testing.T) {
 	t.Parallel()
-	skip := map[defect]int64{blindEnqueue: 444, unannouncedCrash: 47} // seeds that are tried last, because they do not find it
+	skip := map[defect]int64{blindEnqueue: 524, unannouncedCrash: 94} // seeds that are tried last, because they do not find it
 	for name, planted := range map[string]defect{
 		"ends without comparing the item":    blindEnd,
 		"marks without looking":              blindMark,
@@ -19,6 +19,7 @@ func TestModelFindsDefects(t *testing.T) {
 		"claims without comparing the token": blindClaim,
 		"crashes are not counted":            uncountedCrash,
 		"chunks end with their first job":    forgottenPart,
+		"resent transactions are forgotten":  forgottenTx,
 		"groups overtake":                    earlyGroup,
 		"batches without a number":           blindBatch,
 		"journals are parked unnoticed":      silentParking,

@@ -34,6 +34,7 @@ const (
 	stickyRetry
 	lostBackoff
 	retriesFirst
+	forgottenTx
 )
 
 func removeOps(t *schema.Txn, match func(schema.Op) bool) { t.Then = slices.DeleteFunc(t.Then, match) }

@@ -11,7 +11,7 @@ import (
 
 // sim is a fleet over a store, in one thread: what happens next is drawn from a
 // seed. Requests and responses are lost, come late or twice; workers die, or live
-// on after their session; tokens are stolen; history is compacted.
+// on after their session; tokens are stolen; history is compacted; handlers' transactions meet conflicts.
 type sim struct {
 	*store
 	r       *rand.Rand
@@ -22,8 +22,10 @@ type sim struct {
 	conf    schema.Config
 
 	net     []*packet
+	stalled []schema.Txn    // writes that their senders have given up; see deliverStalled
 	sharing bool            // a worker's requests share transactions
 	shared  []sharedRequest // that wait for that
+	packing bool            // most jobs are packed, in longer chunks, and few are canceled
 	writers []*simWriter
 	workers []*simWorker
 	born    int // workers so far
@@ -52,6 +54,8 @@ type jobHistory struct {
 // counts are the events of a run, to detect a run in which too little happens.
 type counts struct {
 	Lost, Late, Twice, Crashes, Zombies, Steals, Retries, Redriven, Compactions, Drains, Reshards, Txs, Shared, Cancels, Acquittals, Expired int
+
+	Conflicts, Stalled, Fences int
 }
 
 // packet is a request in flight.
@@ -61,6 +65,7 @@ type packet struct {
 	again    func()                 // the sender's timeout has passed
 	response *schema.Response
 	applied  bool
+	slow     bool // its sender gives up more often
 }
 
 func newSim(seed int64, planted defect) *sim {
@@ -75,6 +80,7 @@ func newSim(seed int64, planted defect) *sim {
 		},
 	}
 	x.sharing = seed%2 == 0
+	x.packing = seed%4 >= 2
 	if seed%3 == 0 {
 		x.limits.Weights = []int{3, 1}
 	}
@@ -112,7 +118,7 @@ func (x *sim) send(t schema.Txn, resent func(), done func(*schema.Response)) {
 	if why := refused(&t, 0, make(map[string]bool)); why != "" {
 		x.fail("a server refuses %s: %s", describe(t), why)
 	}
-	p := &packet{txn: t, done: done}
+	p := &packet{txn: t, done: done, slow: hasEffect(t)}
 	p.again = func() {
 		if resent != nil {
 			resent()
@@ -141,19 +147,21 @@ func (x *sim) deliver() {
 		if p.done != nil {
 			p.again()
 		}
-	case p.done != nil && roll < 2*x.faults: // the sender gives up: it may be executed late, or was
+	case p.done != nil && roll < p.timeouts()*x.faults: // the sender gives up: it may be executed late, or was
 		x.seen.Late++
 		p.done = nil
 		if p.applied {
 			remove()
+		} else if writes(p.txn) && (p.slow || x.r.Intn(2) == 0) {
+			remove()
+			x.stalled = append(x.stalled, p.txn)
 		}
 		p.again()
 	case !p.applied:
-		p.response, p.applied = x.txn(p.txn), true
-		if x.trace != nil && writes(p.txn) {
-			x.trace("rev %d ok=%v %s", p.response.Revision, p.response.Succeeded, describe(p.txn))
-		}
-		if roll > 1-x.faults/4 && writes(p.txn) { // executed once more, much later
+		x.deliverStalled(p.txn)
+		p.response = x.arrive(p.txn)
+		p.applied = true
+		if roll > 1-x.faults/4 && writes(p.txn) && !p.conflicted() { // executed once more, much later
 			x.seen.Twice++
 			x.net = append(x.net, &packet{txn: p.txn, again: func() {}})
 		}
@@ -164,6 +172,59 @@ func (x *sim) deliver() {
 		remove()
 		x.readElse(&p.txn, p.response)
 		p.done(p.response)
+	}
+}
+
+// timeouts returns how many times more often than others a packet is lost or given up.
+func (p *packet) timeouts() float64 {
+	if p.slow && !p.applied {
+		return 6
+	}
+	return 2
+}
+
+// conflicted reports whether a handler's own condition has failed. Its sender may rely on that response unless it has sent
+// the request twice itself, since no layer below it repeats a write.
+func (p *packet) conflicted() bool {
+	return hasEffect(p.txn) && p.response.Succeeded && !p.response.Results[0].Txn.Succeeded
+}
+
+// arrive executes a request.
+func (x *sim) arrive(t schema.Txn) *schema.Response {
+	response := x.txn(t)
+	if x.trace != nil && writes(t) {
+		x.trace("rev %d ok=%v %s", response.Revision, response.Succeeded, describe(t))
+	}
+	return response
+}
+
+// deliverStalled executes stalled writes at their last chance: just before a request changes a key that they compare.
+// So they arrive after all that their senders have learned and decided meanwhile.
+func (x *sim) deliverStalled(next schema.Txn) {
+	if len(x.stalled) == 0 {
+		return
+	}
+	changed := x.choose(next).keys()
+	for _, t := range drain(&x.stalled) {
+		if !slices.ContainsFunc(t.If, func(c schema.Compare) bool { return slices.Contains(changed, c.Key) }) {
+			x.stalled = append(x.stalled, t)
+			continue
+		}
+		if x.r.Intn(4) == 0 { // it arrives after the change
+			x.net = append(x.net, &packet{txn: t})
+			continue
+		}
+		x.seen.Stalled++
+		x.setFrozen(false) // otherwise it would be like a lost request
+		x.arrive(t)
+	}
+}
+
+// releaseStalled lets the oldest stalled write arrive at any time.
+func (x *sim) releaseStalled() {
+	if len(x.stalled) > 0 {
+		x.net = append(x.net, &packet{txn: x.stalled[0]})
+		x.stalled = x.stalled[1:]
 	}
 }
 

@@ -101,6 +101,9 @@ func (x *sim) reshard(faultless bool) {
 
 // cancelPacked cancels one job of a claimed chunk.
 func (x *sim) cancelPacked() {
+	if x.packing && x.r.Intn(5) > 0 {
+		return
+	}
 	for _, kv := range x.list(schema.ClaimPrefix) {
 		entries, _ := schema.DecodeJournal(kv.Value)
 		for _, e := range entries {
@@ -142,6 +145,12 @@ func (x *sim) step(faultless bool) {
 	if len(x.shared) > 0 && x.r.Intn(8) == 0 {
 		x.sendShared()
 	}
+	if x.r.Intn(20) == 0 {
+		x.setFrozen(!faultless && x.r.Intn(2) == 0)
+	}
+	if faultless || x.r.Intn(200) == 0 {
+		x.releaseStalled()
+	}
 	switch x.r.Intn(14) {
 	case 0, 1:
 		x.writers[x.r.Intn(len(x.writers))].step()
@@ -173,12 +182,16 @@ func (x *sim) settled() bool {
 			return false
 		}
 	}
-	return len(x.list(schema.ItemPrefix)) == 0 && len(x.net) == 0 && len(x.shared) == 0
+	return len(x.list(schema.ItemPrefix)) == 0 && len(x.net) == 0 && len(x.shared) == 0 && len(x.stalled) == 0
 }
 
 // run lets things happen: first with faults, then until all is done.
 func (x *sim) run() {
-	for n := 0; n < 6000 && x.failure == ""; n++ {
+	faulty := 6000
+	if x.packing { // it has more jobs
+		faulty *= 4
+	}
+	for n := 0; n < faulty && x.failure == ""; n++ {
 		x.step(false)
 	}
 	x.faults = 0
@@ -354,6 +367,7 @@ func TestModel(t *testing.T) {
 		"crashes": all.seen.Crashes, "lost requests": all.seen.Lost, "doubled ones": all.seen.Twice,
 		"shared": all.seen.Shared / 5, "drains": all.seen.Drains, "reshardings": all.seen.Reshards, "zombies": 10 * all.seen.Zombies,
 		"cancellations": 5 * all.seen.Cancels, "acquittals": all.seen.Acquittals, "expired jobs": all.seen.Expired,
+		"conflicts": all.seen.Conflicts, "stalled writes": all.seen.Stalled, "fences": all.seen.Fences,
 	} {
 		require.Greater(t, n, seeds, name)
 	}
@@ -386,4 +400,7 @@ func (c *counts) add(o counts) {
 	c.Cancels += o.Cancels
 	c.Acquittals += o.Acquittals
 	c.Expired += o.Expired
+	c.Conflicts += o.Conflicts
+	c.Stalled += o.Stalled
+	c.Fences += o.Fences
 }

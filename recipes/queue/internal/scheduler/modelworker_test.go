@@ -26,7 +26,9 @@ type simRun struct {
 	j    Job
 	it   *schema.Item
 	tx   bool
-	busy bool
+	busy bool // in its transaction
+
+	fencing bool // it waits for Job.TxFenced
 }
 
 func (x *sim) boot() *simWorker {
@@ -277,6 +279,10 @@ func (w *simWorker) finish() {
 		return
 	}
 	run := w.jobs[w.r.Intn(len(w.jobs))]
+	if run.fencing {
+		w.awaitFence(run)
+		return
+	}
 	if run.busy || run.j.Over() {
 		return
 	}
@@ -293,10 +299,7 @@ func (w *simWorker) finish() {
 	case roll == 2:
 		run.j.Settle(End{Kind: Return, Failures: w.r.Intn(2)})
 	case run.tx:
-		if !w.commit(run) {
-			return
-		}
-		run.busy = true
+		w.commit(run)
 		return
 	default:
 		run.j.Settle(End{Kind: Done})
@@ -306,30 +309,6 @@ func (w *simWorker) finish() {
 
 func (w *simWorker) forget(run *simRun) {
 	w.jobs = slices.DeleteFunc(w.jobs, func(r *simRun) bool { return r == run })
-}
-
-// commit ends a job in a transaction that has an effect.
-func (w *simWorker) commit(run *simRun) bool {
-	guard, ops, ok := run.j.TxGuard()
-	if !ok {
-		return false
-	}
-	w.seen.Txs++
-	t := schema.Txn{If: guard, Then: append(ops, schema.Put(effectPrefix+run.it.Job, nil)), Else: []schema.Op{schema.Get(run.j.JournalKey()), schema.Get(run.j.claim.Key)}}
-	w.planted.tamperWithTxn(&t)
-	w.send(t, nil, func(a *schema.Response) {
-		if !w.up {
-			return
-		}
-		w.forget(run)
-		if a.Succeeded {
-			run.j.TxDone(Committed, a.Revision, schema.KV{}, schema.KV{})
-		} else if !run.j.TxDone(Unguarded, a.Revision, a.Results[0].First(), a.Results[1].First()) && !run.j.Over() {
-			run.j.Settle(End{Kind: Return})
-		}
-		w.collect()
-	})
-	return true
 }
 
 // collect stops the runs whose claims are lost.

@@ -29,21 +29,18 @@ func (p *simWriter) next() {
 	p.batch = nil
 	for range 1 + p.r.Intn(3) {
 		d := &schema.Draft{Item: &schema.Item{Lane: p.r.Intn(p.limits.Lanes)}}
-		switch p.r.Intn(6) {
-		case 0:
-			d.Item.Chunk = 2 + p.r.Intn(3)
-			var parts [][]byte
-			for i := range d.Item.Chunk {
-				parts = append(parts, p.payload(i == 1))
-			}
-			d.Item.Payload = schema.Pack(parts)
-		case 1, 2:
+		switch kind := p.r.Intn(6); {
+		case p.packing && p.r.Intn(2) == 0:
+			p.pack(d.Item, 4+p.r.Intn(5))
+		case kind == 0:
+			p.pack(d.Item, 2+p.r.Intn(3))
+		case kind <= 2:
 			d.Item.Group = fmt.Sprintf("g%d", p.r.Intn(4))
 			if p.r.Intn(6) == 0 {
 				d.Due = p.now + int64(p.r.Intn(1000))
 			}
 			d.Item.Payload = p.payload(true)
-		case 3:
+		case kind == 3:
 			d.Due = p.now + int64(p.r.Intn(3000))
 			d.Item.Payload = p.payload(false)
 		default:
@@ -55,6 +52,16 @@ func (p *simWriter) next() {
 		p.batch = append(p.batch, d)
 	}
 	p.place()
+}
+
+// pack makes an item a chunk of so many jobs.
+func (p *simWriter) pack(it *schema.Item, jobs int) {
+	var parts [][]byte
+	for i := range jobs {
+		parts = append(parts, p.payload(i == 1))
+	}
+	it.Chunk = jobs
+	it.Payload = schema.Pack(parts)
 }
 
 func (p *simWriter) payload(poison bool) []byte {

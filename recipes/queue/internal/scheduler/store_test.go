@@ -120,6 +120,19 @@ type plan struct {
 	sub []*plan
 }
 
+// keys returns the keys that a plan puts or deletes.
+func (p *plan) keys() (keys []string) {
+	for i, op := range p.ops {
+		switch op.Kind {
+		case schema.OpPut, schema.OpDelete:
+			keys = append(keys, op.Key)
+		case schema.OpTxn:
+			keys = append(keys, p.sub[i].keys()...)
+		}
+	}
+	return keys
+}
+
 func (s *store) choose(t schema.Txn) *plan {
 	p := &plan{ok: true, ops: t.Then}
 	for _, c := range t.If {
