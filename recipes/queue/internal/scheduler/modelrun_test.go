@@ -195,7 +195,7 @@ func (x *sim) run() {
 		x.step(false)
 	}
 	x.faults = 0
-	for n := 0; n < 200_000 && x.failure == ""; n++ {
+	for n := 0; n < 400_000 && x.failure == ""; n++ {
 		x.step(true)
 		if n%50 == 0 && x.settled() {
 			break

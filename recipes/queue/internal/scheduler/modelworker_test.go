@@ -155,6 +155,8 @@ func (w *simWorker) readTokens(s *Shard) {
 		s.take(token, false)
 	case !w.alive(token.Worker):
 		s.take(token, true)
+	case w.faults == 0 && token.Worker == w.id: // invariant 11; with faults, the next case covers it
+		s.take(token, false)
 	case w.faults > 0 && w.r.Intn(25) == 0: // without faults, a stuck worker gets no help
 		w.seen.Steals++
 		s.take(token, false)
