@@ -139,6 +139,25 @@ var incidents = []incident{
 		entry:   runbookStalled,
 	},
 	{
+		name: "a group buries every message",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().publish()
+			s.program().consume(s.whileBroken(fail), pubsub.WithMaxAttempts(1))
+			return s.breakDown, func() {
+				s.repair()
+				group := s.program().topic().Group("billing")
+				for letter, err := range group.Dead(s.t.Context()) {
+					require.NoError(s.t, err)
+					require.NoError(s.t, group.Redrive(s.t.Context(), letter))
+				}
+			}
+		},
+		log: `msg="message became a dead letter".* group=billing .*database is down`, recovery: `msg="messages succeed again"`,
+		finding: `Group billing of orders is stalled`,
+		metric:  positive(`latchkey_topic_group_stalled_seconds{group="billing",topic="orders"}`),
+		entry:   runbookStalled,
+	},
+	{
 		name: "snoozed messages block a partition",
 		prepare: func(s *site) (cause, cure func()) {
 			publisher := s.program()

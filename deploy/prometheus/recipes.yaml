@@ -15,7 +15,7 @@ groups:
           summary: >-
             {{ with $labels.queue }}queue {{ . }}{{ else }}group {{ $labels.group }} of topic {{ $labels.topic }}{{ end }}
             {{- with $labels.namespace }} in {{ . }}{{ end }} has had work and no success for {{ $value | humanizeDuration }}
-          description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold."
+          description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold, and the dead letters."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
       - alert: LatchkeyPartitionBlocked
         expr: latchkey_topic_group_blocked_partitions > 0

@@ -278,12 +278,12 @@ tests:
           - exp_labels: {severity: critical, namespace: shop/, queue: a}
             exp_annotations:
               summary: "queue a in shop/ has had work and no success for 6m 0s"
-              description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold."
+              description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold, and the dead letters."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
           - exp_labels: {severity: critical, topic: t, group: a}
             exp_annotations:
               summary: "group a of topic t has had work and no success for 6m 0s"
-              description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold."
+              description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold, and the dead letters."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
   - interval: 1m
     input_series:

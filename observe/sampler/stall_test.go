@@ -208,3 +208,59 @@ func TestGroupIsStalledAfterFiveMinutesWithoutASuccess(t *testing.T) {
 		require.Equal(t, []string{"has no member"}, r.stalled(time.Hour))
 	})
 }
+
+func TestGroupThatBuriesEverythingIsStalled(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		open := func(name string) *pubsub.Topic[int] {
+			topic, err := pubsub.Open[int](r.ctx, r.client, name, pubsub.Unlimited(), pubsub.WithPartitions(2))
+			require.NoError(t, err)
+			return topic
+		}
+		publish := func(topic *pubsub.Topic[int], n int, opts ...pubsub.PublishOption) {
+			for i := range n {
+				_, err := topic.Publish(r.ctx, i, opts...)
+				require.NoError(t, err)
+			}
+		}
+		steady, backlog, single, burst := open("steady"), open("backlog"), open("single"), open("burst")
+		discard := r.returns(pubsub.Discard(errors.New("down")))
+		fail := r.returns(pubsub.Retry(errors.New("down"), 4*time.Minute))
+		r.consume(steady, "discards", 100*time.Second, discard, pubsub.WithDeadMaxCount(1))
+		r.consume(steady, "retries once", time.Hour, fail, pubsub.WithMaxAttempts(2))
+		r.consume(steady, "buries some", time.Hour, everyOther(discard))
+		r.consume(backlog, "has a backlog", time.Hour, fail, pubsub.WithMaxAttempts(2))
+		r.consume(single, "one bad message", time.Hour, discard)
+		r.consume(burst, "a burst of bad messages", time.Hour, discard)
+		publish(backlog, 3, pubsub.Key("one"))
+		publish(single, 1)
+		publish(burst, 5)
+
+		for range 5 {
+			r.member.Elapse(time.Second)
+			publish(steady, 1)
+			r.member.Elapse(time.Second)
+			require.Empty(t, r.stalled(0))
+			r.member.Elapse(65 * time.Second)
+		}
+		publish(steady, 1)
+		r.member.Elapse(time.Second)
+		require.ElementsMatch(t, []string{"discards", "retries once", "has a backlog"}, r.stalled(337*time.Second))
+
+		r.cured.Store(true)
+		publish(steady, 1)
+		publish(backlog, 1)
+		r.member.Elapse(time.Second)
+		require.Empty(t, r.stalled(0))
+	})
+}
+
+// everyOther is a handler that succeeds and calls h in turn.
+func everyOther(h handler) handler {
+	var calls atomic.Int64
+	return func(ctx context.Context) error {
+		if calls.Add(1)%2 == 1 {
+			return nil
+		}
+		return h(ctx)
+	}
+}

@@ -42,6 +42,9 @@ type Lag struct {
 	// StalledSince is zero unless, for at least five minutes, a group has had unhandled messages and none has
 	// succeeded. It is when that began. There is no stall while the oldest message has a timeout above five minutes and
 	// runs within it. It goes by the clocks of the members and publishers.
+	//
+	// A dead letter is no success. A group that has buried several messages over five minutes, with no success, is
+	// stalled even if none is unhandled. That ends with the next success, or 15 minutes after the last burial.
 	StalledSince time.Time
 	// Members are the running members of a group.
 	Members []Member

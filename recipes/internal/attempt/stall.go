@@ -5,6 +5,9 @@ import "time"
 // StallAfter is how long work must be pending, while none succeeds, until a queue or consumer group is stalled.
 const StallAfter = 5 * time.Minute
 
+// BurialsLast is how long after the last burial a queue or consumer group that buries everything counts as idle.
+const BurialsLast = 15 * time.Minute
+
 // Pending is a job or message that is due, runs, is snoozed or waits for a retry.
 type Pending struct {
 	// Since is when it became due, or any later time at which it was pending.
@@ -15,6 +18,27 @@ type Pending struct {
 	Started time.Time
 	// Postponed is when it was first snoozed or had first failed. It is zero if neither has happened.
 	Postponed time.Time
+}
+
+// Burials describes the work that has become dead letters since the last success.
+type Burials struct {
+	// Since is when the first of that work was pending, and Last is the time of the last burial.
+	Since, Last time.Time
+	// Several means that there was more than one burial.
+	Several bool
+}
+
+// Pending returns the burials as one piece of work that keeps failing, if they have gone on for StallAfter. Work that is
+// buried quickly is never pending for that long by itself. It returns nothing for a single burial or a short burst.
+func (b Burials) Pending(now, succeeded time.Time) []Pending {
+	since := b.Since
+	if since.Before(succeeded) {
+		since = succeeded
+	}
+	if !b.Several || b.Last.Sub(since) < StallAfter || now.Sub(b.Last) >= BurialsLast {
+		return nil
+	}
+	return []Pending{{Since: since, Postponed: since}}
 }
 
 // overruns reports whether the work has run for StallAfter, and has no timeout that allows that.

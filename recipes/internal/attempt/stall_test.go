@@ -36,3 +36,29 @@ func TestStalledSince(t *testing.T) {
 		assert.Equal(t, c.want, StalledSince(now, c.succeeded, c.pending), name)
 	}
 }
+
+func TestBurialsAsAStall(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	ago := func(minutes time.Duration) time.Time { return now.Add(-minutes * time.Minute) }
+	var never time.Time
+	for name, c := range map[string]struct {
+		succeeded time.Time
+		burials   Burials
+		pending   []Pending
+		want      time.Time
+	}{
+		"none":                   {ago(60), Burials{}, nil, never},
+		"one":                    {ago(60), Burials{Since: ago(9), Last: ago(1)}, nil, never},
+		"one, and new work":      {ago(60), Burials{Since: ago(9), Last: ago(9)}, []Pending{{Since: ago(1)}}, never},
+		"a burst":                {ago(60), Burials{Since: ago(9), Last: ago(5), Several: true}, nil, never},
+		"for five minutes":       {ago(60), Burials{Since: ago(9), Last: ago(4), Several: true}, nil, ago(9)},
+		"since the last success": {ago(7), Burials{Since: ago(60), Last: ago(1), Several: true}, nil, ago(7)},
+		"a burst of old work":    {ago(7), Burials{Since: ago(60), Last: ago(6), Several: true}, nil, never},
+		"a pause":                {ago(60), Burials{Since: ago(50), Last: ago(14), Several: true}, nil, ago(50)},
+		"idle again":             {ago(60), Burials{Since: ago(50), Last: ago(15), Several: true}, nil, never},
+		"beside a long job":      {ago(60), Burials{Since: ago(9), Last: ago(1), Several: true}, []Pending{{Since: ago(40), Timeout: time.Hour}}, never},
+	} {
+		pending := append(c.burials.Pending(now, c.succeeded), c.pending...)
+		assert.Equal(t, c.want, StalledSince(now, c.succeeded, pending), name)
+	}
+}

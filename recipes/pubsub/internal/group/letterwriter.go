@@ -88,18 +88,19 @@ func (w *letterWriter) bury(d *delivery, cause error) {
 		w.life.fail(err)
 		return
 	}
-	defer w.cursor.unlock() // after doneByCommit, so that the next snapshot has the message as handled too
+	defer w.cursor.unlock() // after doneByBurial, so that the next snapshot has the message as handled too
 	m := w.message(w.cursor.writing, d)
 	if m == nil {
 		return
 	}
 	l := newLetter(m, d.failures+d.crashes.Count, cause)
-	if err := w.storeLetter(l, m, w.tracker.snapshot(d).Encode()); err != nil {
+	next := w.tracker.snapshotBuried(d)
+	if err := w.storeLetter(l, m, next.Encode()); err != nil {
 		w.life.fail(err)
 		return
 	}
 	w.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
-	w.tracker.doneByCommit(d)
+	w.tracker.doneByBurial(d, next.Buried)
 }
 
 // storeLetter writes the dead letter of a message together with a cursor. Releases before 0.4.0 could give messages in

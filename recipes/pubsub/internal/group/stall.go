@@ -17,13 +17,16 @@ func StalledSince(ctx context.Context, t *store.Topic, progress *store.Progress,
 		return time.Time{}, nil
 	}
 	oldest, err := t.Oldest(ctx, progress, counts)
-	if oldest == nil {
+	if err != nil {
 		return time.Time{}, err
 	}
-	var owner *store.MemberInfo
-	if claim, owned := members.Owners[oldest.Partition]; owned {
-		owner = new(members.Members[claim.Member])
+	pending := progress.Burials().Pending(now, succeeded)
+	if oldest != nil {
+		var owner *store.MemberInfo
+		if claim, owned := members.Owners[oldest.Partition]; owned {
+			owner = new(members.Members[claim.Member])
+		}
+		pending = append(pending, redelivery.Pending(now, oldest, progress.Cursor(oldest.Partition), owner))
 	}
-	pending := redelivery.Pending(now, oldest, progress.Cursor(oldest.Partition), owner)
-	return attempt.StalledSince(now, succeeded, []attempt.Pending{pending}), nil
+	return attempt.StalledSince(now, succeeded, pending), nil
 }

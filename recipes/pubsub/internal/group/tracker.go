@@ -222,7 +222,19 @@ func (t *tracker) doneLocked(d *delivery) {
 func (t *tracker) doneByCommit(ds ...*delivery) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.window.cursor.Succeeded = time.Now().UnixMilli()
+	setSucceeded(&t.window.cursor)
+	t.commitLocked(ds...)
+}
+
+// doneByBurial is doneByCommit for a dead letter's message. buried is what the cursor was stored with.
+func (t *tracker) doneByBurial(d *delivery, buried store.Burials) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.window.cursor.Buried = buried
+	t.commitLocked(d)
+}
+
+func (t *tracker) commitLocked(ds ...*delivery) {
 	before := t.window.cursor.After
 	for _, d := range ds {
 		d.committed = true
@@ -276,17 +288,34 @@ func (t *tracker) unstored() int {
 	return t.window.unstored
 }
 
-// snapshot returns the next value of the cursor. The caller has the cursor's turn.
-func (t *tracker) snapshot(handled ...*delivery) store.Cursor {
+// snapshot returns the next value of the cursor, in which the given messages have succeeded. The caller has the cursor's turn.
+func (t *tracker) snapshot(succeeded ...*delivery) store.Cursor {
+	next := t.snapshotHandled(succeeded...)
+	if len(succeeded) > 0 {
+		setSucceeded(&next)
+	}
+	return next
+}
+
+// snapshotBuried is snapshot for a message that becomes a dead letter, which is no success.
+func (t *tracker) snapshotBuried(d *delivery) store.Cursor {
+	next := t.snapshotHandled(d)
+	next.Buried = next.Buried.With(d.published, time.Now().UnixMilli())
+	return next
+}
+
+func (t *tracker) snapshotHandled(handled ...*delivery) store.Cursor {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.succeeded {
 		t.succeeded = false
-		t.window.cursor.Succeeded = time.Now().UnixMilli()
+		setSucceeded(&t.window.cursor)
 	}
-	next := t.window.snapshot(t.runID, handled...)
-	if len(handled) > 0 {
-		next.Succeeded = time.Now().UnixMilli()
-	}
-	return next
+	return t.window.snapshot(t.runID, handled...)
+}
+
+// setSucceeded records in a cursor that a message has just succeeded.
+func setSucceeded(c *store.Cursor) {
+	c.Succeeded = time.Now().UnixMilli()
+	c.Buried = store.Burials{}
 }

@@ -147,7 +147,7 @@
 // at least 1 s ago. It is also stuck if a slot is free and its message has run for 10 s and for 4 times the slowest call,
 // or for 1 min if no call has returned yet. The report ends 15 s after its cause, or when no message is unfinished.
 //
-// R2. [attempt.StalledSince] judges a group by its oldest unhandled message; see [Pending].
+// R2. [attempt.StalledSince] judges a group by its oldest unhandled message (see [Pending]), and by its burials.
 //
 // # Invariants
 //

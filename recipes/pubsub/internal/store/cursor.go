@@ -40,6 +40,8 @@ type Cursor struct {
 	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when a release that has this field
 	// first wrote the cursor. Earlier releases drop it.
 	Succeeded int64 `json:"succeeded,omitempty"`
+	// Buried has the burials since Succeeded. Releases before 0.7.0 drop it, and count a burial as a success.
+	Buried Burials `json:"buried,omitzero"`
 	// Blocked means that Owner's window is at a limit, and not merely because of a backlog. Releases before 0.5.0 drop it.
 	Blocked bool `json:"blocked,omitempty"`
 	// Open means that a consumer has started and has not stopped cleanly.

@@ -7,8 +7,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
-// Succeeded returns when a group last handled a message, or was created or moved. It is zero if that is not known,
-// because a member before 0.4.0 has written one of the cursors.
+// Succeeded returns when a message of a group last succeeded, or the group was created or moved. It is zero if that is
+// not known, because a member before 0.4.0 has written one of the cursors.
 func (p *Progress) Succeeded() time.Time {
 	var last int64
 	for _, c := range p.Cursors {
