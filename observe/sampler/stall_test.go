@@ -264,3 +264,36 @@ func everyOther(h handler) handler {
 		return h(ctx)
 	}
 }
+
+func TestQueueThatBuriesEverythingIsStalled(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		discard := r.returns(queue.Discard(errors.New("down")))
+		r.work(r.queue("rare jobs"), 100*time.Second, discard)
+		limited, err := queue.Open[int](r.ctx, r.client, "keeps one letter", queue.WithShards(1), queue.WithDeadMaxCount(1))
+		require.NoError(t, err)
+		r.queue(limited.Name())
+		r.work(limited, time.Hour, discard)
+		r.work(r.queue("buries some"), time.Hour, everyOther(discard))
+		r.work(r.queue("one bad job"), time.Hour, discard)
+		r.queue("a burst of bad jobs")
+		r.work(r.queue("a burst of bad jobs"), time.Hour, discard)
+
+		for round := range 7 {
+			require.Empty(t, r.stalled(0))
+			r.member.Elapse(45 * time.Second)
+			r.queue("keeps one letter")
+			r.queue("buries some")
+			if round%3 == 0 {
+				r.queue("rare jobs")
+			}
+			r.member.Elapse(2 * time.Second)
+		}
+		require.ElementsMatch(t, []string{"rare jobs", "keeps one letter"}, r.stalled(330*time.Second))
+
+		r.cured.Store(true)
+		r.queue("rare jobs")
+		r.queue("keeps one letter")
+		r.member.Elapse(35 * time.Second)
+		require.Empty(t, r.stalled(0))
+	})
+}

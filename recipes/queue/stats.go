@@ -42,6 +42,10 @@ type Stats struct {
 	// above five minutes runs within it, unless one without such a timeout has run for five minutes, or jobs have only
 	// failed or snoozed for as long as that timeout. It goes by a sample of the jobs, and by the clocks of the workers
 	// and producers.
+	//
+	// A dead letter is no success. A queue that has buried several jobs over five minutes, with no success, is stalled
+	// even if no job is left. That ends with the next success, or 15 minutes after the last burial. Burials that are more
+	// than a minute apart count only while their dead letters exist.
 	StalledSince time.Time
 	// Expired counts the jobs that their TTL has dropped since the queue was created.
 	Expired int64

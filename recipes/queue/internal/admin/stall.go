@@ -19,12 +19,16 @@ const stallSample = 8
 
 // findStall sets StalledSince. It reads jobs only if none has succeeded for long enough.
 func (c *census) findStall(ctx context.Context) error {
-	if c.keysOnly || c.Ready+c.Running+c.Delayed == 0 {
+	if c.keysOnly || c.Ready+c.Running+c.Delayed+c.Dead+c.Recent.Failed == 0 {
 		return nil
 	}
-	succeeded, err := c.lastSuccess(ctx)
-	now := time.UnixMilli(c.now)
+	success, err := c.lastSuccess(ctx)
+	now, succeeded := time.UnixMilli(c.now), store.ParseSuccess(success.Value)
 	if err != nil || !attempt.StallPossible(now, succeeded) {
+		return err
+	}
+	burials, err := c.burialsAfter(ctx, success.ModRevision)
+	if err != nil {
 		return err
 	}
 	delayed, err := c.nextDelayed(ctx)
@@ -44,7 +48,7 @@ func (c *census) findStall(ctx context.Context) error {
 		}
 		jobs = append(jobs, jobOf(kv, c.claims, c.now))
 	}
-	var pending []attempt.Pending
+	pending := slices.Concat(burials.Pending(now, succeeded), c.recentFailures().Pending(now, succeeded))
 	starts := make(map[string]map[string]int64)
 	for _, j := range jobs {
 		if err := setStarted(ctx, c.reader, &j, starts); err != nil {
@@ -58,16 +62,54 @@ func (c *census) findStall(ctx context.Context) error {
 	return nil
 }
 
-// lastSuccess returns the time in schema.SuccessKey. It is zero if there is none, or a worker does not report its successes.
-func (c *census) lastSuccess(ctx context.Context) (time.Time, error) {
+// lastSuccess reads schema.SuccessKey. The result is zero if there is none, or a worker does not report its successes.
+func (c *census) lastSuccess(ctx context.Context) (client.KV, error) {
 	if slices.ContainsFunc(c.Workers, func(w Worker) bool { return w.Version < store.ReportsSuccess }) {
-		return time.Time{}, nil
+		return client.KV{}, nil
 	}
 	kv, err := c.reader.Get(ctx, schema.SuccessKey)
 	if errors.Is(err, store.ErrNotFound) {
+		return client.KV{}, nil
+	}
+	return kv, err
+}
+
+// burialsAfter describes the dead letters that were written after the revision of the last success. The server sorts all
+// letters for that, so they are read only if an attempt has failed since.
+func (c *census) burialsAfter(ctx context.Context, success client.Revision) (attempt.Burials, error) {
+	if c.Dead < 2 || c.lastFailure < success {
+		return attempt.Burials{}, nil
+	}
+	last, err := c.firstDeath(ctx, client.Descending(client.ByCreateRevision), success)
+	if err != nil || time.UnixMilli(c.now).Sub(last) >= attempt.BurialsLast {
+		return attempt.Burials{}, err
+	}
+	first, err := c.firstDeath(ctx, client.Ascending(client.ByCreateRevision), success)
+	if err != nil || first.IsZero() {
+		return attempt.Burials{}, err
+	}
+	return attempt.Burials{Since: first, Last: last, Several: last.After(first)}, nil
+}
+
+// firstDeath returns the time of the first, in an order, of the dead letters that were written after a revision. It is zero
+// if there is none, or the letter has no time.
+func (c *census) firstDeath(ctx context.Context, order client.GetOption, after client.Revision) (time.Time, error) {
+	res, err := c.client.Get(ctx, schema.DeadPrefix, client.Prefix(), client.MinCreateRevision(after+1), order,
+		client.Limit(1), client.AtRevision(c.reader.Revision))
+	if err != nil || len(res.KVs) == 0 {
+		return time.Time{}, err
+	}
+	died := jobOf(res.KVs[0], nil, 0).Died
+	if died == 0 {
 		return time.Time{}, nil
 	}
-	return store.ParseSuccess(kv.Value), err
+	return time.UnixMilli(died), nil
+}
+
+// recentFailures describes the failures that the workers report. They show burials whose letters a limit has deleted.
+func (c *census) recentFailures() attempt.Burials {
+	r := c.Recent
+	return attempt.Burials{Since: r.Since, Last: r.Last, Several: !r.Since.IsZero()}
 }
 
 // oldestClaims returns the keys of the oldest items whose claims are wanted.

@@ -89,6 +89,8 @@ type census struct {
 	runnable []Job
 	// oldChunk is the size of a chunk of an earlier release, whose key does not tell it; 0 if none was seen.
 	oldChunk int
+	// lastFailure is the revision at which a failed attempt was last counted.
+	lastFailure client.Revision
 
 	head      int  // unclaimed items to read of each lane
 	sample    bool // extrapolate instead of reading the rest
@@ -115,11 +117,14 @@ func (c *census) take(ctx context.Context) (_ Stats, err error) {
 	if err := c.readCounters(ctx); err != nil {
 		return Stats{}, err
 	}
+	c.Dead, err = c.reader.Count(ctx, store.Below(schema.DeadPrefix))
+	if err != nil {
+		return Stats{}, err
+	}
 	if err := c.findStall(ctx); err != nil {
 		return Stats{}, err
 	}
-	c.Dead, err = c.reader.Count(ctx, store.Below(schema.DeadPrefix))
-	return c.Stats, err
+	return c.Stats, nil
 }
 
 // readCounters reads the counters and the tallies, whose keys are adjacent.
@@ -132,6 +137,7 @@ func (c *census) readCounters(ctx context.Context) error {
 			return err
 		case strings.HasPrefix(kv.Key, schema.FailedPrefix):
 			c.Failed += n
+			c.lastFailure = max(c.lastFailure, kv.ModRevision)
 		case strings.HasPrefix(kv.Key, schema.MovedPrefix):
 			c.Moved += n
 		case strings.HasPrefix(kv.Key, schema.ExpiredPrefix):

@@ -32,6 +32,9 @@ type Report struct {
 	Error     string    `json:"error"` // the commonest
 	Job       string    `json:"job"`   // the last one with that error
 	Last      time.Time `json:"last"`  // of any failure
+	// Since is when the failures began that neither a success nor a minute's pause has interrupted. Releases before 0.7.0
+	// do not set it.
+	Since time.Time `json:"since,omitzero"`
 }
 
 // variable matches a word with a digit, such as an ID, a port or a duration.
@@ -44,6 +47,9 @@ func Merge(reports []Report) (sum Report) {
 		sum.Failed, sum.Succeeded = sum.Failed+r.Failed, sum.Succeeded+r.Succeeded
 		if r.Last.After(sum.Last) {
 			sum.Last = r.Last
+		}
+		if !r.Since.IsZero() && (sum.Since.IsZero() || r.Since.Before(sum.Since)) {
+			sum.Since = r.Since
 		}
 		pattern := variable.ReplaceAllString(r.Error, "")
 		if counts[pattern] += r.Failed; counts[pattern] >= most {
@@ -70,6 +76,7 @@ type counts struct {
 	latest        []Report // one for each failure, oldest first
 	failed, moved int      // not yet added to the stored counters
 	success       lastSuccess
+	failingSince  time.Time // see Report.Since
 }
 
 // second counts the attempts that have ended in one second.
@@ -94,6 +101,7 @@ func (t *Tally) Succeed(at, enqueued time.Time) {
 	defer c.mu.Unlock()
 	c.secondOf(at).succeeded++
 	c.success.note(at, enqueued)
+	c.failingSince = time.Time{}
 }
 
 // Upkeep starts the write of the last success if that is due. Workers call it periodically.
@@ -113,6 +121,10 @@ func (t *Tally) Fail(at time.Time, job, text string) {
 	defer release()
 	c.mu.Lock()
 	c.secondOf(at).failed++
+	paused := len(c.latest) == 0 || at.Sub(c.latest[len(c.latest)-1].Last) >= tallySeconds*time.Second
+	if paused || c.failingSince.IsZero() {
+		c.failingSince = at.UTC()
+	}
 	c.latest = append(c.latest[max(0, len(c.latest)-errorSample+1):], Report{Failed: 1, Error: schema.ShortError(text), Job: job, Last: at.UTC()})
 	c.mu.Unlock()
 	c.add(1, 0)
@@ -211,6 +223,7 @@ func (c *counts) take() (failed, moved int, r Report) {
 	}
 	r = Merge(c.latest)
 	r.Failed = 0
+	r.Since = c.failingSince
 	for _, s := range c.seconds {
 		if s.unix > oldest {
 			r.Failed, r.Succeeded = r.Failed+s.failed, r.Succeeded+s.succeeded
