@@ -146,14 +146,22 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // If the last [Group.Seek] has moved the group before the message since it failed, that replay delivers it. The group
 // then skips the redriven copy, and logs that.
 //
-// The copy counts against the topic's [Retention], with about 500 bytes of overhead, and can be trimmed before it is
-// handled. Before you redrive many letters, raise the limits, or redrive them in parts while the group runs.
+// The copy counts against [MaxBytes], with about 500 bytes of overhead, and against [MaxMessages]. It is published at once
+// unless those limits could then trim a message that this group has not handled. In that case Redrive waits for the group
+// until ctx's deadline, or for the client's RequestTimeout without one. It then keeps the letter, and returns an error that
+// matches [context.DeadlineExceeded] and names the limit. A letter above the limit fits once the group has handled everything.
+// That holds for concurrent calls in any process. It does not protect other groups and durable subscriptions, and later
+// publishes can still make the retention trim a copy.
+//
+// Under such a limit each call makes one more read. A client's first call also reads the keys of the group's backlog, like
+// [Group.Lag], and keeps about 100 bytes for each until it has not redriven for a minute or two.
 //
 // On a full store or prefix, Redrive uses the reserve. Once that is used up, and on a full etcd, the error is
 // [client.ErrNoSpace].
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("redrive message "+l.Msg.Offset.String()+" of ", func() error {
-		return group.Redrive(ctx, g.topic.handle.Client, g.name, client.KV{Key: l.key, CreateRevision: l.created}, g.topic.republish)
+		letter := client.KV{Key: l.key, CreateRevision: l.created}
+		return group.Redrive{Topic: g.topic.handle, Group: g.name, Letter: letter, Publish: g.topic.republish}.Do(ctx)
 	})
 }
 

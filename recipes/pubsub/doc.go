@@ -54,6 +54,7 @@
 //     partition because a handler is slow in it.
 //   - Crashes of members: lost sessions, restores and other messages' crashes make no message a dead letter, within the
 //     limits that [WithMaxCrashes] states.
+//   - Redrives: a redrive pushes out no message that its group has not handled. A letter whose copy does not fit is kept.
 //   - Replay: a replay delivers a redriven message once, with the exceptions that [Group.Seek] lists.
 //   - Retention and balance: messages are kept as long as the [Retention] requires, and members own equal shares of the
 //     partitions. A member that is draining, or has no slot left, keeps only the partitions in which a handler is

@@ -118,6 +118,16 @@
 // When A is raised, [ExtendGuard] keeps the marks that exist, with their ages. When A is lowered, a mark that has taken
 // records for longer than A/20 expires that much later. [ReleaseGuard] revokes the lease of a deleted topic.
 //
+// # Room for a redrive
+//
+// A segment can end with any commit, so a size limit can cut a message as soon as the later commits reach that limit, whichever
+// partitions they are in and whether they are handled or not. A redriven copy therefore fits if its group has handled
+// everything, or if the commits after the group's oldest unhandled message stay below each size limit with it (room.go).
+//
+// Redrives in any process commit concurrently. Each writes the key store.GroupKeys.Redriven, whose version thus counts the
+// copies, and whose value is a bound of their sizes. A commit requires that the bound is unchanged since it has measured the
+// backlog, and that no more copies were added than fit at that size. Publishers cause no conflict.
+//
 // # Invariants
 //
 // The code that keeps an invariant cites its number.

@@ -45,6 +45,12 @@ func (h *Handle) Settings() Settings { return h.latest.Load().settings }
 // Retention returns the retention that was seen last.
 func (h *Handle) Retention() Retention { return h.Settings().Retention }
 
+// RetentionIf returns the retention that was seen last, and the condition that it is still the stored one.
+func (h *Handle) RetentionIf() (Retention, client.Compare) {
+	last := h.latest.Load()
+	return last.settings.Retention, client.ModRevision(h.Keys.Settings).Equal(last.modified)
+}
+
 // RecordOverhead returns what the byte limit counts for a record besides its value, by the settings that were seen last.
 func (h *Handle) RecordOverhead() int {
 	if !h.Settings().Overhead {

@@ -66,6 +66,7 @@ type GroupKeys struct {
 	Cursors     string
 	DeadLetters string
 	Loss        string
+	Redriven    string // orders the redrives to a topic with a size limit
 	// Members, Moved and Owners are the only keys from Members up to MembershipEnd, so one watch sees just them.
 	Members, Moved, Owners, MembershipEnd string
 }
@@ -76,6 +77,7 @@ func (k *Keys) Group(name string) GroupKeys {
 	return GroupKeys{
 		Name: k.GroupNames + name, Prefix: p, Cursors: p + "cursor/", DeadLetters: p + layout.GroupDead, Loss: p + "lost",
 		Members: p + "member/", Moved: p + "moved", Owners: p + "owner/", MembershipEnd: keyrange.PrefixEnd(p + "owner/"),
+		Redriven: p + "redriven",
 	}
 }
 

@@ -1,0 +1,117 @@
+package retention
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+	"strconv"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
+)
+
+// ErrNoRoom means that a redriven copy would let a pass cut a message that its group has not handled.
+var ErrNoRoom = errors.New("topic has no room for the copy, so the dead letter is kept")
+
+// RequireRoom lets a transaction that publishes a copy for a group commit only if the copy fits, and returns ErrNoRoom if it
+// does not. Without a size limit it sends no request. See "Room for a redrive" in the package comment.
+func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message) error {
+	retention, unchanged := h.RetentionIf()
+	tx.If(unchanged)
+	r := limits(retention)
+	if !r.sized() {
+		return nil
+	}
+	backlog, err := measure(tx.Context(), h, group)
+	if errors.Is(err, store.ErrNoTopic) {
+		return nil // the commit conflicts: the topic's settings or the group's letters were deleted too
+	}
+	if err != nil {
+		return err
+	}
+	record := store.EncodeRecord([]*store.Message{m}, time.Now().UnixMilli())
+	size := int64(len(record) + h.RecordOverhead())
+	with := store.Segment{Messages: backlog.behind.Messages + 1, Bytes: backlog.behind.Bytes + size}
+	if backlog.unhandled && r.reached(with) {
+		return r.noRoom(with)
+	}
+	keys := h.Keys.Group(group)
+	tx.If(client.ModRevision(keys.Name).Equal(backlog.group.Placed))
+	r.limitOtherCopies(tx, keys.Redriven, backlog.group.Redriven, with, size)
+	return nil
+}
+
+// noRoom returns the error for a size that reaches a limit.
+func (r limits) noRoom(size store.Segment) error {
+	limit := fmt.Sprintf("%d bytes", r.Bytes)
+	if r.Messages > 0 && size.Messages >= r.Messages {
+		limit = fmt.Sprintf("%d messages", r.Messages)
+	}
+	return fmt.Errorf("%w: the limit of %s would trim a message that the group has not handled; "+
+		"let the group catch up or raise the limit, then redrive again", ErrNoRoom, limit)
+}
+
+// limitOtherCopies makes a commit conflict if more copies have been committed since the key was read than fit beside used.
+// It also counts the commit's own copy, of size bytes, in that key.
+func (r limits) limitOtherCopies(tx *client.Tx, key string, read client.KV, used store.Segment, size int64) {
+	largest, _ := strconv.ParseInt(string(read.Value), 10, 64)
+	var others int64
+	if largest > 0 { // otherwise the key is missing
+		others = r.copiesLeft(used, largest)
+		tx.If(client.Value(key).Equal(read.Value))
+	}
+	tx.If(client.Version(key).Less(read.Version + others + 1))
+	rounded := int64(1) << bits.Len64(uint64(size)) // so that the value rarely changes
+	tx.Put(key, strconv.AppendInt(nil, max(largest, rounded), 10))
+}
+
+// copiesLeft returns how many records of one message and size bytes can be added to used before it reaches a limit.
+func (r limits) copiesLeft(used store.Segment, size int64) int64 {
+	left := int64(math.MaxInt32)
+	if r.Messages > 0 {
+		left = min(left, r.Messages-used.Messages-1)
+	}
+	if r.Bytes > 0 {
+		left = min(left, (r.Bytes-used.Bytes-1)/size)
+	}
+	return max(left, 0)
+}
+
+// sharedBacklog is a group's backlog, for all redrives of a client.
+type sharedBacklog struct {
+	turn    chan struct{} // a lock whose waiters can give up; it protects backlog
+	backlog store.Backlog
+}
+
+func newSharedBacklog() *sharedBacklog { return &sharedBacklog{turn: make(chan struct{}, 1)} }
+
+// measurement is a group's backlog at one time; see store.Backlog.Behind.
+type measurement struct {
+	behind    store.Segment
+	unhandled bool
+	group     *store.GroupState
+}
+
+// measure reads a group's backlog.
+func measure(ctx context.Context, h *store.Handle, group string) (measurement, error) {
+	keys := h.Keys.Group(group)
+	b, release := shared.NewRef(h.Client, keys.Name, shared.Config[sharedBacklog]{New: newSharedBacklog}).Hold()
+	defer release()
+	select {
+	case b.turn <- struct{}{}:
+		defer func() { <-b.turn }()
+	case <-ctx.Done():
+		return measurement{}, retry.GaveUp(ctx, h.Client)
+	}
+	state, err := b.backlog.Update(ctx, h.Last(), keys)
+	if err != nil {
+		return measurement{}, err
+	}
+	behind, unhandled := b.backlog.Behind(int64(h.RecordOverhead()))
+	return measurement{behind: behind, unhandled: unhandled, group: state}, nil
+}
