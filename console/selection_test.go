@@ -189,6 +189,39 @@ func TestAllThatMatchSparesOthersAndLaterArrivals(t *testing.T) {
 	})
 }
 
+func TestRedriveStopsOnlyWhenNoLetterFindsRoom(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTopicRig(t)
+		for _, key := range numbered("k", 12) {
+			_, err := r.topic.Publish(t.Context(), key, pubsub.Key(key))
+			require.NoError(t, err)
+		}
+		r.bury("failed")
+		require.NoError(t, r.topic.SetRetention(t.Context(), pubsub.Retention{Messages: 2}))
+		const redrive = "do?action=letters-redrive&name=t&group=g"
+
+		began := time.Now()
+		result := r.ask(redrive, "all=yes").answer(http.StatusServiceUnavailable)
+		require.Contains(t, result, "2 of 12 dead letters redriven, then: ")
+		require.Contains(t, result, "let the group catch up or raise the limit")
+		require.Equal(t, http.StatusServiceUnavailable, r.post("do?action=letter-redrive&name=t&group=g&offset="+r.firstDead(), ""))
+		require.LessOrEqual(t, time.Since(began), 4*r.client.RequestTimeout())
+		require.Len(t, r.dead(), 10)
+
+		slow := func(*pubsub.Msg[string]) error { time.Sleep(2 * time.Second); return nil }
+		r.run(slow, func(pubsub.Lag) bool { return true })
+		require.Contains(t, r.ask(redrive, "all=yes").answer(http.StatusOK), "10 dead letters redriven.")
+		require.Zero(t, r.lag().Trimmed)
+	})
+}
+
+func (r *topicRig) firstDead() string {
+	letters, err := r.group.DeadPage(r.t.Context(), pubsub.Offset{}, 1)
+	require.NoError(r.t, err)
+	return letters[0].Msg.Offset.String()
+}
+
 func TestTickedRowsAreCountedAsTheyAre(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

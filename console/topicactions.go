@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -27,7 +28,7 @@ var topicActions = map[string]action{
 	"group-seek":      {label: "Seek", page: "group", target: groupTarget, plan: planSeek},
 	"letter-redrive":  {label: "Redrive", page: "group", target: letterTarget, leaves: true, run: redriveLetter},
 	"letter-purge":    {label: "Delete", page: "group", target: letterTarget, leaves: true, plan: planPurgeLetter},
-	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: onLetters(redriving, (*rawGroup).Redrive)},
+	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: planRedriveLetters},
 	"letters-purge":   {label: "Delete selected", page: "group", target: groupTarget, plan: onLetters(purging, (*rawGroup).Purge)},
 }
 
@@ -113,7 +114,33 @@ func redriveLetter(ctx context.Context, v *visitor, p url.Values) (string, error
 	if err != nil {
 		return "", err
 	}
-	return "The message was published again for this group.", g.Redrive(ctx, l)
+	return "The message was published again for this group.", redriveOperation(v.client.RequestTimeout())(g, ctx, l)
+}
+
+func planRedriveLetters(ctx context.Context, v *visitor, p url.Values) (plan, error) {
+	return onLetters(redriving, redriveOperation(v.client.RequestTimeout()))(ctx, v, p)
+}
+
+// redriveOperation returns a Redrive that waits for room until none of its calls has succeeded within a timeout. With the
+// action's deadline, the page of a stopped group would wait for minutes.
+func redriveOperation(timeout time.Duration) letterOperation {
+	var redriven atomic.Int64
+	return func(g *rawGroup, ctx context.Context, l *rawLetter) error {
+		for {
+			before := redriven.Load()
+			waiting, cancel := context.WithTimeout(ctx, timeout)
+			err := g.Redrive(waiting, l)
+			cancel()
+			if err == nil {
+				redriven.Add(1)
+				return nil
+			}
+			timedOut := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrUncertain)
+			if !timedOut || ctx.Err() != nil || redriven.Load() == before {
+				return err
+			}
+		}
+	}
 }
 
 func planPurgeLetter(ctx context.Context, v *visitor, p url.Values) (plan, error) {

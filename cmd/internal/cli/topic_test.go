@@ -1,11 +1,17 @@
 package cli
 
 import (
+	"context"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestTopicCommands(t *testing.T) {
@@ -116,5 +122,30 @@ func TestTopicCommandsRefuse(t *testing.T) {
 			require.Empty(t, out, args)
 			require.NotEmpty(t, errOut, args)
 		}
+	})
+}
+
+func TestTopicRedriveSaysHowFarItCame(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		for _, value := range []string{"a", "b", "c"} {
+			sh.must("", "topic", "pub", "t", value, "--unlimited", "--message-key=k")
+		}
+		c := fixture.NewClient(t, strings.Split(sh.endpoints, ","), client.Config{})
+		topic, _, err := pubsub.Inspect(t.Context(), c, "t")
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err = topic.Group("g").Run(ctx, func(context.Context, *pubsub.Msg[[]byte]) error { return pubsub.Discard(nil) })
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		sh.must("", "topic", "trim", "t", "--max-messages=2")
+
+		began := time.Now()
+		refusal := sh.fails(cmdutil.ExitError, "topic", "redrive", "t", "g", "--timeout=20s")
+		require.Regexp(t, "2 of 3 dead letters redriven, then: .* limit of 2 messages .* then redrive again\n$", refusal)
+		require.Equal(t, 20*time.Second, time.Since(began).Truncate(time.Second))
+		require.Equal(t, "a\nb\n", sh.must("", "topic", "sub", "t", "--group=g", "--count=2"))
+		require.Equal(t, "1\n", sh.must("", "topic", "redrive", "t", "g"))
 	})
 }

@@ -215,8 +215,9 @@ func newTopicRedrive(a *app) *cobra.Command {
 		Short: "deliver dead letters to their group again: those named, or all",
 		Long: `Publish dead letters again, for their group only, and delete them: those named, or all.
 
-The copies count against the topic's limits, with about 500 bytes of overhead each, and can be trimmed before they are
-handled. Before you redrive many, raise the limits, or redrive them in parts while the group runs.`,
+The copies count against the topic's limits, with about 500 bytes of overhead each. If a copy would push out a message that
+the group has not handled, the command waits for the group, up to --timeout for each letter. Then it fails, says how many
+it has redriven, and keeps the others. Run it again when the group has caught up, with a longer --timeout if the group is slow.`,
 		Example: "  latchkey topic redrive orders billing",
 		Args:    cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -258,7 +259,11 @@ func (a *app) changeLetters(ctx context.Context, g *pubsub.Group[[]byte], offset
 	letters, err := deadLetters(ctx, g, offsets, 0)
 	for i := 0; err == nil && i < len(letters); i++ {
 		err = change(ctx, letters[i])
-		changed.Add(1)
+		if err == nil {
+			changed.Add(1)
+		} else if len(letters) > 1 {
+			err = fmt.Errorf("%d of %d dead letters %s, then: %w", i, len(letters), done, err)
+		}
 	}
 	stop()
 	return a.printCount(done, len(letters), err)
