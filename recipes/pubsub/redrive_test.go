@@ -23,7 +23,7 @@ type letter = pubsub.DeadLetter[string]
 func (r *groupRig) buryAll(n int, value string, limits pubsub.Retention) []*letter {
 	r.publishKeys(n, value)
 	p := r.join(func(context.Context, *pubsub.Msg[string]) error { return pubsub.Discard(nil) })
-	time.Sleep(time.Second)
+	r.cluster.Elapse(time.Second)
 	p.stop()
 	<-p.done
 	require.NoError(r, r.open(p.Client).SetRetention(r.Context(), limits)) // r.topic has not seen the limits
@@ -153,6 +153,19 @@ func TestLetterAboveTheLimitIsRedrivenAlone(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		r.join(func(context.Context, *pubsub.Msg[string]) error { return nil })
 		require.NoError(r, <-done, "it waits until its own deadline")
+	})
+}
+
+func TestRedriveChecksTheRoomInAFullPrefix(t *testing.T) {
+	inGroupBubble(t, 2, func(r *groupRig) {
+		letters := r.buryAll(6, "dead", pubsub.Retention{Messages: 4})
+		require.NoError(r, r.client.SetQuota(r.Context(), "topic/", 1<<20))
+		var err error
+		for i := 0; err == nil && i < 2000; i++ {
+			_, err = r.client.Put(r.Context(), fmt.Sprint("topic/other:", i), make([]byte, 2000))
+		}
+		require.ErrorIs(r, err, client.ErrNoSpace)
+		require.Equal(r, 4, r.redriveUntilRefused(letters))
 	})
 }
 
