@@ -32,8 +32,8 @@
 // # Guarantees
 //
 //   - One leader: there is at most one leader at any revision: the candidate whose key has the smallest create
-//     revision. It leads until its key is deleted by Resign, by an operator or with its lease. A new candidate can only
-//     ask it to step down.
+//     revision, unless it yields. It leads until its key is deleted by Resign, by an operator or with its lease. A new
+//     candidate can only ask it to step down.
 //   - Terms: the term is the create revision of the leader's key. It is larger than every earlier term and does not
 //     change.
 //   - Confirmed election: Campaign returns only after it has confirmed, in one step, that its key exists, has its lease
@@ -48,15 +48,20 @@
 //   - Cost of joining: joining reads a bounded number of keys, however many candidates wait. The first candidate reads
 //     all priorities.
 //   - Step-down requests: a step-down request is addressed to one term and cannot affect a later leader.
+//   - Confirmed handover: [Election.RequestHandOver] returns nil only once the named candidate has led. Leader,
+//     Candidates, Observe and the requests do not take a candidate that yields to a named successor for the leader.
 //   - Local check of leadership: [Election.IsLeader] fails before another candidate leads, also in a process that was
 //     frozen. The exceptions are those of the stop time.
 //   - No needless wait: with any set of options, no healthy candidate is left waiting while the leadership is free, and
 //     priorities hold.
 //
 // A candidate that becomes first yields, before it has led, to the successor that the last leader named, or else to the
-// candidate with the highest priority if that is above its own. It rejoins at the end of the queue. Meanwhile a fresh
-// read can briefly report it as the leader. A running observer sees that only if the higher candidate joined after the
-// other became first.
+// candidate with the highest priority if that is above its own. It rejoins at the end of the queue. There is no leader
+// meanwhile, but the keys do not always show that:
+//
+//   - A fresh read can briefly report a candidate that yields to a higher priority. A running observer or RequestHandOver
+//     sees that only if the higher candidate joined after the other became first.
+//   - If the named successor leaves, the first candidate counts as the leader, even if it has just begun to yield.
 //
 // An election alone is not mutual exclusion: a paused leader can resume after its lease has expired, and act before it
 // notices. Valid narrows that window to the time between the check and the effect. Only a resource that rejects old
@@ -83,7 +88,9 @@
 //   - The password or a permission is revoked: Run and Observe return the error once the cluster rejects the client.
 //   - The health check fails, hangs or panics: a leader is asked to step down with [ErrUnhealthy], and a candidate
 //     withdraws until a check passes.
-//   - The named successor leaves: the next candidate leads.
+//   - The named successor leaves: the next candidate leads, and RequestHandOver returns [ErrNoCandidate].
+//   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover that skips it waits for
+//     that, and a handover to it succeeds.
 //
 // # Names and keys
 //

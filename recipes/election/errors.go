@@ -16,7 +16,7 @@ var (
 	ErrNoLeader = errors.New("election has no leader")
 	// ErrNotLeader is the result of IsLeader in a process that does not lead.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrNoCandidate means that no other candidate has the ID.
+	// ErrNoCandidate means that no other candidate has the ID, or that a requested handover has not made that candidate lead.
 	ErrNoCandidate = errors.New("candidate not found")
 	// ErrUnheard means that the leader is an etcd client, which does not support step-down requests.
 	ErrUnheard = errors.New("leader does not support step-down requests")

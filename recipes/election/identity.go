@@ -52,12 +52,12 @@ func (e *Election[T]) replace(ctx context.Context, c *leasedkey.Claim, records [
 	return nil
 }
 
-// replaceOne removes a candidate, and names us as its successor if it is first. It can be repeated, because its
+// replaceOne removes a candidate, and names us as its successor if it leads. It can be repeated, because its
 // conditions name create revisions. A candidate's key has the create revision of its record.
 func (e *Election[T]) replaceOne(ctx context.Context, c *leasedkey.Claim, record client.KV) error {
 	id, _ := e.keys.recordID(record.Key)
 	key, term := e.keys.candidate(id), record.CreateRevision
-	res, err := e.client.Txn().Then(leasedkey.OpOlder(e.keys.candidates(), term)).Commit(ctx)
+	res, err := e.client.Txn().Then(leasedkey.OpOlder(e.keys.candidates(), term), client.OpGet(e.keys.next())).Commit(ctx)
 	if err != nil {
 		return err
 	}
@@ -69,9 +69,24 @@ func (e *Election[T]) replaceOne(ctx context.Context, c *leasedkey.Claim, record
 		client.OpDelete(key), client.OpDelete(record.Key), client.OpDelete(e.keys.requests(fence.Token(term)), client.Prefix()),
 	}
 	if older == nil {
-		next := succession{To: c.Session().ID().String(), Term: fence.Token(c.Token()), Preemptible: true}
-		ops = append(ops, client.OpPut(e.keys.next(), encode(next), client.WithLease(c.Session().ID())))
+		ops = append(ops, e.opSucceed(c, id, res.Results[1].Get.KVs))
 	}
 	_, err = c.Txn().If(client.CreateRevision(key).Equal(term)).Then(ops...).Commit(client.WithReserve(ctx))
 	return err
+}
+
+// opSucceed names us as the successor of the oldest candidate, unless a handover skips that one. named is the key that names a
+// successor, if there is one.
+func (e *Election[T]) opSucceed(c *leasedkey.Claim, oldest string, named []client.KV) client.Op {
+	us := succession{To: c.Session().ID().String(), Term: fence.Token(c.Token()), Preemptible: true}
+	put := client.OpPut(e.keys.next(), encode(us), client.WithLease(c.Session().ID()))
+	if len(named) == 0 {
+		return put
+	}
+	next := decodeSuccession(named[0].Value)
+	if next.To == "" || next.To == oldest {
+		return put
+	}
+	gone := client.CreateRevision(e.keys.candidate(next.To)).NotEqual(client.Revision(next.Term))
+	return client.OpTxn([]client.Compare{gone}, []client.Op{put}, nil)
 }

@@ -23,18 +23,12 @@ type Leadership[T any] struct {
 	claim    *leasedkey.Claim
 	ctx      context.Context
 
-	successor atomic.Pointer[successor] // whom to name when we resign
+	successor         atomic.Pointer[successor] // whom to name when we resign
+	handOverRequested atomic.Bool               // a request has named a successor; it may have been withdrawn since
 
 	asked    context.Context // ends when we are first asked to step down
 	ask      context.CancelCauseFunc
 	requests chan *StepDown // capacity 1: that request
-}
-
-// successor is a candidate who is to lead next.
-type successor struct {
-	key   string
-	next  succession
-	lease client.LeaseID
 }
 
 func newLeadership[T any](e *Election[T]) *Leadership[T] {
@@ -154,18 +148,24 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // gives up first, it returns the context's error with [client.ErrUncertain], and the resignation continues in the
 // background. The client's next Campaign waits for it.
 //
+// While a [Election.RequestHandOver] waits, Resign is HandOver to that candidate: it reads the candidates before it ends the
+// handle's context. If it cannot read them, it resigns without a successor.
+//
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.
 //
 // ctx may be the handle's own context. With one that has already ended, Resign waits for a second at most. A
 // deferred Resign that ends the leadership during a panic also stores a failure for the console.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
-	ctx, cancel := lifecycle.GivingUp(ctx, l.ctx, l.election.client)
+	ctx, stop := lifecycle.GivingUp(ctx, l.ctx, l.election.client)
+	defer stop()
+	ctx, cancel := retry.Bounded(ctx, l.election.client)
 	defer cancel()
+	l.appoint(ctx, nil)
 	return l.resign(ctx)
 }
 
-// resign is Resign, but returns as soon as ctx has ended.
+// resign is Resign once the successor is chosen, but returns as soon as ctx has ended.
 func (l *Leadership[T]) resign(ctx context.Context) error {
 	failed := l.ctx.Err() == nil && panicstack.Panicking()
 	err := l.claim.Release(ctx)
@@ -195,21 +195,11 @@ func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
 	}
 	for _, c := range r.ordered() {
 		if c.answersTo(to) && c.Key != l.Key() {
-			l.name(c, false)
+			l.successor.Store(l.newSuccessor(c, false))
 			return l.resign(ctx)
 		}
 	}
 	return fmt.Errorf("hand over election %q to %q: %w", l.election.name, to, ErrNoCandidate)
-}
-
-// name makes a candidate the successor. A preemptible one is safe only from us.
-func (l *Leadership[T]) name(c Candidate, preemptible bool) {
-	id, _ := l.election.keys.candidateID(c.Key)
-	next := succession{To: id, Term: c.Term, Preemptible: preemptible}
-	if preemptible {
-		next.Former = l.claim.Session().ID().String()
-	}
-	l.successor.Store(&successor{key: c.Key, lease: c.Lease, next: next})
 }
 
 // stepDown notes that we are asked to step down; only the first time counts.
@@ -237,6 +227,6 @@ func (l *Leadership[T]) warnIfUnread(ctx context.Context) {
 
 // StepDownRequested returns a channel that receives this term's first step-down request, from RequestStepDown, a
 // preempting candidate or the health check. [Election.Run] complies automatically. After Campaign, the caller should
-// finish its work and call Resign, or HandOver if the request names a successor. Otherwise it keeps leading; a
+// finish its work and call Resign, which hands over if a waiting request names a successor. Otherwise it keeps leading; a
 // request that is unread after one TTL is logged.
 func (l *Leadership[T]) StepDownRequested() <-chan *StepDown { return l.requests }

@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
-	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -32,6 +30,8 @@ type Leader[T any] struct {
 }
 
 // Leader returns the current leader, or [ErrNoLeader]. The read is linearizable. It is a request.
+//
+// During a handover there is no leader until the candidates ahead of the successor have yielded.
 //
 // If the value does not decode, it returns the Leader with a zero Value, and a [*client.DecodeError]. Other errors
 // include [ErrName].
@@ -72,115 +72,27 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 // a fencing token.
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 	return func(yield func(Leader[T], error) bool) {
-		o := &observer[T]{election: e, yield: yield}
-		err := o.run(ctx)
-		if errors.Is(err, client.ErrPermissionDenied) {
-			o.narrow = true
-			err = retry.Loop(ctx, nil, func() error { return o.run(ctx) })
-		}
+		f := &follower[T]{election: e}
+		var last observation
+		err := f.until(ctx, func(s *electionState) bool {
+			now := observation{made: true, epoch: f.epoch, term: s.term, changed: s.candidates[s.leader].ModRevision}
+			if now == last {
+				return false
+			}
+			last = now
+			return !yield(e.leader(s))
+		})
 		if err != nil {
 			yield(Leader[T]{}, fmt.Errorf("observe election %q: %w", e.name, err))
 		}
 	}
 }
 
-// observer is the state of one Observe.
-type observer[T any] struct {
-	election *Election[T]
-	yield    func(Leader[T], error) bool
-	state    *electionState // nil before the first read
-	epoch    uint64
-	// narrow says that the user may not watch keys.all. The observer then watches the candidates, and reads the records and
-	// the named successor when it needs them: they change only together with a candidate's key.
-	narrow bool
-
-	// What was reported last.
-	begun   bool
-	term    client.Revision
-	changed client.Revision
-}
-
-// run reads the election and follows it. It returns nil when the loop wants no more.
-func (o *observer[T]) run(ctx context.Context) error {
-	e := o.election
-	conf := follow.Config{Key: e.keys.candidates(), Range: client.Prefix(), Read: o.read}
-	if !o.narrow {
-		conf.Key, conf.Range = e.keys.all()
-	}
-	for batch, err := range follow.Changes(ctx, e.client, conf) {
-		if err != nil {
-			return err
-		}
-		for u := range batch.ByRevision() {
-			if err := o.update(ctx, u); err != nil {
-				return err
-			}
-			if !o.report() {
-				return nil
-			}
-		}
-	}
-	return nil
-}
-
-// read reads the election. A narrow observer continues at its revision while the store has that, so the denied watch makes it
-// miss nothing.
-func (o *observer[T]) read(ctx context.Context) (*client.GetResult, error) {
-	e := o.election
-	if o.narrow && o.state != nil && e.client.Epoch() == o.epoch {
-		res, err := e.readAt(ctx, o.state.revision, e.keys.candidates(), e.keys.records())
-		if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, client.ErrFutureRevision) {
-			return res, err
-		}
-	}
-	return e.read(ctx)
-}
-
-// update applies a read, or the events of one revision.
-func (o *observer[T]) update(ctx context.Context, u follow.Update) error {
-	if o.state == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
-		o.state = &electionState{keys: o.election.keys}
-		o.epoch = u.Epoch
-		o.begun = false
-	}
-	if u.Reset {
-		o.state.load(u.Revision, u.KVs)
-		return nil
-	}
-	o.state.apply(u.Revision, u.Events)
-	if o.narrow && o.state.needsRanking() {
-		if err := retry.Do(ctx, func() error { return o.readRanking(ctx) }); err != nil {
-			return err
-		}
-	}
-	o.state.decide()
-	return nil
-}
-
-// readRanking gives the state the records and the named successor at its revision.
-func (o *observer[T]) readRanking(ctx context.Context) error {
-	e := o.election
-	res, err := e.readAt(ctx, o.state.revision, e.keys.records())
-	switch {
-	case e.client.Epoch() != o.epoch, errors.Is(err, client.ErrFutureRevision):
-		return client.ErrClusterChanged
-	case err != nil:
-		return err
-	}
-	o.state.setRanking(res.KVs)
-	return nil
-}
-
-// report yields the leader if it differs from what was yielded last. It returns
-// false when the loop wants no more.
-func (o *observer[T]) report() bool {
-	term, changed := o.state.term, o.state.candidates[o.state.leader].ModRevision
-	if o.begun && term == o.term && changed == o.changed {
-		return true
-	}
-	o.begun, o.term, o.changed = true, term, changed
-	leader, err := o.election.leader(o.state)
-	return o.yield(leader, err)
+// observation identifies what Observe has yielded.
+type observation struct {
+	made          bool
+	epoch         uint64
+	term, changed client.Revision
 }
 
 // leader makes the public form of who leads.

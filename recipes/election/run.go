@@ -141,37 +141,9 @@ func (l *Leadership[T]) pause(ctx context.Context, pace *holder.Pace, verdict ho
 func (l *Leadership[T]) leave(ctx context.Context) error {
 	resigning, cancel := lifecycle.Final(ctx, l.election.client)
 	defer cancel()
-	var request *StepDown
-	if errors.As(context.Cause(l.asked), &request) && request.Kind == ErrAsked && l.ctx.Err() == nil { //nolint:errorlint // the kind is that very value
-		l.appoint(resigning, request.To)
-	}
+	l.appoint(resigning, l.firstRequest())
 	if err := l.resign(resigning); errors.Is(err, client.ErrUncertain) && resigning.Err() != nil && !lifecycle.Expired(ctx) {
 		return err
 	}
 	return nil
-}
-
-// appoint names the candidate of a request, or the one that leads if we leave
-// for good: without it, we could stand again before that one has its turn, and
-// be the one with the highest priority. It names none if the candidates cannot be read.
-func (l *Leadership[T]) appoint(ctx context.Context, to string) {
-	r, err := l.election.readState(ctx)
-	if err != nil {
-		return
-	}
-	own, _ := l.election.keys.candidateID(l.Key())
-	delete(r.candidates, own)
-	next, ok := r.first()
-	preemptible := true
-	if successor := r.successor(next); successor != "" {
-		next = successor
-	}
-	for id := range r.candidates {
-		if to != "" && r.candidate(id).answersTo(to) {
-			next, ok, preemptible = id, true, false
-		}
-	}
-	if ok {
-		l.name(r.candidate(next), preemptible)
-	}
 }

@@ -27,6 +27,8 @@ type electionState struct {
 //
 // The read does not show how long the oldest candidate has been first. If another outranks it, it may be about to yield,
 // or may have led since before the other joined. It counts as the leader, because yielding takes only a moment.
+// A handover leaves no such doubt: the successor is named when a leader's key is deleted, so a candidate that it skips has
+// not led.
 func (s *electionState) load(rev client.Revision, kvs []client.KV) {
 	s.revision = rev
 	s.candidates = make(map[string]client.KV)
@@ -39,7 +41,7 @@ func (s *electionState) load(rev client.Revision, kvs []client.KV) {
 		return
 	}
 	s.leader, s.term = "", 0
-	if first, ok := s.first(); ok {
+	if first, ok := s.first(); ok && !s.skips(first) {
 		s.leader, s.term = first, s.candidates[first].CreateRevision
 	}
 }
@@ -126,7 +128,7 @@ func (s *electionState) successor(id string) string {
 	if !ours {
 		return ""
 	}
-	if kv, ok := s.candidates[s.next.To]; ok && kv.CreateRevision == client.Revision(s.next.Term) {
+	if s.hasNamed() {
 		if s.next.To == id {
 			return ""
 		}
@@ -138,6 +140,39 @@ func (s *electionState) successor(id string) string {
 		}
 	}
 	return ""
+}
+
+// hasNamed reports whether a successor is named, and is still a candidate.
+func (s *electionState) hasNamed() bool {
+	kv, ok := s.candidates[s.next.To]
+	return ok && kv.CreateRevision == client.Revision(s.next.Term)
+}
+
+// skips reports whether a handover makes id yield.
+func (s *electionState) skips(id string) bool { return s.hasNamed() && s.successor(id) != "" }
+
+// yielding reports whether there are candidates but no leader, because the oldest has yet to yield.
+func (s *electionState) yielding() bool { return s.leader == "" && len(s.candidates) > 0 }
+
+// nextLeader returns the candidate that would lead if none of them had led yet.
+func (s *electionState) nextLeader() (id string, ok bool) {
+	first, ok := s.first()
+	return cmp.Or(s.successor(first), first), ok
+}
+
+// ledBy reports whether c leads, in the same term.
+func (s *electionState) ledBy(c Candidate) bool {
+	return s.leader != "" && s.candidates[s.leader].Key == c.Key && fence.Token(s.term) == c.Term
+}
+
+// waiter returns the oldest candidate with the ID that does not lead.
+func (s *electionState) waiter(id string) (Candidate, bool) {
+	for _, c := range s.ordered() {
+		if c.answersTo(id) && !c.Leads {
+			return c, true
+		}
+	}
+	return Candidate{}, false
 }
 
 // rivals returns the candidates whose records have a higher priority, the highest first.

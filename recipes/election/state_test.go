@@ -1,6 +1,8 @@
 package election
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -170,6 +172,30 @@ func TestElectionStateLoadedAgain(t *testing.T) {
 	require.Equal(t, "a", r.leader)
 	r.load(300, nil)
 	require.Empty(t, r.leader)
+}
+
+func TestElectionStateLoadedDuringAHandOver(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(s *script)
+		wanted string
+	}{
+		"the oldest is skipped":          {func(*script) {}, ""},
+		"the oldest is named":            {func(s *script) { s.name("b") }, "b"},
+		"the oldest is an etcd client":   {func(s *script) { s.delete("e.prio/b") }, "b"},
+		"the successor has left":         {func(s *script) { s.leave("c") }, "b"},
+		"the successor has joined again": {func(s *script) { s.leave("c"); s.stand("c", record{Priority: 1}) }, "b"},
+	} {
+		s := &script{rev: 100, live: make(map[string]client.KV)}
+		for _, id := range []string{"b", "c"} {
+			s.stand(id, record{})
+			s.rev++
+		}
+		s.name("c")
+		test.change(s)
+		r := electionState{keys: "e"}
+		r.load(s.rev, slices.Collect(maps.Values(s.live)))
+		require.Equal(t, test.wanted, r.leader, name)
+	}
 }
 
 func TestKeys(t *testing.T) {

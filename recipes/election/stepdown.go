@@ -21,47 +21,47 @@ type request struct {
 }
 
 // RequestStepDown asks the leader to step down, and waits until it has. A leader in [Election.Run] finishes and hands
-// over to the next candidate. One from Campaign receives the request from StepDownRequested. It is a wait.
+// over to the next candidate. One from Campaign receives the request from StepDownRequested. During a handover, the
+// call first waits for the new leader. It is a wait.
 //
 // The request is attached to the caller's session, and is withdrawn if ctx ends first. The leader may already have
 // received it, so ctx's error then also matches [client.ErrUncertain].
 //
-// Errors include [ErrNoLeader], [ErrUnheard] if the leader is an etcd client, and ctx's error.
+// Errors include [ErrNoLeader] if there is no candidate, [ErrUnheard] if the leader is an etcd client, and ctx's error,
+// which says what the call was waiting for.
 func (e *Election[T]) RequestStepDown(ctx context.Context, reason string) error {
-	if err := e.request(ctx, request{Reason: reason}); err != nil {
+	if err := e.requestStepDown(ctx, reason); err != nil {
 		return fmt.Errorf("ask the leader of %q to step down: %w", e.name, err)
 	}
 	return nil
 }
 
-// RequestHandOver is like RequestStepDown, but asks the leader to hand over to the candidate with the ID to. It returns
-// [ErrNoCandidate] if no other candidate has that ID. It is a wait.
-func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
-	if err := e.request(ctx, request{Reason: reason, To: to}); err != nil {
-		return fmt.Errorf("ask the leader of %q to hand over to %q: %w", e.name, to, err)
-	}
-	return nil
-}
-
-func (e *Election[T]) request(ctx context.Context, req request) error {
+func (e *Election[T]) requestStepDown(ctx context.Context, reason string) error {
 	if err := e.scope.Settle(ctx); err != nil {
 		return err
 	}
-	r, err := e.readState(ctx)
-	if err != nil {
-		return err
+	f := &follower[T]{election: e}
+	if err := f.until(ctx, func(s *electionState) bool { return !s.yielding() }); err != nil {
+		return whileWaiting(f.state, err)
 	}
-	if r.leader == "" {
+	if f.state.leader == "" {
 		return ErrNoLeader
 	}
-	leader, known := r.candidate(r.leader), req.To == ""
-	for _, c := range r.ordered() {
-		known = known || c.answersTo(req.To) && c.Key != leader.Key
-	}
-	switch {
-	case !known:
-		return ErrNoCandidate
-	case !leader.Ours:
+	leader := f.state.candidate(f.state.leader)
+	return e.ask(ctx, leader, request{Reason: reason}, func(stored bool) error {
+		if !stored {
+			return nil
+		}
+		if err := e.awaitEnd(ctx, leader); err != nil {
+			return fmt.Errorf("%w: %w", client.ErrUncertain, whileWaiting(f.state, err))
+		}
+		return nil
+	})
+}
+
+// ask stores a request to the leader, calls wait, and withdraws the request. stored is false if the term has ended before.
+func (e *Election[T]) ask(ctx context.Context, leader Candidate, req request, wait func(stored bool) error) error {
+	if !leader.Ours {
 		return ErrUnheard
 	}
 	s, err := e.open(ctx)
@@ -77,13 +77,23 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 		res, err = e.client.Txn().If(leads).Then(put).Commit(client.WithReserve(ctx))
 		return err
 	})
-	if err != nil || !res.Succeeded {
-		return err // nil: it does not lead any more
+	if err != nil {
+		return err
 	}
-	if err := e.awaitEnd(ctx, leader); err != nil { // the leader may have received the request
-		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+	return wait(res.Succeeded)
+}
+
+// whileWaiting adds to the error of a request what it was waiting for. s is the last state that it has seen, or nil.
+func whileWaiting(s *electionState, err error) error {
+	if s == nil || len(s.candidates) == 0 {
+		return err
 	}
-	return nil
+	if s.leader != "" {
+		return fmt.Errorf("waiting for the leader %q to step down: %w", s.candidate(s.leader).ID, err)
+	}
+	first, _ := s.first()
+	next, _ := s.nextLeader()
+	return fmt.Errorf("the last term has ended; waiting for the candidate %q to yield to %q: %w", s.candidate(first).ID, s.candidate(next).ID, err)
 }
 
 // withdraw deletes a step-down request, in the background if ctx has ended. If the cluster refuses that, the request ends
@@ -129,9 +139,13 @@ func (l *Leadership[T]) hear(rule *candidateRule, kv client.KV) {
 	keys := l.election.keys
 	if strings.HasPrefix(kv.Key, keys.requests(l.Term())) {
 		var req request
-		if json.Unmarshal(kv.Value, &req) == nil {
-			l.stepDown(&StepDown{Kind: ErrAsked, Reason: req.Reason, To: req.To})
+		if json.Unmarshal(kv.Value, &req) != nil {
+			return
 		}
+		if req.To != "" {
+			l.handOverRequested.Store(true)
+		}
+		l.stepDown(&StepDown{Kind: ErrAsked, Reason: req.Reason, To: req.To})
 		return
 	}
 	id, ok := keys.recordID(kv.Key)

@@ -1,0 +1,107 @@
+package election
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+// RequestHandOver is like RequestStepDown, but asks the leader to hand over to the candidate with the ID to. It returns nil
+// once that candidate has led, however briefly. It is a wait: for the leader to finish, and then for the candidates ahead of
+// the successor to yield. One of those that has crashed yields when its lease expires.
+//
+// A candidate leads when [Election.Leader] would name it. Its Campaign returns a moment later, or never if its process has
+// crashed and its lease has not expired yet.
+//
+// The error matches [ErrNoCandidate], and says who leads, as soon as one of these holds:
+//
+//   - No other candidate has the ID, or that candidate has left. A leader that has received the request still steps down.
+//   - Another candidate leads. That happens if the leader loses its term or closes its client instead of resigning, if it
+//     obeys an earlier request, if the successor's name cannot be stored, or if an etcd client is ahead of the successor.
+//
+// That error also matches [client.ErrUncertain] if a compaction or a restore has hidden whether the candidate led in between.
+// Other errors are those of RequestStepDown.
+func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
+	var err error
+	if to == "" {
+		err = e.requestStepDown(ctx, reason)
+	} else {
+		err = e.requestHandOver(ctx, request{Reason: reason, To: to})
+	}
+	if err != nil {
+		return fmt.Errorf("ask the leader of %q to hand over to %q: %w", e.name, to, err)
+	}
+	return nil
+}
+
+func (e *Election[T]) requestHandOver(ctx context.Context, req request) error {
+	if err := e.scope.Settle(ctx); err != nil {
+		return err
+	}
+	f := &follower[T]{election: e, complete: true}
+	waited := false // for an earlier handover, which may be to the same candidate
+	err := f.until(ctx, func(s *electionState) bool {
+		if !awaitsTurn(s, req.To) {
+			return true
+		}
+		waited = true
+		return false
+	})
+	if err != nil {
+		return whileWaiting(f.state, err)
+	}
+	leader := f.state.candidate(f.state.leader)
+	if waited && leader.answersTo(req.To) {
+		return nil
+	}
+	if _, ok := f.state.waiter(req.To); !ok {
+		return notHandedOver(f.state, req.To, f.missed)
+	}
+	return e.ask(ctx, leader, req, func(bool) error { return awaitSuccessor(ctx, f, leader, req.To) })
+}
+
+// awaitsTurn reports whether there is no leader yet, and a candidate with the ID waits.
+func awaitsTurn(s *electionState, id string) bool {
+	_, waits := s.waiter(id)
+	return waits && s.yielding()
+}
+
+// awaitSuccessor follows the election from a revision at which old led. It returns nil if the next leader has the ID to.
+func awaitSuccessor[T any](ctx context.Context, f *follower[T], old Candidate, to string) error {
+	err := f.until(ctx, func(s *electionState) bool {
+		if !s.ledBy(old) {
+			return !awaitsTurn(s, to)
+		}
+		f.missed = false // no term can have begun meanwhile
+		_, waits := s.waiter(to)
+		return !waits
+	})
+	s := f.state
+	switch {
+	case err != nil: // the leader may have received the request
+		return fmt.Errorf("%w: %w", client.ErrUncertain, whileWaiting(s, err))
+	case !s.ledBy(old) && s.candidate(s.leader).answersTo(to):
+		return nil
+	}
+	return notHandedOver(s, to, f.missed)
+}
+
+// notHandedOver returns the error of a handover that has failed in the state s. missed says that earlier states are unknown.
+func notHandedOver(s *electionState, to string, missed bool) error {
+	err := fmt.Errorf("%w: no waiting candidate has that ID", ErrNoCandidate)
+	if _, waits := s.waiter(to); waits {
+		err = fmt.Errorf("%w as the next leader: the term has ended without a handover to it", ErrNoCandidate)
+	}
+	if missed {
+		err = fmt.Errorf("%w (%w: the history that would show whether it has led is compacted or lost)", err, client.ErrUncertain)
+	}
+	next, ok := s.nextLeader()
+	switch {
+	case s.leader != "":
+		return fmt.Errorf("%w; %q leads", err, s.candidate(s.leader).ID)
+	case ok:
+		return fmt.Errorf("%w; %q leads next", err, s.candidate(next).ID)
+	}
+	return fmt.Errorf("%w; %w", err, ErrNoLeader)
+}
