@@ -404,3 +404,24 @@ func TestLeaderStepsDownWhenItsPromiseEnds(t *testing.T) {
 		require.ErrorIs(t, err, election.ErrNoLeader)
 	})
 }
+
+func TestLeaderHandsOverToTheRequestedCandidate(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		leader := c.sidecar(Config{}).do(200, "POST campaign/e", "")
+		leader.next()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for _, id := range []string{"skipped", "named"} {
+			session, err := c.c.NewSession(ctx)
+			require.NoError(t, err)
+			e := election.New[string](c.c, "e", election.WithSession(session), election.WithIdentity(id))
+			go func() { _, _ = e.Campaign(ctx, id) }() // Leader shows the result
+			time.Sleep(time.Second)
+		}
+		e := election.New[string](c.c, "e")
+		require.NoError(t, e.RequestHandOver(ctx, "named", "maintenance"))
+		seen, err := e.Leader(ctx)
+		require.NoError(t, err)
+		require.Equal(t, "named", seen.ID)
+	})
+}
