@@ -26,6 +26,8 @@ const (
 
 	// candidateRecord is the key beside a candidate's own that holds its identity.
 	candidateRecord Kind = "candidate"
+	// namedSuccessor is the key that names an election's next leader. Its entry has that candidate's lease and create revision.
+	namedSuccessor Kind = "successor"
 	// unhealthyMarker is the key of a candidate or instance whose health check keeps failing.
 	unhealthyMarker Kind = "unhealthy"
 	// lastFailure is the key that says why a leader or instance has ended with an error.
@@ -114,7 +116,23 @@ func classify(kv client.KV) *entry {
 		}
 		return nil
 	}
+	if e := classifySuccessor(kv); e != nil {
+		return e
+	}
 	return classifyLeased(kv)
+}
+
+// classifySuccessor returns the entry of a key that names an election's successor, or nil for any other key.
+func classifySuccessor(kv client.KV) *entry {
+	var next struct {
+		To   string          `json:"to"`
+		Term client.Revision `json:"term"`
+	}
+	name, ok := strings.CutSuffix(kv.Key, layout.NextSuffix)
+	if !ok || json.Unmarshal(kv.Value, &next) != nil || next.To != kv.Lease.String() {
+		return nil
+	}
+	return &entry{kind: namedSuccessor, name: name, lease: kv.Lease, created: next.Term}
 }
 
 // classifyLeased is classify for a key with a lease.

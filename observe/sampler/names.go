@@ -26,7 +26,7 @@ type Names struct {
 }
 
 // Line is a lock with its holders and waiters, or an election with its leader and the
-// other candidates.
+// other candidates. An election has no holder while a handover skips its oldest candidate.
 type Line struct {
 	Name             string
 	Kind             Kind
@@ -131,6 +131,7 @@ func namesOf(byName map[string][]*entry, held *holds) Names {
 	held.next()
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		var contenders []*entry
+		var successor *entry
 		identities := make(map[client.LeaseID]string)
 		roster, barrier := Roster{Name: name}, false
 		for _, e := range byName[name] {
@@ -140,6 +141,8 @@ func namesOf(byName map[string][]*entry, held *holds) Names {
 			case unhealthyMarker, lastFailure: // see vacancies
 			case candidateRecord:
 				identities[e.lease] = e.label
+			case namedSuccessor:
+				successor = e
 			case Service, Members:
 				roster.add(e)
 			default:
@@ -155,6 +158,11 @@ func namesOf(byName map[string][]*entry, held *holds) Names {
 		if len(contenders) == 0 {
 			continue
 		}
+		slices.SortFunc(contenders, func(a, b *entry) int { return cmp.Compare(a.created, b.created) })
+		if _, yields := identities[contenders[0].lease]; yields && isNamed(contenders[1:], successor) { // etcd's clients never yield
+			out.Elections = append(out.Elections, Line{Name: name, Kind: Election, Waiters: len(contenders)})
+			continue
+		}
 		line := lineOf(contenders, held)
 		if line.Kind == Election || len(identities) > 0 {
 			line.Kind, line.Owner = Election, cmp.Or(identities[contenders[0].lease], line.Owner)
@@ -166,6 +174,13 @@ func namesOf(byName map[string][]*entry, held *holds) Names {
 	return out
 }
 
+// isNamed reports whether one of the candidates is the successor, which may be nil.
+func isNamed(candidates []*entry, successor *entry) bool {
+	return successor != nil && slices.ContainsFunc(candidates, func(e *entry) bool {
+		return e.lease == successor.lease && e.created == successor.created
+	})
+}
+
 func (r *Roster) add(e *entry) {
 	r.Kind = max(r.Kind, e.kind) // Service wins over Members, in any order
 	if e.waits {
@@ -175,10 +190,9 @@ func (r *Roster) add(e *entry) {
 	}
 }
 
-// lineOf sorts the contenders of one name and tells holders from waiters, by the rules
+// lineOf tells holders from waiters among the contenders of one name, the oldest first, by the rules
 // in docs/internals/keys.md.
 func lineOf(contenders []*entry, held *holds) Line {
-	slices.SortFunc(contenders, func(a, b *entry) int { return cmp.Compare(a.created, b.created) })
 	line := Line{Name: contenders[0].name, Kind: contenders[0].kind}
 	var exclusive, upgradeable bool // of the older contenders
 	for i, e := range contenders {

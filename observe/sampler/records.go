@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
@@ -13,6 +14,9 @@ import (
 
 // recordBatch is how many keys one request examines.
 const recordBatch = 32
+
+// successionStart is how the value begins that names an election's successor.
+const successionStart = `{"to"`
 
 // registrationStarts are how the values of service instances, group members and health markers begin.
 var registrationStarts = []string{layout.InstanceStart, `{"Addr"`, `{"meta"`, `{"by"`, `{"unhealthy"`}
@@ -91,6 +95,9 @@ func guardedRead(key string, leased bool) (read []client.Op) {
 	}
 	for _, form := range settingsForms(key) {
 		or(startsWith(form.ValueStart)...)
+	}
+	if leased && strings.HasSuffix(key, layout.NextSuffix) {
+		or(append(startsWith(successionStart), client.Lease(key).NotEqual(0))...)
 	}
 	if parent, _ := layout.Split(key); !leased || parent == "" {
 		return read
