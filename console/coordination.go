@@ -20,7 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/membership"
 )
 
-// stepDownTimeout is how long a leader has to step down.
+// stepDownTimeout is how long a leader has to step down, and a named successor to take over.
 const stepDownTimeout = 15 * time.Second
 
 func (v *visitor) locks(ctx context.Context, r request) (listing[sampler.Line], error) {
@@ -147,15 +147,23 @@ func stepDown(ctx context.Context, v *visitor, p url.Values) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepDownTimeout)
 	defer cancel()
-	if reason := "requested by " + v.requester(); p.Get("to") == "" {
-		err = e.RequestStepDown(ctx, reason)
-	} else {
-		err = e.RequestHandOver(ctx, p.Get("to"), reason)
+	reason := "requested by " + v.requester()
+	if to := p.Get("to"); to != "" {
+		return handOver(ctx, e, to, reason)
 	}
+	err = e.RequestStepDown(ctx, reason)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("the leader has not stepped down within %s; revoking its lease removes it: %w", stepDownTimeout, err)
 	}
 	return "The leader has stepped down.", err
+}
+
+func handOver(ctx context.Context, e *election.Election[[]byte], to, reason string) (string, error) {
+	err := e.RequestHandOver(ctx, to, reason)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("the handover has not finished within %s; revoking a candidate's lease removes it: %w", stepDownTimeout, err)
+	}
+	return fmt.Sprintf("The leader has stepped down, and %s has taken over.", shorten(to)), err
 }
 
 func (v *visitor) barriers(ctx context.Context, r request) (listing[barrier.Info], error) {
