@@ -142,3 +142,33 @@ func TestStepDownWait(t *testing.T) {
 	for lines.Scan() {
 	}
 }
+
+// The candidate bob consists of its keys alone, so it never yields.
+func TestHandOverWait(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	first, _ := sh.begin(append(strings.Fields("elect e v"), untilStopped(t)...)...)
+	require.True(t, first.Scan())
+	leases := make(map[string]string)
+	for _, id := range []string{"bob", "cy"} {
+		lease := strings.Fields(sh.must("", "lease", "grant", "600"))[1]
+		key := strings.TrimLeft(lease, "0")
+		sh.must("", "put", "e/"+key, id, "--lease="+lease)
+		sh.must("", "put", "e.prio/"+key, `{"id":"`+id+`"}`, "--lease="+lease)
+		leases[id] = lease
+	}
+	request, _ := sh.begin("elect", "step-down", "e", "--to=cy", "--wait=1m")
+	for first.Scan() {
+	}
+
+	const waiting = `waits for the candidate "bob" to yield`
+	require.Regexp(t, `handover to "cy" did not finish within 50ms.*`+waiting,
+		sh.fails(cmdutil.ExitError, "elect", "step-down", "e", "--to=cy", "--wait=50ms"))
+	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("elect e v -- true", "0")...), waiting)
+	require.Contains(t, sh.fails(cmdutil.ExitError, "elect", "observe", "e", "--once"), "no leader")
+	require.NotContains(t, sh.must("", "elect", "list", "e"), "leads")
+
+	sh.must("", "lease", "revoke", leases["cy"])
+	require.True(t, request.Scan())
+	require.Regexp(t, `candidate not found.*"bob" leads`, request.Text())
+}

@@ -167,19 +167,24 @@ func (a *app) standInLine(ctx context.Context, c *client.Client, name string, le
 	}
 }
 
-// otherLeader returns a blockedError if another client leads, unless a candidate with the identity would replace it.
+// otherLeader returns a blockedError if another client leads or is about to yield in a handover, unless a candidate with the
+// identity would replace it.
 func otherLeader(ctx context.Context, c *client.Client, name, identity string) error {
 	session, err := c.Session(ctx)
 	if err != nil {
 		return err
 	}
-	switch leader, err := election.New[[]byte](c, name).Leader(ctx); {
-	case errors.Is(err, election.ErrNoLeader):
-		return nil
-	case err != nil || leader.Lease == session.ID() || leader.ID == identity:
+	candidates, err := election.New[[]byte](c, name).Candidates(ctx)
+	if err != nil || len(candidates) == 0 {
 		return err
+	}
+	switch first := candidates[0]; {
+	case first.Lease == session.ID() || first.ID == identity:
+		return nil
+	case first.Leads:
+		return blockedf("%q leads election %q with the value %.80q", first.ID, name, first.Proposal)
 	default:
-		return blockedf("%q leads election %q with the value %.80q", leader.ID, name, leader.Proposal)
+		return blockedf("a handover in election %q waits for the candidate %q to yield", name, first.ID)
 	}
 }
 

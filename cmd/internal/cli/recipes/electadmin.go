@@ -16,7 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
-// defaultStepDownWait is how long step-down waits for the leader to go.
+// defaultStepDownWait is how long step-down waits for the leader to go, and for a named successor to lead.
 const defaultStepDownWait = 30 * time.Second
 
 const observeLong = `Print who leads, now and after each change, until the command is interrupted.
@@ -86,8 +86,10 @@ func newElectStepDown(a *app) *cobra.Command {
 		Use:   "step-down NAME",
 		Short: "ask the leader to step down, and wait until it has",
 		Long: `Ask the leader to step down, and wait until it does not lead any more. latchkey elect stops its command first.
-Then the next candidate leads, or the one whose ID from elect list is given as --to. Leaders that use etcd's client
-cannot be asked.`,
+Then the next candidate leads. Leaders that use etcd's client cannot be asked.
+
+With --to and an ID from elect list, the command waits until that candidate has led. It fails, and says who leads, if
+that candidate leaves or another one takes over.`,
 		Example: "  latchkey elect step-down svc/leader --reason=upgrade\n  latchkey elect step-down svc/leader --to=node-2",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -97,13 +99,15 @@ cannot be asked.`,
 				defer cancel()
 				e := election.New[[]byte](cl, args[0])
 				var err error
+				unfinished := "the leader did not step down"
 				if to == "" {
 					err = e.RequestStepDown(ctx, reason)
 				} else {
+					unfinished = fmt.Sprintf("the handover to %q did not finish", to)
 					err = e.RequestHandOver(ctx, to, reason)
 				}
 				if errors.Is(err, errWaited) {
-					expired := fmt.Errorf("the leader did not step down within %s: the request is withdrawn", wait)
+					expired := fmt.Errorf("%s within %s: the request is withdrawn", unfinished, wait)
 					return errors.Join(expired, otherLeader(c.Context(), cl, args[0], ""))
 				}
 				if err != nil {
@@ -119,7 +123,7 @@ cannot be asked.`,
 	f := c.Flags()
 	f.StringVar(&to, "to", "", "the candidate that is to lead next (the first waiting one)")
 	f.StringVar(&reason, "reason", "", "the reason that the leader sees")
-	f.DurationVar(&wait, "wait", defaultStepDownWait, "how long to wait for the leader to finish; with 0, only as long as for any response")
+	f.DurationVar(&wait, "wait", defaultStepDownWait, "how long to wait for the leader to finish, and for --to to lead; with 0, only as long as for any response")
 	return a.AddGlobals(c)
 }
 
