@@ -16,12 +16,15 @@ import (
 //
 // The error matches [ErrNoCandidate], and says who leads, as soon as one of these holds:
 //
-//   - No other candidate has the ID, or that candidate has left. A leader that has received the request still steps down.
+//   - No other candidate has the ID, or that candidate has left.
 //   - Another candidate leads. That happens if the leader loses its term or closes its client instead of resigning, if it
 //     obeys an earlier request, if the successor's name cannot be stored, or if an etcd client is ahead of the successor.
 //
-// That error also matches [client.ErrUncertain] if a compaction or a restore has hidden whether the candidate led in between.
-// Other errors are those of RequestStepDown.
+// That error also matches [client.ErrUncertain] if the candidate leaves after the request was stored and before there is a new
+// leader: a leader that has received the request still steps down, and the candidate may return. It does so too if a compaction
+// or a restore has hidden whether the candidate has led.
+//
+// Other errors are those of RequestStepDown. With an empty ID, the call is RequestStepDown.
 func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
 	var err error
 	if to == "" {
@@ -56,7 +59,7 @@ func (e *Election[T]) requestHandOver(ctx context.Context, req request) error {
 		return nil
 	}
 	if _, ok := f.state.waiter(req.To); !ok {
-		return notHandedOver(f.state, req.To, f.missed)
+		return notHandedOver(f.state, req.To, "")
 	}
 	return e.ask(ctx, leader, req, func(bool) error { return awaitSuccessor(ctx, f, leader, req.To) })
 }
@@ -81,20 +84,26 @@ func awaitSuccessor[T any](ctx context.Context, f *follower[T], old Candidate, t
 	switch {
 	case err != nil: // the leader may have received the request
 		return fmt.Errorf("%w: %w", client.ErrUncertain, whileWaiting(s, err))
-	case !s.ledBy(old) && s.candidate(s.leader).answersTo(to):
+	case s.ledBy(old):
+		return notHandedOver(s, to, "the leader may have received the request, and then steps down")
+	case s.candidate(s.leader).answersTo(to):
 		return nil
+	case f.missed:
+		return notHandedOver(s, to, "the history that would show whether the candidate has led is compacted or lost")
+	case s.leader == "":
+		return notHandedOver(s, to, "the term has ended, and the next one has not begun")
 	}
-	return notHandedOver(s, to, f.missed)
+	return notHandedOver(s, to, "")
 }
 
-// notHandedOver returns the error of a handover that has failed in the state s. missed says that earlier states are unknown.
-func notHandedOver(s *electionState, to string, missed bool) error {
+// notHandedOver returns the error of a handover that has failed in the state s. doubt says why the outcome is uncertain, if it is.
+func notHandedOver(s *electionState, to, doubt string) error {
 	err := fmt.Errorf("%w: no waiting candidate has that ID", ErrNoCandidate)
 	if _, waits := s.waiter(to); waits {
-		err = fmt.Errorf("%w as the next leader: the term has ended without a handover to it", ErrNoCandidate)
+		err = fmt.Errorf("%w as the next leader: another has taken over", ErrNoCandidate)
 	}
-	if missed {
-		err = fmt.Errorf("%w (%w: the history that would show whether it has led is compacted or lost)", err, client.ErrUncertain)
+	if doubt != "" {
+		err = fmt.Errorf("%w (%w: %s)", err, client.ErrUncertain, doubt)
 	}
 	next, ok := s.nextLeader()
 	switch {

@@ -106,6 +106,7 @@ func (r *handOverRig) expect(request <-chan error, to, next string) {
 		require.NoError(r, err)
 	} else {
 		require.ErrorIs(r, err, election.ErrNoCandidate)
+		require.NotErrorIs(r, err, client.ErrUncertain)
 		require.ErrorContains(r, err, `"`+next+`" leads`)
 	}
 	leader, err := r.admin.Leader(r.ctx)

@@ -2,6 +2,7 @@ package electiontest
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -33,12 +34,12 @@ func (h *harness) standStalled(id string, n int) (campaign *conformance.Task[*le
 	return h.stand(h.Ctx, e, id, n), link.Down()
 }
 
-// notHandedOver expects a request to have failed for certain, and to say who leads.
+// notHandedOver expects a request to have failed, and to say who leads. Its outcome is uncertain while the old leader, a, leads.
 func (h *harness) notHandedOver(request *conformance.Task[any], leader string) {
 	h.T.Helper()
 	err := request.MustFail()
 	require.ErrorIs(h.T, err, election.ErrNoCandidate)
-	require.NotErrorIs(h.T, err, client.ErrUncertain)
+	require.Equal(h.T, leader == "a", errors.Is(err, client.ErrUncertain), err)
 	require.ErrorContains(h.T, err, `"`+leader+`" leads`)
 }
 
