@@ -416,7 +416,7 @@ func TestLeaderHandsOverToTheRequestedCandidate(t *testing.T) {
 			require.NoError(t, err)
 			e := election.New[string](c.c, "e", election.WithSession(session), election.WithIdentity(id))
 			go func() { _, _ = e.Campaign(ctx, id) }() // Leader shows the result
-			time.Sleep(time.Second)
+			c.Elapse(time.Second)
 		}
 		e := election.New[string](c.c, "e")
 		require.NoError(t, e.RequestHandOver(ctx, "named", "maintenance"))
