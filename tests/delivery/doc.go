@@ -1,0 +1,29 @@
+// Package delivery holds the random runs of queues and consumer groups. It has no other code.
+//
+// In a run, one process sends jobs or messages and three handle them, for 30 s of virtual time. Meanwhile:
+//
+//   - Transactions lose their response, or arrive after the client has given them up. Watches fall behind.
+//   - Processes are killed, stopped or cut off. The member crashes, history is compacted, and the quota fills.
+//   - Handlers fail, snooze, discard, time out, ignore their context, and read keys that others change.
+//   - An operator reshards, pauses, cancels, reschedules, trims and redrives.
+//
+// Then the faults end, the backlog drains, and the dead letters are redriven.
+//
+// # Invariants
+//
+// An item is a job or a message. It is acknowledged if the call that sent it returned nil.
+//
+//  1. No loss: each acknowledged item that was not canceled has been handled, and its transaction has committed.
+//  2. Exactly once: no item's transaction commits twice, whether the item was acknowledged or not.
+//  3. Order: the transactions of one key commit in the order in which the items were sent, except those of dead letters.
+//  4. Exclusion: no two handlers of one key have a live context at the same time.
+//  5. Liveness: no consumer ends by itself, and the backlog is empty within two minutes of the last fault.
+//
+// # Seeds
+//
+// A seed fixes the settings, the items and the incidents. The faults of requests and the outcomes of handlers come from the
+// seed too, but the Go scheduler and the client's random pauses decide which call gets which. So a replay may need several
+// runs. A failure prints the command:
+//
+//	LATCHKEY_TEST_SEED=17 go test ./tests/delivery -run '^TestQueue$' -count=20 -failfast
+package delivery
