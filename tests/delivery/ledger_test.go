@@ -102,12 +102,14 @@ func (l *ledger) check(c *client.Client) {
 	stored, err := c.Get(l.t.Context(), effectPrefix, client.Prefix())
 	require.NoError(l.t, err)
 	effects := make(map[string]client.KV)
+	var repeated []string
 	for _, kv := range stored.KVs {
 		effects[kv.Key] = kv
 		if kv.Version != 1 {
-			l.t.Errorf("exactly once: %s was committed %d times", kv.Key, kv.Version)
+			repeated = append(repeated, kv.Key)
 		}
 	}
+	assert.Empty(l.t, repeated, "exactly once: these keys were committed more than once")
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	assert.Greater(l.t, len(l.expected), l.sent/4, "too few items were acknowledged for the run to show anything")

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -105,7 +106,7 @@ func (j *jobs) operate(ctx context.Context) {
 	case 2:
 		_ = j.operator.Pause(ctx)
 		bubble.Sleep(300 * time.Millisecond)
-		_ = j.operator.Resume(ctx) // backlog repeats it
+		assert.NoError(j.t, j.operator.Resume(ctx))
 	case 3, 4:
 		j.ledger.cancel(job.item)
 		_ = j.operator.Cancel(ctx, job.id)
@@ -114,12 +115,12 @@ func (j *jobs) operate(ctx context.Context) {
 	}
 }
 
-func (j *jobs) backlog(ctx context.Context) (int64, error) {
+func (j *jobs) backlog(ctx context.Context) (string, error) {
 	stats, err := j.operator.Stats(ctx)
-	if err == nil && stats.Paused {
-		err = j.operator.Resume(ctx)
+	if err != nil || stats.Ready+stats.Delayed+stats.Running == 0 {
+		return "", err
 	}
-	return int64(stats.Ready + stats.Delayed + stats.Running), err
+	return fmt.Sprintf("%+v", stats), nil
 }
 
 func (j *jobs) redriveAll(ctx context.Context) error {

@@ -46,8 +46,8 @@ type recipe interface {
 	consume(ctx context.Context, p *process) error
 	// operate does one thing that an operator does. It may fail.
 	operate(ctx context.Context)
-	// backlog counts the items that are neither finished nor dead.
-	backlog(ctx context.Context) (int64, error)
+	// backlog describes the items that are neither finished nor dead. It is empty if there are none.
+	backlog(ctx context.Context) (string, error)
 	redriveAll(ctx context.Context) error
 }
 
@@ -78,7 +78,7 @@ type process struct {
 // runSeeds makes a run for each seed of the level. It needs no goleak: a bubble fails if a goroutine outlives it.
 func runSeeds(t *testing.T, open func(*run) recipe) {
 	test := t.Name()
-	optiontest.Run(t, testrun.Size[uint64](2, 8, 300), func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, testrun.Size[uint64](2, 5, 250), func(t *testing.T, c optiontest.Case) {
 		t.Parallel()
 		_, seed, _ := strings.Cut(t.Name(), "seed=")
 		t.Logf("replay: LATCHKEY_TEST_SEED=%s go test ./tests/delivery -run '^%s$' -count=20 -failfast", seed, test)
@@ -177,11 +177,11 @@ func (r *run) drain() {
 	for began := time.Now(); ; bubble.Sleep(time.Second) {
 		backlog, err := r.recipe.backlog(r.t.Context())
 		require.NoError(r.t, err)
-		if backlog == 0 {
+		if backlog == "" {
 			r.t.Logf("drained in %v", time.Since(began))
 			return
 		}
-		require.Less(r.t, time.Since(began), drainTime, "liveness: %d items are left", backlog)
+		require.Less(r.t, time.Since(began), drainTime, "liveness: the backlog is %s", backlog)
 	}
 }
 

@@ -110,12 +110,15 @@ func (m *messages) operate(ctx context.Context) {
 	}
 }
 
-func (m *messages) backlog(ctx context.Context) (int64, error) {
+func (m *messages) backlog(ctx context.Context) (string, error) {
 	lag, err := m.operator.Group(groupName).Lag(ctx)
 	if lag.Trimmed != 0 || lag.TrimmedUnknown {
-		return 0, fmt.Errorf("no loss: messages were trimmed before the group had handled them: %+v", lag)
+		return "", fmt.Errorf("no loss: messages were trimmed before the group had handled them: %+v", lag)
 	}
-	return lag.Messages, err
+	if err != nil || lag.Messages == 0 {
+		return "", err
+	}
+	return fmt.Sprintf("%+v", lag), nil
 }
 
 func (m *messages) redriveAll(ctx context.Context) error {
