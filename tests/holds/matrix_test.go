@@ -92,7 +92,7 @@ func (c cell) try(t *testing.T) {
 		assert.GreaterOrEqual(t, waited, earliest, "safety: the successor has started too soon after the end of the holder's context")
 	}
 	assert.LessOrEqual(t, waited, c.latest(causeOver.Sub(ended)), "liveness: the successor has started too late")
-	if c.neighbor.isNone() && c.end.waitFor(c.kind) != noWait {
+	if c.neighbor.isNone() && c.end.function != noWait {
 		bubble.Sleep(time.Until(ended.Add(min(c.need, ttl) + soon)))
 		c.checkLog(t, tr.holder.log.String(), waited)
 	}
