@@ -20,7 +20,8 @@
 //  2. Stop time after a loss: a lock, leadership, party, gate or share does not pass on within the stop time, even if its holder
 //     gives it up at once.
 //  3. Liveness: the successor starts within a second after the holder has finished or the wait is over, if the cluster can be
-//     reached. A neighbor does not delay it.
+//     reached. A neighbor does not delay it, except that Close keeps an unfinished handle while it waits for the neighbor.
+//     A lost session's lease is gone within a second after its last holder has finished, at the latest after a TTL.
 //  4. Warnings: the holder's client logs that a successor has started beside the holder, and logs no such warning for a holder
 //     that has finished within the stop time.
 //  5. A party that joins again after a loss never meets its own earlier key, and the barrier opens when the other party comes.

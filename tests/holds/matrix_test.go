@@ -96,6 +96,11 @@ func (c cell) try(t *testing.T) {
 		bubble.Sleep(time.Until(ended.Add(min(c.need, ttl) + soon)))
 		c.checkLog(t, tr.holder.log.String(), waited)
 	}
+	if c.neighbor.isNone() && c.end.expires && !c.end.staysCutOff {
+		bubble.Sleep(time.Until(ended.Add(max(stopTime, min(c.need, ttl), causeOver.Sub(ended)) + startTime)))
+		_, err := tr.successor.client.TimeToLive(t.Context(), tr.session.ID())
+		assert.ErrorIs(t, err, client.ErrLeaseNotFound, "liveness: the client keeps the lease although its wait for the holder is over")
+	}
 }
 
 // earliest returns the time from the end of the holder's context before which the successor must not start.
