@@ -120,8 +120,8 @@ func (b *base) join(ctx context.Context) (*member, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := b.awaitEarlierMembers(ctx); err != nil { // after b.session, during which the previous session may end
-		return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
+	if err := b.awaitEarlierMembers(ctx, s); err != nil { // after b.session, during which the previous session may end
+		return nil, err
 	}
 	sw, err := b.watchIn(ctx, s)
 	if err != nil {

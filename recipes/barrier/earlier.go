@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -13,8 +14,8 @@ import (
 )
 
 // errEarlierMember is why a join waits in awaitEarlierMembers.
-var errEarlierMember = errors.New("a lost member of this client still has its key, which goes when that member leaves, " +
-	"or at most a TTL after the loss")
+var errEarlierMember = errors.New("a lost member of this client still has its key, for at most a TTL; " +
+	"leave a lost member before you join again")
 
 // earlierMembers returns the scope in which a client's joins wait for its members of sessions that have ended. It differs
 // from base.scope, for which Reset waits too.
@@ -24,11 +25,17 @@ func earlierMembers(c *client.Client, name string) lifecycle.Scope {
 
 // awaitEarlierMembers waits until the barrier has no member key of a session of this client that has ended. The barrier would
 // count that key as another party, and its deletion would break the generation of the new member.
-func (b *base) awaitEarlierMembers(ctx context.Context) error {
-	if err := earlierMembers(b.client, b.name).Settle(ctx); err != nil {
-		return fmt.Errorf("%w: %w", errEarlierMember, retry.GaveUp(ctx, b.client))
+// The wait also ends with s, the new member's session.
+func (b *base) awaitEarlierMembers(ctx context.Context, s *client.Session) error {
+	waiting, cancel := ctxjoin.WithCancel(ctx, s.Context())
+	defer cancel()
+	if earlierMembers(b.client, b.name).Settle(waiting) == nil {
+		return nil
 	}
-	return nil
+	if err := b.checkSession(s); err != nil {
+		return err
+	}
+	return fmt.Errorf("join barrier %q: %w: %w", b.name, errEarlierMember, retry.GaveUp(ctx, b.client))
 }
 
 // awaitNoMemberKeys returns when the watch's session has no member key, or the keys cannot be read.

@@ -111,17 +111,18 @@ func TestLostMemberIsNamedByAJoinAndDelaysNoReset(t *testing.T) {
 	})
 }
 
-func TestLostHolderOpensItsGateAfterTheStopTime(t *testing.T) {
+func TestWaitForALostMemberEndsWithTheNewSession(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, cut := fixture.Start(t).ClientWith(client.Config{})
-		session, err := c.Session(t.Context())
+		_, err := NewCyclic(c, "train", 2).Join(t.Context())
 		require.NoError(t, err)
-		g := NewGate(c, "gate", WithSession(session))
-		require.NoError(t, g.Hold(t.Context()))
 		loseSession(t, c, cut)
-		lost := time.Now()
-		require.NoError(t, g.Open(t.Context()))
-		require.InDelta(t, session.StopTime().Seconds(), time.Since(lost).Seconds(), 0.1)
-		requireClosed(t, g, false)
+		next, err := c.NewSession(t.Context())
+		require.NoError(t, err)
+		began := time.Now()
+		time.AfterFunc(time.Second, func() { _ = next.Close(t.Context()) }) // the test's end may cut it short
+		_, err = NewCyclic(c, "train", 2, WithSession(next)).Join(t.Context())
+		require.ErrorIs(t, err, ErrLost)
+		require.Equal(t, time.Second, time.Since(began))
 	})
 }

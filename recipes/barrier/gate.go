@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/giveup"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
@@ -38,7 +39,7 @@ func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	if o.action != nil {
 		warnIgnored(c, name, "WithAction has no effect on a gate; only a cyclic barrier runs an action")
 	}
-	return &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
+	return &Gate{client: c, name: name, session: o.session, err: naming.CheckGate(ErrName, name)}
 }
 
 // Name returns the gate's name, which is its key.
@@ -49,7 +50,7 @@ func (g *Gate) Name() string { return g.name }
 // closed without a session is left unchanged. It is a request.
 //
 // When the session or the client is closed, the gate stays closed until this client calls Open, at most for the stop time.
-// After a loss of the session, the limit is a TTL.
+// After a loss of the session, the limit is a TTL. The client keeps the lease that long even if another has opened the gate.
 //
 // Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, and [ErrLost] if the session
 // has ended.
@@ -68,8 +69,10 @@ func (g *Gate) Hold(ctx context.Context) error {
 	}
 	// Not a plain transaction, which could be repeated as well: one that arrives late
 	// would close a gate that was opened since, and no caller would know.
+	permanent := false // the gate was closed without a session
 	err := g.client.Update(ctx, func(tx *client.Tx) error {
 		kv, err := tx.Get(g.name)
+		permanent = err == nil && kv.Lease == 0
 		switch {
 		case errors.Is(err, client.ErrNotFound):
 		case err != nil, kv.Lease == 0, kv.Lease == lease:
@@ -81,11 +84,14 @@ func (g *Gate) Hold(ctx context.Context) error {
 	if errors.Is(err, client.ErrLeaseNotFound) && g.session != nil {
 		err = &LostError{Name: g.name, Reason: client.ErrSessionRevoked, At: time.Now()}
 	}
+	if errors.Is(err, client.ErrUncertain) {
+		g.deleteAfterSession(false)
+	}
 	if err != nil {
 		return fmt.Errorf("hold gate %q: %w", g.name, err)
 	}
 	holds, name := g.holds()
-	if g.session == nil {
+	if g.session == nil || permanent {
 		holds.remove(name)
 	} else if err := holds.add(name, g.session); err != nil {
 		return &LostError{Name: g.name, Reason: err, At: time.Now()}
@@ -97,8 +103,8 @@ func (g *Gate) Hold(ctx context.Context) error {
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
 // Any caller's Open opens the gate, also a former holder's after another has taken it over. But once the session of
-// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost]. If that session is lost, Open waits
-// until one stop time after the loss before it opens the session's own gate, and continues in the background after an error.
+// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost]. If that session is lost, Open first
+// waits until one stop time after the loss. If it then fails, the session's own gate opens in the background.
 //
 // If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
 // [WithSession] holds. Without that option, it logs and returns ctx's error.
@@ -111,11 +117,40 @@ func (g *Gate) Open(ctx context.Context) error {
 	if g.session == nil && panicstack.DeferredInPanic() {
 		return refuseInPanic(g.client, g.name)
 	}
-	holds, name := g.holds()
-	if g.session != nil && errors.Is(g.session.Err(), client.ErrSessionLost) {
-		holds.removeOwn(name, g.session) // the holder has finished, although the outage may delay its request
+	held := g.session != nil && g.session.Err() != nil
+	err := g.awaitStopTime(ctx)
+	if err == nil {
+		err = g.openAndRelease(ctx)
 	}
-	var err error
+	if err != nil {
+		g.deleteAfterSession(held)
+		return fmt.Errorf("open gate %q: %w", g.name, err)
+	}
+	return nil
+}
+
+// awaitStopTime ends the hold of a lost session, and waits until its gate may open, because a goroutine may still be working
+// behind it. The wait precedes the request, and so does not count against its timeout.
+func (g *Gate) awaitStopTime(ctx context.Context) error {
+	if g.session == nil || !errors.Is(g.session.Err(), client.ErrSessionLost) {
+		return nil
+	}
+	holds, name := g.holds()
+	holds.removeOwn(name, g.session) // the holder has finished, although the outage may delay its request
+	if ctx.Err() != nil && g.client.Trouble() == nil {
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := giveup.Beyond(ctx, g.session.Context())
+	defer cancel()
+	if lifecycle.AwaitExpiry(ctx, g.session) {
+		return nil
+	}
+	return fmt.Errorf("%w: the session is lost, so the gate opens after the stop time: %w", client.ErrUncertain, retry.Why(ctx))
+}
+
+// openAndRelease opens the gate, and ends this client's hold of it.
+func (g *Gate) openAndRelease(ctx context.Context) (err error) {
+	holds, name := g.holds()
 	switch {
 	case ctx.Err() == nil:
 		err = g.open(ctx)
@@ -131,29 +166,20 @@ func (g *Gate) Open(ctx context.Context) error {
 		err = retry.Why(ctx)
 		reporter.For(g.client, g.name).Log.Warn("gate is not opened, because the context of Open has ended", "cause", err)
 	}
-	if err != nil {
-		g.deleteRemains()
-		return fmt.Errorf("open gate %q: %w", g.name, err)
-	}
-	return nil
+	return err
 }
 
-// deleteRemains opens the gate in the background if g.session has ended and still holds it.
-func (g *Gate) deleteRemains() {
+// deleteAfterSession is for a call that has failed and may have left the gate closed by g.session. It opens that gate when the
+// session has ended, unless the client holds the gate again. held is as for lifecycle.Remains.
+func (g *Gate) deleteAfterSession(held bool) {
 	if g.session == nil {
 		return
 	}
 	ours := []client.Compare{client.Lease(g.name).Equal(g.session.ID())}
 	open := client.OpTxn(ours, []client.Op{client.OpDelete(g.name)}, nil)
-	lifecycle.Remains{Client: g.client, Session: g.session, Attempt: lifecycle.Commit(g.client, open), Held: true}.Delete()
-}
-
-// awaitStopTime waits until the gate of a lost session may open. A goroutine may still be working behind it.
-func (g *Gate) awaitStopTime(ctx context.Context) error {
-	if lifecycle.AwaitExpiry(ctx, g.session) {
-		return nil
-	}
-	return fmt.Errorf("%w: the session is lost, so the gate opens after the stop time: %w", client.ErrUncertain, retry.Why(ctx))
+	remains := lifecycle.Remains{Client: g.client, Session: g.session, Attempt: lifecycle.Commit(g.client, open), Held: held}
+	holds, name := g.holds()
+	holds.addUnowned(name, g.session, remains.Delete)
 }
 
 // open ends the hold that the gate has now. A request that is repeated or arrives late spares a later one.
@@ -170,13 +196,10 @@ func (g *Gate) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if kv.Lease == g.session.ID() {
-		err = g.awaitStopTime(ctx)
-	} else {
-		err = g.checkSession(ctx) // after the read, which may have outlasted the session
-	}
-	if err != nil {
-		return err
+	if kv.Lease != g.session.ID() {
+		if err := g.checkSession(ctx); err != nil { // after the read, which may have outlasted the session
+			return err
+		}
 	}
 	sameKey := client.CreateRevision(g.name).Equal(kv.CreateRevision)
 	sameHolder := client.Lease(g.name).Equal(kv.Lease)
@@ -211,11 +234,10 @@ func (g *Gate) giveUp(ctx context.Context) error {
 		if errors.Is(err, client.ErrNotFound) {
 			return nil
 		}
-		if err != nil || kv.Lease != g.session.ID() {
-			return err
+		if err == nil && kv.Lease == g.session.ID() {
+			tx.Delete(g.name)
 		}
-		tx.Delete(g.name)
-		return g.awaitStopTime(ctx)
+		return err
 	})
 }
 

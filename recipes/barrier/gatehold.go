@@ -33,11 +33,30 @@ func (h *gateHolds) add(name string, session *client.Session) error {
 	stop := context.AfterFunc(session.RenewalContext(), func() {
 		time.AfterFunc(session.StopTime(), func() { h.forget(name, session) })
 	})
+	h.setLocked(name, gateHold{session: session, release: release, stop: stop})
+	return nil
+}
+
+// addUnowned records that the gate may have the lease of session although no caller holds it. That is no holder of the session.
+// ended is called when the session ends, unless the name is held or opened first. It does nothing if the name is held.
+func (h *gateHolds) addUnowned(name string, session *client.Session, ended func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, held := h.byName[name]; held {
+		return
+	}
+	stop := context.AfterFunc(session.Context(), func() {
+		h.forget(name, session)
+		ended()
+	})
+	h.setLocked(name, gateHold{session: session, release: func() {}, stop: stop})
+}
+
+func (h *gateHolds) setLocked(name string, hold gateHold) {
 	if h.byName == nil {
 		h.byName = make(map[string]gateHold)
 	}
-	h.byName[name] = gateHold{session: session, release: release, stop: stop}
-	return nil
+	h.byName[name] = hold
 }
 
 // remove ends the hold of a name, whichever session has it.

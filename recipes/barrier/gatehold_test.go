@@ -102,6 +102,64 @@ func TestNonHolderOpensAGate(t *testing.T) {
 	})
 }
 
+func TestLostHolderOpensItsGateAfterTheStopTime(t *testing.T) {
+	for _, ownContext := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			c, cut := fixture.Start(t).ClientWith(client.Config{SessionTTL: 30 * time.Second, SessionStopTime: 15 * time.Second})
+			g := heldGate(t, c)
+			cut(g.session.Remaining() + time.Millisecond)
+			<-g.session.Context().Done()
+			lost := time.Now()
+			requireClosed(t, g, true)
+			ctx := t.Context()
+			if ownContext {
+				ctx = g.session.Context()
+			}
+			require.NoError(t, g.Open(ctx))
+			require.InDelta(t, 15, time.Since(lost).Seconds(), 0.1)
+			requireClosed(t, g, false)
+		})
+	}
+}
+
+func TestGateWhoseOpenFailedEndsWithItsSessionUnlessItIsHeldAgain(t *testing.T) {
+	for _, heldAgain := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			m := fixture.Start(t)
+			c, cut := m.ClientWith(client.Config{})
+			g := heldGate(t, c)
+			_, err := g.session.Hold() // another holder, which keeps the lease
+			require.NoError(t, err)
+			cut(2 * time.Second)
+			short, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			require.Error(t, g.Open(short))
+			m.Elapse(5 * time.Second)
+			if heldAgain {
+				require.NoError(t, g.Hold(t.Context()))
+			}
+			cut(g.session.Remaining() + time.Millisecond)
+			<-g.session.Context().Done()
+			m.Elapse(5 * time.Second)
+			requireClosed(t, g, heldAgain)
+		})
+	}
+}
+
+func TestGateThatWasClosedWithoutASessionKeepsNoLease(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
+		require.NoError(t, NewGate(c, "gate").Hold(t.Context()))
+		require.True(t, heldGate(t, c).session.HoldersFinishWithin(t.Context(), time.Second))
+	})
+}
+
+func TestRefusedNameOfAGateSaysHowToLeaveEtcdsClients(t *testing.T) {
+	err := NewGate(nil, "/my-barrier/").Hold(t.Context())
+	require.ErrorIs(t, err, ErrName)
+	require.ErrorContains(t, err, "if etcd's clients use this name, stop all of them")
+}
+
 func requireClosed(t *testing.T, g *Gate, want bool) {
 	t.Helper()
 	closed, err := g.Closed(t.Context())

@@ -145,8 +145,8 @@ func (d *Delivery[T]) inProgress() bool {
 
 // Jobs yields jobs until ctx ends or the loop breaks. A job starts only when the loop asks for the next one, so none
 // waits for a busy loop. Up to WithConcurrency deliveries can be unfinished at once. When the loop ends, prefetched jobs
-// return to the queue, and unfinished ones do at Finish or after the stop time. An error, if there is one, is yielded last;
-// see Run. It is a wait.
+// return to the queue, and unfinished ones do at Finish or within the limit that [Delivery] states. An error, if there is
+// one, is yielded last; see Run. It is a wait.
 //
 // When ctx ends, a running body keeps its job for the drain timeout, and a failure counts no attempt. [Discard] and the
 // delay of [Snooze] or [Retry] still apply, unless they wrap ctx's error. The loop waits for deliveries that the body
@@ -305,7 +305,7 @@ func (p *puller[T]) awaitFinish(d *Delivery[T]) {
 // Receive returns up to n jobs, in the order in which Jobs would yield them. It waits for the first, and only briefly for
 // more. The caller must call the returned function, when all work on the jobs has stopped. That call returns unfinished jobs
 // to the queue at once, and the end of ctx does after the stop time. So a ctx that limits the wait needs [WithDrainTimeout],
-// which keeps them valid for that much longer. It is a wait.
+// which keeps them valid for that much longer. After a lost session they wait for that call for up to a TTL. It is a wait.
 //
 // Receive prefetches nothing and owns a shard only while it claims. It reads every unowned shard, so Jobs is cheaper in
 // a loop.

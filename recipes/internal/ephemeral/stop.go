@@ -32,7 +32,7 @@ func (k *Key) hold(s *client.Session) (stopped <-chan struct{}) {
 			return
 		}
 		close(done)
-		k.releaseLate(s, release)
+		k.releaseLate(life, s, release)
 	})
 	if err != nil {
 		release()
@@ -43,12 +43,13 @@ func (k *Key) hold(s *client.Session) (stopped <-chan struct{}) {
 
 // releaseLate ends the hold of an owner that has outlasted the stop time, when it calls Remove. If the client gives up the
 // lease first, the session logs the hold.
-func (k *Key) releaseLate(s *client.Session, release func()) {
+func (k *Key) releaseLate(life context.Context, s *client.Session, release func()) {
 	select {
 	case <-k.givenUp:
 		k.cfg.Client.Logger().Warn(overrun.Message, "key", k.cfg.Key, "stop_time", s.StopTime())
 		release()
 	case <-s.RenewalContext().Done():
+	case <-life.Done(): // the session is another client's
 	}
 }
 

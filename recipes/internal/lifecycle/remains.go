@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -88,7 +89,7 @@ func (r Remains) untilRevocation(life context.Context) (context.Context, context
 	_, expired := earliestExpiry(r.Session)
 	switch {
 	case Closing(r.Session), r.Held && expired:
-		return context.WithCancel(r.Session.RenewalContext())
+		return ctxjoin.WithCancel(r.Session.RenewalContext(), life) // the session may be another client's
 	case r.Held: // after Session.Close; the handle may never be released
 		return context.WithTimeout(life, r.Session.TTL())
 	}

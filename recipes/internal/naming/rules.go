@@ -32,18 +32,28 @@ func Check(errName error, name string, rules ...Rule) error {
 	return nil
 }
 
-// CheckContended is [Check] with the rules for the names of barriers, gates and latches.
+// CheckContended is [Check] with the rules for the names of barriers and latches.
 func CheckContended(errName error, name string) error { return Check(errName, name, Path, Unreserved) }
 
-// CheckLock is [Check] with the rules for the names of locks, semaphores and elections. etcd's clients accept every
-// name, so the error also says how to change one that they use.
+// CheckLock is [Check] with the rules for the names of locks, semaphores and elections.
 func CheckLock(errName error, name string) error {
-	err := Check(errName, name, lockPath, Unreserved)
+	return checkSharedWithEtcd(errName, name, "both will hold at once", lockPath)
+}
+
+// CheckGate is [Check] with the rules for the names of gates.
+func CheckGate(errName error, name string) error {
+	return checkSharedWithEtcd(errName, name, "one will pass a gate that the other has closed", Path)
+}
+
+// checkSharedWithEtcd checks the name of a recipe that works with etcd's clients. Those accept every name, so the error
+// also says how to change one that they use.
+func checkSharedWithEtcd(errName error, name, hazard string, path Rule) error {
+	err := Check(errName, name, path, Unreserved)
 	if err == nil || name == "" {
 		return err
 	}
-	return fmt.Errorf("%w; if etcd's clients use this name, stop all of them before you start a program with another name, "+
-		"or both will hold at once", err)
+	return fmt.Errorf("%w; if etcd's clients use this name, stop all of them before you start a program with another name, or %s",
+		err, hazard)
 }
 
 // lockPath is [Path], except that the name may end in slashes, as it often does for etcd's clients. The keys of "a/" are

@@ -282,6 +282,24 @@ func TestHandleThatFinishesLateEndsTheWaitAtOnce(t *testing.T) {
 	}
 }
 
+func TestCloseDoesNotWaitForTheLostSessionOfAnotherClient(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newStage(t, hold{}, false)
+		ctx := t.Context()
+		c := s.rival.client
+		session := s.holder.session()
+		_, err := lock.New(c, name, lock.WithSession(session)).Acquire(ctx)
+		require.NoError(t, err)
+		_, err = discovery.Register(ctx, c, discovery.Instance[int]{Service: "mail", Addr: "a.example:80"}, discovery.WithSession(session))
+		require.NoError(t, err)
+		s.holder.loseSession()
+		s.member.Elapse(stopTime + time.Second)
+		began := time.Now()
+		require.NoError(t, c.Close())
+		require.Less(t, time.Since(began), time.Second)
+	})
+}
+
 // queued returns the holds whose waiters stand in a queue.
 func queued() []hold {
 	return slices.DeleteFunc(holdsAndHandles(), func(h hold) bool { return h.traits&rejoins == 0 })

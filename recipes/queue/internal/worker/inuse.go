@@ -70,8 +70,16 @@ func (l *lateDeliveries) add(session *client.Session, finished <-chan struct{}, 
 	}
 }
 
-// wait returns when all deliveries are finished, or the client has given up their lease.
-func (l *lateDeliveries) wait() { l.pending.Wait() }
+// ended returns a channel that is closed when all deliveries are finished, or the client has given up their lease. It must
+// be called after the last add.
+func (l *lateDeliveries) ended(session *client.Session) <-chan struct{} {
+	ended := make(chan struct{})
+	_ = session.Client().Go(func(context.Context) { // fails only after Close, which revokes the lease
+		l.pending.Wait()
+		close(ended)
+	})
+	return ended
+}
 
 // await reports whether the caller finishes within the stop time.
 func (e *InUseError) await(stopTime time.Duration) bool {

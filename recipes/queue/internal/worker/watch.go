@@ -97,10 +97,12 @@ func (w *Worker) deleteLastMember() {
 		return
 	}
 	c := m.conf.Store.Client
-	_ = c.Go(func(context.Context) { // fails only after Close
-		m.late.wait()
-		lifecycle.DeleteFinished(c, m.session, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id)))
-	})
+	lifecycle.Remains{
+		Client:  c,
+		Session: m.session,
+		Attempt: lifecycle.Commit(c, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id))),
+		Stopped: m.late.ended(m.session),
+	}.Delete()
 }
 
 // fleetChanged passes an update of the shared keys to the scheduler.
