@@ -119,8 +119,8 @@ func (w *Worker) runMember(ctx context.Context) error {
 	defer stop()
 	defer context.AfterFunc(session.Context(), func() {
 		if lifecycle.Closing(session) { // it drains with no time to finish, so that its jobs count no crash
+			m.cancelJobs(fmt.Errorf("%w: %w", ErrClaimLost, session.Err())) // first, because a drain would set another cause
 			stop()
-			m.cancelJobs(fmt.Errorf("%w: %w", ErrClaimLost, session.Err()))
 		}
 	})()
 	if err = m.join(reserve); err == nil {
