@@ -80,7 +80,11 @@ func holdGate(ctx context.Context, p *process, w work) error {
 		return err
 	}
 	err = w.under(ctx, session.Context())
-	return errors.Join(err, gate.Open(ctx))
+	if gate.Open(ctx) == nil {
+		return err
+	}
+	// Unlike a release, an Open that has failed does not continue while its session lives.
+	return errors.Join(err, gate.Open(context.WithoutCancel(ctx)))
 }
 
 func awaitGate(ctx context.Context, p *process, w work) error {
