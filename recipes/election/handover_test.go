@@ -309,16 +309,21 @@ func TestHandOverThatAFullStoreRefuses(t *testing.T) {
 	})
 }
 
-// Resign reads the candidates first, but not beyond the leadership.
-func TestResignForAHandOverEndsWithALoss(t *testing.T) {
+// Resign has to read the candidates, but that neither delays the end of the term nor depends on the caller's deadline.
+func TestResignForAHandOverInAnOutage(t *testing.T) {
 	inHandOverRig(t, func(r *handOverRig) {
 		p := r.process("a")
 		a, err := p.Campaign(r.ctx, "a")
 		require.NoError(r, err)
+		r.standby("b")
 		r.standby("c")
-		r.request("c")
-		p.cut(time.Hour)
-		require.ErrorIs(r, a.Resign(r.ctx), election.ErrLost)
-		require.NoError(r, r.ctx.Err())
+		request := r.request("c")
+		p.cut(2 * time.Second)
+		ctx, cancel := context.WithTimeout(r.ctx, time.Second)
+		defer cancel()
+		resigned := r.start(func() error { return a.Resign(ctx) })
+		require.ErrorIs(r, context.Cause(a.Context()), election.ErrResigned)
+		require.ErrorIs(r, <-resigned, client.ErrUncertain)
+		r.expect(request, "c", "c")
 	})
 }

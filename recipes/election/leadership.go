@@ -25,6 +25,7 @@ type Leadership[T any] struct {
 
 	successor         atomic.Pointer[successor] // whom to name when we resign
 	handOverRequested atomic.Bool               // a request has named a successor; it may have been withdrawn since
+	obeyed            atomic.Pointer[StepDown]  // the request that Run steps down for
 
 	asked    context.Context // ends when we are first asked to step down
 	ask      context.CancelCauseFunc
@@ -59,6 +60,7 @@ func (l *Leadership[T]) spec(s *client.Session, proposal []byte) leasedkey.Spec 
 // onRelease returns the operations that accompany the deletion of our keys. They delete the step-down requests to us, and
 // name the successor or delete the record that named us.
 func (l *Leadership[T]) onRelease(c *leasedkey.Claim) []client.Op {
+	l.appoint(c.Session().LeaseContext())
 	keys, term := l.election.keys, fence.Token(c.Token())
 	ops := []client.Op{client.OpDelete(keys.requests(term), client.Prefix())}
 	ours := []client.Compare{client.Lease(keys.next()).Equal(c.Session().ID())}
@@ -148,8 +150,8 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // gives up first, it returns the context's error with [client.ErrUncertain], and the resignation continues in the
 // background. The client's next Campaign waits for it.
 //
-// While a [Election.RequestHandOver] waits, Resign is HandOver to that candidate: it reads the candidates before it ends the
-// handle's context. If it cannot read them, it resigns without a successor.
+// While a [Election.RequestHandOver] waits, Resign names that candidate as the successor, as HandOver does. If it cannot
+// read the candidates within RequestTimeout, it resigns without a successor.
 //
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.
@@ -157,15 +159,12 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // ctx may be the handle's own context. With one that has already ended, Resign waits for a second at most. A
 // deferred Resign that ends the leadership during a panic also stores a failure for the console.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
-	ctx, stop := lifecycle.GivingUp(ctx, l.ctx, l.election.client)
-	defer stop()
-	ctx, cancel := retry.Bounded(ctx, l.election.client)
+	ctx, cancel := lifecycle.GivingUp(ctx, l.ctx, l.election.client)
 	defer cancel()
-	l.appoint(ctx, nil)
 	return l.resign(ctx)
 }
 
-// resign is Resign once the successor is chosen, but returns as soon as ctx has ended.
+// resign is Resign, but returns as soon as ctx has ended.
 func (l *Leadership[T]) resign(ctx context.Context) error {
 	failed := l.ctx.Err() == nil && panicstack.Panicking()
 	err := l.claim.Release(ctx)

@@ -141,7 +141,7 @@ func (l *Leadership[T]) pause(ctx context.Context, pace *holder.Pace, verdict ho
 func (l *Leadership[T]) leave(ctx context.Context) error {
 	resigning, cancel := lifecycle.Final(ctx, l.election.client)
 	defer cancel()
-	l.appoint(resigning, l.firstRequest())
+	l.obeyed.Store(l.firstRequest())
 	if err := l.resign(resigning); errors.Is(err, client.ErrUncertain) && resigning.Err() != nil && !lifecycle.Expired(ctx) {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -36,20 +35,21 @@ func (l *Leadership[T]) firstRequest() *StepDown {
 	return nil
 }
 
-// appoint chooses the successor before a resignation, unless HandOver has. obeyed is the request that Run steps down for, or nil.
-// The successor is the first of these that is a candidate:
+// appoint chooses the successor before the deletion of our keys, unless there is one. The handle's context has ended by
+// then, so slow reads do not prolong the term. The successor is the first of these that is a candidate:
 //
 //  1. Those of the handover requests that still wait, the oldest request first.
-//  2. That of obeyed, although the request was withdrawn.
-//  3. With obeyed, the candidate that leads if we leave for good. Otherwise we could campaign again before that one has its
-//     turn, and have the highest priority.
+//  2. That of the request that Run obeys, although it was withdrawn.
+//  3. If Run obeys a request, the candidate that leads if we leave for good. Otherwise we could campaign again before that
+//     one has its turn, and have the highest priority.
 //
 // There is none if the candidates cannot be read.
-func (l *Leadership[T]) appoint(ctx context.Context, obeyed *StepDown) {
-	if l.ctx.Err() != nil || obeyed == nil && !l.handOverRequested.Load() {
+func (l *Leadership[T]) appoint(ctx context.Context) {
+	obeyed := l.obeyed.Load()
+	if l.successor.Load() != nil || obeyed == nil && !l.handOverRequested.Load() {
 		return
 	}
-	ctx, cancel := ctxjoin.WithCancel(ctx, l.ctx) // a leader that has lost its term names no successor
+	ctx, cancel := retry.Bounded(ctx, l.election.client)
 	defer cancel()
 	wanted := l.requestedSuccessors(ctx)
 	if obeyed != nil {

@@ -51,7 +51,7 @@ type Spec struct {
 	// watches the key, must not block, and may see several writes as one.
 	Changed func(c *Claim, i int, kv client.KV)
 	// OnRelease returns operations for the transaction that deletes the keys. They are omitted after a loss, and if the
-	// cluster refuses them.
+	// cluster refuses them. It is called for each attempt, after the claim's context has ended, and may make bounded reads.
 	OnRelease func(c *Claim) []client.Op
 	// Removed is called after released keys have been deleted. Release does not wait for it. ctx ends with the lease.
 	Removed func(ctx context.Context)
