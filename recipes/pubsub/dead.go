@@ -150,8 +150,10 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // unless those limits could then trim a message that this group has not handled. In that case Redrive waits for the group
 // until ctx's deadline, or for the client's RequestTimeout without one. It then keeps the letter, and returns an error that
 // matches [context.DeadlineExceeded] and names the limit. A letter above the limit fits once the group has handled everything.
-// That holds for concurrent calls in any process. It does not protect other groups and durable subscriptions, and later
-// publishes can still make the retention trim a copy.
+// That holds for concurrent calls in any process. It does not protect other groups and durable subscriptions.
+//
+// If messages are published between a client's redrives, its further copies leave an eighth of each limit free for such
+// messages. If the group falls behind by more than that, the retention can still trim a copy.
 //
 // Under such a limit each call makes one more read. A client's first call also reads the keys of the group's backlog, like
 // [Group.Lag], and keeps about 100 bytes for each until it has not redriven for a minute or two.

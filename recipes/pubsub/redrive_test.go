@@ -79,9 +79,26 @@ func TestRedriveFillsALimitAndNoMore(t *testing.T) {
 	}
 }
 
+func TestRedriveLeavesAMarginWhileOthersPublish(t *testing.T) {
+	for name, limits := range map[string]pubsub.Retention{"messages": {Messages: 32}, "bytes": {Bytes: 44 << 10}} {
+		t.Run(name, func(t *testing.T) {
+			inGroupBubble(t, 4, func(r *groupRig) {
+				value := strings.Repeat("x", 1000)
+				letters := r.buryAll(40, value, limits)
+				require.Equal(r, 1, r.redriveUntilRefused(letters[:1]))
+				r.publish("live", value)
+				require.InDelta(r, 26, r.redriveUntilRefused(letters[1:]), 1, "copies fill seven eighths")
+
+				r.publish("live", value, value, value, value)
+				require.Zero(r, r.lostByTrim())
+			})
+		})
+	}
+}
+
 func TestRedriveCountsWhatFollowsTheOldestUnhandledMessage(t *testing.T) {
 	inGroupBubble(t, 4, func(r *groupRig) {
-		letters := r.buryAll(5, "dead", pubsub.Retention{Messages: 10})
+		letters := r.buryAll(5, "dead", pubsub.Retention{Messages: 11}) // 10, and the publishers' margin
 		r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
 			if m.Value == "stuck" {
 				return pubsub.Snooze(time.Hour)
@@ -106,14 +123,15 @@ func TestRedriveFollowsSeeksLimitsAndTrimming(t *testing.T) {
 		require.NoError(r, operator.Group("g").Seek(ctx, pubsub.Earliest()))
 		require.Zero(r, r.redriveUntilRefused(letters[1:]), "the replay fills the topic")
 
-		require.NoError(r, operator.SetRetention(ctx, pubsub.Retention{Messages: 310}))
+		const limit = 354 // 310, and the publishers' margin
+		require.NoError(r, operator.SetRetention(ctx, pubsub.Retention{Messages: limit}))
 		for range 300 { // more than one read returns
 			_, err := operator.Publish(ctx, "new")
 			require.NoError(r, err)
 		}
 		require.Equal(r, 310-int(r.lag().Messages), r.redriveUntilRefused(letters[1:]))
 
-		require.NoError(r, operator.SetRetention(ctx, pubsub.Retention{Messages: 310, Age: time.Second}))
+		require.NoError(r, operator.SetRetention(ctx, pubsub.Retention{Messages: limit, Age: time.Second}))
 		r.lostByTrim()
 		time.Sleep(5 * time.Second)
 		r.lostByTrim()

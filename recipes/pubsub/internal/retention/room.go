@@ -15,6 +15,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
+// While others publish, redrives leave 1/marginShare of each size limit to them.
+const marginShare = 8
+
 // ErrNoRoom means that a redriven copy would let a pass cut a message that its group has not handled.
 var ErrNoRoom = errors.New("topic has no room for the copy, so the dead letter is kept")
 
@@ -37,6 +40,10 @@ func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message)
 	record := store.EncodeRecord([]*store.Message{m}, time.Now().UnixMilli())
 	size := int64(len(record) + h.RecordOverhead())
 	with := store.Segment{Messages: backlog.behind.Messages + 1, Bytes: backlog.behind.Bytes + size}
+	if backlog.othersPublish {
+		with.Messages += r.Messages / marginShare
+		with.Bytes += r.Bytes / marginShare
+	}
 	if backlog.unhandled && r.reached(with) {
 		return r.noRoom(with)
 	}
@@ -52,7 +59,7 @@ func (r limits) noRoom(size store.Segment) error {
 	if r.Messages > 0 && size.Messages >= r.Messages {
 		limit = fmt.Sprintf("%d messages", r.Messages)
 	}
-	return fmt.Errorf("%w: the limit of %s would trim a message that the group has not handled; "+
+	return fmt.Errorf("%w: the limit of %s could trim a message that the group has not handled; "+
 		"let the group catch up or raise the limit, then redrive again", ErrNoRoom, limit)
 }
 
@@ -92,9 +99,10 @@ func newSharedBacklog() *sharedBacklog { return &sharedBacklog{turn: make(chan s
 
 // measurement is a group's backlog at one time; see store.Backlog.Behind.
 type measurement struct {
-	behind    store.Segment
-	unhandled bool
-	group     *store.GroupState
+	behind        store.Segment
+	unhandled     bool
+	othersPublish bool
+	group         *store.GroupState
 }
 
 // measure reads a group's backlog.
@@ -113,5 +121,5 @@ func measure(ctx context.Context, h *store.Handle, group string) (measurement, e
 		return measurement{}, err
 	}
 	behind, unhandled := b.backlog.Behind(int64(h.RecordOverhead()))
-	return measurement{behind: behind, unhandled: unhandled, group: state}, nil
+	return measurement{behind: behind, unhandled: unhandled, othersPublish: b.backlog.OthersPublish(), group: state}, nil
 }

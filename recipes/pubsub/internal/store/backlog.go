@@ -29,6 +29,8 @@ type Backlog struct {
 	records []sequence.Entry  // of all partitions, in the order of commits, without values
 	total   Note              // of records
 	keys    int64             // stored from end.From on, at end.Revision; zero if that is not known
+	copies  int64             // the version of GroupKeys.Redriven at the last Update
+	others  bool              // see OthersPublish
 }
 
 // GroupState is what Backlog.Update has read of a group, at a revision up to which the backlog is complete.
@@ -53,6 +55,9 @@ func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys) (*GroupS
 	if err != nil {
 		return nil, err
 	}
+	if b.topic != nil && int64(len(s.added)) > s.Redriven.Version-b.copies {
+		b.others = true
+	}
 	b.keys = 0
 	switch {
 	case b.topic == nil || b.placed != s.Placed:
@@ -65,12 +70,16 @@ func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys) (*GroupS
 		}
 		b.add(s.added, s.end)
 	}
+	b.copies = s.Redriven.Version
 	if err != nil {
 		return nil, err
 	}
 	b.dropHandled(s)
 	return s, nil
 }
+
+// OthersPublish reports whether anything but the group's redriven copies was published between two calls of Update.
+func (b *Backlog) OthersPublish() bool { return b.others }
 
 // Behind returns the size of what was committed after the oldest unhandled message, with overhead bytes for each record.
 // It returns false if the group has handled everything.
