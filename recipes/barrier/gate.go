@@ -93,7 +93,11 @@ func (g *Gate) Hold(ctx context.Context) error {
 	holds, name := g.holds()
 	if g.session == nil || permanent {
 		holds.remove(name)
-	} else if err := holds.add(name, g.session); err != nil {
+		return nil
+	}
+	unownedGates(g.session).removeUnowned(name, g.session)
+	if err := holds.add(name, g.session); err != nil {
+		g.deleteAfterSession(false)
 		return &LostError{Name: g.name, Reason: err, At: time.Now()}
 	}
 	return nil
@@ -103,8 +107,8 @@ func (g *Gate) Hold(ctx context.Context) error {
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
 // Any caller's Open opens the gate, also a former holder's after another has taken it over. But once the session of
-// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost]. If that session is lost, Open first
-// waits until one stop time after the loss. If it then fails, the session's own gate opens in the background.
+// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost]. If that session is lost and still has
+// the gate, Open first waits until one stop time after the loss. If it then fails, the gate opens in the background.
 //
 // If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
 // [WithSession] holds. Without that option, it logs and returns ctx's error.
@@ -137,15 +141,26 @@ func (g *Gate) awaitStopTime(ctx context.Context) error {
 	}
 	holds, name := g.holds()
 	holds.removeOwn(name, g.session) // the holder has finished, although the outage may delay its request
+	wait := lifecycle.StopTimeLeft(g.session)
+	if wait == 0 {
+		return nil
+	}
 	if ctx.Err() != nil && g.client.Trouble() == nil {
 		ctx = context.WithoutCancel(ctx)
 	}
 	ctx, cancel := giveup.Beyond(ctx, g.session.Context())
 	defer cancel()
-	if lifecycle.AwaitExpiry(ctx, g.session) {
-		return nil
+	stopping, stop := context.WithTimeout(ctx, wait)
+	defer stop()
+	kv, _, err := readKey(stopping, g.client, g.name)
+	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrClosed) || err == nil && kv.Lease != g.session.ID() {
+		return nil // Open deletes no key of the session
 	}
-	return fmt.Errorf("%w: the session is lost, so the gate opens after the stop time: %w", client.ErrUncertain, retry.Why(ctx))
+	<-stopping.Done()
+	if ctx.Err() != nil {
+		return fmt.Errorf("%w: the session is lost, so the gate opens after the stop time: %w", client.ErrUncertain, retry.Why(ctx))
+	}
+	return nil
 }
 
 // openAndRelease opens the gate, and ends this client's hold of it.
@@ -170,7 +185,7 @@ func (g *Gate) openAndRelease(ctx context.Context) (err error) {
 }
 
 // deleteAfterSession is for a call that has failed and may have left the gate closed by g.session. It opens that gate when the
-// session has ended, unless the client holds the gate again. held is as for lifecycle.Remains.
+// session has ended, unless it is held again. held is as for lifecycle.Remains.
 func (g *Gate) deleteAfterSession(held bool) {
 	if g.session == nil {
 		return
@@ -178,8 +193,8 @@ func (g *Gate) deleteAfterSession(held bool) {
 	ours := []client.Compare{client.Lease(g.name).Equal(g.session.ID())}
 	open := client.OpTxn(ours, []client.Op{client.OpDelete(g.name)}, nil)
 	remains := lifecycle.Remains{Client: g.client, Session: g.session, Attempt: lifecycle.Commit(g.client, open), Held: held}
-	holds, name := g.holds()
-	holds.addUnowned(name, g.session, remains.Delete)
+	_, name := g.holds()
+	unownedGates(g.session).addUnowned(name, g.session, remains.Delete)
 }
 
 // open ends the hold that the gate has now. A request that is repeated or arrives late spares a later one.

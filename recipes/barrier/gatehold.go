@@ -19,6 +19,13 @@ type gateHold struct {
 	session *client.Session
 	release func()      // of Session.Hold
 	stop    func() bool // stops following the session
+	unowned bool        // see addUnowned
+}
+
+// unownedGates returns the table for a session's gates that no caller holds. It is that of the session's own client, because
+// several clients can share a session.
+func unownedGates(session *client.Session) *gateHolds {
+	return client.Local[gateHolds](session.Client())
 }
 
 // add makes session the holder of a name, in place of any other.
@@ -49,7 +56,16 @@ func (h *gateHolds) addUnowned(name string, session *client.Session, ended func(
 		h.forget(name, session)
 		ended()
 	})
-	h.setLocked(name, gateHold{session: session, release: func() {}, stop: stop})
+	h.setLocked(name, gateHold{session: session, release: func() {}, stop: stop, unowned: true})
+}
+
+// removeUnowned undoes addUnowned.
+func (h *gateHolds) removeUnowned(name string, session *client.Session) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if hold := h.byName[name]; hold.unowned && hold.session == session {
+		h.removeLocked(name)
+	}
 }
 
 func (h *gateHolds) setLocked(name string, hold gateHold) {

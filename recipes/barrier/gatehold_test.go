@@ -122,6 +122,20 @@ func TestLostHolderOpensItsGateAfterTheStopTime(t *testing.T) {
 	}
 }
 
+func TestLostHolderDoesNotWaitForAGateThatItNoLongerHas(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		c, cut := m.ClientWith(client.Config{})
+		g := heldGate(t, c)
+		heldGate(t, m.Client())
+		cut(g.session.Remaining() + time.Millisecond)
+		<-g.session.Context().Done()
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(t, g.Open(short), ErrLost)
+	})
+}
+
 func TestGateWhoseOpenFailedEndsWithItsSessionUnlessItIsHeldAgain(t *testing.T) {
 	for _, heldAgain := range []bool{false, true} {
 		bubble.Test(t, func(t *testing.T) {
@@ -136,7 +150,7 @@ func TestGateWhoseOpenFailedEndsWithItsSessionUnlessItIsHeldAgain(t *testing.T) 
 			require.Error(t, g.Open(short))
 			m.Elapse(5 * time.Second)
 			if heldAgain {
-				require.NoError(t, g.Hold(t.Context()))
+				require.NoError(t, NewGate(m.Client(), "gate", WithSession(g.session)).Hold(t.Context()))
 			}
 			cut(g.session.Remaining() + time.Millisecond)
 			<-g.session.Context().Done()

@@ -98,17 +98,20 @@ func (r Remains) untilRevocation(life context.Context) (context.Context, context
 
 // heldKeysAreDue waits until a holder's keys may go, and reports whether they must go without the revocation.
 func (r Remains) heldKeysAreDue(ctx context.Context) bool {
-	return AwaitExpiry(ctx, r.Session) && r.Session.HoldersDelayRevocation(ctx, holdersWait)
+	if wait := StopTimeLeft(r.Session); wait > 0 && !backoff.Sleep(ctx, wait) {
+		return false
+	}
+	return r.Session.HoldersDelayRevocation(ctx, holdersWait)
 }
 
-// AwaitExpiry waits until the lease of a session that has passed its trust deadline could have expired, which is one stop
-// time later. For any other session it does not wait. It returns false if ctx ends first.
-func AwaitExpiry(ctx context.Context, s *client.Session) bool {
+// StopTimeLeft returns the time until the lease of a session that has passed its trust deadline could expire, which is one
+// stop time after that deadline. For any other session it is zero.
+func StopTimeLeft(s *client.Session) time.Duration {
 	expiry, expired := earliestExpiry(s)
-	if !expired || !time.Now().Before(expiry) {
-		return true
+	if !expired {
+		return 0
 	}
-	return backoff.Sleep(ctx, time.Until(expiry))
+	return max(0, time.Until(expiry))
 }
 
 // earliestExpiry returns when the lease of s can expire, if s has ended at its trust deadline.
