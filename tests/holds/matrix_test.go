@@ -130,10 +130,11 @@ func (c cell) latest(causeTime time.Duration) time.Duration {
 
 // checkLog checks invariant 4, for a successor that has started after waited.
 func (c cell) checkLog(t *testing.T, log string, waited time.Duration) {
+	orderly := c.kind.is(id) && c.end.closesClient // Client.Close is an orderly way to give up an id
 	switch {
 	case c.need < stopTime:
 		assert.NotRegexp(t, overrunWarning, log, "the holder has finished in time")
-	case waited < c.need && !(c.kind.is(id) && c.end.closesClient):
+	case waited < c.need && !orderly:
 		assert.Regexp(t, overrunWarning, log, "the successor has started beside the holder")
 	}
 }
