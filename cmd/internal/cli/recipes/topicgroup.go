@@ -215,9 +215,10 @@ func newTopicRedrive(a *app) *cobra.Command {
 		Short: "deliver dead letters to their group again: those named, or all",
 		Long: `Publish dead letters again, for their group only, and delete them: those named, or all.
 
-The copies count against the topic's limits, with about 500 bytes of overhead each. If a copy would push out a message that
-the group has not handled, the command waits for the group, up to --timeout for each letter. Then it fails, says how many
-it has redriven, and keeps the others. Run it again when the group has caught up, with a longer --timeout if the group is slow.`,
+The copies count against the topic's limits, with about 500 bytes of overhead each. If a copy would push out a message
+that the group has not handled, the command waits for the group, up to --timeout for each letter. Then it fails, says
+how many it has redriven, and keeps the others. Run it again when the group has caught up, with a longer --timeout if
+the group is slow.`,
 		Example: "  latchkey topic redrive orders billing",
 		Args:    cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
