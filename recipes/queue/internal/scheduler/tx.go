@@ -58,12 +58,7 @@ const (
 func (j Job) TxDone(outcome TxEnd, rev int64, journal, item schema.KV) (ended bool) {
 	c, s := j.claim, j.claim.shard
 	if c.item.Chunk == 0 {
-		if ended = outcome == Committed || outcome == Unguarded && journal.Create == s.journal.create && item.Create != c.Create; ended {
-			s.onEnded(rev, j)
-		} else if outcome == Unguarded {
-			s.checkJournal(journal)
-		}
-		return ended
+		return s.onItemTx(j, outcome, rev, journal, item)
 	}
 	if w := j.txWrite(); w != nil {
 		s.journal.inFlight = nil
@@ -71,10 +66,12 @@ func (j Job) TxDone(outcome TxEnd, rev int64, journal, item schema.KV) (ended bo
 			return true
 		}
 	}
-	if ended = c.cancelled.Has(j.part) && outcome == Unguarded; ended {
-		c.running, s.env.out.ended = c.running.Without(j.part), append(s.env.out.ended, j)
+	if !c.cancelled.Has(j.part) || outcome != Unguarded {
+		return false
 	}
-	return ended
+	c.running = c.running.Without(j.part)
+	s.env.out.ended = append(s.env.out.ended, j)
+	return true
 }
 
 // TxFenced is for a job that TxDone has not ended. fenced reports that no copy of its transaction can change the journal
@@ -84,6 +81,19 @@ func (j Job) TxFenced() (fenced, ended bool) {
 		return false, false
 	}
 	return true, !j.claim.running.Has(j.part)
+}
+
+// onItemTx is TxDone for a job that is not packed.
+func (s *Shard) onItemTx(j Job, outcome TxEnd, rev int64, journal, item schema.KV) (ended bool) {
+	deleted := outcome == Unguarded && journal.Create == s.journal.create && item.Create != j.claim.Create
+	if outcome == Committed || deleted {
+		s.onEnded(rev, j)
+		return true
+	}
+	if outcome == Unguarded {
+		s.checkJournal(journal)
+	}
+	return false
 }
 
 // onPartTx applies or reverts the write of the journal in a packed job's transaction, and reports whether it was executed.
