@@ -32,6 +32,12 @@ func For(c *client.Client, names ...string) Scope {
 	return Scope{client: c, table: client.Local[table](c), names: full}
 }
 
+// with returns the scope of the names of both, which must belong to one client.
+func (s Scope) with(other Scope) Scope {
+	s.names = slices.Concat(s.names, other.names)
+	return s
+}
+
 // Settle waits until the tasks that have been abandoned so far have ended, or ctx ends. It sends no request.
 func (s Scope) Settle(ctx context.Context) error {
 	tasks := s.table.find(s.names)

@@ -16,7 +16,7 @@ const holdersWait = 50 * time.Millisecond
 
 // Remains are the keys that a holder or waiter still has when its session has ended. The lease's revocation deletes them, but
 // the client may keep the lease for its other holders, and a restarted cluster extends it. The keys would block others for
-// that long, so every recipe passes them to [Remains.Delete], which alone decides when they go:
+// that long, so every recipe passes them to [Remains.Delete], which decides when they go:
 //
 //	keys of                           deleted
 //	a waiter, registration or worker  as soon as the owner has stopped
@@ -26,7 +26,11 @@ const holdersWait = 50 * time.Millisecond
 //	any, if the lease is gone         not at all
 //
 // A holder's keys wait for the expiry because a program can release a lost handle while a goroutine still works under it.
-// They prefer the revocation because the next holder may claim other keys of the lease, such as a registration's.
+// They prefer the revocation because the next holder may claim other keys of the lease, such as a registration's. For
+// the same reason they go after the keys of an expired session's waiters and registrations.
+//
+// A gate's Open is a request that reports its result, so it deletes the key itself after [StopTimeLeft], and uses Remains if
+// it fails.
 type Remains struct {
 	Client  *client.Client
 	Session *client.Session
@@ -62,10 +66,17 @@ func (r Remains) Delete() {
 	case ended == nil, errors.Is(ended, client.ErrSessionRevoked), errors.Is(ended, client.ErrClusterChanged):
 	case r.Held && r.Delayed && !Closing(r.Session):
 	case !r.Held && r.Scope != nil && errors.Is(ended, client.ErrSessionExpired):
-		r.Scope.Abandon(r.run)
+		r.Scope.with(r.leaseScope()).Abandon(r.run)
 	default:
 		_ = r.Client.Go(r.run) // fails only after Close
 	}
+}
+
+// leaseScope has the deletions of the session's waiters and registrations, in any namespace. No recipe accepts its name.
+func (r Remains) leaseScope() Scope {
+	scope := For(r.Client)
+	scope.names = []string{"lease//" + r.Session.ID().String()}
+	return scope
 }
 
 func (r Remains) run(life context.Context) {
@@ -101,7 +112,10 @@ func (r Remains) heldKeysAreDue(ctx context.Context) bool {
 	if wait := StopTimeLeft(r.Session); wait > 0 && !backoff.Sleep(ctx, wait) {
 		return false
 	}
-	return r.Session.HoldersDelayRevocation(ctx, holdersWait)
+	if !r.Session.HoldersDelayRevocation(ctx, holdersWait) {
+		return false
+	}
+	return r.leaseScope().Settle(ctx) == nil
 }
 
 // StopTimeLeft returns the time until the lease of a session that has passed its trust deadline could expire, which is one
