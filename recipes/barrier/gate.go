@@ -85,7 +85,7 @@ func (g *Gate) Hold(ctx context.Context) error {
 		err = &LostError{Name: g.name, Reason: client.ErrSessionRevoked, At: time.Now()}
 	}
 	if errors.Is(err, client.ErrUncertain) {
-		g.deleteAfterSession(false)
+		g.deleteAfterSession()
 	}
 	if err != nil {
 		return fmt.Errorf("hold gate %q: %w", g.name, err)
@@ -97,7 +97,7 @@ func (g *Gate) Hold(ctx context.Context) error {
 	}
 	unownedGates(g.session).removeUnowned(name, g.session)
 	if err := holds.add(name, g.session); err != nil {
-		g.deleteAfterSession(false)
+		g.deleteAfterSession()
 		return &LostError{Name: g.name, Reason: err, At: time.Now()}
 	}
 	return nil
@@ -121,13 +121,12 @@ func (g *Gate) Open(ctx context.Context) error {
 	if g.session == nil && panicstack.DeferredInPanic() {
 		return refuseInPanic(g.client, g.name)
 	}
-	held := g.session != nil && g.session.Err() != nil
 	err := g.awaitStopTime(ctx)
 	if err == nil {
 		err = g.openAndRelease(ctx)
 	}
 	if err != nil {
-		g.deleteAfterSession(held)
+		g.deleteAfterSession()
 		return fmt.Errorf("open gate %q: %w", g.name, err)
 	}
 	return nil
@@ -145,18 +144,21 @@ func (g *Gate) awaitStopTime(ctx context.Context) error {
 	if wait == 0 {
 		return nil
 	}
-	if ctx.Err() != nil && g.client.Trouble() == nil {
-		ctx = context.WithoutCancel(ctx)
-	}
 	ctx, cancel := giveup.Beyond(ctx, g.session.Context())
 	defer cancel()
+	ctx, cancelLate := lifecycle.GivingUp(ctx, g.session.Context(), g.client) // if ctx has ended for another reason than the loss
+	defer cancelLate()
 	stopping, stop := context.WithTimeout(ctx, wait)
 	defer stop()
 	kv, _, err := readKey(stopping, g.client, g.name)
 	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrClosed) || err == nil && kv.Lease != g.session.ID() {
 		return nil // Open deletes no key of the session
 	}
-	<-stopping.Done()
+	select {
+	case <-stopping.Done():
+	case <-g.client.Closing().Done():
+		return fmt.Errorf("%w: the session is lost, so the gate opens when its lease ends: %w", client.ErrUncertain, client.ErrClosed)
+	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w: the session is lost, so the gate opens after the stop time: %w", client.ErrUncertain, retry.Why(ctx))
 	}
@@ -169,7 +171,7 @@ func (g *Gate) openAndRelease(ctx context.Context) (err error) {
 	switch {
 	case ctx.Err() == nil:
 		err = g.open(ctx)
-		if errors.Is(err, ErrLost) {
+		if errors.Is(err, ErrLost) || g.session != nil && g.session.Err() != nil {
 			holds.removeOwn(name, g.session)
 		} else {
 			holds.remove(name)
@@ -185,14 +187,14 @@ func (g *Gate) openAndRelease(ctx context.Context) (err error) {
 }
 
 // deleteAfterSession is for a call that has failed and may have left the gate closed by g.session. It opens that gate when the
-// session has ended, unless it is held again. held is as for lifecycle.Remains.
-func (g *Gate) deleteAfterSession(held bool) {
+// session has ended, unless it is held again. The key counts as a holder's, because the program may rely on the closed gate.
+func (g *Gate) deleteAfterSession() {
 	if g.session == nil {
 		return
 	}
 	ours := []client.Compare{client.Lease(g.name).Equal(g.session.ID())}
 	open := client.OpTxn(ours, []client.Op{client.OpDelete(g.name)}, nil)
-	remains := lifecycle.Remains{Client: g.client, Session: g.session, Attempt: lifecycle.Commit(g.client, open), Held: held}
+	remains := lifecycle.Remains{Client: g.client, Session: g.session, Attempt: lifecycle.Commit(g.client, open), Held: true}
 	_, name := g.holds()
 	unownedGates(g.session).addUnowned(name, g.session, remains.Delete)
 }

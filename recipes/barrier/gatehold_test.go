@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
@@ -179,4 +180,77 @@ func requireClosed(t *testing.T, g *Gate, want bool) {
 	closed, err := g.Closed(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, want, closed)
+}
+
+// lostGate returns a closed gate whose session has just been lost. Its client is connected again.
+func lostGate(t *testing.T, conf client.Config) (g *Gate, cut func(time.Duration)) {
+	c, cut := fixture.Start(t).ClientWith(conf)
+	g = heldGate(t, c)
+	cut(g.session.Remaining() + time.Millisecond)
+	<-g.session.Context().Done()
+	requireClosed(t, g, true)
+	return g, cut
+}
+
+func TestOpenOfALostGateDoesNotDelayAShutdown(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			g, _ := lostGate(t, client.Config{SessionTTL: time.Minute, SessionStopTime: 30 * time.Second})
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			if closes {
+				time.AfterFunc(time.Second, func() { _ = g.client.Close() }) // only its effect on Open matters
+			} else {
+				cancel()
+			}
+			began := time.Now()
+			require.ErrorIs(t, g.Open(ctx), client.ErrUncertain)
+			require.LessOrEqual(t, time.Since(began), time.Second)
+		})
+	}
+}
+
+func TestFailedOpenOfALostHolderLeavesItsSuccessorTheStopTime(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		former, cut := lostGate(t, client.Config{})
+		successor := heldGate(t, former.client)
+		bubble.Sleep(former.session.StopTime())
+		cut(2 * time.Second)
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(t, former.Open(short), context.DeadlineExceeded)
+		requireClosed(t, successor, true)
+
+		began := time.Now()
+		require.NoError(t, successor.session.Close(t.Context()))
+		require.GreaterOrEqual(t, time.Since(began), successor.session.StopTime())
+	})
+}
+
+// The program can see that the gate is closed, and start its work.
+func TestGateWhoseHoldWasUncertainHasItsStopTime(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		holding, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		c, cut := m.ClientWith(conformance.Intercept(func(ctx context.Context, req, _ any, send func() error) error {
+			err := send()
+			if call := (clienttest.Call{Req: req}); holding.Err() == nil && call.Adds() {
+				giveUp()
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return err
+		}))
+		session, err := c.Session(t.Context())
+		require.NoError(t, err)
+		g := NewGate(c, "gate", WithSession(session))
+		require.ErrorIs(t, g.Hold(holding), client.ErrUncertain)
+		requireClosed(t, g, true)
+
+		loseSession(t, c, cut)
+		lost := time.Now()
+		require.NoError(t, NewGate(m.Client(), "gate").Wait(t.Context()))
+		require.InDelta(t, session.StopTime().Seconds(), time.Since(lost).Seconds(), 0.1)
+	})
 }
