@@ -69,8 +69,9 @@
 // has, logs a warning and says so in its error.
 //
 // After the loss of a session, a client that reconnects in time keeps a member's key until that member calls Leave or Fail:
-// at least for the stop time, and at most for a TTL. Its Enter, Join and Register wait until such keys are gone. A restore can
-// bring back the key of a member that had left long before, which then counts until its lease expires.
+// at most for a TTL, and at least for the stop time unless the client is closed. Its Enter, Join and Register wait until such keys
+// are gone. If the loss has left a request to join without a response, they wait until the lease is gone. A restore can bring
+// back the key of a member that had left long before, which then counts until its lease expires.
 //
 //   - A member dies or is cut off: it is lost when its lease expires; see "Sessions and trust" in package client.
 //   - A member's process restarts before its old lease has expired: it counts twice until then, even with the same

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -13,9 +15,12 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
+// leasePoll is how often awaitNoLease reads the lease.
+const leasePoll = 250 * time.Millisecond
+
 // errEarlierMember is why a join waits in awaitEarlierMembers.
-var errEarlierMember = errors.New("a lost member of this client still has its key, for at most a TTL; " +
-	"leave a lost member before you join again")
+var errEarlierMember = errors.New("a lost member of this client still has its key, for the stop time, or for up to a TTL " +
+	"if that member has not called Leave or Fail")
 
 // earlierMembers returns the scope in which a client's joins wait for its members of sessions that have ended. It differs
 // from base.scope, for which Reset waits too.
@@ -52,6 +57,20 @@ func (sw *sharedWatch) awaitNoMemberKeys(ctx context.Context) {
 		}
 		keys -= len(u.Events)
 		if err != nil || keys <= 0 {
+			return
+		}
+	}
+}
+
+// awaitNoLease returns when the lease of the watch's session is gone, so that no request can create a key with it, or when the
+// lease cannot be read.
+func (sw *sharedWatch) awaitNoLease(ctx context.Context) {
+	read := func() error {
+		_, err := sw.client.TimeToLive(ctx, sw.session.ID())
+		return err
+	}
+	for retry.Do(ctx, read) == nil {
+		if !backoff.Sleep(ctx, leasePoll) {
 			return
 		}
 	}

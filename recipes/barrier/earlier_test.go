@@ -2,6 +2,8 @@ package barrier
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -124,5 +126,33 @@ func TestWaitForALostMemberEndsWithTheNewSession(t *testing.T) {
 		_, err = NewCyclic(c, "train", 2, WithSession(next)).Join(t.Context())
 		require.ErrorIs(t, err, ErrLost)
 		require.Equal(t, time.Second, time.Since(began))
+	})
+}
+
+// A proxy can deliver the request that creates a member for as long as its lease exists.
+func TestJoinWaitsUntilALateRequestCannotCreateItsEarlierKey(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var wire clienttest.Wire
+		c, cut := fixture.Start(t).ClientWith(wire.Config())
+		session, err := c.Session(t.Context())
+		require.NoError(t, err)
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if call.Adds() && strings.Contains(fmt.Sprint(call.Req), "party-a") {
+				cut(session.Remaining() + time.Millisecond)
+				return clienttest.RequestLost
+			}
+			return clienttest.Arrives
+		})
+		b := NewCyclic(c, "train", 2, WithMember("party-a"))
+		_, err = b.Join(t.Context())
+		require.ErrorIs(t, err, ErrLost)
+		lost := time.Now()
+		wire.Before(nil)
+
+		_, err = b.Join(t.Context())
+		require.NoError(t, err)
+		_, err = c.TimeToLive(t.Context(), session.ID())
+		require.ErrorIs(t, err, client.ErrLeaseNotFound)
+		require.Less(t, time.Since(lost), session.StopTime()+time.Second)
 	})
 }

@@ -184,6 +184,9 @@ func (m *member) create(v view) (view, error) {
 	switch {
 	case errors.Is(err, client.ErrUncertain):
 		created, err = m.findKey(ctx, err)
+		if err != nil && sw.session.Err() != nil { // the request may still arrive
+			earlierMembers(sw.client, sw.name).AfterSession(sw.session, sw.awaitNoLease)
+		}
 	case err != nil:
 	case creation.Result().Txn == nil: // the response was lost
 		created, err = m.findKey(ctx, errMoved)
@@ -219,7 +222,7 @@ func (m *member) creation() client.Op {
 // findKey returns the create revision of the member's key, or missing if there is none. The other members would wait
 // for a key that no process has, so the read is repeated after any error until ctx ends.
 //
-// The marker of ExactlyOnce belongs to the client's default session. If that is lost, the request can no longer be
+// The marker of ExactlyOnce belongs to the client's default session. Once that lease is gone, the request can no longer be
 // applied, but a key that it has created lives on with the member's session, which may be another.
 func (m *member) findKey(ctx context.Context, missing error) (client.Revision, error) {
 	var res *client.GetResult
