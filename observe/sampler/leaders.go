@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -129,17 +130,18 @@ type leasedKey struct {
 	lease client.LeaseID
 }
 
-// leaderKeys returns the key of each election's leader.
+// leaderKeys returns the key of each election's oldest candidate: its leader, or one that a handover waits for.
 func leaderKeys(segments []segment, elections []Line) map[string]leasedKey {
-	terms := make(map[string]client.Revision, len(elections))
+	oldest := make(map[string]client.Revision, len(elections))
 	for _, line := range elections {
-		terms[line.Name] = line.Token
+		oldest[line.Name] = math.MaxInt64
 	}
 	keys := make(map[string]leasedKey, len(elections))
 	for _, seg := range segments {
 		for key, e := range seg.entries {
 			candidate := e.kind == Election || e.kind == Mutex // one with an empty proposal looks like a lock
-			if candidate && e.created == terms[e.name] {
+			if candidate && e.created < oldest[e.name] {
+				oldest[e.name] = e.created
 				keys[e.name] = leasedKey{key, e.lease}
 			}
 		}

@@ -93,3 +93,27 @@ func TestLeaderCrashed(t *testing.T) {
 		require.Equal(t, c.want, l.crashed(), name)
 	}
 }
+
+func TestCrashOfAllCandidatesDuringAHandOverLeavesAVacancy(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		old := r.elect("job", 0)
+		running, cancel := context.WithCancel(r.ctx)
+		defer cancel()
+		var standbys []candidate
+		for range 2 {
+			c, cut := r.member.CuttableClient()
+			standbys = append(standbys, candidate{client: c, cut: cut})
+			r.runFor(running, c, "job")
+			r.member.Elapse(10 * time.Millisecond)
+		}
+		candidates, err := election.New[[]byte](r.client, "job").Candidates(r.ctx)
+		require.NoError(t, err)
+		for _, standby := range standbys {
+			standby.crash()
+		}
+		require.NoError(t, old.leadership.HandOver(r.ctx, candidates[2].Lease.String()))
+		require.Empty(t, r.vacancies())
+		r.member.Elapse(time.Minute)
+		require.Len(t, r.vacancies(), 1)
+	})
+}
