@@ -50,6 +50,7 @@
 //   - Step-down requests: a step-down request is addressed to one term and cannot affect a later leader.
 //   - Confirmed handover: [Election.RequestHandOver] returns nil only once the named candidate has led. Leader,
 //     Candidates, Observe and the requests do not take a candidate that yields to a named successor for the leader.
+//     A candidate that has crashed or lost its session counts for as long as its key exists.
 //   - Local check of leadership: [Election.IsLeader] fails before another candidate leads, also in a process that was
 //     frozen. The exceptions are those of the stop time.
 //   - No needless wait: with any set of options, no healthy candidate is left waiting while the leadership is free, and

@@ -12,17 +12,18 @@ import (
 // the successor to yield. One of those that has crashed yields when its lease expires.
 //
 // A candidate leads when [Election.Leader] would name it. Its Campaign returns a moment later, or never if its process has
-// crashed and its lease has not expired yet.
+// crashed or lost its session, and its lease has not ended yet.
 //
 // The error matches [ErrNoCandidate], and says who leads, as soon as one of these holds:
 //
 //   - No other candidate has the ID, or that candidate has left.
 //   - Another candidate leads. That happens if the leader loses its term or closes its client instead of resigning, if it
-//     obeys an earlier request, if the successor's name cannot be stored, or if an etcd client is ahead of the successor.
+//     obeys an earlier request, if the request ends with the caller's session, if the successor's name cannot be stored, or if
+//     an etcd client is ahead of the successor.
 //
 // That error also matches [client.ErrUncertain] if the candidate leaves after the request was stored and before there is a new
-// leader: a leader that has received the request still steps down, and the candidate may return. It does so too if a compaction
-// or a restore has hidden whether the candidate has led.
+// leader: a leader that has received the request still steps down, and the candidate may return. It does so too if a compaction,
+// a restore, or an outage that has ended the caller's session, has hidden whether the candidate has led.
 //
 // Other errors are those of RequestStepDown. With an empty ID, the call is RequestStepDown.
 func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
@@ -61,7 +62,7 @@ func (e *Election[T]) requestHandOver(ctx context.Context, req request) error {
 	if _, ok := f.state.waiter(req.To); !ok {
 		return notHandedOver(f.state, req.To, "")
 	}
-	return e.ask(ctx, leader, req, func(bool) error { return awaitSuccessor(ctx, f, leader, req.To) })
+	return e.ask(ctx, leader, req, func(s *client.Session, _ bool) error { return awaitSuccessor(ctx, s, f, leader, req.To) })
 }
 
 // awaitsTurn reports whether there is no leader yet, and a candidate with the ID waits.
@@ -71,7 +72,8 @@ func awaitsTurn(s *electionState, id string) bool {
 }
 
 // awaitSuccessor follows the election from a revision at which old led. It returns nil if the next leader has the ID to.
-func awaitSuccessor[T any](ctx context.Context, f *follower[T], old Candidate, to string) error {
+// own is the session of the request.
+func awaitSuccessor[T any](ctx context.Context, own *client.Session, f *follower[T], old Candidate, to string) error {
 	err := f.until(ctx, func(s *electionState) bool {
 		if !s.ledBy(old) {
 			return !awaitsTurn(s, to)
@@ -86,6 +88,8 @@ func awaitSuccessor[T any](ctx context.Context, f *follower[T], old Candidate, t
 		return fmt.Errorf("%w: %w", client.ErrUncertain, whileWaiting(s, err))
 	case s.ledBy(old):
 		return notHandedOver(s, to, "the leader may have received the request, and then steps down")
+	case own.Err() != nil && !s.hasNamed(): // after an outage, the keys of lost candidates are the oldest in turn
+		return notHandedOver(s, to, "this client's session has ended, and those of the candidates may have too")
 	case s.candidate(s.leader).answersTo(to):
 		return nil
 	case f.missed:

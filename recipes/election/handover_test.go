@@ -318,12 +318,49 @@ func TestResignForAHandOverInAnOutage(t *testing.T) {
 		r.standby("b")
 		r.standby("c")
 		request := r.request("c")
-		p.cut(2 * time.Second)
+		p.cut(p.client.RequestTimeout() + time.Second)
 		ctx, cancel := context.WithTimeout(r.ctx, time.Second)
 		defer cancel()
 		resigned := r.start(func() error { return a.Resign(ctx) })
 		require.ErrorIs(r, context.Cause(a.Context()), election.ErrResigned)
 		require.ErrorIs(r, <-resigned, client.ErrUncertain)
 		r.expect(request, "c", "c")
+	})
+}
+
+// After an outage that has ended every session, the candidates' keys go one by one, and each can be the oldest for a moment.
+func TestHandOverIsUncertainAfterAnOutage(t *testing.T) {
+	inHandOverRig(t, func(r *handOverRig) {
+		a := r.process("a")
+		_, err := a.Campaign(r.ctx, "a")
+		require.NoError(r, err)
+		b := r.standby("b")
+		request := r.request("b")
+		b.cut(time.Hour)
+		r.member.Server.Kill()
+		bubble.Sleep(15 * time.Second)
+		r.member.Restart()
+		err = <-request
+		require.ErrorIs(r, err, election.ErrNoCandidate)
+		require.ErrorIs(r, err, client.ErrUncertain)
+		require.Empty(r, r.elected)
+	})
+}
+
+func TestResignAfterAWithdrawnHandOverFitsIntoAShutdown(t *testing.T) {
+	inHandOverRig(t, func(r *handOverRig) {
+		var w clienttest.Wire
+		c, _ := r.member.ClientWith(w.Config())
+		a, err := election.New[string](c, "job").Campaign(r.ctx, "a")
+		require.NoError(r, err)
+		r.standby("b")
+		_ = r.giveUp(r.handOverTo("b"))
+		w.Before(func(context.Context, *clienttest.Call) clienttest.Fate {
+			bubble.Sleep(400 * time.Millisecond)
+			return clienttest.Arrives
+		})
+		ended, cancel := context.WithCancel(r.ctx)
+		cancel()
+		require.NoError(r, a.Resign(ended))
 	})
 }

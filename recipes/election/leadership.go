@@ -150,8 +150,7 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // gives up first, it returns the context's error with [client.ErrUncertain], and the resignation continues in the
 // background. The client's next Campaign waits for it.
 //
-// While a [Election.RequestHandOver] waits, Resign names that candidate as the successor, as HandOver does. If it cannot
-// read the candidates within RequestTimeout, it resigns without a successor.
+// While a [Election.RequestHandOver] waits, Resign names that candidate as the successor, as HandOver does.
 //
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.

@@ -48,7 +48,7 @@ func (e *Election[T]) requestStepDown(ctx context.Context, reason string) error 
 		return ErrNoLeader
 	}
 	leader := f.state.candidate(f.state.leader)
-	return e.ask(ctx, leader, request{Reason: reason}, func(stored bool) error {
+	return e.ask(ctx, leader, request{Reason: reason}, func(_ *client.Session, stored bool) error {
 		if !stored {
 			return nil
 		}
@@ -60,7 +60,7 @@ func (e *Election[T]) requestStepDown(ctx context.Context, reason string) error 
 }
 
 // ask stores a request to the leader, calls wait, and withdraws the request. stored is false if the term has ended before.
-func (e *Election[T]) ask(ctx context.Context, leader Candidate, req request, wait func(stored bool) error) error {
+func (e *Election[T]) ask(ctx context.Context, leader Candidate, req request, wait func(s *client.Session, stored bool) error) error {
 	if !leader.Ours {
 		return ErrUnheard
 	}
@@ -80,7 +80,7 @@ func (e *Election[T]) ask(ctx context.Context, leader Candidate, req request, wa
 	if err != nil {
 		return err
 	}
-	return wait(res.Succeeded)
+	return wait(s, res.Succeeded)
 }
 
 // whileWaiting adds to the error of a request what it was waiting for. s is the last state that it has seen, or nil.

@@ -43,17 +43,18 @@ func (l *Leadership[T]) firstRequest() *StepDown {
 //  3. If Run obeys a request, the candidate that leads if we leave for good. Otherwise we could campaign again before that
 //     one has its turn, and have the highest priority.
 //
-// There is none if the candidates cannot be read.
+// There is none if the cluster refuses the reads. An outage delays them, as it does the deletion.
 func (l *Leadership[T]) appoint(ctx context.Context) {
 	obeyed := l.obeyed.Load()
 	if l.successor.Load() != nil || obeyed == nil && !l.handOverRequested.Load() {
 		return
 	}
-	ctx, cancel := retry.Bounded(ctx, l.election.client)
-	defer cancel()
 	wanted := l.requestedSuccessors(ctx)
 	if obeyed != nil {
 		wanted = append(wanted, obeyed.To)
+	}
+	if len(wanted) == 0 {
+		return
 	}
 	s, err := l.election.readState(ctx)
 	if err != nil {
