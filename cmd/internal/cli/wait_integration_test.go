@@ -162,7 +162,7 @@ func TestHandOverWait(t *testing.T) {
 	}
 
 	const waiting = `waits for the candidate "bob" to yield`
-	require.Regexp(t, `handover to "cy" did not finish within 50ms.*`+waiting,
+	require.Regexp(t, `no candidate has taken over within 50ms: a handover is in progress.*`+waiting,
 		sh.fails(cmdutil.ExitError, "elect", "step-down", "e", "--to=cy", "--wait=50ms"))
 	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("elect e v -- true", "0")...), waiting)
 	require.Contains(t, sh.fails(cmdutil.ExitError, "elect", "observe", "e", "--once"), "no leader")

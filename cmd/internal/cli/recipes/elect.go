@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -167,6 +168,9 @@ func (a *app) standInLine(ctx context.Context, c *client.Client, name string, le
 	}
 }
 
+// errHandingOver is why an election that has candidates has no leader.
+const errHandingOver = blockedError("a handover is in progress")
+
 // otherLeader returns a blockedError if another client leads or is about to yield in a handover, unless a candidate with the
 // identity would replace it.
 func otherLeader(ctx context.Context, c *client.Client, name, identity string) error {
@@ -184,7 +188,7 @@ func otherLeader(ctx context.Context, c *client.Client, name, identity string) e
 	case first.Leads:
 		return blockedf("%q leads election %q with the value %.80q", first.ID, name, first.Proposal)
 	default:
-		return blockedf("a handover in election %q waits for the candidate %q to yield", name, first.ID)
+		return fmt.Errorf("%w in election %q, and waits for the candidate %q to yield", errHandingOver, name, first.ID)
 	}
 }
 

@@ -79,6 +79,14 @@ func newElectList(a *app) *cobra.Command {
 	})
 }
 
+// stepDownExpired returns the error for the end of --wait. obstacle is the result of otherLeader.
+func stepDownExpired(wait time.Duration, obstacle error) error {
+	if errors.Is(obstacle, errHandingOver) {
+		return fmt.Errorf("no candidate has taken over within %s: %w", wait, obstacle)
+	}
+	return errors.Join(fmt.Errorf("the leader did not step down within %s: the request is withdrawn", wait), obstacle)
+}
+
 func newElectStepDown(a *app) *cobra.Command {
 	var to, reason string
 	var wait time.Duration
@@ -89,7 +97,7 @@ func newElectStepDown(a *app) *cobra.Command {
 Then the next candidate leads. Leaders that use etcd's client cannot be asked.
 
 With --to and an ID from elect list, the command waits until that candidate has led. It fails, and says who leads, if
-that candidate leaves or another one takes over.`,
+that candidate leaves or another one takes over. A crashed candidate counts until its lease expires.`,
 		Example: "  latchkey elect step-down svc/leader --reason=upgrade\n  latchkey elect step-down svc/leader --to=node-2",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -99,16 +107,13 @@ that candidate leaves or another one takes over.`,
 				defer cancel()
 				e := election.New[[]byte](cl, args[0])
 				var err error
-				unfinished := "the leader did not step down"
 				if to == "" {
 					err = e.RequestStepDown(ctx, reason)
 				} else {
-					unfinished = fmt.Sprintf("the handover to %q did not finish", to)
 					err = e.RequestHandOver(ctx, to, reason)
 				}
 				if errors.Is(err, errWaited) {
-					expired := fmt.Errorf("%s within %s: the request is withdrawn", unfinished, wait)
-					return errors.Join(expired, otherLeader(c.Context(), cl, args[0], ""))
+					return stepDownExpired(wait, otherLeader(c.Context(), cl, args[0], ""))
 				}
 				if err != nil {
 					return err
