@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -47,5 +48,28 @@ func TestEstimateStats(t *testing.T) {
 		require.InEpsilon(t, exact.Ready, estimate.Ready, 0.2)
 		estimate.Ready = exact.Ready
 		require.Equal(t, exact, estimate)
+	})
+}
+
+// No process lives long enough for the periodic write of its last success.
+func TestShortLivedWorkersThatBurySomeJobsAreNoStall(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		operator := r.open()
+		for _, value := range []string{"bad", "good", "bad"} {
+			p := r.open()
+			p.enqueue(value)
+			stop := p.work(func(_ context.Context, j *queue.Job[string]) error {
+				if j.Value == "bad" {
+					return queue.Discard(nil)
+				}
+				return nil
+			})
+			time.Sleep(10 * time.Second)
+			stop()
+			time.Sleep(3 * time.Minute)
+		}
+		stats := operator.stats()
+		require.EqualValues(t, 2, stats.Dead)
+		require.Zero(t, stats.StalledSince)
 	})
 }

@@ -28,6 +28,14 @@ func (s *lastSuccess) note(at, enqueued time.Time) {
 	}
 }
 
+// stop makes the first write due when a worker ends. Otherwise processes that live for less than the period would never store a
+// success, and a few dead letters would look like a stall.
+func (s *lastSuccess) stop() {
+	if !s.written && !s.at.IsZero() {
+		s.next = s.at
+	}
+}
+
 func (s *lastSuccess) due(now time.Time) bool { return !s.at.IsZero() && !now.Before(s.next) }
 
 // take returns the time to store, or zero if no write is due.

@@ -171,6 +171,7 @@ func (t *Tally) Start(ctx context.Context) (stop func()) {
 		defer release()
 		cancel()
 		wg.Wait()
+		c.stopSuccess()
 		last, cancel := context.WithTimeout(ctx, tallyDelay)
 		defer cancel()
 		t.write(last, c)
@@ -199,6 +200,12 @@ func (t *Tally) write(ctx context.Context, c *counts) {
 		c.add(failed, moved)
 		c.restoreSuccess(succeeded)
 	}
+}
+
+func (c *counts) stopSuccess() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.success.stop()
 }
 
 func (c *counts) takeSuccess() time.Time {
