@@ -152,11 +152,11 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // matches [context.DeadlineExceeded] and names the limit. A letter above the limit fits once the group has handled everything.
 // That holds for concurrent calls in any process. It does not protect other groups and durable subscriptions.
 //
-// If messages are published between a client's redrives, its further copies leave an eighth of each limit free for such
-// messages. If the group falls behind by more than that, the retention can still trim a copy.
+// A client's copies leave room for as many messages as others have published between its redrives, up to an eighth of each
+// limit. If the group falls behind by more than that, or by [MaxAge], the retention can still trim a copy.
 //
-// Under such a limit each call makes one more read. A client's first call also reads the keys of the group's backlog, like
-// [Group.Lag], and keeps about 100 bytes for each until it has not redriven for a minute or two.
+// Under a size limit each call makes one more read, and a client's first call several. Near the limit it reads the keys of the
+// group's backlog, like [Group.Lag], and keeps about 100 bytes for each until it has not redriven for a minute or two.
 //
 // On a full store or prefix, Redrive uses the reserve. Once that is used up, and on a full etcd, the error is
 // [client.ErrNoSpace].

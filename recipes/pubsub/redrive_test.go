@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -86,14 +88,75 @@ func TestRedriveLeavesAMarginWhileOthersPublish(t *testing.T) {
 				value := strings.Repeat("x", 1000)
 				letters := r.buryAll(40, value, limits)
 				require.Equal(r, 1, r.redriveUntilRefused(letters[:1]))
-				r.publish("live", value)
-				require.InDelta(r, 26, r.redriveUntilRefused(letters[1:]), 1, "copies fill seven eighths")
+				r.publishKeys(6, value)
+				require.InDelta(r, 22, r.redriveUntilRefused(letters[1:]), 1, "copies fill seven eighths")
 
 				r.publish("live", value, value, value, value)
 				require.Zero(r, r.lostByTrim())
 			})
 		})
 	}
+}
+
+// A margin that came all at once would stop a redrive until a slow group has worked it off.
+func TestRedrivesMarginGrowsWithWhatOthersPublish(t *testing.T) {
+	inGroupBubble(t, 2, func(r *groupRig) {
+		letters := r.buryAll(64, "dead", pubsub.Retention{Messages: 64})
+		require.Equal(r, 1, r.redriveUntilRefused(letters[:1]))
+		r.publish("live", "live")
+		r.redriveUntilRefused(letters[1:])
+		require.EqualValues(r, 63, r.lag().Messages)
+	})
+}
+
+// distantGroup returns the group through a new client, each of whose requests takes a round trip.
+func (r *groupRig) distantGroup(roundTrip time.Duration) *pubsub.Group[string] {
+	c, _ := r.cluster.ClientWith(conformance.Intercept(func(ctx context.Context, _, _ any, send func() error) error {
+		backoff.Sleep(ctx, roundTrip)
+		return send()
+	}))
+	return r.open(c).Group("g")
+}
+
+func TestFirstRedriveOfAClientTakesFewRoundTrips(t *testing.T) {
+	const roundTrip = 50 * time.Millisecond
+	for partitions, backlog := range map[int]int{60: 0, 8: 5000} {
+		t.Run(fmt.Sprint(partitions), func(t *testing.T) {
+			inGroupBubble(t, partitions, func(r *groupRig) {
+				letters := r.buryAll(1, "dead", pubsub.Retention{Bytes: 1 << 30})
+				r.publishKeys(backlog, "new")
+				r.lostByTrim() // counts the backlog
+				time.Sleep(time.Minute)
+				r.publish("k", "new") // makes a pass, so that the copy does not wait for one
+				g := r.distantGroup(roundTrip)
+				began := time.Now()
+				require.NoError(r, g.Redrive(r.Context(), letters[0]))
+				require.Less(r, time.Since(began), 16*roundTrip)
+			})
+		})
+	}
+}
+
+func TestRedriveCountsExactlyNearTheLimit(t *testing.T) {
+	inGroupBubble(t, 2, func(r *groupRig) {
+		letters := r.buryAll(10, "dead", pubsub.Retention{Messages: 128})
+		r.publishKeys(122, "new")
+		require.Zero(r, r.lostByTrim()) // one segment now has both handled and unhandled messages
+		require.Equal(r, 6, r.redriveUntilRefused(letters))
+		require.Zero(r, r.lostByTrim())
+	})
+}
+
+func TestConcurrentRedrivesShareTheirReads(t *testing.T) {
+	inGroupBubble(t, 2, func(r *groupRig) {
+		letters := r.buryAll(100, "dead", pubsub.Retention{Bytes: 1 << 30})
+		g := r.distantGroup(100 * time.Millisecond) // one read for each call would take two request timeouts
+		var wg sync.WaitGroup
+		for _, l := range letters {
+			wg.Go(func() { assert.NoError(r, g.Redrive(r.Context(), l)) })
+		}
+		wg.Wait()
+	})
 }
 
 func TestRedriveCountsWhatFollowsTheOldestUnhandledMessage(t *testing.T) {

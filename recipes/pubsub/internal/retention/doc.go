@@ -124,8 +124,11 @@
 // partitions they are in and whether they are handled or not. A redriven copy therefore fits if its group has handled
 // everything, or if the commits after the group's oldest unhandled message stay below each size limit with it (room.go).
 //
-// A large redrive keeps the backlog at that bound, where each new message would exceed the limit. So once a client has seen
-// another commit than the group's copies between two of its measurements, it leaves 1/8 of each size limit free.
+// The history's counts give an upper bound of that size in a few reads. Only if the copy does not fit beside the bound are all
+// keys of the backlog read (measure.go).
+//
+// A large redrive keeps the backlog at the limit, where each new message would exceed it. So a client leaves room for as many
+// messages as others have published since its first measurement, up to 1/8 of each size limit.
 //
 // Redrives in any process commit concurrently. Each writes the key store.GroupKeys.Redriven, whose version thus counts the
 // copies, and whose value is a bound of their sizes. A commit requires that the bound is unchanged since it has measured the

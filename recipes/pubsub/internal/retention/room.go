@@ -10,13 +10,11 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// While others publish, redrives leave 1/marginShare of each size limit to them.
-const marginShare = 8
+// marginMax is the largest share of a size limit that redrives leave to other publishers.
+const marginMax = 1.0 / 8
 
 // ErrNoRoom means that a redriven copy would let a pass cut a message that its group has not handled.
 var ErrNoRoom = errors.New("topic has no room for the copy, so the dead letter is kept")
@@ -30,20 +28,21 @@ func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message)
 	if !r.sized() {
 		return nil
 	}
-	backlog, err := measure(tx.Context(), h, group)
-	if errors.Is(err, store.ErrNoTopic) {
-		return nil // the commit conflicts: the topic's settings or the group's letters were deleted too
-	}
-	if err != nil {
-		return err
-	}
 	record := store.EncodeRecord([]*store.Message{m}, time.Now().UnixMilli())
 	size := int64(len(record) + h.RecordOverhead())
-	with := store.Segment{Messages: backlog.behind.Messages + 1, Bytes: backlog.behind.Bytes + size}
-	if backlog.othersPublish {
-		with.Messages += r.Messages / marginShare
-		with.Bytes += r.Bytes / marginShare
+	backlog, err := measure(tx.Context(), h, group, false)
+	if err == nil && !backlog.exact && r.reached(r.needed(backlog, size)) {
+		backlog, err = measure(tx.Context(), h, group, true)
 	}
+	switch {
+	case errors.Is(err, store.ErrNoTopic):
+		return nil // the commit conflicts: the topic's settings or the group's letters were deleted too
+	case errors.Is(err, context.DeadlineExceeded) && h.Client.Trouble() == nil:
+		return fmt.Errorf("the group's backlog was not measured in time, so the dead letter is kept; redrive with a longer timeout: %w", err)
+	case err != nil:
+		return err
+	}
+	with := r.needed(backlog, size)
 	if backlog.unhandled && r.reached(with) {
 		return r.noRoom(with)
 	}
@@ -51,6 +50,15 @@ func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message)
 	tx.If(client.ModRevision(keys.Name).Equal(backlog.group.Placed))
 	r.limitOtherCopies(tx, keys.Redriven, backlog.group.Redriven, with, size)
 	return nil
+}
+
+// needed returns what a backlog takes of the limits with a copy of size bytes, and with the margin for other publishers.
+func (r limits) needed(backlog measurement, size int64) store.Segment {
+	with := store.Segment{Messages: backlog.behind.Messages + 1, Bytes: backlog.behind.Bytes + size}
+	margin := min(float64(backlog.others)/float64(with.Messages), marginMax)
+	with.Messages += int64(margin * float64(r.Messages))
+	with.Bytes += int64(margin * float64(r.Bytes))
+	return with
 }
 
 // noRoom returns the error for a size that reaches a limit.
@@ -87,39 +95,4 @@ func (r limits) copiesLeft(used store.Segment, size int64) int64 {
 		left = min(left, (r.Bytes-used.Bytes-1)/size)
 	}
 	return max(left, 0)
-}
-
-// sharedBacklog is a group's backlog, for all redrives of a client.
-type sharedBacklog struct {
-	turn    chan struct{} // a lock whose waiters can give up; it protects backlog
-	backlog store.Backlog
-}
-
-func newSharedBacklog() *sharedBacklog { return &sharedBacklog{turn: make(chan struct{}, 1)} }
-
-// measurement is a group's backlog at one time; see store.Backlog.Behind.
-type measurement struct {
-	behind        store.Segment
-	unhandled     bool
-	othersPublish bool
-	group         *store.GroupState
-}
-
-// measure reads a group's backlog.
-func measure(ctx context.Context, h *store.Handle, group string) (measurement, error) {
-	keys := h.Keys.Group(group)
-	b, release := shared.NewRef(h.Client, keys.Name, shared.Config[sharedBacklog]{New: newSharedBacklog}).Hold()
-	defer release()
-	select {
-	case b.turn <- struct{}{}:
-		defer func() { <-b.turn }()
-	case <-ctx.Done():
-		return measurement{}, retry.GaveUp(ctx, h.Client)
-	}
-	state, err := b.backlog.Update(ctx, h.Last(), keys)
-	if err != nil {
-		return measurement{}, err
-	}
-	behind, unhandled := b.backlog.Behind(int64(h.RecordOverhead()))
-	return measurement{behind: behind, unhandled: unhandled, othersPublish: b.backlog.OthersPublish(), group: state}, nil
 }

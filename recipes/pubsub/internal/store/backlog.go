@@ -20,17 +20,44 @@ const (
 	recentSeeds = 128
 )
 
-// Backlog follows the records of a topic from the oldest one that a group has not handled. Its first Update reads all
-// their keys, and each later one only those of the new records. The zero value is ready. It is not safe for concurrent use.
+// Backlog follows the records of a topic from the oldest one that a group has not handled. Its first Update takes their sizes
+// from the history as far as that has counted them, and reads the keys of the rest. Each later Update reads only the keys of
+// the new records. The zero value is ready. It is not safe for concurrent use.
 type Backlog struct {
 	topic   *Topic            // nil until the start was found
 	placed  client.Revision   // of GroupKeys.Name, which a Seek and a new group write
+	counted counted           // before records
 	end     sequence.Position // after records
 	records []sequence.Entry  // of all partitions, in the order of commits, without values
 	total   Note              // of records
 	keys    int64             // stored from end.From on, at end.Revision; zero if that is not known
-	copies  int64             // the version of GroupKeys.Redriven at the last Update
-	others  bool              // see OthersPublish
+	others  others
+}
+
+// counted is the size of whole segments of the history, which may include handled messages.
+type counted struct {
+	messages, bytes int64
+	overhead        int64 // what bytes includes for each record
+}
+
+// others counts the messages that were published between a backlog's updates, except for its group's redriven copies.
+type others struct {
+	messages int64
+	revision client.Revision // of the last update
+	copies   int64           // the version of GroupKeys.Redriven at that revision
+}
+
+func (o *others) update(s *GroupState) {
+	var published int64
+	for _, e := range s.added {
+		if e.Revision > o.revision {
+			published += NoteOf(e).Messages
+		}
+	}
+	copies := max(s.Redriven.Version-o.copies, 0)
+	o.messages += max(published-copies, 0)
+	o.revision = s.end.Revision
+	o.copies = s.Redriven.Version
 }
 
 // GroupState is what Backlog.Update has read of a group, at a revision up to which the backlog is complete.
@@ -46,8 +73,9 @@ type GroupState struct {
 	keys    int64            // stored from the backlog's end.From on
 }
 
-// Update brings the backlog up to date. It returns ErrNoGroup if the group has no cursors.
-func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys) (*GroupState, error) {
+// Update brings the backlog up to date. With exact, it replaces the history's sizes by reading all keys. It returns ErrNoGroup
+// if the group has no cursors.
+func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys, exact bool) (*GroupState, error) {
 	if b.topic != nil && (b.topic.Epoch != t.Epoch || b.topic.Created != t.Created) {
 		*b = Backlog{}
 	}
@@ -55,13 +83,11 @@ func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys) (*GroupS
 	if err != nil {
 		return nil, err
 	}
-	if b.topic != nil && int64(len(s.added)) > s.Redriven.Version-b.copies {
-		b.others = true
-	}
+	b.others.update(s)
 	b.keys = 0
 	switch {
-	case b.topic == nil || b.placed != s.Placed:
-		err = b.restart(ctx, t, s)
+	case b.topic == nil, b.placed != s.Placed, exact && !b.Exact():
+		err = b.restart(ctx, t, keys, s, exact)
 	case s.partial:
 		err = b.scan(ctx)
 	default:
@@ -70,21 +96,33 @@ func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys) (*GroupS
 		}
 		b.add(s.added, s.end)
 	}
-	b.copies = s.Redriven.Version
 	if err != nil {
 		return nil, err
 	}
-	b.dropHandled(s)
+	if b.Exact() {
+		b.dropHandled(s)
+	}
 	return s, nil
 }
 
-// OthersPublish reports whether anything but the group's redriven copies was published between two calls of Update.
-func (b *Backlog) OthersPublish() bool { return b.others }
+// Others returns about how many messages were published since the first Update, other than the group's redriven copies.
+func (b *Backlog) Others() int64 { return b.others.messages }
+
+// Exact reports whether the size from Behind is exact. Otherwise it is an upper bound.
+func (b *Backlog) Exact() bool { return b.counted.messages == 0 }
 
 // Behind returns the size of what was committed after the oldest unhandled message, with overhead bytes for each record.
 // It returns false if the group has handled everything.
 func (b *Backlog) Behind(overhead int64) (size Segment, unhandled bool) {
 	size = Segment{Messages: b.total.Messages, Bytes: b.total.Bytes + overhead*int64(len(b.records))}
+	if !b.Exact() {
+		size.Messages += b.counted.messages
+		size.Bytes += b.counted.bytes
+		if overhead != b.counted.overhead {
+			size.Bytes += overhead * b.counted.messages // a record has at least one message
+		}
+		return size, true
+	}
 	for _, e := range b.records {
 		if e.Revision != b.records[0].Revision {
 			break
@@ -183,15 +221,15 @@ func firstKV(res client.OpResult) client.KV {
 	return res.Get.KVs[0]
 }
 
-// restart finds the oldest unhandled record, and reads the keys from there on.
-func (b *Backlog) restart(ctx context.Context, t *Topic, s *GroupState) error {
+// restart finds the oldest unhandled record, and measures the topic from there on.
+func (b *Backlog) restart(ctx context.Context, t *Topic, keys GroupKeys, s *GroupState, exact bool) error {
 	all := slices.Repeat([]int64{1}, t.Partitions) // any partition may have unhandled messages
 	first, err := t.firstUnhandled(ctx, &Progress{Revision: s.end.Revision, Cursors: s.cursors}, all)
 	if err != nil {
 		return err
 	}
 	if first.Revision == 0 {
-		*b = Backlog{topic: t, placed: s.Placed, end: s.end}
+		*b = Backlog{topic: t, placed: s.Placed, end: s.end, others: b.others}
 		return nil
 	}
 	state, err := t.State(ctx)
@@ -199,8 +237,39 @@ func (b *Backlog) restart(ctx context.Context, t *Topic, s *GroupState) error {
 		return err
 	}
 	earlier := state.History.before(func(s Segment) bool { return s.Until < first.Revision })
-	*b = Backlog{topic: t, placed: s.Placed, end: sequence.Position{Revision: first.Revision - 1, From: earlier.Floor}}
-	return b.scan(ctx)
+	start := sequence.Position{Revision: first.Revision - 1, From: earlier.Floor}
+	*b = Backlog{topic: t, placed: s.Placed, end: start, others: b.others}
+	if !exact {
+		b.addCounted(&state.History)
+	}
+	if b.Exact() {
+		return b.scan(ctx)
+	}
+	rest, err := b.read(ctx, t, keys, b.end.From) // a scan would also page through the last segment
+	if err != nil {
+		return err
+	}
+	if rest.partial {
+		return b.scan(ctx)
+	}
+	b.add(rest.added, rest.end)
+	return nil
+}
+
+// addCounted moves the end of an empty backlog past the segments that have counts.
+func (b *Backlog) addCounted(h *History) {
+	b.counted.overhead = h.Overhead
+	for _, s := range h.Segments {
+		if s.Until <= b.end.Revision {
+			continue
+		}
+		if s.Messages == 0 {
+			return
+		}
+		b.counted.messages += s.Messages
+		b.counted.bytes += s.Bytes
+		b.end = s.End()
+	}
 }
 
 // scan adds all new records, in pages. If it fails, the next Update continues.

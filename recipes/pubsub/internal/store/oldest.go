@@ -1,7 +1,9 @@
 package store
 
 import (
+	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -36,26 +38,37 @@ func (t *Topic) Oldest(ctx context.Context, progress *Progress, counts []int64) 
 	return nil, err
 }
 
-// firstUnhandled returns the oldest record that has an unhandled message, or the zero Entry.
+// firstUnhandled returns the oldest record that has an unhandled message, or the zero Entry. It reads the partitions
+// concurrently, because each takes several round trips.
 func (t *Topic) firstUnhandled(ctx context.Context, progress *Progress, counts []int64) (first sequence.Entry, _ error) {
+	heads := make([]sequence.Entry, len(counts))
+	errs := make([]error, len(counts))
+	var wg sync.WaitGroup
 	for p, n := range counts {
-		if n == 0 {
-			continue
-		}
-		cur := progress.Cursor(p)
-		for e, err := range t.Records(ctx, p, cur.Position(), progress.Revision) {
-			if err != nil {
-				return first, err
-			}
-			if cur.Unhandled(e) == 0 {
-				continue
-			}
-			if first.Revision == 0 || e.Revision < first.Revision {
-				first = e
-				first.Lane = p // the reader had only this lane
-			}
-			break
+		if n > 0 {
+			wg.Go(func() { heads[p], errs[p] = t.firstUnhandledIn(ctx, progress, p) })
 		}
 	}
-	return first, nil
+	wg.Wait()
+	for _, e := range heads {
+		if e.Revision != 0 && (first.Revision == 0 || e.Revision < first.Revision) {
+			first = e
+		}
+	}
+	return first, cmp.Or(errs...)
+}
+
+// firstUnhandledIn is firstUnhandled for partition p.
+func (t *Topic) firstUnhandledIn(ctx context.Context, progress *Progress, p int) (sequence.Entry, error) {
+	cur := progress.Cursor(p)
+	for e, err := range t.Records(ctx, p, cur.Position(), progress.Revision) {
+		if err != nil {
+			return sequence.Entry{}, err
+		}
+		if cur.Unhandled(e) > 0 {
+			e.Lane = p // the reader had only this lane
+			return e, nil
+		}
+	}
+	return sequence.Entry{}, nil
 }
