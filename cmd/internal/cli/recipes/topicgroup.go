@@ -218,7 +218,9 @@ func newTopicRedrive(a *app) *cobra.Command {
 The copies count against the topic's limits, with about 500 bytes of overhead each. If a copy would push out a message
 that the group has not handled, the command waits for the group, up to --timeout for each letter. Then it fails, says
 how many it has redriven, and keeps the others. Run it again when the group has caught up, with a longer --timeout if
-the group is slow.`,
+the group is slow.
+
+The copies can push out what other groups have not handled, so let those catch up first.`,
 		Example: "  latchkey topic redrive orders billing",
 		Args:    cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
