@@ -53,23 +53,28 @@ func TestEstimateStats(t *testing.T) {
 
 // No process lives long enough for the periodic write of its last success.
 func TestShortLivedWorkersThatBurySomeJobsAreNoStall(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		operator := r.open()
-		for _, value := range []string{"bad", "good", "bad"} {
-			p := r.open()
-			p.enqueue(value)
-			stop := p.work(func(_ context.Context, j *queue.Job[string]) error {
-				if j.Value == "bad" {
-					return queue.Discard(nil)
-				}
-				return nil
-			})
-			time.Sleep(10 * time.Second)
-			stop()
-			time.Sleep(3 * time.Minute)
+	handle := func(_ context.Context, j *queue.Job[string]) error {
+		if j.Value == "bad" {
+			return queue.Discard(nil)
 		}
-		stats := operator.stats()
-		require.EqualValues(t, 2, stats.Dead)
-		require.Zero(t, stats.StalledSince)
-	})
+		return nil
+	}
+	for name, lifetime := range map[string]time.Duration{"Run returns": 5 * time.Second, "Close ends Run": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				for _, value := range []string{"bad", "good", "bad"} {
+					p := r.open()
+					p.enqueue(value)
+					ctx, cancel := context.WithTimeout(t.Context(), lifetime)
+					time.AfterFunc(10*time.Second, func() { _ = p.client.Close() })
+					_ = p.Run(ctx, handle) // fails if Close ends it
+					cancel()
+					bubble.Sleep(3 * time.Minute)
+				}
+				stats := r.open().stats()
+				require.EqualValues(t, 2, stats.Dead)
+				require.Zero(t, stats.StalledSince)
+			})
+		})
+	}
 }

@@ -28,12 +28,14 @@ func (s *lastSuccess) note(at, enqueued time.Time) {
 	}
 }
 
-// stop makes the first write due when a worker ends. Otherwise processes that live for less than the period would never store a
-// success, and a few dead letters would look like a stall.
-func (s *lastSuccess) stop() {
-	if !s.written && !s.at.IsZero() {
-		s.next = s.at
+// hasten makes the first write due, and reports whether there is one. It is for the end of a worker: processes that live for less
+// than the period would otherwise never store a success, and a few dead letters would look like a stall.
+func (s *lastSuccess) hasten() bool {
+	if s.written || s.at.IsZero() {
+		return false
 	}
+	s.next = s.at
+	return true
 }
 
 func (s *lastSuccess) due(now time.Time) bool { return !s.at.IsZero() && !now.Before(s.next) }

@@ -167,15 +167,30 @@ func (t *Tally) Start(ctx context.Context) (stop func()) {
 			}
 		}
 	})
+	allowClose := t.store.Client.Cleanup()
+	wg.Go(func() {
+		defer allowClose()
+		select {
+		case <-running.Done():
+		case <-t.store.Client.Closing().Done(): // the client may refuse requests by the time that its workers have ended
+		}
+		if t.store.Client.Trouble() == nil && c.hastenSuccess() {
+			t.writeLast(ctx, c)
+		}
+	})
 	return func() {
 		defer release()
 		cancel()
 		wg.Wait()
-		c.stopSuccess()
-		last, cancel := context.WithTimeout(ctx, tallyDelay)
-		defer cancel()
-		t.write(last, c)
+		t.writeLast(ctx, c)
 	}
+}
+
+// writeLast is write for a worker that ends, which waits only briefly.
+func (t *Tally) writeLast(ctx context.Context, c *counts) {
+	ctx, cancel := context.WithTimeout(ctx, tallyDelay)
+	defer cancel()
+	t.write(ctx, c)
 }
 
 // write stores the changes, or keeps them for the next write. If a response is lost, they may be counted twice.
@@ -202,10 +217,10 @@ func (t *Tally) write(ctx context.Context, c *counts) {
 	}
 }
 
-func (c *counts) stopSuccess() {
+func (c *counts) hastenSuccess() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.success.stop()
+	return c.success.hasten()
 }
 
 func (c *counts) takeSuccess() time.Time {
