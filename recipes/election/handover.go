@@ -106,6 +106,9 @@ func notHandedOver(s *electionState, to, doubt string) error {
 	if _, waits := s.waiter(to); waits {
 		err = fmt.Errorf("%w as the next leader: another has taken over", ErrNoCandidate)
 	}
+	if doubt != "" && s.candidate(s.leader).answersTo(to) {
+		err = fmt.Errorf("%w as a confirmed leader: its key is the oldest, but may be that of a lost session", ErrNoCandidate)
+	}
 	if doubt != "" {
 		err = fmt.Errorf("%w (%w: %s)", err, client.ErrUncertain, doubt)
 	}
