@@ -152,8 +152,8 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // matches [context.DeadlineExceeded] and names the limit. A letter above the limit fits once the group has handled everything.
 // That holds for concurrent calls in any process. It does not protect other groups and durable subscriptions.
 //
-// A client's copies leave room for as many messages as others have published between its redrives, up to an eighth of each
-// limit. If the group falls behind by more than that, or by [MaxAge], the retention can still trim a copy.
+// Once others have published between a client's redrives, each further copy leaves room for one more message, up to an eighth of
+// each limit. If the group falls behind by more than that, or by [MaxAge], the retention can still trim a copy.
 //
 // Under a size limit each call makes one more read, and a client's first call several. Near the limit it reads the keys of the
 // group's backlog, like [Group.Lag], and keeps about 100 bytes for each until it has not redriven for a minute or two.

@@ -88,8 +88,8 @@ func TestRedriveLeavesAMarginWhileOthersPublish(t *testing.T) {
 				value := strings.Repeat("x", 1000)
 				letters := r.buryAll(40, value, limits)
 				require.Equal(r, 1, r.redriveUntilRefused(letters[:1]))
-				r.publishKeys(6, value)
-				require.InDelta(r, 22, r.redriveUntilRefused(letters[1:]), 1, "copies fill seven eighths")
+				r.publish("live", value)
+				require.InDelta(r, 26, r.redriveUntilRefused(letters[1:]), 1, "copies fill seven eighths")
 
 				r.publish("live", value, value, value, value)
 				require.Zero(r, r.lostByTrim())
@@ -99,13 +99,12 @@ func TestRedriveLeavesAMarginWhileOthersPublish(t *testing.T) {
 }
 
 // A margin that came all at once would stop a redrive until a slow group has worked it off.
-func TestRedrivesMarginGrowsWithWhatOthersPublish(t *testing.T) {
+func TestRedrivesMarginGrowsWithEachCopy(t *testing.T) {
 	inGroupBubble(t, 2, func(r *groupRig) {
 		letters := r.buryAll(64, "dead", pubsub.Retention{Messages: 64})
-		require.Equal(r, 1, r.redriveUntilRefused(letters[:1]))
-		r.publish("live", "live")
-		r.redriveUntilRefused(letters[1:])
-		require.EqualValues(r, 63, r.lag().Messages)
+		require.Equal(r, 50, r.redriveUntilRefused(letters[:50]))
+		r.publishKeys(8, "live")
+		require.Equal(r, 3, r.redriveUntilRefused(letters[50:]), "copies and the margin share the room for 6")
 	})
 }
 
@@ -186,7 +185,7 @@ func TestRedriveFollowsSeeksLimitsAndTrimming(t *testing.T) {
 		require.NoError(r, operator.Group("g").Seek(ctx, pubsub.Earliest()))
 		require.Zero(r, r.redriveUntilRefused(letters[1:]), "the replay fills the topic")
 
-		const limit = 354 // 310, and the publishers' margin
+		const limit = 311 // 310, and the publishers' margin
 		require.NoError(r, operator.SetRetention(ctx, pubsub.Retention{Messages: limit}))
 		for range 300 { // more than one read returns
 			_, err := operator.Publish(ctx, "new")

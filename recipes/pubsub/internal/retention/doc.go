@@ -127,8 +127,9 @@
 // The history's counts give an upper bound of that size in a few reads. Only if the copy does not fit beside the bound are all
 // keys of the backlog read (measure.go).
 //
-// A large redrive keeps the backlog at the limit, where each new message would exceed it. So a client leaves room for as many
-// messages as others have published since its first measurement, up to 1/8 of each size limit.
+// A large redrive keeps the backlog at the limit, where each new message would exceed it. So once a client has seen another
+// publisher's message between two measurements, each copy adds its size to a margin, up to 1/8 of each size limit. The margin
+// does not grow while a redrive waits, so no copy waits for the group to work off all of it.
 //
 // Redrives in any process commit concurrently. Each writes the key store.GroupKeys.Redriven, whose version thus counts the
 // copies, and whose value is a bound of their sizes. A commit requires that the bound is unchanged since it has measured the

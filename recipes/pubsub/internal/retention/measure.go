@@ -26,7 +26,7 @@ type measurement struct {
 	behind    store.Segment
 	unhandled bool
 	exact     bool
-	others    int64
+	margin    int64 // in copies
 	group     *store.GroupState
 }
 
@@ -57,7 +57,7 @@ func measure(ctx context.Context, h *store.Handle, group string, exact bool) (me
 		behind:    behind,
 		unhandled: unhandled,
 		exact:     b.backlog.Exact(),
-		others:    b.backlog.Others(),
+		margin:    b.backlog.CopiesBesideOthers(),
 		group:     state,
 	}
 	return b.last, nil

@@ -13,8 +13,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// marginMax is the largest share of a size limit that redrives leave to other publishers.
-const marginMax = 1.0 / 8
+// Redrives leave at most 1/marginShare of each size limit to other publishers.
+const marginShare = 8
 
 // ErrNoRoom means that a redriven copy would let a pass cut a message that its group has not handled.
 var ErrNoRoom = errors.New("topic has no room for the copy, so the dead letter is kept")
@@ -55,9 +55,8 @@ func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message)
 // needed returns what a backlog takes of the limits with a copy of size bytes, and with the margin for other publishers.
 func (r limits) needed(backlog measurement, size int64) store.Segment {
 	with := store.Segment{Messages: backlog.behind.Messages + 1, Bytes: backlog.behind.Bytes + size}
-	margin := min(float64(backlog.others)/float64(with.Messages), marginMax)
-	with.Messages += int64(margin * float64(r.Messages))
-	with.Bytes += int64(margin * float64(r.Bytes))
+	with.Messages += min(backlog.margin, r.Messages/marginShare)
+	with.Bytes += min(backlog.margin*size, r.Bytes/marginShare)
 	return with
 }
 

@@ -26,7 +26,7 @@ const (
 type Backlog struct {
 	topic   *Topic            // nil until the start was found
 	placed  client.Revision   // of GroupKeys.Name, which a Seek and a new group write
-	counted counted           // before records
+	counted counted           // instead of records, unless the size is exact
 	end     sequence.Position // after records
 	records []sequence.Entry  // of all partitions, in the order of commits, without values
 	total   Note              // of records
@@ -34,28 +34,34 @@ type Backlog struct {
 	others  others
 }
 
-// counted is the size of whole segments of the history, which may include handled messages.
+// counted is the size of whole segments of the history and of all later records, which may include handled messages.
 type counted struct {
 	messages, bytes int64
 	overhead        int64 // what bytes includes for each record
 }
 
-// others counts the messages that were published between a backlog's updates, except for its group's redriven copies.
+// others notices records that were published between a backlog's updates, and are not its group's redriven copies.
 type others struct {
-	messages int64
-	revision client.Revision // of the last update
-	copies   int64           // the version of GroupKeys.Redriven at that revision
+	seen        bool
+	copiesSince int64           // after the update that set seen
+	revision    client.Revision // of the last update
+	copies      int64           // the version of GroupKeys.Redriven at that revision
 }
 
 func (o *others) update(s *GroupState) {
 	var published int64
 	for _, e := range s.added {
 		if e.Revision > o.revision {
-			published += NoteOf(e).Messages
+			published++
 		}
 	}
 	copies := max(s.Redriven.Version-o.copies, 0)
-	o.messages += max(published-copies, 0)
+	if o.seen {
+		o.copiesSince += copies
+	}
+	if published > copies {
+		o.seen = true
+	}
 	o.revision = s.end.Revision
 	o.copies = s.Redriven.Version
 }
@@ -99,14 +105,12 @@ func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys, exact bo
 	if err != nil {
 		return nil, err
 	}
-	if b.Exact() {
-		b.dropHandled(s)
-	}
+	b.dropHandled(s)
 	return s, nil
 }
 
-// Others returns about how many messages were published since the first Update, other than the group's redriven copies.
-func (b *Backlog) Others() int64 { return b.others.messages }
+// CopiesBesideOthers returns how many copies were redriven since an Update first found a new message of another publisher.
+func (b *Backlog) CopiesBesideOthers() int64 { return b.others.copiesSince }
 
 // Exact reports whether the size from Behind is exact. Otherwise it is an upper bound.
 func (b *Backlog) Exact() bool { return b.counted.messages == 0 }
@@ -114,15 +118,14 @@ func (b *Backlog) Exact() bool { return b.counted.messages == 0 }
 // Behind returns the size of what was committed after the oldest unhandled message, with overhead bytes for each record.
 // It returns false if the group has handled everything.
 func (b *Backlog) Behind(overhead int64) (size Segment, unhandled bool) {
-	size = Segment{Messages: b.total.Messages, Bytes: b.total.Bytes + overhead*int64(len(b.records))}
 	if !b.Exact() {
-		size.Messages += b.counted.messages
-		size.Bytes += b.counted.bytes
+		size = Segment{Messages: b.counted.messages, Bytes: b.counted.bytes}
 		if overhead != b.counted.overhead {
 			size.Bytes += overhead * b.counted.messages // a record has at least one message
 		}
 		return size, true
 	}
+	size = Segment{Messages: b.total.Messages, Bytes: b.total.Bytes + overhead*int64(len(b.records))}
 	for _, e := range b.records {
 		if e.Revision != b.records[0].Revision {
 			break
@@ -286,8 +289,13 @@ func (b *Backlog) scan(ctx context.Context) error {
 // add appends the records up to a position.
 func (b *Backlog) add(records []sequence.Entry, end sequence.Position) {
 	for _, e := range records {
-		e.Note = strings.Clone(e.Note) // the rest of the key is not kept
 		note := NoteOf(e)
+		if !b.Exact() { // an upper bound drops no record, so it needs only their sizes
+			b.counted.messages += note.Messages
+			b.counted.bytes += note.Bytes + b.counted.overhead
+			continue
+		}
+		e.Note = strings.Clone(e.Note) // the rest of the key is not kept
 		b.total.Messages += note.Messages
 		b.total.Bytes += note.Bytes
 		b.records = append(b.records, e)
