@@ -119,8 +119,20 @@ func electionRequestRow(name string, call func(context.Context, *election.Electi
 			}
 		})
 		op.Call = func(ctx context.Context) error { return call(ctx, electionOf(t.Client)) }
+		op.Recreate = t.deleteElection
 		op.Effects = func() int { return sweep.Count(asked.Load() > 0 || t.candidates("peer") == 0) }
 	})
+}
+
+// deleteElection is DeleteAll for an election whose leader may be resigning. DeleteAll lists the keys first, and so would miss
+// the successor that the leader names meanwhile.
+func (t *electionTrial) deleteElection() {
+	txn := t.Other.Txn().Then(client.OpDelete(sweep.Name + ".next"))
+	for _, dir := range []string{"/", ".prio/", ".req/"} {
+		txn.Then(client.OpDelete(sweep.Name+dir, client.Prefix()))
+	}
+	_, err := txn.Commit(t.Ctx)
+	require.NoError(t, err)
 }
 
 func (t *electionTrial) lead() {
