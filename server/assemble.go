@@ -102,7 +102,7 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 		return err
 	}
 	s.hub = watch.NewHub(watch.Config{
-		Archive: s.checkpointer.Archive(), StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
+		Scheduler: s.scheduler, Archive: s.checkpointer.Archive(), StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
 	}, rec.Machine.History(), rec.Machine.CompactRevision())
 	s.assembleBackend()
 

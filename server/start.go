@@ -38,7 +38,6 @@ func start(ctx context.Context, cfg Config) (*server, error) {
 		s.abandonStart(err)
 		if s.hub != nil { // the last step failed
 			s.peers.Close()
-			s.hub.Close()
 		}
 		return nil, errors.Join(err, s.api.closeAudit(), s.dir.Close())
 	}

@@ -128,7 +128,7 @@ func (s *server) removed(reason error, applied bool) {
 	s.fail(fmt.Errorf("%w: %w", ErrRemoved, reason))
 }
 
-// shutdown waits for the member's end and then stops its parts from the outside in: clients, peers, watches, the node,
+// shutdown waits for the member's end and then stops its parts from the outside in: clients, peers, the node, the tasks,
 // the background workers, and last the files that all of them use.
 func (s *server) shutdown() {
 	<-s.stopped.Done()
@@ -142,7 +142,6 @@ func (s *server) shutdown() {
 	defer ownClient.Wait()
 	s.api.stop()
 	s.peers.Close()
-	s.hub.Close()
 	s.node.Stop()
 	s.scheduler.Stop()
 	s.workers.Wait()

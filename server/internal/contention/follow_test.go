@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -47,10 +48,12 @@ func newFakeMember(t *testing.T) *fakeMember {
 	m := &fakeMember{
 		t: t, machine: state.New(state.Config{}), leaderless: make(chan struct{}), stopping: make(chan struct{}),
 	}
-	m.hub = watch.NewHub(watch.Config{}, m.machine.History(), m.machine.CompactRevision())
+	tasks := node.NewGoroutines(time.Now)
+	m.hub = watch.NewHub(watch.Config{Scheduler: tasks}, m.machine.History(), m.machine.CompactRevision())
+	tasks.Start()
 	t.Cleanup(func() {
 		require.Equal(t, watch.Stats{}, m.hub.Stats(), "streams that are left")
-		m.hub.Close()
+		tasks.Stop()
 	})
 	return m
 }

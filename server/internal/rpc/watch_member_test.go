@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -52,7 +54,9 @@ func startWatch(t testing.TB, c WatchConfig) *watchMember {
 		t: t, machine: state.New(state.Config{}),
 		leaderless: make(chan struct{}), stopping: make(chan struct{}),
 	}
-	m.hub = watch.NewHub(watch.Config{}, m.machine.History(), m.machine.CompactRevision())
+	tasks := node.NewGoroutines(time.Now)
+	m.hub = watch.NewHub(watch.Config{Scheduler: tasks}, m.machine.History(), m.machine.CompactRevision())
+	tasks.Start()
 	service := NewWatch(m, c)
 	server := grpc.NewServer(grpc.ForceServerCodecV2(admission.Codec()), grpc.WaitForHandlers(true))
 	pb.RegisterWatchServer(server, service)
@@ -71,7 +75,7 @@ func startWatch(t testing.TB, c WatchConfig) *watchMember {
 		service.Wait()
 		serving.Wait()
 		require.Equal(t, watch.Stats{}, m.hub.Stats(), "streams and watchers that are left")
-		m.hub.Close()
+		tasks.Stop()
 	})
 	return m
 }

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"runtime"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -40,10 +42,11 @@ func BenchmarkPublish(b *testing.B) {
 		b.Run(bench.name, func(b *testing.B) {
 			m := state.New(state.Config{})
 			limits := defaultLimits()
-			limits.publishWork = bench.work
-			h := newHub(Config{}, m.History(), m.CompactRevision(), limits)
-			h.stopped.Go(h.run)
-			defer h.Close()
+			limits.PublishWork = bench.work
+			tasks := node.NewGoroutines(time.Now)
+			h := NewHub(Config{Scheduler: tasks, Limits: limits}, m.History(), m.CompactRevision())
+			tasks.Start()
+			defer tasks.Stop()
 			s := h.NewStream()
 			for i := range bench.unrelated {
 				_, _, err := s.Create(Request{Range: Range{Start: fmt.Sprintf("other/%d", i)}})
@@ -105,10 +108,11 @@ func BenchmarkLatency(b *testing.B) {
 		b.Run(fmt.Sprintf("publishWork=%d", work), func(b *testing.B) {
 			m := state.New(state.Config{})
 			limits := defaultLimits()
-			limits.publishWork = work
-			h := newHub(Config{}, m.History(), m.CompactRevision(), limits)
-			h.stopped.Go(h.run)
-			defer h.Close()
+			limits.PublishWork = work
+			tasks := node.NewGoroutines(time.Now)
+			h := NewHub(Config{Scheduler: tasks, Limits: limits}, m.History(), m.CompactRevision())
+			tasks.Start()
+			defer tasks.Stop()
 			s := h.NewStream()
 			defer s.Close()
 			_, _, err := s.Create(Request{Range: Range{Start: "key"}})
@@ -162,7 +166,7 @@ func BenchmarkDispatch(b *testing.B) {
 	}
 	b.Run("unrelated=10000", func(b *testing.B) {
 		m := state.New(state.Config{})
-		h := newHub(Config{}, m.History(), m.CompactRevision(), defaultLimits())
+		h := NewHub(Config{Scheduler: new(idleTask)}, m.History(), m.CompactRevision())
 		s := h.NewStream()
 		for i := range 10_000 {
 			_, _, err := s.Create(Request{Range: Range{Start: fmt.Sprintf("other/%d", i)}})
@@ -172,7 +176,7 @@ func BenchmarkDispatch(b *testing.B) {
 	})
 	b.Run("streams=1000", func(b *testing.B) {
 		m := state.New(state.Config{})
-		h := newHub(Config{}, m.History(), m.CompactRevision(), defaultLimits())
+		h := NewHub(Config{Scheduler: new(idleTask)}, m.History(), m.CompactRevision())
 		var streams []*Stream
 		for range 1000 {
 			s := h.NewStream()
@@ -193,7 +197,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			for i := range uint64(events) {
 				m.Apply(i+1, 1, []state.Command{put("key", "value")})
 			}
-			h := newHub(Config{}, m.History(), m.CompactRevision(), defaultLimits())
+			h := NewHub(Config{Scheduler: new(idleTask)}, m.History(), m.CompactRevision())
 			rounds := 0
 			for b.Loop() {
 				s := h.NewStream()
@@ -215,7 +219,7 @@ func BenchmarkIdleMemory(b *testing.B) {
 	measure := func(b *testing.B, fill func(h *Hub) []*Stream) {
 		m := state.New(state.Config{})
 		for b.Loop() {
-			h := newHub(Config{}, m.History(), m.CompactRevision(), defaultLimits())
+			h := NewHub(Config{Scheduler: new(idleTask)}, m.History(), m.CompactRevision())
 			before := inUse()
 			streams := fill(h)
 			b.ReportMetric(float64(inUse()-before)/n, "bytes/watcher")

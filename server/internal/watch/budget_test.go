@@ -31,7 +31,7 @@ func TestBudgets(t *testing.T) {
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			m := state.New(state.Config{})
-			h := newHub(Config{}, m.History(), m.CompactRevision(), defaultLimits())
+			h := NewHub(Config{Scheduler: new(idleTask)}, m.History(), m.CompactRevision())
 			var open []*Stream
 			for i := range streams {
 				s := h.NewStream()

@@ -67,8 +67,8 @@ type cache struct {
 	old   int64 // the current revision at the last call of age
 }
 
-func newCache(l limits) *cache {
-	return &cache{slots: make([]atomic.Pointer[payload], l.cacheEvents), bytesMax: l.cacheBytes}
+func newCache(l Limits) *cache {
+	return &cache{slots: make([]atomic.Pointer[payload], l.CacheEvents), bytesMax: l.CacheBytes}
 }
 
 // slot returns the place for an event. Writes within a revision are spread, as each is a revision's worth apart.

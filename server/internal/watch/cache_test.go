@@ -68,7 +68,7 @@ func TestPayloadIsEncodedOnce(t *testing.T) {
 // The cache keeps the newest events within its bounds, and at least one.
 func TestCacheBounds(t *testing.T) {
 	limits := defaultLimits()
-	limits.cacheBytes, limits.cacheEvents = 3*payloadOverheadBytes+100, 4
+	limits.CacheBytes, limits.CacheEvents = 3*payloadOverheadBytes+100, 4
 	c := newCache(limits)
 	var revisions []state.Revision
 	add := func(value string) {

@@ -26,7 +26,7 @@ func (s *Stream) stepLagging(sink Sink, sc *scratch) error {
 	if s.turn >= len(s.lagging) {
 		s.turn = 0
 	}
-	t := turn{from: s.lagging[s.turn].cursor, bytesMax: s.hub.limits.batchBytes}
+	t := turn{from: s.lagging[s.turn].cursor, bytesMax: s.hub.limits.BatchBytes}
 	s.turn++
 	if t.from <= now.history.Last() {
 		complete, err := s.read(&t, now, sc)
@@ -50,7 +50,7 @@ func (s *Stream) stepLagging(sink Sink, sc *scratch) error {
 // read gathers a turn's events in the batches of the groups. It returns false when the archive may have lost some of
 // them to a compaction meanwhile.
 func (s *Stream) read(t *turn, now *snapshot, sc *scratch) (complete bool, err error) {
-	limit := min(t.from+s.hub.limits.turnRevisions-1, now.history.Last())
+	limit := min(t.from+s.hub.limits.TurnRevisions-1, now.history.Last())
 	if t.from >= now.history.First() {
 		for e := range now.history.From(t.from) {
 			if !t.admits(e.Version, limit) {

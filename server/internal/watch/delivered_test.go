@@ -21,7 +21,7 @@ func (w withholding) Progress(id, revision int64) error {
 func TestReportDeliveredStopsBeforeUnsentEvents(t *testing.T) {
 	const idle, queued, lost, lagging, future = 1, 2, 3, 4, 5
 	l := defaultLimits()
-	l.queueEvents = 2
+	l.QueueEvents = 2
 	w := newWorld(1<<20, &l)
 	s := w.hub.NewStream()
 	defer s.Close()

@@ -14,7 +14,7 @@
 //
 // The watchers of a stream with one range form a group. A group is live or lagging.
 //
-// A live group stands in the hub's index. One goroutine, the dispatcher, walks over new events, looks each key up in
+// A live group stands in the hub's index. One task, the dispatcher, walks over new events, looks each key up in
 // the index and appends (group, event) to the queues of the streams. All events of a revision are appended before the
 // hub's dispatched revision moves to it, and a stream takes nothing above the dispatched revision; so a revision is
 // never seen in halves.
@@ -39,6 +39,11 @@
 // look-up for exact keys, and a walk down an interval tree for prefixes and other ranges. An
 // event is encoded once for all the watchers of all the streams, and once more if some want the previous version.
 // A stream that is further behind than the cache reaches, or reads the archive, encodes for its own watchers.
+//
+// # Time and I/O
+//
+// The package has no clock, goroutine or file: the [Scheduler] and the [Archive] come from [Config], and a stream's owner
+// brings the [Sink]. The simulator thus runs this package unchanged.
 //
 // # Failure handling
 //

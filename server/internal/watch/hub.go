@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -54,24 +54,37 @@ type Archive interface {
 	At(key string, rev int64) (*mvccpb.KeyValue, error)
 }
 
-// Config has what a Hub needs. Zero values are usable.
+// Scheduler runs the dispatcher: see node.Scheduler.
+type Scheduler interface {
+	NewTask(name string, step func()) node.Task
+}
+
+// DispatcherTask is the name of the hub's task.
+const DispatcherTask = "watch dispatcher"
+
+// Config has what a Hub needs. Only Scheduler is required.
 type Config struct {
+	Scheduler Scheduler
 	// Archive is asked for events below the first of the published history. Nil when the history never drops any.
 	Archive Archive
 	// StreamWatchersMax bounds the watchers of each stream; zero means no bound.
 	StreamWatchersMax int
+	// Limits replaces all default limits, unless it is the zero value.
+	Limits Limits
 }
 
-// limits are the bounds above that tests make small.
-type limits struct {
-	dispatchWork, publishWork, cacheBytes, cacheEvents, queueEvents, batchBytes int
-	turnRevisions                                                               int64
+// Limits bound a hub's work and memory. Each is described at its default, such as dispatchWorkMax.
+type Limits struct {
+	DispatchWork, PublishWork int
+	CacheBytes, CacheEvents   int
+	QueueEvents, BatchBytes   int
+	TurnRevisions             int64
 }
 
-func defaultLimits() limits {
-	return limits{
-		dispatchWork: dispatchWorkMax, publishWork: publishWorkMax, cacheBytes: cacheBytesMax, cacheEvents: cacheEventsMax,
-		queueEvents: queueEventsMax, batchBytes: batchBytesMax, turnRevisions: turnRevisionsMax,
+func defaultLimits() Limits {
+	return Limits{
+		DispatchWork: dispatchWorkMax, PublishWork: publishWorkMax, CacheBytes: cacheBytesMax, CacheEvents: cacheEventsMax,
+		QueueEvents: queueEventsMax, BatchBytes: batchBytesMax, TurnRevisions: turnRevisionsMax,
 	}
 }
 
@@ -86,7 +99,8 @@ type Stats struct {
 type Hub struct {
 	archive           Archive
 	streamWatchersMax int
-	limits            limits
+	limits            Limits
+	dispatcher        node.Task
 
 	latest     atomic.Pointer[snapshot]
 	dispatched atomic.Int64 // events up to here stand in the queues of all live groups; written under mu
@@ -104,10 +118,6 @@ type Hub struct {
 	scratch sync.Pool // of *scratch
 	queues  sync.Pool // of *queue
 	counts  counts
-
-	wake    wakeup.Signal // a signal that is pending covers all that was published before it is taken
-	done    chan struct{} // closed by Close
-	stopped sync.WaitGroup
 }
 
 // dispatching is the working space of dispatch; all empty between two calls.
@@ -126,41 +136,22 @@ type snapshot struct {
 	compact int64
 }
 
-// NewHub returns a hub that shows the given history and compact revision, and starts its dispatcher. Close ends it.
+// NewHub returns a hub that shows the given history and compact revision. Its dispatcher runs while the Scheduler does.
 func NewHub(c Config, history state.History, compact int64) *Hub {
-	h := newHub(c, history, compact, defaultLimits())
-	h.stopped.Go(h.run)
-	return h
-}
-
-// newHub returns a hub without its dispatcher.
-func newHub(c Config, history state.History, compact int64, l limits) *Hub {
+	limits := cmp.Or(c.Limits, defaultLimits())
 	h := &Hub{
 		archive:           c.Archive,
 		streamWatchersMax: cmp.Or(c.StreamWatchersMax, math.MaxInt),
 		waiting:           make(map[*Stream]int64),
-		limits:            l,
-		cache:             newCache(l),
-		wake:              wakeup.New(),
-		done:              make(chan struct{}),
+		limits:            limits,
+		cache:             newCache(limits),
 	}
+	h.dispatcher = c.Scheduler.NewTask(DispatcherTask, h.step)
 	h.scratch.New = func() any { return new(scratch) }
 	h.queues.New = func() any { return new(queue) }
 	h.latest.Store(&snapshot{history: history, compact: compact})
 	h.dispatched.Store(history.Last())
 	return h
-}
-
-// Close stops the dispatcher and returns when it has ended. Streams stay usable but hear of nothing new.
-func (h *Hub) Close() {
-	h.mu.Lock()
-	select {
-	case <-h.done:
-	default:
-		close(h.done)
-	}
-	h.mu.Unlock()
-	h.stopped.Wait()
 }
 
 // Publish shows watchers a new history and the compact revision that goes with it. It is called by the goroutine that
@@ -177,14 +168,14 @@ func (h *Hub) Publish(history state.History, compact int64) {
 		return
 	}
 	if h.mu.TryLock() {
-		more := h.dispatch(h.limits.publishWork, false)
+		more := h.dispatch(h.limits.PublishWork, false)
 		h.mu.Unlock()
 		if !more {
 			return
 		}
 	}
 	// Who holds the mutex may have looked at the history before it was stored, so the dispatcher has to look again.
-	h.wake.Notify()
+	h.dispatcher.Wake()
 }
 
 // Age lets go of the encoded events that were published before the last call; a stream that still wants them reads the
@@ -210,24 +201,13 @@ func (h *Hub) Stats() Stats {
 	return Stats{Streams: h.counts.streams.Load(), Watchers: h.counts.watchers.Load(), Lagging: h.counts.lagging.Load()}
 }
 
-// run is the dispatcher.
-func (h *Hub) run() {
-	for {
-		select {
-		case <-h.done:
-			return
-		case <-h.wake:
-		}
-		for more := true; more; {
-			select {
-			case <-h.done:
-				return
-			default:
-			}
-			h.mu.Lock()
-			more = h.dispatch(h.limits.dispatchWork, true)
-			h.mu.Unlock()
-		}
+// step is the dispatcher's step.
+func (h *Hub) step() {
+	h.mu.Lock()
+	more := h.dispatch(h.limits.DispatchWork, true)
+	h.mu.Unlock()
+	if more {
+		h.dispatcher.Wake()
 	}
 }
 

@@ -104,7 +104,7 @@ func (w *watching) run(ctx context.Context, first int, in *world, started chan<-
 // what a replay says. Watchers are created while events flow, from the past, the present and the future.
 func TestConcurrentStreams(t *testing.T) {
 	w := newWorld(1<<20, nil)
-	defer w.hub.Close()
+	defer w.tasks.Stop()
 	const writes, streams = 1500, 8
 	all := make([]*watching, streams)
 	failed := make(chan error, streams)
@@ -204,7 +204,7 @@ func TestWakeUps(t *testing.T) {
 func TestPublishWithoutWatchers(t *testing.T) {
 	w := newWorld(0, smallLimits())
 	w.apply(put("a", "1"))
-	require.Empty(t, w.hub.wake)
+	require.False(t, w.dispatcher.woken.Load())
 	s := w.hub.NewStream()
 	defer s.Close()
 	_, revision, err := s.Create(Request{Range: Range{Start: "a"}})
@@ -212,7 +212,7 @@ func TestPublishWithoutWatchers(t *testing.T) {
 	require.Equal(t, int64(2), revision)
 	require.Equal(t, int64(2), w.hub.dispatched.Load())
 	w.apply(put("a", "2"))
-	require.Len(t, w.hub.wake, 1)
+	require.True(t, w.dispatcher.woken.Load())
 }
 
 // A revision of which only a part is queued is not sent, and neither is what is queued behind it.
@@ -249,7 +249,7 @@ func TestHalfARevisionIsNotSent(t *testing.T) {
 // When a queue overflows in the middle of a revision, that revision is read again as a whole.
 func TestOverflowInsideARevision(t *testing.T) {
 	limits := smallLimits()
-	limits.queueEvents = 2
+	limits.QueueEvents = 2
 	w := newWorld(0, limits)
 	s := w.hub.NewStream()
 	defer s.Close()
@@ -281,8 +281,8 @@ func TestStalledStreamIsBounded(t *testing.T) {
 		w.apply(put("b", "value"))
 	}
 	w.hub.dispatchAll()
-	require.Len(t, s.queue.list, limits.queueEvents)
-	require.LessOrEqual(t, w.hub.cache.bytes, limits.cacheBytes)
+	require.Len(t, s.queue.list, limits.QueueEvents)
+	require.LessOrEqual(t, w.hub.cache.bytes, limits.CacheBytes)
 	for _, d := range s.queue.list {
 		require.Nil(t, w.hub.cache.find(d.rev), "newer events have taken its place")
 	}
@@ -497,14 +497,14 @@ func TestLaggardsAreServedInTurn(t *testing.T) {
 	}
 	require.NotZero(t, recent)
 	require.LessOrEqual(t, recent, 6, "the two that are near had their turn")
-	require.LessOrEqual(t, steps, int(now/limits.turnRevisions)+8, "the four that are far read together")
+	require.LessOrEqual(t, steps, int(now/limits.TurnRevisions)+8, "the four that are far read together")
 	require.NoError(t, w.hub.check(s))
 }
 
 // What a reader of the archive found while a compaction removed some of it is not sent: it does not know what it missed.
 func TestCompactedWhileReading(t *testing.T) {
 	limits := smallLimits()
-	limits.turnRevisions = 1000
+	limits.TurnRevisions = 1000
 	w := newWorld(1000, limits)
 	w.apply(put("a", "1"), put("b", "kept"), put("a", "2"), put("a", "3"))
 	for range 600 {
@@ -527,7 +527,7 @@ func TestCompactedWhileReading(t *testing.T) {
 // The archive is asked for no more than memory lacks, since it may lack what memory has.
 func TestArchiveEndsWhereMemoryBegins(t *testing.T) {
 	limits := smallLimits()
-	limits.turnRevisions = 1000
+	limits.TurnRevisions = 1000
 	w := newWorld(1000, limits)
 	for range 256 {
 		w.apply(put("a", "value"))
@@ -553,14 +553,13 @@ func TestArchiveEndsWhereMemoryBegins(t *testing.T) {
 	require.Equal(t, w.machine.Revision()+1, next)
 }
 
-// Closing twice, in any state, is harmless, and a closed hub leaves streams as they are.
+// Closing a stream twice is harmless, and a stopped dispatcher leaves streams as they are.
 func TestClose(t *testing.T) {
 	w := newWorld(0, nil)
 	s := w.hub.NewStream()
 	_, _, err := s.Create(Request{Range: Range{Start: "a"}})
 	require.NoError(t, err)
-	w.hub.Close()
-	w.hub.Close()
+	w.tasks.Stop()
 	w.apply(put("a", ""))
 	require.NoError(t, settle(s, &record{}))
 	s.Close()

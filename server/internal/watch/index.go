@@ -1,5 +1,7 @@
 package watch
 
+import "cmp"
+
 // fromKey is the End of a Range without an upper bound, as in etcd's API.
 const fromKey = "\x00"
 
@@ -10,6 +12,10 @@ type Range struct{ Start, End string }
 // empty reports whether no key can be in the range.
 func (r Range) empty() bool {
 	return r.End != "" && r.End != fromKey && r.Start >= r.End
+}
+
+func (r Range) compare(other Range) int {
+	return cmp.Or(cmp.Compare(r.Start, other.Start), cmp.Compare(r.End, other.End))
 }
 
 // index finds the groups that a key belongs to. Groups of one range form a list that runs through the groups

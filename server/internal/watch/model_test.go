@@ -14,9 +14,9 @@ import (
 )
 
 // smallLimits make every bound bite within a few dozen events.
-func smallLimits() *limits {
-	return &limits{
-		dispatchWork: 7, cacheBytes: 4000, cacheEvents: 16, queueEvents: 9, batchBytes: 400, turnRevisions: 5,
+func smallLimits() *Limits {
+	return &Limits{
+		DispatchWork: 7, CacheBytes: 4000, CacheEvents: 16, QueueEvents: 9, BatchBytes: 400, TurnRevisions: 5,
 	}
 }
 
@@ -269,7 +269,7 @@ func TestModel(t *testing.T) {
 
 func runModel(t *rapid.T, seen map[string]int) {
 	limits := smallLimits()
-	limits.publishWork = rapid.SampledFrom([]int{0, 0, 4, 40}).Draw(t, "publish work")
+	limits.PublishWork = rapid.SampledFrom([]int{0, 0, 4, 40}).Draw(t, "publish work")
 	m := &model{world: newWorld(1500, limits), seen: seen}
 	for range 3 {
 		m.streams = append(m.streams, &modelStream{Stream: m.hub.NewStream(), shadows: map[int64]*shadow{}})

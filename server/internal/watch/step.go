@@ -58,6 +58,8 @@ func (s *Stream) stepLive(sink Sink, sc *scratch, upTo int64) error {
 		g.batch = append(g.batch, p)
 	}
 	s.hub.recycle(taken)
+	// loseAll lists the groups in a map's order, and the order of their turns must be deterministic.
+	slices.SortFunc(lost, func(a, b loss) int { return a.group.rng.compare(b.group.rng) })
 	for _, l := range lost {
 		if s.live[l.group.rng] == l.group {
 			s.lagFrom(l.group, l.rev)
@@ -121,7 +123,7 @@ func (s *Stream) flush(sink Sink, sc *scratch, g *group, upTo int64) error {
 	batch := g.batch
 	for len(batch) > 0 {
 		n, bytes := 0, 0
-		for n < len(batch) && (bytes < s.hub.limits.batchBytes || batch[n].rev() == batch[n-1].rev()) {
+		for n < len(batch) && (bytes < s.hub.limits.BatchBytes || batch[n].rev() == batch[n-1].rev()) {
 			bytes += batch[n].bytes()
 			n++
 		}

@@ -331,7 +331,7 @@ func (s *Stream) push(d delivery) {
 	defer s.mu.Unlock()
 	switch {
 	case d.group.lost:
-	case len(s.queue.deliveries()) >= s.hub.limits.queueEvents:
+	case len(s.queue.deliveries()) >= s.hub.limits.QueueEvents:
 		d.group.lost = true
 		s.lost = append(s.lost, loss{group: d.group, rev: d.rev.Main})
 	default:

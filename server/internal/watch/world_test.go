@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -21,6 +24,10 @@ type world struct {
 	archive *archive
 	hub     *Hub
 	index   uint64
+
+	// The hub has one of these schedulers.
+	tasks      *node.Goroutines
+	dispatcher idleTask
 
 	historyBytes int
 
@@ -37,17 +44,29 @@ type change struct {
 }
 
 // newWorld returns a world whose hub has the given limits; without any, one with the real limits and a dispatcher.
-func newWorld(historyBytes int, l *limits) *world {
+func newWorld(historyBytes int, l *Limits) *world {
 	w := &world{keys: map[string]*mvccpb.KeyValue{}, historyBytes: historyBytes}
 	w.archive = &archive{world: w}
 	w.machine = state.New(state.Config{HistoryBytes: historyBytes, Archive: w.archive})
 	if l == nil {
-		w.hub = NewHub(Config{Archive: w.archive}, w.machine.History(), w.machine.CompactRevision())
+		w.tasks = node.NewGoroutines(time.Now)
+		w.hub = NewHub(Config{Scheduler: w.tasks, Archive: w.archive}, w.machine.History(), w.machine.CompactRevision())
+		w.tasks.Start()
 	} else {
-		w.hub = newHub(Config{Archive: w.archive}, w.machine.History(), w.machine.CompactRevision(), *l)
+		w.hub = NewHub(Config{Scheduler: &w.dispatcher, Archive: w.archive, Limits: *l}, w.machine.History(), w.machine.CompactRevision())
 	}
 	return w
 }
+
+// idleTask is a Scheduler and its only task, which never runs.
+type idleTask struct {
+	node.Task
+	woken atomic.Bool
+}
+
+func (t *idleTask) NewTask(string, func()) node.Task { return t }
+
+func (t *idleTask) Wake() { t.woken.Store(true) }
 
 // apply carries out commands as one batch and publishes the outcome.
 func (w *world) apply(commands ...state.Command) []state.Result {
@@ -332,7 +351,7 @@ func settle(s *Stream, sink Sink) error {
 func (h *Hub) dispatchSome() (more bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.dispatch(h.limits.dispatchWork, true)
+	return h.dispatch(h.limits.DispatchWork, true)
 }
 
 func (h *Hub) dispatchAll() {
