@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -55,17 +54,16 @@ func (l *Lessor) ServeCall(ctx context.Context, method byte, body []byte) ([]byt
 // renew waits for StartRenewal.
 func (l *Lessor) renew(ctx context.Context, ids []int64) ([]time.Duration, error) {
 	var ttls []time.Duration
-	done := make(chan error, 1)
+	var failure error
+	done := make(chan struct{})
 	l.StartRenewal(ids, func(result []time.Duration, err error) {
-		ttls = result
-		done <- err
+		ttls, failure = result, err
+		close(done)
 	})
-	select {
-	case err := <-done:
-		return ttls, err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	if err := l.cfg.Scheduler.Wait(ctx, done); err != nil {
+		return nil, err
 	}
+	return ttls, failure
 }
 
 // leaderRetry is the pause before a question is asked again of a leader that
@@ -75,7 +73,7 @@ const leaderRetry = 20 * time.Millisecond
 // ask answers a question about leases: here if this member leads, else by the
 // leader, until the request timeout.
 func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, l.cfg.RequestTimeout, api.ErrTimeout)
+	ctx, cancel := l.cfg.Scheduler.WithTimeout(ctx, l.cfg.RequestTimeout, api.ErrTimeout)
 	defer cancel()
 	var body []byte
 	for _, id := range ids {
@@ -92,20 +90,26 @@ func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, 
 		if errors.Is(err, api.ErrTooManyRequests) || errors.Is(err, api.ErrStopped) {
 			return nil, err
 		}
-		select {
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-l.cfg.Stopped:
-			return nil, api.ErrStopped
-		case <-time.After(leaderRetry):
+		if err := l.pause(ctx); err != nil {
+			return nil, err
 		}
 	}
+}
+
+// pause waits for leaderRetry. It fails if ctx or the member ends first.
+func (l *Lessor) pause(ctx context.Context) error {
+	paused, cancel := l.cfg.Scheduler.WithTimeout(ctx, leaderRetry, nil)
+	defer cancel()
+	if l.cfg.Scheduler.Wait(paused, l.cfg.Stopped) == nil {
+		return api.ErrStopped
+	}
+	return context.Cause(ctx)
 }
 
 // askOnce asks the present leader, and gives up when another takes over: the old one may
 // be stalled or cut off.
 func (l *Lessor) askOnce(ctx context.Context, method byte, body []byte) ([]byte, error) {
-	ctx, cancel := ctxjoin.WithCancel(ctx, l.cfg.Node.Tenure())
+	ctx, cancel := l.cfg.Scheduler.Join(ctx, l.cfg.Node.Tenure())
 	defer cancel()
 	switch leader := l.cfg.Node.Leader(); leader {
 	case 0:

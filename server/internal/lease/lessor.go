@@ -27,7 +27,7 @@ type Config struct {
 	Store    *node.Store
 	// Call reaches ServeCall of another member.
 	Call func(ctx context.Context, to uint64, method byte, body []byte) ([]byte, error)
-	// Scheduler has the time of all grants, renewals and expiries.
+	// Scheduler has the time of all grants, renewals and expiries. Callers wait through it.
 	Scheduler node.Scheduler
 
 	RequestTimeout, ElectionTimeout time.Duration

@@ -21,7 +21,7 @@ const (
 // commitMonitor tells health checks whether writes commit and are applied here. A read
 // cannot: it needs heartbeats, but no disk and no replication.
 type commitMonitor struct {
-	now func() time.Time
+	scheduler Scheduler
 
 	mu   sync.Mutex    // protects the fields below
 	last time.Time     // of the last applied batch
@@ -32,7 +32,7 @@ type commitMonitor struct {
 func (c *commitMonitor) applied() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last = c.now()
+	c.last = c.scheduler.Now()
 	if c.next != nil {
 		close(c.next)
 		c.next = nil
@@ -43,7 +43,7 @@ func (c *commitMonitor) applied() {
 // must cause one on an idle cluster.
 func (c *commitMonitor) check(ctx context.Context, timeout time.Duration, probe func()) error {
 	c.mu.Lock()
-	if c.now().Sub(c.last) < commitFresh {
+	if c.scheduler.Now().Sub(c.last) < commitFresh {
 		c.mu.Unlock()
 		return nil
 	}
@@ -53,14 +53,10 @@ func (c *commitMonitor) check(ctx context.Context, timeout time.Duration, probe 
 	next := c.next
 	c.mu.Unlock()
 	probe()
-	select {
-	case <-next:
-		return nil
-	case <-time.After(timeout):
-		return fmt.Errorf("no write was committed and applied within %s: check the members' disks and connections", timeout)
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	late := fmt.Errorf("no write was committed and applied within %s: check the members' disks and connections", timeout)
+	ctx, cancel := c.scheduler.WithTimeout(ctx, timeout, late)
+	defer cancel()
+	return c.scheduler.Wait(ctx, next)
 }
 
 // CheckCommits returns nil if writes commit and are applied here. On an idle cluster it commits an empty entry.

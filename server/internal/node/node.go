@@ -108,7 +108,7 @@ func New(stopped context.Context, c Config) (*Node, error) {
 		return nil, fmt.Errorf("start replica: %w", err)
 	}
 	n := &Node{cfg: &c, stopped: stopped, store: c.Store, leadership: newLeadership(leaderlessTimeouts * c.ElectionTimeout)}
-	n.commits.now = c.Scheduler.Now
+	n.commits.scheduler = c.Scheduler
 	l := &loop{
 		cfg: &c, leadership: n.leadership, tick: c.HeartbeatInterval / ticksPerHeartbeat,
 		r: r, later: new(completions), gapMax: applyGapMax,

@@ -87,7 +87,10 @@ func (n *Node) Confirm(ctx context.Context) error {
 	if err := n.loop.enter(input{read: &r}, false); err != nil {
 		return err
 	}
-	return r.await(ctx)
+	if err := n.cfg.Scheduler.Wait(ctx, r.done); err != nil {
+		return err
+	}
+	return r.err
 }
 
 // ConfirmQuorum is Confirm without the wait for this member's disk and applier. done, which must not block, gets the

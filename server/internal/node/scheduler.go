@@ -1,9 +1,11 @@
 package node
 
 import (
+	"context"
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
@@ -13,6 +15,13 @@ type Scheduler interface {
 	Now() time.Time
 	// NewTask returns a task that calls step each time it is woken, one call at a time.
 	NewTask(name string, step func()) Task
+
+	// Wait receives from ready, or returns the cause of ctx if ctx ends first. It is for callers: no step waits.
+	Wait(ctx context.Context, ready <-chan struct{}) error
+	// WithTimeout is context.WithTimeoutCause.
+	WithTimeout(parent context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc)
+	// Join returns a child of parent that is also canceled when other ends.
+	Join(parent, other context.Context) (context.Context, context.CancelFunc)
 }
 
 // Task is a step function with one timer. Its methods never block and never call the step themselves.
@@ -46,6 +55,26 @@ func (g *Goroutines) NewTask(_ string, step func()) Task {
 	t.Cancel()
 	g.tasks = append(g.tasks, t)
 	return t
+}
+
+// Wait implements Scheduler.
+func (*Goroutines) Wait(ctx context.Context, ready <-chan struct{}) error {
+	select {
+	case <-ready:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// WithTimeout implements Scheduler.
+func (*Goroutines) WithTimeout(parent context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(parent, d, cause)
+}
+
+// Join implements Scheduler.
+func (*Goroutines) Join(parent, other context.Context) (context.Context, context.CancelFunc) {
+	return ctxjoin.WithCancel(parent, other)
 }
 
 // Start starts the goroutines.

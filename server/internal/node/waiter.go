@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -90,15 +91,12 @@ func (o *outcome) await(ctx context.Context) error {
 
 // await waits for an outcome that has no Completion. If ctx or the member ends first, it finishes it with that error.
 func (n *Node) await(ctx context.Context, o *outcome) error {
-	select {
-	case <-o.done:
-		return o.err
-	case <-ctx.Done():
-		o.finish(nil, context.Cause(ctx), nil)
-	case <-n.stopped.Done():
-		o.finish(nil, api.ErrStopped, nil)
+	waiting, cancel := n.cfg.Scheduler.Join(ctx, n.stopped)
+	defer cancel()
+	if n.cfg.Scheduler.Wait(waiting, o.done) != nil {
+		o.finish(nil, cmp.Or(context.Cause(ctx), api.ErrStopped), nil)
+		<-o.done
 	}
-	<-o.done
 	return o.err
 }
 

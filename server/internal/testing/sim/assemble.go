@@ -67,7 +67,6 @@ func (n *member) assemble(rec replica.Recovered) {
 // fail ends the process on an error that a fault explains.
 func (n *member) fail(err error) {
 	switch {
-	case n.s.closed:
 	case errors.Is(err, errSync), errors.Is(err, maintenance.ErrStalled):
 		n.failure = err
 		n.s.afterOn(n, 0, n.stopped)

@@ -77,11 +77,11 @@ type process struct {
 	role replica.Role
 	lead uint64
 
-	running *task // the coroutine that runs now
-	reader  *task
-	unread  []*raftpb.Message // for reader
-	control []*raftpb.Message // arrived on control connections, and not read yet
-	offers  map[offer]uint64  // the terms of entries that leaders have sent
+	appender *task
+	reader   *task
+	unread   []*raftpb.Message // for reader
+	control  []*raftpb.Message // arrived on control connections, and not read yet
+	offers   map[offer]uint64  // the terms of entries that leaders have sent
 
 	handovers   int           // that faults have started, and that have not ended
 	struckUntil time.Duration // about when the last strike that was aimed at it ends

@@ -43,7 +43,9 @@ type sim struct {
 	observer observer  // oracle, or operator
 	operator *operator // nil in a run without Mistakes
 
-	coroutines []func() // end the tasks' coroutines
+	running    *coroutine // nil while an event runs by itself
+	conditions []condition
+	coroutines []func() // end the coroutines
 	closed     bool
 
 	load     bool // clients start operations
@@ -172,6 +174,7 @@ func (s *sim) runUntil(end time.Duration) {
 			s.violate("liveness", "the run has more than %d events: %s", maxEvents, s.describe())
 		}
 		e.run()
+		s.pollConditions()
 	}
 	s.now = end
 }

@@ -234,15 +234,13 @@ func (w memberWAL) Append(b wal.Batch, sync bool) error {
 		return nil
 	}
 	n.batch = &b
-	if err := n.waitForDisk(func(done func()) {
+	n.waitForDisk(func(done func()) {
 		s.afterOn(n, takes, func() {
 			if !n.diskStall.holds(done) {
 				done()
 			}
 		})
-	}); err != nil {
-		return err
-	}
+	})
 	n.batch = nil
 	return n.appendWAL(b, sync, func(op disktest.Op) error {
 		if n.failSync && op.Kind == disktest.OpSync {
@@ -315,7 +313,7 @@ func (n *member) save() {
 
 // install is the node's Install hook. The appender waits while the applier replaces the machine.
 func (n *member) install(snapshot *raftpb.Snapshot) error {
-	return n.waitForDisk(func(done func()) {
+	n.waitForDisk(func(done func()) {
 		n.driver.BetweenBatches(func() {
 			n.claim(snapshot)
 			var err error
@@ -333,6 +331,7 @@ func (n *member) install(snapshot *raftpb.Snapshot) error {
 			n.s.afterOn(n, n.s.around(n.s.Sync), done)
 		})
 	})
+	return nil
 }
 
 // claim makes a received checkpoint the member's own, atomically, before the log is restarted behind it.

@@ -1,7 +1,8 @@
 package sim
 
 import (
-	"iter"
+	"cmp"
+	"context"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/node"
@@ -19,8 +20,39 @@ func (c scheduler) Now() time.Time { return c.n.local(c.n.s.now - c.n.backdate) 
 // NewTask implements node.Scheduler.
 func (c scheduler) NewTask(name string, step func()) node.Task { return c.n.newTask(name, step) }
 
-// task is a node.Task. The appender is a coroutine, so that the write can begin at one event and return at a
-// later one. Only one event or coroutine runs at any time.
+// Wait implements node.Scheduler.
+func (c scheduler) Wait(ctx context.Context, ready <-chan struct{}) error {
+	received := false
+	c.n.blockUntil(func() bool {
+		received = tryReceive(ready)
+		return received || ctx.Err() != nil
+	})
+	if received {
+		return nil
+	}
+	return context.Cause(ctx)
+}
+
+// WithTimeout implements node.Scheduler.
+func (c scheduler) WithTimeout(parent context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	c.n.afterLocal(d, func() { cancel(cmp.Or(cause, context.DeadlineExceeded)) })
+	return ctx, func() { cancel(nil) }
+}
+
+// Join implements node.Scheduler.
+func (c scheduler) Join(parent, other context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	c.n.when(func() bool { return other.Err() != nil || ctx.Err() != nil }, cancel)
+	return ctx, cancel
+}
+
+// afterLocal runs fn in the member's process when d has passed on the member's clock.
+func (n *member) afterLocal(d time.Duration, fn func()) {
+	n.s.afterOn(n, time.Duration(float64(max(d, 0))/n.rate)+time.Microsecond, fn)
+}
+
+// task is a node.Task. The appender is a coroutine, so that a write can take time.
 type task struct {
 	n     *member
 	name  string
@@ -28,17 +60,15 @@ type task struct {
 	woken bool // a step is scheduled
 	timer int  // counts the timer's settings: only the last one fires
 
-	next      func() (struct{}, bool) // nil unless it is a coroutine
-	yield     func(struct{}) bool
-	due, busy bool // a step is wanted; one is under way
+	coroutine *coroutine // nil for a task that never blocks
+	due, busy bool       // a step is wanted; one is under way
 }
 
 func (n *member) newTask(name string, step func()) *task {
 	t := &task{n: n, name: name, step: step}
 	if name == node.AppenderTask {
-		var stop func()
-		t.next, stop = iter.Pull(t.coroutine)
-		n.s.coroutines = append(n.s.coroutines, stop)
+		t.coroutine = n.s.newCoroutine(t.runSteps)
+		n.appender = t
 	}
 	return t
 }
@@ -49,7 +79,7 @@ func (t *task) Wake() {
 		return
 	}
 	t.woken = true
-	n, mean := t.n, 20*time.Microsecond
+	n, mean := t.n, switchDelay
 	switch t.name {
 	case node.ApplierTask:
 		mean = n.late * 30 * time.Microsecond
@@ -63,7 +93,7 @@ func (t *task) Wake() {
 func (t *task) WakeAfter(d time.Duration) {
 	t.timer++
 	timer := t.timer
-	t.n.s.afterOn(t.n, time.Duration(float64(max(d, 0))/t.n.rate)+time.Microsecond, func() {
+	t.n.afterLocal(d, func() {
 		if timer == t.timer {
 			t.run()
 		}
@@ -78,54 +108,40 @@ func (t *task) run() {
 	switch {
 	case t.name == node.ApplierTask && n.applyStall.holds(t.run):
 	case n.s.Mutant.is(LoopWaitsForDisk) && n.writing.holds(t.run):
-	case t.next == nil:
+	case t.coroutine == nil:
 		t.woken = false
 		t.step()
 		n.checkConfiguration()
 	default:
-		if t.woken, t.due = false, true; !t.busy {
-			t.resume()
+		t.woken = false
+		t.due = true
+		if !t.busy {
+			t.coroutine.resume()
 		}
 	}
 }
 
-func (t *task) coroutine(yield func(struct{}) bool) {
-	defer func() {
-		if p := recover(); p != nil {
-			panic(violationOf(p)) // with this stack, not that of resume
-		}
-	}()
-	for t.yield = yield; ; {
-		for t.due && !t.n.s.closed {
-			t.due, t.busy = false, true
+// runSteps is the body of a task's coroutine.
+func (t *task) runSteps() {
+	for {
+		t.busy = true
+		for t.due {
+			t.due = false
 			t.step()
 		}
-		if t.busy = false; !yield(struct{}{}) {
-			return
-		}
+		t.busy = false
+		t.n.suspend(func(func()) {}) // until the next run
 	}
 }
 
-func (t *task) resume() {
-	t.n.running = t
-	t.next()
-	t.n.running = nil
-}
-
-// waitForDisk suspends the running coroutine. start arranges for its argument to be called when the I/O is over. The
-// coroutine of a process that has ended is resumed only at the end of the run, with errCrash.
-func (n *member) waitForDisk(start func(done func())) error {
-	t := n.running
-	if t == nil {
+// waitForDisk suspends the appender. start arranges for its argument to be called when the I/O is over.
+func (n *member) waitForDisk(start func(done func())) {
+	if n.s.running != n.appender.coroutine {
 		n.s.violate("liveness", "member %d waits for its disk outside of the appender", n.id)
 	}
 	n.writing.closed = true
-	start(t.resume)
-	if !t.yield(struct{}{}) {
-		return errCrash
-	}
+	n.suspend(start)
 	n.open(&n.writing)
-	return nil
 }
 
 // gate holds up events of a process while it is closed.
