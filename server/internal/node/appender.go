@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// appender writes the WAL. Everything in its mailbox, up to batchBytesMax, becomes one batch, one write and one sync.
+// appender writes the WAL. Everything in its mailbox, up to Config.BatchBytes, becomes one batch, one write and one sync.
 type appender struct {
 	cfg   *Config
 	inbox mailbox[*replica.Append]
@@ -63,7 +63,7 @@ func (a *appender) cut() error {
 // behind it.
 func (a *appender) append(work []*replica.Append) error {
 	for len(work) > 0 {
-		if n := groupLength(work); n > 0 {
+		if n := groupLength(work, a.cfg.BatchBytes); n > 0 {
 			if err := a.appendGroup(work[:n]); err != nil {
 				return err
 			}
@@ -79,13 +79,13 @@ func (a *appender) append(work []*replica.Append) error {
 }
 
 // groupLength returns how many of the first appends are written and reported together. It is 0 only for a snapshot.
-func groupLength(work []*replica.Append) int {
+func groupLength(work []*replica.Append, bytesMax int) int {
 	bytes := 0
 	for n, w := range work {
 		for _, e := range w.Entries {
 			bytes += len(e.GetData())
 		}
-		if w.Snapshot != nil || n > 0 && bytes > batchBytesMax {
+		if w.Snapshot != nil || n > 0 && bytes > bytesMax {
 			return n
 		}
 	}
@@ -113,7 +113,7 @@ func (a *appender) appendGroup(work []*replica.Append) error {
 	return nil
 }
 
-// batchBytesMax limits the entries of one WAL batch, unless one alone is larger. Two such batches and their headers fit
+// batchBytesMax is the default of Config.BatchBytes. Two such batches and their headers fit
 // into a segment. A larger batch needs a new buffer and a segment of its own, all of which is filled with zeros first. So a
 // member that is behind would write more slowly than the others, and fall further behind.
 const batchBytesMax = wal.DefaultSegmentBytes/2 - 128<<10
@@ -124,7 +124,8 @@ func (a *appender) writeInParts(b wal.Batch, sync bool) error {
 	for {
 		n, bytes := 0, 0
 		for ; n < len(b.Entries); n++ {
-			if bytes += len(b.Entries[n].GetData()); n > 0 && bytes > batchBytesMax {
+			bytes += len(b.Entries[n].GetData())
+			if n > 0 && bytes > a.cfg.BatchBytes {
 				break
 			}
 		}

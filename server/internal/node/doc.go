@@ -58,6 +58,6 @@
 // The WAL, the transport and the [Scheduler] come from [Config]. Each stage is a step function that the scheduler calls
 // when the stage was woken or its timer has fired, and that waits for nothing but its own I/O. Leadership transfer, the
 // wait for a leader and the disk watchdog advance with the loop's ticks. The simulator thus runs this package unchanged.
-// Methods that take a context are wrappers that wait for such a step. Reads, transfers and health checks wait through
-// the scheduler, so the simulator runs those too.
+// Methods that take a context are wrappers that wait for such a step. Reads, transfers, installs and health checks wait
+// through the scheduler, so the simulator runs those too.
 package node

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -31,7 +32,7 @@ type Transport interface {
 	Active(id uint64) (since time.Time, ok bool)
 }
 
-// Config is everything that a Node uses. All fields but Tune are required.
+// Config is everything that a Node uses. All fields but Tune and BatchBytes are required.
 type Config struct {
 	ID uint64
 	// Log is what was recovered, and Store holds the machine at the index of its snapshot.
@@ -45,6 +46,8 @@ type Config struct {
 	Apply func(*state.Machine, *replica.Entry, []state.Command) []state.Result
 	// Tune may change the replica's limits.
 	Tune func(*replica.Config)
+	// BatchBytes limits the entries of one WAL batch, unless one alone is larger.
+	BatchBytes int
 
 	HeartbeatInterval, ElectionTimeout time.Duration
 	// RequestTimeout is how long a proposal or read may wait.
@@ -103,6 +106,7 @@ const (
 
 // New returns a Node that does not run yet. Calls that wait for it fail once stopped has ended.
 func New(stopped context.Context, c Config) (*Node, error) {
+	c.BatchBytes = cmp.Or(c.BatchBytes, batchBytesMax)
 	r, err := newReplica(c)
 	if err != nil {
 		return nil, fmt.Errorf("start replica: %w", err)
@@ -227,14 +231,16 @@ func (n *Node) BetweenBatches(f func()) { n.applier.inbox.put(applyWork{do: f}) 
 
 // Replace runs f, which calls Adopt, between two batches, so that nothing is applied to the old machine.
 func (n *Node) Replace(f func() error) error {
-	done := make(chan error, 1)
-	n.BetweenBatches(func() { done <- f() })
-	select {
-	case err := <-done:
+	var failure error
+	done := make(chan struct{})
+	n.BetweenBatches(func() {
+		failure = f()
+		close(done)
+	})
+	if err := n.cfg.Scheduler.Wait(n.stopped, done); err != nil {
 		return err
-	case <-n.stopped.Done():
-		return context.Cause(n.stopped)
 	}
+	return failure
 }
 
 // Adopt puts m in place and publishes it like a batch. It is called before Start, or between batches.
