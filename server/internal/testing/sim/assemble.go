@@ -14,24 +14,26 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
-// assemble connects the server's node, lessor and watchdog to the simulated disk, network and clock, and starts them.
+// assemble connects the server's node, lessor, hub and watchdog to the simulated disk, network and clock, and starts them.
 func (n *member) assemble(rec replica.Recovered) {
 	s, clock, log := n.s, scheduler{n}, slog.New(slog.DiscardHandler)
 	n.applied = node.NewStore(n.mach)
 	cfg := node.Config{
 		ID: n.id, Log: rec, Store: n.applied, WAL: memberWAL{n}, Transport: transport{n}, Scheduler: clock, Apply: n.apply,
 		HeartbeatInterval: heartbeatInterval, ElectionTimeout: electionTimeout, RequestTimeout: requestTimeout, SlowWrite: slowWrite,
-		CommandLimit: func() int { return math.MaxInt }, Logger: log,
+		CommandLimit: func() int { return math.MaxInt }, BatchBytes: s.WALBatchBytes, Logger: log,
 		Tune: func(c *replica.Config) {
 			c.Origin, c.Logger, c.ElectionBackoff = s.rng.Uint64()|1, nil, electionBackoff
 			c.MaxEntryBytes, c.MaxBatchesInFlight, c.MaxLogBytes, c.BusyAppends = s.EntryBytes, s.BatchesInFlight, s.LogBytes, s.BusyAppends
+			c.MaxQueued = s.Queued
 		},
 		Hooks: node.Hooks{
 			Lead: n.leaderChanged, Applied: n.published, Install: n.install, Fail: n.fail, LogLost: n.fail,
 			SlowWrite: func(w node.SlowWrite) { n.watchdog.Observe(w) },
-			Watched:   func() bool { return slices.ContainsFunc(s.watchers, func(w *watcher) bool { return w.node == n }) },
+			Watched:   func() bool { return n.hub.Stats().Watchers > 0 },
 
 			AuthEvents: func([]state.AuthEvent) {}, SyncTook: func(float64) {}, ApplyTook: func(time.Duration) {},
 		},
@@ -45,8 +47,12 @@ func (n *member) assemble(rec replica.Recovered) {
 		s.violate("log", "member %d cannot restart: %v", n.id, err)
 	}
 	n.lessor = lease.NewLessor(lease.Config{
-		MemberID: n.id, Node: lessorNode{n.driver, n}, Store: n.applied, Scheduler: clock, RequestTimeout: requestTimeout,
+		MemberID: n.id, Node: lessorNode{n.driver, n}, Store: n.applied, Call: n.callLessor, Scheduler: clock,
+		RequestTimeout: requestTimeout,
 	})
+	n.hub = watch.NewHub(watch.Config{
+		Scheduler: clock, Archive: watchArchive{n}, StreamWatchersMax: streamWatchersMax, Limits: s.Watch,
+	}, n.mach.History(), n.mach.CompactRevision())
 	n.watchdog = maintenance.NewWatchdog(maintenance.WatchdogConfig{
 		HandOver: s.Mutant.handOver(n), SlowWrite: slowWrite, StallTimeout: stallTimeout, Now: clock.Now, Fail: n.fail, Logger: log,
 	})
@@ -82,12 +88,16 @@ func (n *member) leaderChanged(term uint64) {
 	st := n.rep.Status()
 	if st.Role == replica.Leader && (n.role != replica.Leader || n.term != st.Term) {
 		n.s.observer.elected(n, st)
+		n.lastLed = st.Term
 		n.passed(Elected)
 	}
 	if st.Role == replica.Candidate && st.Term > max(n.term, n.ledger.term, n.ledger.last.term) {
 		n.s.countIf(n.campaign.term == st.Term, CampaignRepeated)
 		n.campaign = campaign{st.Term, n.epoch}
 		n.passed(Campaigned)
+	}
+	if st.Leader != n.lead {
+		n.tenure = tenure{began: n.s.now, ended: n.tenure.ctx}
 	}
 	n.term, n.role, n.lead = st.Term, st.Role, st.Leader
 	n.lessor.Lead(term)
@@ -130,14 +140,12 @@ func (n *member) applyObserved(m *state.Machine, e *replica.Entry, commands []st
 	return results
 }
 
-// published passes an applied batch to the lessor and the watchers.
+// published passes an applied batch to the hub and the lessor. No read may have been released for the batch yet.
 func (n *member) published(b node.Batch) {
-	n.backdate = n.s.Mutant.backdate(n, b)
-	n.lessor.Follow(b)
-	n.backdate = 0
-	for _, w := range n.s.watchers {
-		if w.node == n {
-			w.wake()
-		}
+	if b.Revision > n.hub.Revision() && n.applied.Applied() >= b.Index {
+		n.s.violate("published", "member %d serves reads at index %d before its watches and leases have that batch", n.id, b.Index)
 	}
+	n.publishedAt = n.s.now
+	n.hub.Publish(b.Events, b.Compact)
+	n.followLeases(b)
 }

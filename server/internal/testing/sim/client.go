@@ -12,6 +12,9 @@ import (
 const (
 	clientTimeout = 600 * time.Millisecond
 	never         = time.Duration(1 << 62)
+
+	burstPrefix = "b"
+	burstKeys   = 40
 )
 
 // Kinds of operations that a history holds.
@@ -53,6 +56,8 @@ type clientKey struct{ number, generation, uses int }
 
 func (s *sim) startClients() {
 	s.startWatchers()
+	s.startLeaseClients()
+	s.every(s.HealthChecks, s.monitor)
 	for i := range s.Keys {
 		s.keys = append(s.keys, clientKey{number: i})
 	}
@@ -205,7 +210,7 @@ func (c *kvClient) localRead(op *operation, finish func(func())) {
 	n, s := c.node, c.s
 	s.ask(n, func() {
 		defer finish(func() {})
-		view := n.mach.View()
+		view := n.view()
 		s.counts.LocalReads++
 		floor := max(view.CompactRevision(), 1)
 		s.oracle.answered(n, op.key, view.Revision(), view.Get(op.key))
@@ -253,25 +258,24 @@ func (s *sim) burst() {
 	s.after(s.around(s.Burst), s.burst)
 	n := s.pick()
 	for range 1 + s.rng.IntN(s.BurstMax) {
-		s.put(n, fmt.Sprint("b", s.rng.IntN(40)), s.value(), func(outcome, int64) {})
+		s.put(n, fmt.Sprint(burstPrefix, s.rng.IntN(burstKeys)), s.value(), func(outcome, int64) {})
+	}
+	if n.up && s.chance(0.4) {
+		n.propose(command(state.KindTxn, s.burstTxn()), ignoreOutcome)
 	}
 }
 
-// compact makes old revisions unreadable.
-func (s *sim) compact() {
-	if !s.load {
-		return
+// burstTxn returns a transaction whose one revision has many events: puts, some of them nested, or a deletion of a range.
+func (s *sim) burstTxn() *pb.TxnRequest {
+	if s.chance(0.3) {
+		deletion := &pb.DeleteRangeRequest{Key: fmt.Append(nil, burstPrefix, s.rng.IntN(4)), RangeEnd: []byte(burstPrefix + "4")}
+		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: deletion}}}}
 	}
-	s.after(s.around(s.Compactions), s.compact)
-	n := s.pick()
-	if !n.up {
-		return
+	var puts []*pb.RequestOp
+	for _, key := range s.rng.Perm(burstKeys)[:2+s.rng.IntN(8)] {
+		put := &pb.PutRequest{Key: fmt.Append(nil, burstPrefix, key), Value: []byte(s.value())}
+		puts = append(puts, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 	}
-	back := s.rng.Int64N(200)
-	revision := max(n.mach.Revision()-back, 1)
-	n.propose(command(state.KindCompact, &pb.CompactionRequest{Revision: revision}), func(o outcome, r *state.Result) {
-		if o == applied && r != nil && r.Err == nil {
-			s.counts.Compactions++
-		}
-	})
+	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: puts[1:]}}}
+	return &pb.TxnRequest{Success: []*pb.RequestOp{puts[0], nested}}
 }

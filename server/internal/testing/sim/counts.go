@@ -7,22 +7,30 @@ import (
 
 // Counts say how much happened in one run or, added up, in many.
 type Counts struct {
-	Runs, Events                             int
-	Entries, Commands, Acked, Uncertain      int
-	NotApplied, Repeated                     int
-	Reads, LocalReads, OldReads              int
-	Deferrals                                int // times that a leader sent while it kept messages back
-	Elections                                int
-	Checkpoints, Snapshots, Loads            int
-	Compactions, Renewals, Expiries          int
-	Locks, LocksLost, GuardedWrites, Watched int
-	WatchesMoved, WatchesCompacted           int
+	Runs, Events                        int
+	Entries, Commands, Acked, Uncertain int
+	NotApplied, Repeated                int
+	Reads, LocalReads, OldReads         int
+	Deferrals                           int // times that a leader sent while it kept messages back
+	Elections                           int
+	Checkpoints, Snapshots, Loads       int
+	Compactions, Renewals, Expiries     int
+	RenewalsRefused, LeaseReads         int
+	Locks, LocksLost, GuardedWrites     int
+	WatchCounts
 	QuotaCounts
 	CheckCounts
 	FaultCounts
 	MistakeCounts
 	StrikesAfter [transitions]int
 	Reached      [rareStates]int
+}
+
+// WatchCounts say how much the watch streams did.
+type WatchCounts struct {
+	Watched, ProgressReports       int
+	WatchesMoved, WatchesCompacted int
+	BlockedSends, ArchiveScans     int
 }
 
 // QuotaCounts say how much the quotas of prefixes were used.
@@ -44,7 +52,7 @@ type FaultCounts struct {
 	Pauses, Stalls, SlowDisks, Transfers      int
 	Reconfigurations, Joined, Promoted        int
 	DiskStalls, SlowApplies, Trials           int
-	Removed                                   int
+	Removed, LongStalls, FailedReads          int
 }
 
 // MistakeCounts say what the operator did, and how often members refused a peer or stopped for it.
@@ -109,6 +117,8 @@ func (c *Counts) fields() []countField {
 		{"rival candidates", &c.Rivals},
 		{"slow disks", &c.SlowDisks},
 		{"stalled disks", &c.DiskStalls},
+		{"long stalls", &c.LongStalls},
+		{"failed reads", &c.FailedReads},
 		{"slow appliers", &c.SlowApplies},
 		{"trials", &c.Trials},
 		{"transfers", &c.Transfers},
@@ -132,19 +142,18 @@ func (c *Counts) fields() []countField {
 		{"loads from the WAL", &c.Loads},
 		{"compactions", &c.Compactions},
 		{"renewals", &c.Renewals},
+		{"renewals refused", &c.RenewalsRefused},
+		{"reads of leases", &c.LeaseReads},
 		{"lease expiries", &c.Expiries},
 		{"locks", &c.Locks},
 		{"locks lost", &c.LocksLost},
 		{"guarded writes", &c.GuardedWrites},
-		{"events watched", &c.Watched},
-		{"watches moved", &c.WatchesMoved},
-		{"watches compacted", &c.WatchesCompacted},
 		{"messages checked against the disk", &c.Claims},
 		{"digests compared", &c.Digests},
 		{"histories checked", &c.Histories},
 		{"history operations", &c.HistoryOps},
 		{"histories undecided", &c.Undecided},
-	}, c.quotaFields(), c.coverageFields())
+	}, c.watchFields(), c.quotaFields(), c.coverageFields())
 }
 
 // coverageFields are the counts that no long run may leave at 0.
@@ -166,5 +175,16 @@ func (c *QuotaCounts) quotaFields() []countField {
 		{"writes into a reserve", &c.ReserveWrites},
 		{"restarts with quotas", &c.QuotaRestarts},
 		{"installs with quotas", &c.QuotaInstalls},
+	}
+}
+
+func (c *WatchCounts) watchFields() []countField {
+	return []countField{
+		{"events watched", &c.Watched},
+		{"progress reports", &c.ProgressReports},
+		{"watches moved", &c.WatchesMoved},
+		{"watches compacted", &c.WatchesCompacted},
+		{"sends blocked", &c.BlockedSends},
+		{"archive scans", &c.ArchiveScans},
 	}
 }

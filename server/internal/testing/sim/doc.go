@@ -3,14 +3,37 @@
 //
 // # What is real
 //
-// Each member runs the server's node.Node, lease.Lessor and maintenance.Watchdog, with the replica, the state machine and
-// the write-ahead log below them, on a disk in memory that forgets what was not synced. The simulator is their
-// node.Scheduler (tasks.go): a step is an event. A task that writes the WAL is a coroutine, so that a write begins at one
-// event and ends at a later one.
+// Each member runs the server's node.Node, lease.Lessor, watch.Hub and maintenance.Watchdog, with the replica, the state
+// machine and the write-ahead log below them, on a disk in memory that forgets what was not synced. The simulator is their
+// node.Scheduler (tasks.go): a step is an event. Whatever blocks is a coroutine (coroutine.go): the WAL's appender, each watch
+// stream, and each call that waits, such as a forwarded renewal.
 //
 // Simulated are the checkpoint (a sorted list of rows, replaced atomically) and the checkpointer, the network and the peer
-// handshake, the clients, and the RPC layer, which includes the forwarding of a renewal to the leader and the
-// acknowledgement of a removal.
+// handshake, the clients, and the RPC layer, which includes the acknowledgement of a removal.
+//
+// # What it does not reach
+//
+// `.ci/run fullsim` prints the share of the statements of replica, node, lease and watch that its seeds execute, and fails
+// below a floor for each. These kinds stay out. The tests are in those packages, or in package server.
+//
+//   - Races within a step. A step runs until it blocks, so no lock is contended, and a missing lock or a wrong order of
+//     atomic operations has no effect. TestNoGapOnGoingLive, TestJoinWhileDispatching, TestHalfARevisionIsNotSent,
+//     TestReplace, TestConcurrentStreams and TestMailboxLosesNothing cover them, also under the race detector.
+//   - Real goroutines: node.Goroutines, WaitLeader, Status, and calls that are cut short when a member stops. The tests
+//     of package server run on them.
+//   - Sizes that the load does not reach: thousands of leases or unapplied entries, large transactions, and a sweep in
+//     several slices. TestExpiryProposesManyBatches, TestMassRenewalIsMovedInBoundedSteps, TestManyLeasesEndTogether,
+//     TestTooMuchToApply and TestShortCommands have them.
+//   - Malformed input: batches, messages and settings. See FuzzDecodeBatch, TestStepRefuses and
+//     TestLeaderRefusesMalformedChanges.
+//   - Failures that end a member, other than those of the WAL's sync: of an apply, an install or a release of segments.
+//     TestWALIsResetOnlyAfterTheInstall has the install.
+//   - Users and tokens, the accounting of memory, metrics and logs. Packages server, rpc and auth test them.
+//
+// A statement that is executed is not thereby checked: no oracle sees a fault that only costs time or memory.
+//
+//	go test ./server/internal/testing/sim -run 'TestSeeds|TestMistakes' -seeds=500 -coverpkg=./server/internal/... -coverprofile=sim.out
+//	go tool cover -html=sim.out
 //
 // # One seed, one run
 //
@@ -26,11 +49,16 @@
 //
 // Each seed has its own subset of the faults, at its own rates (swarm testing; see [Draw]). It starts with one to five
 // voters, and half of the seeds shrink and grow the cluster step by step. Some seeds are almost idle, because load hides
-// what only the next write makes durable.
+// what only the next write makes durable. Some keep one leader through stalls beyond the request timeout, because an
+// election settles every uncertain proposal. The limits of queues, batches and caches are often small enough to be reached.
 //
 // [Faults] come at random times, and seldom hit a window that lasts for one sync. So others are aimed: after any
 // [Transition] of a member, any [Strike] may hit that member, all members, the others or some, and further strikes may
 // follow. No strike knows of a particular bug. A new transition needs a row of transitionTable and a call of passed.
+//
+// Watch clients read slowly, request progress, and resume on other members, while the dispatcher is late, reads of the
+// checkpoint are slow or fail, and compactions and snapshots remove history. Lease clients reuse ids, and renew just as a
+// lease expires.
 //
 // A run counts each [Rare] state that it reaches. TestSeeds with 2,000 seeds or more fails if one is never reached, or if
 // no strike has followed some transition. A snapshot that arrives while a membership change waits for its sync or for the
@@ -56,15 +84,22 @@
 //   - ack: what was acknowledged was applied, once; what was reported as not applied never is.
 //   - read: a linearizable read sees everything that any member had applied when it began; every read, also of an old
 //     revision, answers what the log says for its revision.
-//   - watch: a watcher gets every event once and in order, whichever members it moves between.
+//   - watch: each response has exactly the log's events for its watcher since the last response, on whichever member. So
+//     events are ordered, unique and complete, a revision is never split, and no progress report passes an undelivered event.
+//     A watcher ends as compacted only if it needs a compacted revision. An idle stream has sent all that its member has
+//     applied, and every report that is due (watchoracle.go).
 //   - lease: an expiry is proposed by the leader of its entry's term, and not before the send time of the last
-//     acknowledged renewal plus the time to live, on that leader's clock.
+//     acknowledged renewal plus the time to live, on that leader's clock. The response to a renewal or TimeToLive is true
+//     of a lease that had the id during the call (leaseoracle.go).
+//   - published: reads and watches have a revision before any response does. A member's figures, health checks and signals
+//     about its leader agree with its state (audit.go).
 //   - lock: tokens ascend, a holder's key is the oldest at the revision that made it holder, and guarded writes ascend.
 //   - quota: after each entry, restart and install, a member has the log's limits, and the usage that a recount of the keys gives.
 //     A write is refused exactly if it would grow a prefix past its limit without the reserve. Even seeds have quotas.
 //   - members: raft's configuration and the machine's members are the same at every index.
 //   - history: the clients' histories are linearizable, by porcupine.
-//   - liveness: what is healed makes progress, and leases end.
+//   - liveness: what is healed makes progress, and every request completes. A leader proposes the expiry of an overdue
+//     lease at once, and all leases end.
 //   - renewal: in a trial, the lease of a holder that renews through the healthy majority does not expire.
 //   - election: in a trial, the healthy majority has a leader that commits. A leader that stops or whose disk stalls hands
 //     over, and a short stall deposes none.
@@ -99,7 +134,7 @@
 // [Mutants] lists planted bugs, at the injected boundaries. Each must be caught, and at full size by a tenth of its
 // seeds at least; a simulator that does not catch them proves nothing. TestMutants makes the faults that a mutant needs
 // frequent, and sets Options.TrustClaims, so that the harm itself must show. The second command tells which ordinary
-// seeds find a mutant that way.
+// seeds find a mutant that way. TestOrdinarySeedsFindMutants requires that of the mutants that need several faults at once.
 //
 //	LATCHKEY_TEST_FULL=1 go test ./server/internal/testing/sim -run TestMutants -v -hunt
 //	go test ./server/internal/testing/sim -run TestSeeds -seeds=500 -mutant=EarlyVoteRequest -trust

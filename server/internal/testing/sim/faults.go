@@ -24,6 +24,7 @@ func (s *sim) startFaults() {
 	s.every(s.Corruption, s.corrupt)
 	s.every(s.SlowDisks, s.slowDisk)
 	s.every(s.DiskStalls, s.stallDisk)
+	s.every(s.LongStalls, s.longStall)
 	s.every(s.SyncFailures, func() { s.pick().failSync = true })
 	s.every(s.Reconfigs, s.reconfigure)
 	s.every(s.Resizes, s.resize)
@@ -56,11 +57,19 @@ func (n *member) do(f func(*replica.Replica)) {
 	n.driver.Flush()
 }
 
-// transfer hands leadership over, or tries once to give it to any member.
+// transfer ends a leader's term in one of the ways that the server has.
 func (n *member) transfer() {
-	if to := n.s.pick().id; n.s.chance(0.5) {
-		n.do(func(r *replica.Replica) { r.TransferLeader(to) })
-	} else {
+	to := n.s.pick()
+	switch p := n.s.rng.IntN(100); {
+	case p < 35:
+		n.do(func(r *replica.Replica) { r.TransferLeader(to.id) })
+	case p < 42:
+		n.moveLeader(to)
+	case p < 46 && to.up:
+		to.takeOver(n)
+	case p < 50:
+		n.driver.SkipToTerm(n.term + 1 + n.s.rng.Uint64N(3))
+	default:
 		n.handOver("a fault", node.Callback(func(proto.Message, error) {}))
 	}
 }
@@ -72,27 +81,6 @@ func (n *member) handOver(reason string, done api.Completion) {
 		n.handovers--
 		done.Done(response, err)
 	}))
-}
-
-// stallDisk holds up a member's WAL writes, often for long enough that its watchdog acts.
-func (s *sim) stallDisk() {
-	n := s.leader()
-	if n == nil || s.chance(0.3) {
-		n = s.pick()
-	}
-	s.stallDiskOf(n, slowWrite/2+s.around(slowWrite))
-}
-
-func (s *sim) stallDiskOf(n *member, d time.Duration) {
-	if n.up {
-		s.counts.DiskStalls++
-		n.diskStall.closed = true
-		s.afterOn(n, d, func() {
-			if s.faulty { // otherwise heal has ended this stall, and a closed gate is a trial's
-				n.open(&n.diskStall)
-			}
-		})
-	}
 }
 
 func (s *sim) every(mean time.Duration, fn func()) {

@@ -303,7 +303,7 @@ func (n *member) foundAndPublish() {
 		n.propose(command(state.KindMember, me), func(o outcome, _ *state.Result) { c.ready = c.ready || o == applied })
 		n.s.afterOn(n, electionTimeout, func() { c.proposing = false })
 	case r.ID == 0 && n.leads() && term == n.term:
-		ignore := &request{n.s, never, func(outcome, *state.Result) {}}
+		ignore := n.newRequest(func(outcome, *state.Result) {})
 		if _, err := n.driver.ProposeInTerm(command(state.KindMember, state.Identify(c.candidate)), term, ignore); err != nil {
 			n.s.violate("founding", "member %d refuses the identity: %v", n.id, err)
 		}

@@ -1,13 +1,12 @@
 package sim
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -84,7 +83,8 @@ func (s *sim) trial(t Trial) {
 		}
 		if s.now >= began+trialMin && l != nil && (l != victim || t.Failure == StalledApply) &&
 			!slices.ContainsFunc(healthy, func(n *member) bool { return wrote[n] < began+trialMin/2 }) {
-			s.oracle.held, s.net.loseTransfer = 0, false
+			s.oracle.leases.held = 0
+			s.net.loseTransfer = false
 			restore()
 			return
 		}
@@ -124,12 +124,13 @@ func (s *sim) inflict(t Trial, n *member) (restore func()) {
 		return s.net.heal
 	}
 	if t.Failure == Stop && n.leads() {
-		n.driver.StartHandOver("the member stops", node.Callback(func(_ proto.Message, err error) {
-			if err != nil {
-				s.violate("election", "member %d stops without handing over to a healthy majority: %v", n.id, err)
+		n.handle(func(ctx context.Context) {
+			if !n.driver.HandOver(ctx, "the member stops") {
+				s.violate("election", "member %d stops without handing over to a healthy majority: %s", n.id, s.describe())
 			}
+			n.driver.Stop()
 			s.afterOn(n, 0, n.kill)
-		}))
+		})
 	} else {
 		n.kill()
 	}
@@ -139,48 +140,30 @@ func (s *sim) inflict(t Trial, n *member) (restore func()) {
 	}
 }
 
-// holder renews a lease of one second through one member. Like a keepalive stream it has one renewal under way, which it
-// gives up when the member learns of another leader.
-type holder struct {
-	s       *sim
-	home    *member
-	lease   int64
-	due     time.Duration
-	asked   uint64 // the leader of the renewal under way; 0 for none
-	attempt int
-}
-
-// hold grants a lease and renews it until oracle.held changes.
+// hold grants a lease of one second, and renews it through one member until the trial ends.
 func (s *sim) hold(home *member) {
-	h := &holder{s: s, home: home, lease: 1 + s.rng.Int64N(1<<62)}
+	id := 1 + s.rng.Int64N(1<<62)
 	granted := false
-	home.propose(command(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: h.lease, TTL: 1}), func(o outcome, _ *state.Result) {
+	home.propose(command(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 1}), func(o outcome, _ *state.Result) {
 		granted = o == applied
 	})
-	s.oracle.held = h.lease
+	s.oracle.leases.held = id
 	if !s.await(requestTimeout, func() bool { return granted }) {
 		s.violate("liveness", "a healthy cluster grants no lease: %s", s.describe())
 	}
-	h.poll()
+	home.handle(func(ctx context.Context) { home.keepHeld(ctx, id) })
 }
 
-func (h *holder) poll() {
-	s := h.s
-	if s.oracle.held != h.lease {
-		return
-	}
-	s.after(heartbeatInterval/2, h.poll)
-	if s.now < h.due || h.asked == h.home.lead {
-		return
-	}
-	h.asked = h.home.lead
-	h.attempt++
-	attempt, sent := h.attempt, s.now
-	h.home.renew(h.lease, sent, func(renewed bool) {
-		if attempt == h.attempt {
-			if h.asked = 0; renewed {
-				h.due = sent + time.Second/3
-			}
+// keepHeld has one renewal under way at a time, like a keepalive stream.
+func (n *member) keepHeld(ctx context.Context, id int64) {
+	leases := n.s.oracle.leases
+	for leases.held == id {
+		call := leases.beginRenewal(id)
+		due := n.s.now + heartbeatInterval/2
+		if ttl, err := n.lessor.Renew(ctx, id); err == nil {
+			leases.renewed(call, id, time.Duration(ttl)*time.Second)
+			due = call.sent + time.Second/3
 		}
-	})
+		n.sleep(max(due-n.s.now, 0))
+	}
 }

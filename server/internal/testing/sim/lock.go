@@ -95,9 +95,6 @@ func (l *locker) begin() {
 			if o != applied || r == nil {
 				return
 			}
-			if r.Err == nil {
-				l.s.oracle.renewed(lease, sent)
-			}
 			reply(func() { // an error says that an earlier attempt has succeeded
 				l.deadline = sent + l.ttl()
 				if l.keepAlive() {
@@ -125,7 +122,7 @@ func (l *locker) keepAlive() bool {
 	}
 	round, lease, sent, n := l.round, l.lease, l.s.now, l.home
 	l.s.ask(n, func() {
-		n.renew(lease, sent, func(renewed bool) {
+		n.renew(lease, func(renewed bool) {
 			l.s.answer(func() {
 				if renewed && round == l.round {
 					l.deadline = max(l.deadline, sent+l.ttl())

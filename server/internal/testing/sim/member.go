@@ -14,10 +14,14 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
+	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
 // maxSync bounds how long a slow disk takes for a sync, so that what began before everything was healed is over soon.
 const maxSync = 400 * time.Millisecond
+
+// maxRead does the same for a read of the checkpoint.
+const maxRead = 500 * time.Millisecond
 
 // electionBackoff is small, so that a healed cluster serves within ten election timeouts.
 const electionBackoff = 2
@@ -39,8 +43,9 @@ type member struct {
 	corruption *corruption // nil unless its log was damaged since it ended
 	lost       bool        // its log is damaged, so it never starts again
 	failure    error       // on which it last ended by itself
-	// For the oracles: the highest index that any start has applied, and the last campaign.
+	// For the oracles: the highest index that any start has applied, the last term led, and the last campaign.
 	everApplied uint64
+	lastLed     uint64
 	campaign    campaign
 	standing
 	files smallFiles
@@ -51,6 +56,7 @@ type member struct {
 	up          bool
 	epoch       int // counts starts and crashes
 	pausedUntil time.Duration
+	resumedAt   time.Duration // the end of the last pause that has delayed an event
 	slow        time.Duration // factor on syncs
 	late        time.Duration // factor on applies
 	failSync    bool          // the next sync fails
@@ -70,12 +76,23 @@ type process struct {
 	applied  *node.Store
 	driver   *node.Node
 	lessor   *lease.Lessor
+	hub      *watch.Hub
 	watchdog *maintenance.Watchdog
 	rep      *replica.Replica // the driver's, only to be looked at
 
-	term uint64 // as the driver last told
-	role replica.Role
-	lead uint64
+	term   uint64 // as the driver last told
+	role   replica.Role
+	lead   uint64
+	tenure tenure
+
+	leases       lessorState
+	openRequests int
+	publishedAt  time.Duration // of the last batch
+
+	dispatcher   *task
+	streams      []*watchStream
+	archiveReads int  // of suspended streams
+	installing   bool // a snapshot waits for those reads, or replaces the machine
 
 	appender *task
 	reader   *task
@@ -121,7 +138,11 @@ func (n *member) start() {
 	n.epoch++
 	n.up, n.pausedUntil, n.failSync = true, 0, false
 	last := n.process
-	n.process = process{offers: make(map[offer]uint64)}
+	n.process = process{
+		offers: make(map[offer]uint64),
+		tenure: tenure{began: s.now},
+		leases: lessorState{grantedAt: make(map[int64]time.Duration)},
+	}
 	rec, ok := n.recover()
 	if !ok {
 		s.note("refused", n.id)
@@ -140,6 +161,9 @@ func (n *member) start() {
 	s.observer.loaded(n)
 	n.assemble(rec)
 	n.saveLater()
+	if s.operator == nil {
+		n.afterLocal(auditInterval, n.audit)
+	}
 	if last.rep != nil {
 		n.countLosses(last.rep.Status())
 		n.passed(Restarted)

@@ -147,7 +147,7 @@ func (n *member) change(kind state.Kind, change *state.MemberChange, term uint64
 	ignore := func(outcome, *state.Result) {}
 	if term == 0 {
 		n.propose(command(kind, change), ignore)
-	} else if _, err := n.driver.ProposeInTerm(command(kind, change), term, &request{n.s, never, ignore}); err != nil {
+	} else if _, err := n.driver.ProposeInTerm(command(kind, change), term, n.newRequest(ignore)); err != nil {
 		n.s.violate("members", "member %d refuses a change: %v", n.id, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
+	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
 // Mutant is a planted bug. All are at the boundaries that the simulator injects, or in its clients: the packages under
@@ -71,6 +72,8 @@ const (
 	EarlyVote                   // a vote is sent while it is being written
 	LateChangeCommit            // the commit index of a membership change is written only with the next entries
 	ChangeSkipped               // a leader that sends a snapshot does not tell raft of a membership change
+	ExpiryRestored              // the leases of an expiry that has timed out are renewed again
+	CompactionMissed            // a stream does not notice a compaction during its read of the archive
 	mutants
 )
 
@@ -93,7 +96,7 @@ func (m Mutant) String() string {
 		"ReaderWaitsForDisk", "IdentityIgnored", "TimelineIgnored", "LoadingIgnored", "ForceUnchecked", "RemovalForgotten",
 		"JoinIgnored", "HasRunIgnored", "NotAddedIgnored", "DataIgnored", "UntrustedIgnored", "MissingIgnored", "NeverFounds", "SeedKept",
 		"MemberDiscarded", "ForgetQuotaChange", "EarlyVoteRequest", "VoteRequestBeforeLog", "EarlyVote", "LateChangeCommit",
-		"ChangeSkipped",
+		"ChangeSkipped", "ExpiryRestored", "CompactionMissed",
 	}[m]
 }
 
@@ -101,13 +104,11 @@ func (m Mutant) is(other Mutant) bool { return m == other }
 
 // mutantState is what mutants remember in a process.
 type mutantState struct {
-	lastWrite    time.Duration           // when the last write that was acknowledged early ends
-	granted      map[int64]time.Duration // when each lease was
-	promoted     uint64                  // the last term in which the lessor's clock was started
-	backdate     time.Duration           // subtracted from the time
-	transferTerm uint64                  // the last in which a follower was told to take over
-	takeOverTerm uint64                  // the last for which this member was told to campaign
-	unwritten    *raftpb.HardState       // goes with the next write
+	lastWrite    time.Duration     // when the last write that was acknowledged early ends
+	backdate     time.Duration     // subtracted from the time
+	transferTerm uint64            // the last in which a follower was told to take over
+	takeOverTerm uint64            // the last for which this member was told to campaign
+	unwritten    *raftpb.HardState // goes with the next write
 }
 
 // write spoils a WAL write, and reports whether it has taken the write over.
@@ -334,32 +335,36 @@ func (m Mutant) repeated(msg *raftpb.Message) *raftpb.Message {
 	return msg
 }
 
-// backdate returns how far the time is set back while the lessor follows a batch: to the oldest grant, if the batch starts
-// a leader's clock.
-func (m Mutant) backdate(n *member, b node.Batch) (back time.Duration) {
+// backdate returns how far the time is set back while a new leader's lessor starts its clock: to the oldest grant.
+func (m Mutant) backdate(n *member) (back time.Duration) {
 	if m != ShortDeadlines {
 		return 0
 	}
-	if n.granted == nil {
-		n.granted = make(map[int64]time.Duration)
-	}
-	for _, e := range b.Leases {
-		if n.granted[e.ID] = n.s.now; e.Revoked {
-			delete(n.granted, e.ID)
-		}
-	}
-	if n.leads() && b.Term == n.term && n.promoted != n.term {
-		n.promoted = n.term
-		for _, at := range n.granted {
-			back = max(back, n.s.now-at)
-		}
+	for _, at := range n.leases.grantedAt {
+		back = max(back, n.s.now-at)
 	}
 	return back
 }
 
-// moved makes a watcher resume too far.
-func (m Mutant) moved(w *watcher) {
-	if m == WatchSkips && w.next > 2 {
-		w.next++
+// expiryOutcome spoils the outcome of an expiry on its way to the lessor.
+func (m Mutant) expiryOutcome(err error) error {
+	if m == ExpiryRestored && errors.Is(err, api.ErrTimeout) {
+		return node.ErrStale
+	}
+	return err
+}
+
+// scanned shows a stream, for the rest of the event, the compact revision from before its read of the archive.
+func (m Mutant) scanned(n *member, compactBefore int64) {
+	if m == CompactionMissed && compactBefore != n.mach.CompactRevision() {
+		n.hub.Publish(n.mach.History(), compactBefore)
+		n.s.afterOn(n, 0, func() { n.hub.Publish(n.mach.History(), n.mach.CompactRevision()) })
+	}
+}
+
+// resuming makes a watcher resume too far.
+func (m Mutant) resuming(r *watch.Request) {
+	if m == WatchSkips && r.Start > 2 {
+		r.Start++
 	}
 }

@@ -97,6 +97,14 @@ var hunts = map[Mutant]hunt{
 	}},
 	ChangeSkipped: {first: 1, seeds: 20, oracles: []string{"members"}, tune: func(o *Options) { o.Reconfigs = ms(100) }},
 
+	ExpiryRestored: {first: 1, seeds: 20, oracles: []string{"lease"}, tune: func(o *Options) { o.keepLeader(newRand(1)) }},
+	CompactionMissed: {first: 1, seeds: 20, oracles: []string{"watch"}, tune: func(o *Options) {
+		o.Compactions = ms(1500)
+		o.HistoryBytes = 4 << 10
+		o.SlowReads = 0.6
+		o.Watchers = 4
+	}},
+
 	RenewWaitsForApply: {first: 1, seeds: 20, oracles: []string{"renewal"}, tune: only(Trial{Failure: StalledApply})},
 	TransferSkipped:    {first: 1, seeds: 40, oracles: []string{"election"}, tune: only(slices.Repeat([]Trial{{Failure: Stop}}, 4)...)},
 	TransferNotRetried: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: Stop, LoseTransfer: true})},
@@ -213,6 +221,29 @@ func TestMutants(t *testing.T) {
 			if float64(len(caught)) < enough {
 				t.Errorf("caught by %d of %d seeds, %.0f expected at least", len(caught), h.seeds, enough)
 			}
+		})
+	}
+}
+
+// TestOrdinarySeedsFindMutants does not tune the options: Draw itself must combine the faults that these mutants need.
+func TestOrdinarySeedsFindMutants(t *testing.T) {
+	const seedsMax = 500
+	wanted := []Mutant{WatchSkips}
+	if testrun.AtLeast(testrun.Full) {
+		wanted = append(wanted, ExpiryRestored, CompactionMissed)
+	}
+	for _, m := range wanted {
+		t.Run(m.String(), func(t *testing.T) {
+			for seed := uint64(1); seed <= seedsMax; seed++ {
+				o := Draw(seed)
+				o.Mutant = m
+				if v, ok := errors.AsType[*Violation](run(t, seed, o).Err); ok {
+					t.Logf("caught by seed %d: %.160s", seed, v.Error())
+					require.Contains(t, hunts[m].oracles, v.Oracle)
+					return
+				}
+			}
+			t.Errorf("not caught by %d seeds", seedsMax)
 		})
 	}
 }

@@ -13,12 +13,13 @@ const maxTransfer = 500 * time.Millisecond
 
 // network carries messages between members: late, twice, out of order or not at all, as the options say.
 type network struct {
-	s            *sim
-	blocked      map[[2]uint64]int // cuts that hold on a link, by from and to
-	broken       map[[2]uint64]int // those of them that the members notice
-	loseTransfer bool              // the next MsgTimeoutNow is lost
-	healed       bool
-	last         map[[2]uint64][2]time.Duration // when the last message arrives, for links that keep the order, a stream each
+	s             *sim
+	blocked       map[[2]uint64]int // cuts that hold on a link, by from and to
+	broken        map[[2]uint64]int // those of them that the members notice
+	loseTransfer  bool              // the next MsgTimeoutNow is lost
+	bulkLostUntil time.Duration     // until then, entries and proposals are lost while heartbeats pass
+	healed        bool
+	last          map[[2]uint64][2]time.Duration // when the last message arrives, for links that keep the order, a stream each
 }
 
 func newNetwork(s *sim) *network {
@@ -37,6 +38,7 @@ func (w *network) heal() {
 	clear(w.blocked)
 	clear(w.broken)
 	w.healed = true
+	w.bulkLostUntil = 0
 	w.s.Loss, w.s.Duplicate, w.s.TailChance = 0, 0, 0
 }
 
@@ -140,6 +142,9 @@ func (w *network) deliver(from uint64, to *member, m *raftpb.Message) {
 	stream := 1
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgProp {
 		stream = 0
+	}
+	if stream == 0 && s.now < w.bulkLostUntil {
+		return
 	}
 	s.arriveAt(to, w.arrival(from, to.id, stream), func() {
 		if !to.up || !w.open(from, to.id) {

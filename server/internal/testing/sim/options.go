@@ -3,6 +3,8 @@ package sim
 import (
 	"math/rand/v2"
 	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
 // The cluster's clockwork, in the time of a member whose clock is right.
@@ -37,13 +39,15 @@ type Load struct {
 	Active        time.Duration // how long, and how long there are faults
 	Clients       int
 	Lockers       int
-	Watchers      int
+	LeaseClients  int
+	Watchers      int           // clients, with one stream each
 	Think         time.Duration // mean pause of a client between operations
 	Keys          int
 	HistoryPerKey int           // operations on a key before it gives way to another
 	Burst         time.Duration // mean time between bursts of writes
 	BurstMax      int
 	Compactions   time.Duration // mean time between; 0: none
+	HealthChecks  time.Duration // likewise
 	QuotaChanges  time.Duration // likewise; 0 also turns off the writes that quotas limit
 	TTL           int64         // of the lockers' leases, in seconds
 	LockerPauses  float64       // how likely a locker is to do nothing for about as long
@@ -81,6 +85,13 @@ type Faults struct {
 	Reconfigs    time.Duration // changes of members, of which some are refused
 	Resizes      time.Duration // changes of members that take the cluster through all its sizes
 	LateApplies  time.Duration // of a member that applies far behind its log
+	LongStalls   time.Duration // of writes, beyond the request timeout and under one leader
+	Overload     float64       // share of expiries that the node refuses at once
+
+	SlowReaders   float64       // highest share of a watch stream's responses after which its client stops reading
+	SlowReads     float64       // share of a stream's reads of the checkpoint that take long
+	ReadFailures  float64       // share of those, and of reads of the WAL, that fail
+	DispatchDelay time.Duration // mean time by which the hub's dispatcher is late
 }
 
 // Mistakes are mean times between an operator's actions; 0 turns one off. Unless it is the zero value, the run has many
@@ -108,11 +119,14 @@ type Tuning struct {
 	Checkpoints     time.Duration // mean time between those of a member
 	SaveTime        time.Duration // mean duration of one
 	SegmentBytes    int64
+	WALBatchBytes   int // 0: the default
 	LogBytes        int
 	HistoryBytes    int
 	EntryBytes      int
 	BatchesInFlight int
 	BusyAppends     int
+	Queued          int // proposals or reads beyond which a member refuses more; 0: the default
+	Watch           watch.Limits
 }
 
 // Draw makes the options of a seed. Each seed has a subset of the faults, at rates of its own.
@@ -125,10 +139,18 @@ func Draw(seed uint64) Options {
 	if rng.IntN(2) == 0 {
 		o.Resizes = ms(50 + rng.IntN(400))
 	}
-	switch rng.IntN(4) {
-	case 0:
+	o.LeaseClients = rng.IntN(2)
+	o.HealthChecks = oneOf(rng, 0, ms(500))
+	o.LongStalls = oneOf(rng, 0, 0, 0, ms(6000))
+	o.Overload = oneOf(rng, 0, 0, 0.4)
+	o.WALBatchBytes = oneOf(rng, 0, 0, 1<<10, 4<<10)
+	o.Queued = oneOf(rng, 0, 0, 0, 8, 32)
+	switch {
+	case rng.IntN(10) == 0:
+		o.keepLeader(rng)
+	case rng.IntN(4) == 0:
 		o.narrow(rng)
-	case 1:
+	case rng.IntN(3) == 0:
 		o.churn(rng)
 	}
 	if rng.IntN(8) == 0 {
@@ -141,6 +163,7 @@ func Draw(seed uint64) Options {
 func (o *Options) outages() []*time.Duration {
 	return []*time.Duration{
 		&o.Partitions, &o.Crashes, &o.LeaderKills, &o.Pauses, &o.Stalls, &o.Isolations, &o.SlowDisks, &o.DiskStalls, &o.SyncFailures,
+		&o.LongStalls,
 	}
 }
 
@@ -175,11 +198,29 @@ func (o *Options) churn(rng *rand.Rand) {
 	}
 }
 
+// keepLeader leaves the faults under which a term lasts, because a new leader starts all leases again and settles every
+// uncertain proposal.
+func (o *Options) keepLeader(rng *rand.Rand) {
+	for _, mean := range append(o.outages(), &o.Transfers, &o.Campaigns, &o.Rivals, &o.Reconfigs, &o.Resizes, &o.Corruption) {
+		*mean = 0
+	}
+	o.Aim = Aim{}
+	o.Loss /= 10
+	o.LongStalls = ms(500 + rng.IntN(2000))
+	o.LeaseClients = 2 + rng.IntN(2)
+	o.Active *= 2
+	o.Think *= 4 // for about the same cost
+	o.Burst *= 2
+}
+
 // lighten makes the cluster almost idle: logs are equal, and no next write stores what the last one has left out.
 func (o *Options) lighten() {
 	o.Think = ms(400)
 	o.Burst = ms(3000)
 	o.Lockers = 1
+	if o.LongStalls == 0 {
+		o.LeaseClients = 0
+	}
 }
 
 // drawAim draws a subset of the transitions, each with its chance, and a subset of the strikes, with weights.
@@ -210,7 +251,7 @@ func drawTimed(seed uint64) Options {
 	rng := rand.New(rand.NewPCG(seed, 0x0b710))
 	o := Options{Members: 3, LeastVoters: 3}
 	o.Load = Load{
-		Active: 6 * time.Second, Clients: 3 + rng.IntN(4), Lockers: 2 + rng.IntN(2), Watchers: 2,
+		Active: 6 * time.Second, Clients: 3 + rng.IntN(4), Lockers: 2 + rng.IntN(2), Watchers: 3,
 		Think: ms(5 + rng.IntN(20)), Keys: 3 + rng.IntN(5), HistoryPerKey: 20 + rng.IntN(80),
 		Burst: ms(30 + rng.IntN(150)), BurstMax: 2 + rng.IntN(24), TTL: int64(1 + rng.IntN(2)),
 	}
@@ -233,7 +274,7 @@ func drawTimed(seed uint64) Options {
 	maybe(&o.LeaderKills, 400, 2500)
 	maybe(&o.Pauses, 500, 3000)
 	maybe(&o.SlowDisks, 500, 3000)
-	maybe(&o.SyncFailures, 800, 4000)
+	maybe(&o.SyncFailures, 600, 3000)
 	maybe(&o.Transfers, 300, 3000)
 	maybe(&o.Campaigns, 500, 3000)
 	maybe(&o.Compactions, 200, 1500)
@@ -264,7 +305,22 @@ func drawTimed(seed uint64) Options {
 	if seed%2 == 0 {
 		o.QuotaChanges = ms(40 + rng.IntN(260))
 	}
+	o.drawWatches(rng)
 	return o
+}
+
+// drawWatches draws the hub's limits, from those that every batch exceeds to those that none does, and the streams' faults.
+func (o *Options) drawWatches(rng *rand.Rand) {
+	o.Watch = watch.Limits{
+		DispatchWork: oneOf(rng, 1, 8, 4096), PublishWork: oneOf(rng, 0, 4, 32),
+		CacheBytes: oneOf(rng, 2<<10, 16<<10, 1<<20), CacheEvents: oneOf(rng, 8, 64, 512),
+		QueueEvents: oneOf(rng, 4, 32, 4096), BatchBytes: oneOf(rng, 200, 2<<10, 1<<20),
+		TurnRevisions: oneOf[int64](rng, 3, 20, 1000),
+	}
+	o.SlowReaders = oneOf(rng, 0, 0.05, 0.4)
+	o.SlowReads = oneOf(rng, 0, 0.1, 0.6)
+	o.ReadFailures = oneOf(rng, 0, 0.1)
+	o.DispatchDelay = oneOf(rng, 0, ms(1), ms(30))
 }
 
 // DrawMistakes makes the options of a seed for a run with Mistakes. A fifth of the seeds has only faults, which come

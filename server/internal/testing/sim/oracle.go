@@ -7,9 +7,6 @@ import (
 	"maps"
 	"slices"
 	"sort"
-	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -25,6 +22,7 @@ type oracle struct {
 	entries []entry // entries[i] is at index bootIndex+1+i
 	digests map[uint64][32]byte
 	quotas  *quotaOracle
+	leases  *leaseOracle
 
 	configurations []configuration // by index
 
@@ -36,25 +34,15 @@ type oracle struct {
 	acked    []string                    // values acknowledged as written
 	refused  map[string]bool             // values reported as not written
 
-	leaders  map[uint64]uint64 // by term
-	expiries map[expiry]time.Duration
-	renewals map[int64]time.Duration // when the client sent what was last acknowledged
-	ttls     map[int64]int64
-	held     int64 // the lease of a trial's holder; 0 for none
-	guarded  int64 // the highest token among guarded writes
-	locks    []acquisition
+	leaders map[uint64]uint64 // by term
+	guarded int64             // the highest token among guarded writes
+	locks   []acquisition
 }
 
 type entry struct {
 	term     uint64
 	hash     uint64
 	revision int64
-}
-
-// expiry names a decision of the leader of a term.
-type expiry struct {
-	term uint64
-	id   int64
 }
 
 // acquisition is a lock that a client was told it holds.
@@ -68,8 +56,7 @@ func newOracle(s *sim) *oracle {
 	return &oracle{
 		s: s, revision: 1, digests: make(map[uint64][32]byte), quotas: newQuotaOracle(s),
 		keys: make(map[string][]*state.Version), values: make(map[string]int), refused: make(map[string]bool),
-		leaders: make(map[uint64]uint64), expiries: make(map[expiry]time.Duration),
-		renewals: make(map[int64]time.Duration), ttls: make(map[int64]int64),
+		leaders: make(map[uint64]uint64), leases: newLeaseOracle(s),
 	}
 }
 
@@ -121,14 +108,7 @@ func (t *oracle) applying(n *member, e replica.Entry, commands []state.Command) 
 	t.s.counts.Commands += len(commands)
 	t.s.note("apply", n.id, e.Index, e.Term, h.Sum64())
 	for _, c := range commands {
-		switch r := c.Request.(type) {
-		case *state.ExpireLeases:
-			for _, id := range r.IDs {
-				t.expired(e.Term, id)
-			}
-		case *pb.LeaseGrantRequest:
-			t.ttls[r.GetID()] = r.GetTTL()
-		}
+		t.leases.applying(e, c)
 	}
 }
 
@@ -270,50 +250,6 @@ func (t *oracle) finish() {
 			t.s.violate("lock", "client %d got token %d at revision %d, after client %d got %d at %d",
 				b.client, b.token, b.revision, a.client, a.token, a.revision)
 		}
-	}
-}
-
-// expiring notes that the leader of a term decides that leases have run out. It may have been deposed without knowing:
-// only what is applied is held against it.
-func (t *oracle) expiring(term uint64, ids []int64) {
-	for _, id := range ids {
-		t.expiries[expiry{term, id}] = t.s.now
-	}
-}
-
-// expired checks an expiry that was applied: it is the decision of the leader of the entry's term.
-func (t *oracle) expired(term uint64, id int64) {
-	if _, ok := t.ttls[id]; !ok {
-		return
-	}
-	t.s.counts.Expiries++
-	if id == t.held {
-		t.s.violate("renewal", "lease %x expires although its holder renews it through a healthy majority: %s", id, t.s.describe())
-	}
-	at, ok := t.expiries[expiry{term, id}]
-	if !ok {
-		t.s.violate("lease", "lease %x ends by an entry of term %d, whose leader did not decide that", id, term)
-	}
-	t.checkExpiry(t.s.nodes[t.leaders[term]-1], id, at)
-}
-
-// checkExpiry compares a decision on a leader's clock with what a client was promised.
-func (t *oracle) checkExpiry(leader *member, id int64, at time.Duration) {
-	sent, ok := t.renewals[id]
-	if !ok {
-		return
-	}
-	ttl := time.Duration(t.ttls[id]) * time.Second
-	if lived := leader.local(at).Sub(leader.local(sent)); lived < ttl-time.Microsecond {
-		t.s.violate("lease", "member %d ends lease %x %v after the last acknowledged renewal was sent; its time to live is %v",
-			leader.id, id, lived, ttl)
-	}
-}
-
-// renewed notes that a client is told that a lease, as of the time it sent the request, has its full time to live.
-func (t *oracle) renewed(id int64, sent time.Duration) {
-	if last, ok := t.renewals[id]; !ok || sent > last {
-		t.renewals[id] = sent
 	}
 }
 

@@ -101,21 +101,6 @@ func TestOracles(t *testing.T) {
 		"read below its floor": {"read",
 			func(s *sim, n *member) { s.oracle.read(n, 1, 1) },
 			func(s *sim, n *member) { s.oracle.read(n, 1, 2) }},
-		"watch skips": {"watch",
-			func(s *sim, n *member) { watchAll(s, n, 0, 1, 2) },
-			func(s *sim, n *member) { watchAll(s, n, 0, 2) }},
-		"watch repeats": {"watch",
-			func(*sim, *member) {},
-			func(s *sim, n *member) { watchAll(s, n, 0, 0) }},
-		"early expiry": {"lease",
-			func(s *sim, n *member) { expireAfter(s, n, 1100*time.Millisecond, 2) },
-			func(s *sim, n *member) { expireAfter(s, n, 900*time.Millisecond, 2) }},
-		"expiry of another term": {"lease",
-			func(*sim, *member) {},
-			func(s *sim, n *member) { expireAfter(s, n, 2*time.Second, 3) }},
-		"expiry of a renewed lease": {"renewal",
-			func(s *sim, n *member) { s.oracle.held = 8; expireAfter(s, n, 2*time.Second, 2) },
-			func(s *sim, n *member) { s.oracle.held = 7; expireAfter(s, n, 2*time.Second, 2) }},
 		"lock without a key": {"lock",
 			func(s *sim, _ *member) { s.oracle.locked(1, "k", 2, 3) },
 			func(s *sim, _ *member) { s.oracle.locked(1, "k", 2, 4) }},
@@ -154,27 +139,6 @@ func TestOracles(t *testing.T) {
 
 func value(key, v string) *state.Version {
 	return state.NewVersion(state.Fields{Key: key, Value: []byte(v), Create: 9, Mod: 9, Count: 1})
-}
-
-func watchAll(s *sim, n *member, events ...int) {
-	w := &watcher{s: s, node: n}
-	for _, i := range events {
-		w.take(s.oracle.events[i].Version, nil)
-	}
-}
-
-// expireAfter has the leader of term 2 decide on a lease of one second some time after it was renewed, and applies an
-// entry of a term that says so.
-func expireAfter(s *sim, n *member, d time.Duration, term uint64) {
-	n.rate = 1
-	s.oracle.leads(2, n)
-	s.oracle.leads(3, n)
-	s.oracle.ttls[7] = 1
-	s.now = 10 * time.Second
-	s.oracle.renewed(7, s.now)
-	s.now += d
-	s.oracle.expiring(2, []int64{7})
-	s.oracle.expired(term, 7)
 }
 
 func lockKeys(s *sim) {

@@ -39,6 +39,12 @@ const (
 	ShrankToThree
 	ShrankToFour
 	AllSizes
+	ExpiryTimedOut
+	ExpiryRefused
+	ExpiryMetReusedID
+	CompactedDuringScan
+	SnapshotPassedWatchers
+	WatchResumedAhead
 	rareStates
 )
 
@@ -71,6 +77,13 @@ var rareNames = [rareStates]string{
 	ShrankToThree:         "four voters become three",
 	ShrankToFour:          "five voters become four",
 	AllSizes:              "a run has each size from one to five voters",
+
+	ExpiryTimedOut:         "an expiry times out within its term",
+	ExpiryRefused:          "an expiry is refused within its term",
+	ExpiryMetReusedID:      "an expiry meets a later lease with the same id",
+	CompactedDuringScan:    "a compaction reaches the checkpoint during a stream's read",
+	SnapshotPassedWatchers: "a snapshot leaves watchers behind the history in memory",
+	WatchResumedAhead:      "a watcher resumes on a member that lacks its last event",
 }
 
 // String describes the state.

@@ -48,16 +48,17 @@ type sim struct {
 	coroutines []func() // end the coroutines
 	closed     bool
 
-	load     bool // clients start operations
-	faulty   bool // faults happen
-	isolated bool // a leader is, for now
-	growing  bool // resize adds voters
-	clients  []*kvClient
-	lockers  []*locker
-	watchers []*watcher
-	keys     []clientKey
-	history  []*operation
-	values   int // distinct values written
+	load         bool          // clients start operations
+	faulty       bool          // faults happen
+	isolated     bool          // a leader is, for now
+	growing      bool          // resize adds voters
+	stalledUntil time.Duration // before then, no further long stall begins
+	clients      []*kvClient
+	lockers      []*locker
+	watchers     []*watchClient
+	keys         []clientKey
+	history      []*operation
+	values       int // distinct values written
 }
 
 // observer is told what the members do.
@@ -96,6 +97,8 @@ func Run(seed uint64, o Options) (r Report) {
 		s.trial(t)
 	}
 	s.drain()
+	s.requireHealth()
+	s.finishWatches()
 	s.finish()
 	return r
 }
@@ -165,6 +168,7 @@ func (s *sim) runUntil(end time.Duration) {
 			}
 			if e.node.pausedUntil > s.now {
 				e.at = e.node.pausedUntil // its place among the others is kept
+				e.node.resumedAt = max(e.node.resumedAt, e.at)
 				s.insert(e)
 				continue
 			}
@@ -208,6 +212,8 @@ func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0x51b))
 
 func (s *sim) chance(p float64) bool { return p > 0 && s.rng.Float64() < p }
 
+func oneOf[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
 // around draws a duration with the given mean, most of them below it and a few well above.
 func (s *sim) around(mean time.Duration) time.Duration {
 	return time.Duration(float64(mean) * min(s.rng.ExpFloat64(), 5))
@@ -236,6 +242,7 @@ func (s *sim) heal() {
 	for _, n := range s.nodes {
 		n.slow, n.late, n.pausedUntil, n.failSync = 1, 1, 0, false
 		n.open(&n.diskStall)
+		n.open(&n.applyStall)
 		if !n.up {
 			n.restart()
 		}
@@ -305,6 +312,9 @@ func (s *sim) drain() {
 		if !n.up {
 			s.violate("liveness", "member %d is down", n.id)
 		}
+		if n.openRequests > 0 {
+			s.violate("liveness", "member %d never completes %d requests", n.id, n.openRequests)
+		}
 		if infos := n.mach.Leases(); len(infos) > 0 {
 			s.violate("liveness", "lease %x has not ended on member %d", infos[0].ID, n.id)
 		}
@@ -314,7 +324,7 @@ func (s *sim) drain() {
 
 func (s *sim) settled() bool {
 	for _, n := range s.members() {
-		if !n.up || len(n.mach.Leases()) > 0 || n.index() != uint64(len(s.oracle.entries))+bootIndex {
+		if !n.up || n.openRequests > 0 || len(n.mach.Leases()) > 0 || n.index() != uint64(len(s.oracle.entries))+bootIndex {
 			return false
 		}
 	}
@@ -325,9 +335,6 @@ func (s *sim) settled() bool {
 func (s *sim) finish() {
 	for _, n := range s.members() {
 		s.oracle.compareDigest(n)
-	}
-	for _, w := range s.watchers {
-		w.finish()
 	}
 	s.oracle.finish()
 	s.checkHistory()

@@ -127,6 +127,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"leaders isolated", sum.Isolations, 0.08},
 		{"rival candidates", sum.Rivals, 0.35},
 		{"stalled disks", sum.DiskStalls, 0.5},
+		{"long stalls", sum.LongStalls, 0.05},
 		{"slow appliers", sum.SlowApplies, 1},
 		{"trials", sum.Trials, 1},
 		{"transfers", sum.Transfers, 1},
@@ -139,13 +140,18 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"loads from the WAL", sum.Loads, 0.5},
 		{"compactions", sum.Compactions, 1.5},
 		{"renewals", sum.Renewals, 15},
+		{"renewals refused", sum.RenewalsRefused, 15},
+		{"reads of leases", sum.LeaseReads, 3},
 		{"lease expiries", sum.Expiries, 2},
 		{"locks", sum.Locks, 3},
 		{"locks lost", sum.LocksLost, 1},
 		{"guarded writes", sum.GuardedWrites, 6},
 		{"events watched", sum.Watched, 800},
 		{"watches moved", sum.WatchesMoved, 20},
-		{"watches compacted", sum.WatchesCompacted, 0.05},
+		{"watches compacted", sum.WatchesCompacted, 3},
+		{"progress reports", sum.ProgressReports, 60},
+		{"sends blocked", sum.BlockedSends, 3},
+		{"archive scans", sum.ArchiveScans, 10},
 		{"quotas set", sum.QuotasSet, 3},
 		{"quotas removed", sum.QuotasRemoved, 0.5},
 		{"writes refused by a quota", sum.QuotaRefusals, 10},
@@ -169,6 +175,7 @@ func TestQuietClusterLosesNothing(t *testing.T) {
 	o.Partitions, o.Crashes, o.LeaderKills, o.Pauses, o.Stalls, o.SlowDisks = 0, 0, 0, 0, 0, 0
 	o.SyncFailures, o.Transfers, o.Campaigns, o.Isolations, o.Rivals, o.Corruption = 0, 0, 0, 0, 0, 0
 	o.Reconfigs, o.LateApplies, o.DiskStalls, o.Trials = 0, 0, 0, nil
+	o.ReadFailures = 0
 	r := run(t, 1, o)
 	check(t, 1, o, r)
 	require.Zero(t, r.Counts.Uncertain+r.Counts.NotApplied+r.Counts.LocksLost)

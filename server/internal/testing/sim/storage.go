@@ -25,6 +25,7 @@ const (
 
 var (
 	errSync  = errors.New("sim: sync failed")
+	errRead  = errors.New("sim: read failed")
 	errCrash = errors.New("sim: crashed in the middle")
 )
 
@@ -263,6 +264,10 @@ func (w memberWAL) ReleaseBeyond(index uint64, retain int64) error {
 // Read implements node.WAL, in pieces small enough that a follower needs several.
 func (w memberWAL) Read(after, last uint64, maxBytes int) (uint64, []*raftpb.Entry, error) {
 	n := w.n
+	if n.s.faulty && n.s.chance(n.s.ReadFailures) {
+		n.s.counts.FailedReads++
+		return 0, nil, errRead
+	}
 	term, entries, err := n.wal.Read(after, last, min(maxBytes, int(n.s.SegmentBytes)/4))
 	if err == nil {
 		n.s.counts.Loads++
@@ -275,6 +280,7 @@ func (w memberWAL) Read(after, last uint64, maxBytes int) (uint64, []*raftpb.Ent
 func (n *member) saveLater() {
 	n.s.afterOn(n, n.s.Checkpoints/2+n.s.around(n.s.Checkpoints), func() {
 		n.saveLater()
+		n.hub.Age()
 		n.save()
 	})
 }
@@ -313,24 +319,33 @@ func (n *member) save() {
 
 // install is the node's Install hook. The appender waits while the applier replaces the machine.
 func (n *member) install(snapshot *raftpb.Snapshot) error {
-	n.waitForDisk(func(done func()) {
-		n.driver.BetweenBatches(func() {
-			n.claim(snapshot)
-			var err error
-			if n.mach, err = n.store.load(n.machineConfig()); err != nil {
-				n.s.violate("state", "member %d cannot load an installed checkpoint: %v", n.id, err)
-			}
-			n.s.counts.Snapshots++
-			if len(n.store.quotas) > 0 {
-				n.s.counts.QuotaInstalls++
-			}
-			n.s.observer.loaded(n)
-			n.driver.Adopt(n.mach)
-			n.reconfigured = true
-			n.passed(SnapshotInstalled)
-			n.s.afterOn(n, n.s.around(n.s.Sync), done)
-		})
+	// A stream that is suspended in the archive holds the lock of Hub.Replace, and a wait for a real lock would stop the run.
+	n.installing = true
+	n.blockUntil(func() bool { return n.archiveReads == 0 })
+	err := n.driver.Replace(func() error {
+		return n.hub.Replace(func() error { return n.adopt(snapshot) })
 	})
+	n.installing = false
+	n.waitForDisk(func(done func()) { n.s.afterOn(n, n.s.around(n.s.Sync), done) })
+	return err
+}
+
+// adopt replaces the machine with that of a received checkpoint.
+func (n *member) adopt(snapshot *raftpb.Snapshot) (err error) {
+	n.claim(snapshot)
+	n.mach, err = n.store.load(n.machineConfig())
+	if err != nil {
+		n.s.violate("state", "member %d cannot load an installed checkpoint: %v", n.id, err)
+	}
+	n.s.counts.Snapshots++
+	if len(n.store.quotas) > 0 {
+		n.s.counts.QuotaInstalls++
+	}
+	n.s.countIf(n.hub.Stats().Watchers > 0 && n.mach.History().First() > n.hub.Revision()+1, SnapshotPassedWatchers)
+	n.s.observer.loaded(n)
+	n.driver.Adopt(n.mach)
+	n.reconfigured = true
+	n.passed(SnapshotInstalled)
 	return nil
 }
 

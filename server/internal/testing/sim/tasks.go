@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
 // readerTask reads the peers' bulk connections.
@@ -66,7 +67,10 @@ type task struct {
 
 func (n *member) newTask(name string, step func()) *task {
 	t := &task{n: n, name: name, step: step}
-	if name == node.AppenderTask {
+	switch name {
+	case watch.DispatcherTask:
+		n.dispatcher = t
+	case node.AppenderTask:
 		t.coroutine = n.s.newCoroutine(t.runSteps)
 		n.appender = t
 	}
@@ -85,6 +89,10 @@ func (t *task) Wake() {
 		mean = n.late * 30 * time.Microsecond
 	case node.WALReaderTask:
 		mean = n.s.Sync
+	case watch.DispatcherTask:
+		if n.s.faulty {
+			mean += n.s.DispatchDelay
+		}
 	}
 	n.s.afterOn(n, min(n.s.around(mean), maxSync), t.run)
 }
