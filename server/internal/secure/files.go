@@ -25,6 +25,7 @@ type material struct {
 	certificate tls.Certificate
 	client      tls.Certificate // to connect with
 	authorities *x509.CertPool  // nil: the system's
+	caContent   []byte          // the file that authorities came from
 	revoked     revocation
 	expiry      Expiry
 }
@@ -34,8 +35,9 @@ type files struct {
 	settings Settings
 	made     bool // the certificate is ours to renew
 
-	mu     sync.Mutex // protects the rest
-	read   map[string]*file
+	mu     sync.Mutex       // protects the rest
+	read   map[string]*file // certificates, keys and CAs, by name
+	list   listFile
 	now    *material
 	failed string // the last error that was logged
 }
@@ -45,6 +47,13 @@ type file struct {
 	info    os.FileInfo
 	at      time.Time
 	content []byte
+}
+
+// listFile is the file of revocation lists as last read, and the result of parsing it.
+type listFile struct {
+	file    *file
+	revoked revocation
+	err     error
 }
 
 func newFiles(s Settings) (*files, error) {
@@ -69,8 +78,67 @@ func (f *files) current() *material {
 	return f.now
 }
 
-// refresh replaces now if a file has changed and all of them are good.
+// refresh brings now up to date with the files.
+//
+//  1. A usable revocation list takes effect whatever state the other files are in.
+//  2. No CA is trusted without its revocations. So the other files wait for a usable list, and while the CA file
+//     waits, a new list only adds revocations: it may omit those of a CA that is still trusted.
 func (f *files) refresh() error {
+	listChanged, err := f.readList()
+	if err != nil {
+		return err
+	}
+	if listChanged && f.now != nil {
+		f.settings.Logger.Info("reloaded the revocation list", "file", f.settings.CRLFile)
+	}
+	err = f.refreshCertificates()
+	if f.now == nil || f.settings.CRLFile == "" {
+		return err
+	}
+	next := *f.now
+	switch {
+	case err == nil || f.caFileInForce():
+		next.revoked = f.list.revoked
+	case listChanged:
+		next.revoked = next.revoked.union(f.list.revoked)
+	}
+	f.now = &next
+	return err
+}
+
+// readList updates list, and reports whether the file's content has changed.
+func (f *files) readList() (changed bool, _ error) {
+	name := f.settings.CRLFile
+	if name == "" {
+		return false, nil
+	}
+	latest, changed, err := reread(name, f.list.file)
+	if err != nil {
+		f.list = listFile{}
+		return false, f.unreadable("crl-file", name, err)
+	}
+	f.list.file = latest
+	if changed {
+		f.list.revoked, f.list.err = parseRevocation(latest.content)
+	}
+	if f.list.err != nil {
+		return false, f.unreadable("crl-file", name, fmt.Errorf("not a revocation list in PEM or DER: %w", f.list.err))
+	}
+	return changed, nil
+}
+
+// caFileInForce reports whether the trusted CAs are those that the CA file holds now.
+func (f *files) caFileInForce() bool {
+	if f.settings.TrustedCAFile == "" {
+		return true
+	}
+	latest, _, err := reread(f.settings.TrustedCAFile, nil)
+	return err == nil && bytes.Equal(latest.content, f.now.caContent)
+}
+
+// refreshCertificates replaces now if a certificate, key or CA has changed and all of them are good. The caller adds
+// the revocations.
+func (f *files) refreshCertificates() error {
 	s := f.settings
 	if f.made && (f.now == nil || time.Until(f.now.certificate.Leaf.NotAfter) < renewBefore) {
 		if err := s.Auto.renew(s.Logger); err != nil {
@@ -80,16 +148,17 @@ func (f *files) refresh() error {
 	changed := f.now == nil
 	for _, each := range []struct{ flag, name string }{
 		{"cert-file", s.CertFile}, {"key-file", s.KeyFile}, {"client-cert-file", s.ClientCertFile},
-		{"client-key-file", s.ClientKeyFile}, {"trusted-ca-file", s.TrustedCAFile}, {"crl-file", s.CRLFile},
+		{"client-key-file", s.ClientKeyFile}, {"trusted-ca-file", s.TrustedCAFile},
 	} {
 		if each.name == "" {
 			continue
 		}
-		fresh, err := f.look(each.flag, each.name)
+		latest, fresh, err := reread(each.name, f.read[each.name])
 		if err != nil {
 			clear(f.read) // or what has changed in those before it would be forgotten
-			return err
+			return f.unreadable(each.flag, each.name, err)
 		}
+		f.read[each.name] = latest
 		changed = changed || fresh
 	}
 	if !changed {
@@ -111,27 +180,26 @@ func (f *files) refresh() error {
 	return nil
 }
 
-// look reads a file if it is not known to be as before, and tells whether it is not.
-func (f *files) look(flag, name string) (changed bool, _ error) {
+// reread reads a file unless it is known to equal old, which may be nil, and reports whether its content differs.
+func reread(name string, old *file) (latest *file, changed bool, _ error) {
 	info, err := os.Stat(name)
 	if err != nil {
-		return false, f.unreadable(flag, name, err)
+		return nil, false, err
 	}
-	old := f.read[name]
 	if old != nil && os.SameFile(old.info, info) && old.info.ModTime().Equal(info.ModTime()) && old.info.Size() == info.Size() &&
 		old.at.Sub(info.ModTime()) > settleTime {
-		return false, nil
+		return old, false, nil
 	}
 	if info.Size() > fileBytesMax {
-		return false, f.unreadable(flag, name, errors.New("it is too large"))
+		return nil, false, errors.New("it is too large")
 	}
 	at := time.Now()
 	content, err := os.ReadFile(name)
 	if err != nil {
-		return false, f.unreadable(flag, name, err)
+		return nil, false, err
 	}
-	f.read[name] = &file{info: info, at: at, content: content}
-	return old == nil || !bytes.Equal(old.content, content), nil
+	changed = old == nil || !bytes.Equal(old.content, content)
+	return &file{info: info, at: at, content: content}, changed, nil
 }
 
 // unreadable names the setting that names the file. flag is its name for members, without their "peer-".
@@ -162,18 +230,14 @@ func (f *files) parse() (*material, error) {
 		m.expiry.ClientCertificate = chainExpiry(m.client)
 	}
 	if s.TrustedCAFile != "" {
-		list, err := authorities(f.content(s.TrustedCAFile))
+		m.caContent = f.content(s.TrustedCAFile)
+		list, err := authorities(m.caContent)
 		if err != nil {
 			return nil, f.unreadable("trusted-ca-file", s.TrustedCAFile, err)
 		}
 		m.authorities, m.expiry.CA = x509.NewCertPool(), authoritiesExpiry(list)
 		for _, c := range list {
 			m.authorities.AddCert(c)
-		}
-	}
-	if s.CRLFile != "" {
-		if m.revoked, err = parseRevocation(f.content(s.CRLFile)); err != nil {
-			return nil, f.unreadable("crl-file", s.CRLFile, fmt.Errorf("not a revocation list in PEM or DER: %w", err))
 		}
 	}
 	return m, nil

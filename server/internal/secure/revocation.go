@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 )
 
 // revocation is the serial numbers that are not accepted any more; nil for none. As in etcd a number counts whoever
@@ -30,6 +31,14 @@ func parseRevocation(content []byte) (revocation, error) {
 		}
 	}
 	return r, nil
+}
+
+// union returns the revocations of both, and changes neither.
+func (r revocation) union(other revocation) revocation {
+	both := make(revocation)
+	maps.Copy(both, r)
+	maps.Copy(both, other)
+	return both
 }
 
 // check looks at every certificate that was shown, and at every one of the chains that vouch for it.

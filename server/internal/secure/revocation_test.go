@@ -1,0 +1,129 @@
+package secure
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
+)
+
+// revoking is a running policy whose list revokes bob, but not alice.
+type revoking struct {
+	t          *testing.T
+	ca         *certtest.Authority
+	alice, bob certtest.Pair
+	settings   Settings
+	policy     *Policy
+	log        logtest.Recorder
+}
+
+func newRevoking(t *testing.T) *revoking {
+	a := certtest.New(t)
+	r := &revoking{t: t, ca: a, alice: a.Issue("alice"), bob: a.Issue("bob")}
+	server, client := a.Issue("server"), a.Issue("client")
+	r.settings = Settings{
+		CertFile: server.Cert, KeyFile: server.Key, ClientCertFile: client.Cert, ClientKeyFile: client.Key,
+		TrustedCAFile: a.File(), CRLFile: a.Revoke("crl", false, r.bob), Logger: r.log.Logger(slog.LevelInfo),
+	}
+	r.policy = policy(t, r.settings)
+	return r
+}
+
+// requireRevoked checks an incoming and an outgoing connection with the owner of a certificate.
+func (r *revoking) requireRevoked(who certtest.Pair, revoked bool) {
+	r.t.Helper()
+	other := &tls.Config{RootCAs: r.ca.Pool(), ServerName: "localhost", Certificates: []tls.Certificate{who.Certificate}}
+	incoming, _ := meet(r.t, r.policy.Server(), other)
+	_, outgoing := meet(r.t, other, r.policy.Client("localhost"))
+	for _, err := range []error{incoming, outgoing} {
+		if revoked {
+			require.ErrorContains(r.t, err, "is revoked")
+		} else {
+			require.NoError(r.t, err)
+		}
+	}
+}
+
+func (r *revoking) logged(text string) int { return strings.Count(r.log.String(), text) }
+
+func readFile(t *testing.T, name string) []byte {
+	t.Helper()
+	content, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return content
+}
+
+func writeFile(t *testing.T, name string, parts ...[]byte) {
+	t.Helper()
+	require.NoError(t, os.WriteFile(name, slices.Concat(parts...), 0o600))
+}
+
+func TestListDoesNotWaitForOtherFiles(t *testing.T) {
+	for _, name := range []string{"server.pem", "server.key", "client.pem", "client.key", "ca.pem"} {
+		for _, fault := range []string{"missing", "unreadable", "half-written"} {
+			t.Run(name+" "+fault, func(t *testing.T) {
+				r := newRevoking(t)
+				path := r.ca.Dir + "/" + name
+				content := readFile(t, path)
+				require.NoError(t, os.Remove(path))
+				switch fault {
+				case "unreadable":
+					require.NoError(t, os.Mkdir(path, 0o700))
+				case "half-written":
+					writeFile(t, path, content[:len(content)/2])
+				}
+				r.requireRevoked(r.alice, false)
+				r.ca.Revoke("crl", false, r.alice)
+				r.requireRevoked(r.alice, true)
+				require.Equal(t, 1, r.logged("keeping the old one"))
+
+				require.NoError(t, os.RemoveAll(path))
+				writeFile(t, path, content)
+				r.requireRevoked(r.alice, true)
+				require.Equal(t, 1, r.logged("reloaded the revocation list"))
+			})
+		}
+	}
+}
+
+func TestListIsReplacedWhileAKeyDoesNotMatch(t *testing.T) {
+	r := newRevoking(t)
+	before := readFile(t, r.settings.CRLFile)
+	writeFile(t, r.settings.CertFile, readFile(t, r.ca.Issue("renewed").Cert))
+	r.ca.Revoke("crl", false, r.alice)
+	r.requireRevoked(r.alice, true)
+	writeFile(t, r.settings.CRLFile, before)
+	r.requireRevoked(r.alice, false)
+}
+
+// The CA and its list are replaced together, but the old CA stays trusted until the member's new key arrives.
+func TestOldCAKeepsItsRevocations(t *testing.T) {
+	r := newRevoking(t)
+	next := certtest.New(t)
+	renewed := next.Issue("server")
+	writeFile(t, r.settings.CertFile, readFile(t, renewed.Cert))
+	writeFile(t, r.settings.TrustedCAFile, readFile(t, next.File()))
+	writeFile(t, r.settings.CRLFile, readFile(t, next.Revoke("crl", false)))
+	r.requireRevoked(r.bob, true)
+	writeFile(t, r.settings.KeyFile, readFile(t, renewed.Key))
+	require.Empty(t, r.policy.files.current().revoked)
+}
+
+func TestCAAndListInOneFile(t *testing.T) {
+	r := newRevoking(t)
+	ca := readFile(t, r.ca.File())
+	writeFile(t, r.ca.File(), ca, readFile(t, r.settings.CRLFile))
+	r.settings.CRLFile = r.ca.File()
+	r.policy = policy(t, r.settings)
+	second := certtest.New(t)
+	writeFile(t, r.ca.File(), ca, readFile(t, second.File()), readFile(t, r.ca.Revoke("crl", false, r.alice)))
+	r.requireRevoked(r.alice, true)
+	r.requireRevoked(second.Issue("carol"), false)
+}
