@@ -8,9 +8,14 @@ import (
 	"maps"
 )
 
-// revocation is the serial numbers that are not accepted any more; nil for none. As in etcd a number counts whoever
-// issued the certificate: to refuse one too many is the lesser mistake.
-type revocation map[string]struct{}
+// revocation is the set of revoked certificates; nil for none. Each is in it twice: with its issuer, and with anyIssuer.
+type revocation map[certificateID]struct{}
+
+// certificateID is the name of a certificate's issuer, and its serial number.
+type certificateID struct{ issuer, serial string }
+
+// anyIssuer is not a distinguished name.
+const anyIssuer = "*"
 
 // parseRevocation reads lists in DER, or any number of them in PEM.
 func parseRevocation(content []byte) (revocation, error) {
@@ -26,8 +31,11 @@ func parseRevocation(content []byte) (revocation, error) {
 		if err != nil {
 			return nil, err
 		}
+		issuer := list.Issuer.String()
 		for _, e := range list.RevokedCertificateEntries {
-			r[string(e.SerialNumber.Bytes())] = struct{}{}
+			serial := string(e.SerialNumber.Bytes())
+			r[certificateID{issuer, serial}] = struct{}{}
+			r[certificateID{anyIssuer, serial}] = struct{}{}
 		}
 	}
 	return r, nil
@@ -42,10 +50,19 @@ func (r revocation) union(other revocation) revocation {
 }
 
 // check looks at every certificate that was shown, and at every one of the chains that vouch for it.
+// As in etcd, a leaf's serial number counts whoever issued it. A CA's counts only in its issuer's list, because refusing
+// a CA by mistake refuses all its certificates.
 func (r revocation) check(shown []*x509.Certificate, chains [][]*x509.Certificate) error {
+	if len(r) == 0 {
+		return nil
+	}
 	for _, chain := range append([][]*x509.Certificate{shown}, chains...) {
-		for _, c := range chain {
-			if _, revoked := r[string(c.SerialNumber.Bytes())]; revoked {
+		for i, c := range chain {
+			id := certificateID{anyIssuer, string(c.SerialNumber.Bytes())}
+			if i > 0 {
+				id.issuer = c.Issuer.String()
+			}
+			if _, revoked := r[id]; revoked {
 				return fmt.Errorf("the certificate with serial number %x is revoked", c.SerialNumber)
 			}
 		}

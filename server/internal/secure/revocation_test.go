@@ -2,7 +2,10 @@ package secure
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"log/slog"
+	"math/big"
 	"os"
 	"slices"
 	"strings"
@@ -126,4 +129,25 @@ func TestCAAndListInOneFile(t *testing.T) {
 	writeFile(t, r.ca.File(), ca, readFile(t, second.File()), readFile(t, r.ca.Revoke("crl", false, r.alice)))
 	r.requireRevoked(r.alice, true)
 	r.requireRevoked(second.Issue("carol"), false)
+}
+
+func TestSerialNumberOfAnotherIssuer(t *testing.T) {
+	a := certtest.New(t)
+	bob := a.Issue("bob")
+	list, err := parseRevocation(readFile(t, a.Revoke("crl", false, bob)))
+	require.NoError(t, err)
+	sameIssuer := bob.Certificate.Leaf
+	otherIssuer := &x509.Certificate{SerialNumber: sameIssuer.SerialNumber, Issuer: pkix.Name{CommonName: "other"}, IsCA: true}
+	leaf := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	for name, c := range map[string]struct {
+		chain   []*x509.Certificate
+		revoked bool
+	}{
+		"a CA of the list's issuer":                     {[]*x509.Certificate{leaf, sameIssuer}, true},
+		"a CA of another issuer":                        {[]*x509.Certificate{leaf, otherIssuer}, false},
+		"a leaf of another issuer, even with a CA flag": {[]*x509.Certificate{otherIssuer}, true},
+	} {
+		require.Equal(t, c.revoked, list.check(c.chain, nil) != nil, "%s, presented", name)
+		require.Equal(t, c.revoked, list.check(c.chain[:1], [][]*x509.Certificate{c.chain}) != nil, "%s, verified", name)
+	}
 }
