@@ -115,14 +115,18 @@ func (f *files) readList() (changed bool, _ error) {
 	latest, changed, err := reread(name, f.list.file)
 	if err != nil {
 		f.list = listFile{}
-		return false, f.unreadable("crl-file", name, err)
+		cause := f.unreadable("crl-file", name, err)
+		return false, fmt.Errorf("%w: put the CA's list there, in a file of at most %d MiB that the member's user can read", cause, fileBytesMax>>20)
 	}
 	f.list.file = latest
 	if changed {
 		f.list.revoked, f.list.err = parseRevocation(latest.content)
 	}
 	if f.list.err != nil {
-		return false, f.unreadable("crl-file", name, fmt.Errorf("not a revocation list in PEM or DER: %w", f.list.err))
+		if changed {
+			f.failed = "" // log each ignored list, even if its error is that of the last one
+		}
+		return false, f.unreadable("crl-file", name, f.list.err)
 	}
 	return changed, nil
 }

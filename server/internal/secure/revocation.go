@@ -3,9 +3,13 @@ package secure
 import (
 	"bytes"
 	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
+	"time"
 )
 
 // revocation is the set of revoked certificates; nil for none. Each is in it twice: with its issuer, and with anyIssuer.
@@ -17,19 +21,25 @@ type certificateID struct{ issuer, serial string }
 // anyIssuer is not a distinguished name.
 const anyIssuer = "*"
 
-// parseRevocation reads lists in DER, or any number of them in PEM.
+var errVersion1 = errors.New("it holds a version 1 revocation list, and only version 2 is supported: " +
+	"for openssl ca -gencrl, write 01 to a new file, set crlnumber to that file in the CA's section of the configuration, and generate the list again")
+
+// notAList adds the remedy to the reason why a file cannot be parsed.
+func notAList(cause error) error {
+	return fmt.Errorf("not a revocation list in PEM or DER: %w: replace it with the CA's complete list, as from openssl ca -gencrl", cause)
+}
+
+// parseRevocation reads one or more lists, in PEM or in DER. Its errors name the cause and the remedy.
 func parseRevocation(content []byte) (revocation, error) {
-	lists := [][]byte{content}
-	if bytes.Contains(content, []byte("-----BEGIN")) {
-		if lists = pemBlocks(content, "X509 CRL"); len(lists) == 0 {
-			return nil, errors.New("it holds no revocation list")
-		}
+	lists, err := splitLists(content)
+	if err != nil {
+		return nil, notAList(err)
 	}
 	r := make(revocation)
 	for _, der := range lists {
 		list, err := x509.ParseRevocationList(der)
 		if err != nil {
-			return nil, err
+			return nil, explainParseError(der, err)
 		}
 		issuer := list.Issuer.String()
 		for _, e := range list.RevokedCertificateEntries {
@@ -39,6 +49,61 @@ func parseRevocation(content []byte) (revocation, error) {
 		}
 	}
 	return r, nil
+}
+
+var pemListHeader = regexp.MustCompile(`(?m)^[ \t]*-----BEGIN X509 CRL`)
+
+// splitLists returns the DER encoding of each list in a file.
+func splitLists(content []byte) ([][]byte, error) {
+	if len(bytes.TrimSpace(content)) == 0 {
+		return nil, errors.New("it is empty")
+	}
+	if !bytes.Contains(content, []byte("-----BEGIN")) {
+		return splitDER(content), nil
+	}
+	// pem.Decode skips a block that is damaged or follows a byte order mark, which would drop its revocations.
+	content = bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
+	lists := pemBlocks(content, "X509 CRL")
+	switch {
+	case len(lists) < len(pemListHeader.FindAllIndex(content, -1)):
+		return nil, errors.New("a PEM block is incomplete or damaged")
+	case len(lists) == 0:
+		return nil, errors.New("it holds no revocation list")
+	}
+	return lists, nil
+}
+
+// splitDER splits concatenated DER sequences. The last part may be malformed, or have trailing bytes.
+func splitDER(content []byte) (parts [][]byte) {
+	const sequenceTag = 0x30
+	for {
+		var first asn1.RawValue
+		rest, err := asn1.Unmarshal(content, &first)
+		rest = bytes.TrimLeft(rest, "\r\n")
+		if err != nil || len(rest) == 0 || rest[0] != sequenceTag {
+			return append(parts, content)
+		}
+		parts = append(parts, first.FullBytes)
+		content = rest
+	}
+}
+
+// explainParseError tells a certificate from a version 1 list: x509 reports an unsupported version for both.
+func explainParseError(der []byte, cause error) error {
+	if _, err := x509.ParseCertificate(der); err == nil {
+		return notAList(errors.New("it holds a certificate"))
+	}
+	var version1 struct {
+		List struct { // no version field comes first
+			Signature  pkix.AlgorithmIdentifier
+			Issuer     asn1.RawValue
+			ThisUpdate time.Time
+		}
+	}
+	if _, err := asn1.Unmarshal(der, &version1); err == nil {
+		return errVersion1
+	}
+	return notAList(cause)
 }
 
 // union returns the revocations of both, and changes neither.

@@ -1,6 +1,7 @@
 package secure
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -149,5 +150,81 @@ func TestSerialNumberOfAnotherIssuer(t *testing.T) {
 	} {
 		require.Equal(t, c.revoked, list.check(c.chain, nil) != nil, "%s, presented", name)
 		require.Equal(t, c.revoked, list.check(c.chain[:1], [][]*x509.Certificate{c.chain}) != nil, "%s, verified", name)
+	}
+}
+
+// version1List is from "openssl ca -gencrl" without a crlnumber setting.
+const version1List = `-----BEGIN X509 CRL-----
+MIGRMDkwCgYIKoZIzj0EAwIwDTELMAkGA1UEAwwCY2EXDTI3MDEwMTIyMzkzMloX
+DTI3MDEzMTIyMzkzMlowCgYIKoZIzj0EAwIDSAAwRQIhAIYkF94IR6E5/K5MLP91
+nORThv4VFFXf+c4QFmYFB3/IAiAZglSrtZ5/E8zg8bwN/1tgGPszWtkmqdm1c4Dn
+I1fx6A==
+-----END X509 CRL-----
+`
+
+// An unusable list refuses the start. A running member logs it once, and keeps the last good list.
+func TestUnusableList(t *testing.T) {
+	a := certtest.New(t)
+	text, der := readFile(t, a.Revoke("pem", false)), readFile(t, a.Revoke("der", true))
+	const replace = "replace it with the CA's complete list"
+	for name, c := range map[string]struct {
+		content       []byte // nil for no file
+		cause, remedy string
+	}{
+		"missing":            {nil, "no such file", "the member's user can read"},
+		"empty":              {[]byte{}, "it is empty", replace},
+		"version 1":          {[]byte(version1List), "version 1", "crlnumber"},
+		"version 1 in DER":   {pemBlocks([]byte(version1List), "X509 CRL")[0], "version 1", "crlnumber"},
+		"certificate":        {readFile(t, a.File()), "it holds no revocation list", replace},
+		"certificate in DER": {a.Issue("x").Certificate.Leaf.Raw, "it holds a certificate", replace},
+		"half of a list":     {text[:100], "incomplete", replace},
+		"half of the second": {slices.Concat(text, text[:100]), "incomplete", replace},
+		"the same in DER":    {slices.Concat(der, der[:100]), "malformed", replace},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRevoking(t)
+			require.NoError(t, os.Remove(r.settings.CRLFile))
+			if c.content != nil {
+				writeFile(t, r.settings.CRLFile, c.content)
+			}
+			_, err := New(r.settings)
+			require.NoError(t, os.Remove(r.settings.KeyFile)) // which must not hide the list's error
+			r.requireRevoked(r.bob, true)
+			r.requireRevoked(r.alice, false)
+			for _, want := range []string{"client-crl-file", c.cause, c.remedy} {
+				require.ErrorContains(t, err, want)
+				require.Equal(t, 1, r.logged(want), want)
+			}
+			r.ca.Revoke("crl", false, r.alice)
+			r.requireRevoked(r.alice, true)
+		})
+	}
+}
+
+func TestEachUnusableListIsLogged(t *testing.T) {
+	r := newRevoking(t)
+	for n := 1; n <= 2; n++ {
+		writeFile(t, r.settings.CRLFile, bytes.Repeat([]byte(version1List), n))
+		r.requireRevoked(r.bob, true)
+		require.Equal(t, n, r.logged("keeping the old one"))
+	}
+}
+
+func TestEveryListInAFileCounts(t *testing.T) {
+	a, b := certtest.New(t), certtest.New(t)
+	alice, bob := a.Issue("alice"), b.Issue("bob")
+	first, second := readFile(t, a.Revoke("pem", false, alice)), readFile(t, b.Revoke("pem", false, bob))
+	bom, newline := []byte("\uFEFF"), []byte("\n")
+	for name, content := range map[string][]byte{
+		"PEM":  slices.Concat(first, []byte("# -----BEGIN X509 CRL-----\n"), second),
+		"CRLF": bytes.ReplaceAll(slices.Concat(first, second), newline, []byte("\r\n")),
+		"BOM":  slices.Concat(bom, first, bom, second),
+		"DER":  slices.Concat(readFile(t, a.Revoke("der", true)), newline, readFile(t, b.Revoke("der", true)), newline),
+	} {
+		list, err := parseRevocation(content)
+		require.NoError(t, err, name)
+		for _, who := range []certtest.Pair{alice, bob} {
+			require.Error(t, list.check([]*x509.Certificate{who.Certificate.Leaf}, nil), name)
+		}
 	}
 }
