@@ -169,7 +169,8 @@ func (t *Tokens) Identify(token string) (id Identity, ok bool) {
 	return h.owner, true
 }
 
-// Follow notes the tokens that the log has assigned.
+// Follow notes the tokens that the log has assigned. Each gets a full TTL, however old its entry is: the log does not
+// show whether a token has expired or is still in use at another member.
 func (t *Tokens) Follow(events []state.AuthEvent) {
 	if len(events) == 0 || t.jwt != nil {
 		return
