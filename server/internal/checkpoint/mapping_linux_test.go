@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 )
 
@@ -43,11 +44,47 @@ func TestPassesDoNotKeepTheFileResident(t *testing.T) {
 	require.Less(t, residentBytes(t, s), size/2)
 }
 
-func TestMappingHasReadAhead(t *testing.T) {
+// requireReadAhead requires that a transaction finds no advice of random reads on any of its pages.
+func requireReadAhead(t *testing.T, s *Store) {
+	t.Helper()
 	const randomReads = "rr"
-	flags := strings.Fields(mappingField(t, create(t, 1), "VmFlags:"))
+	size, _ := s.Size()
+	flags := strings.Fields(mappingField(t, s, "VmFlags:"))
 	require.NotEmpty(t, flags)
 	require.NotContains(t, flags, randomReads)
+	var kib int64
+	_, err := fmt.Sscan(mappingField(t, s, "Size:"), &kib)
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, kib<<10, size, "the kernel splits a mapping where the advice ends")
+}
+
+func TestMappingHasReadAhead(t *testing.T) {
+	requireReadAhead(t, create(t, 1))
+}
+
+func TestFileBeyondItsFirstMappingHasReadAhead(t *testing.T) {
+	first := create(t, 1)
+	size, _ := first.Size()
+	require.NoError(t, first.Close())
+	require.NoError(t, os.Truncate(first.path, size)) // bbolt has extended the file, and would map all of it
+	small := options()
+	small.InitialMmapSize = 256 << 10
+	reopen := func(t *testing.T, o *bolt.Options) *Store {
+		s, err := openWith(first.path, o, silent)
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, s.Close()) })
+		return s
+	}
+	t.Run("growing", func(t *testing.T) {
+		s := reopen(t, small)
+		m := reload(t, s, 0)
+		for i := range 64 {
+			fill(t, s, m, fmt.Sprint(i, "/"), 1, pageBytes/2)
+			requireReadAhead(t, s)
+		}
+	})
+	t.Run("reopened", func(t *testing.T) { requireReadAhead(t, reopen(t, small)) })
+	t.Run("read-only", func(t *testing.T) { requireReadAhead(t, reopen(t, &bolt.Options{ReadOnly: true})) })
 }
 
 // limitAddressSpace lets the process map so many further bytes until the test ends. The test must not be parallel.

@@ -53,6 +53,9 @@ func (db *database) begin(writable bool) (tx *bolt.Tx, err error) {
 	}
 	err = db.locking(func() (err error) {
 		tx, err = db.Begin(writable)
+		if err == nil {
+			db.keepReadAhead(tx)
+		}
 		return err
 	})
 	if err != nil {
@@ -62,6 +65,15 @@ func (db *database) begin(writable bool) (tx *bolt.Tx, err error) {
 		return nil, errors.Join(fmt.Errorf("the newer meta page is not valid: %w", ErrDamaged), db.end(tx))
 	}
 	return tx, nil
+}
+
+// keepReadAhead allows read-ahead for the pages of tx if the file has outgrown the mapping that openDB asked for. bbolt
+// advises random reads for each new mapping, and makes one as soon as a single page is left. It does not report that, and
+// the address may stay the same. The transaction keeps the mapping in place.
+func (db *database) keepReadAhead(tx *bolt.Tx) {
+	if tx.Size()+int64(db.pageBytes) >= db.mapped {
+		allowReadAhead(db.DB, tx.Size())
+	}
 }
 
 // end rolls tx back, unless it has been committed.
