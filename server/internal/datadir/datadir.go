@@ -18,6 +18,9 @@ import (
 // layout names the files of a data directory. It is etcd's layout.
 type layout struct{ root string }
 
+// dir is the directory that holds the files below. It is not root if that has ".." after a link.
+func (l layout) dir() string { return filepath.Clean(l.root) }
+
 func (l layout) member() string   { return filepath.Join(l.root, "member") }
 func (l layout) wal() string      { return filepath.Join(l.member(), "wal") }
 func (l layout) snap() string     { return filepath.Join(l.member(), "snap") }
@@ -63,13 +66,12 @@ func lockDataDir(l layout) (*dirLock, error) {
 // syncFound makes the checkpoint and the names in the directory durable. The last process may have died between a change
 // and its sync, and a power cut must not undo what this one relies on. wal.Open does the same for the WAL.
 func (l layout) syncFound(files disk.FS) error {
-	// The parent is not the member's: above a mount point, it may be on a file system that cannot sync.
-	_ = files.SyncDir(filepath.Join(l.root, ".."))
+	disk.SyncParents(files, l.dir())
 	var results []error
 	if info, err := os.Stat(l.db()); err == nil && info.Mode().IsRegular() {
 		results = append(results, syncFile(files, l.db()))
 	}
-	for _, dir := range []string{l.snap(), l.member(), l.root} {
+	for _, dir := range []string{l.snap(), l.member(), l.dir()} {
 		results = append(results, files.SyncDir(dir))
 	}
 	for _, err := range results {
@@ -135,5 +137,5 @@ func makeMember(l layout, staging string, seed Seed, create func(path string, m 
 	if err := os.Rename(staging, l.member()); err != nil {
 		return fmt.Errorf("rename member directory: %w", err)
 	}
-	return disk.OS().SyncDir(l.root)
+	return disk.OS().SyncDir(l.dir())
 }

@@ -69,7 +69,7 @@ func discardMember(l layout) error {
 		err = os.Rename(l.member(), l.staging())
 	}
 	if err == nil {
-		err = errors.Join(disk.OS().SyncDir(l.root), os.RemoveAll(l.staging()))
+		err = errors.Join(disk.OS().SyncDir(l.dir()), os.RemoveAll(l.staging()))
 	}
 	if err != nil {
 		return fmt.Errorf("discard the directory of a member that has never run: %w", err)

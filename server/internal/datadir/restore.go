@@ -160,6 +160,7 @@ func claimEmptyDir(l layout) (*dirLock, error) {
 	if err := disk.OS().MkdirAll(l.root); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
+	disk.SyncParents(disk.OS(), l.dir())
 	lock, err := lockDataDir(l)
 	if err != nil {
 		return nil, err

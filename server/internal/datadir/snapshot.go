@@ -92,14 +92,15 @@ func writeVerified(path string, fill func(w io.Writer) error, verify func(part s
 		err = verify(part)
 	}
 	if err == nil {
-		if err = os.Rename(part, path); err == nil {
-			err = disk.OS().SyncDir(filepath.Dir(path))
-		}
+		err = os.Rename(part, path)
 	}
 	if err != nil {
-		_ = os.Remove(part) // it may have been renamed
+		_ = os.Remove(part) // the first error is the one to report
+		return err
 	}
-	return err
+	dir := disk.DirOf(path)
+	disk.SyncParents(disk.OS(), dir) // a backup's directory may be new
+	return disk.OS().SyncDir(dir)
 }
 
 // writeHashed writes a snapshot and its hash, and closes it.
