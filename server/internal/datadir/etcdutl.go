@@ -41,7 +41,7 @@ func convertEtcdutlRestore(l layout, founders Founders, log *slog.Logger) error 
 		log.Info("converted the directory restored by etcdutl", "keys", made.Snapshot.Keys, "revision", made.Revision,
 			"detached-keys", made.Detached)
 	}
-	return errors.Join(os.RemoveAll(l.converting()), disk.OS().SyncDir(l.dir()))
+	return removeDurably(disk.OS(), l.converting())
 }
 
 func importEtcdutlRestore(l layout, founders Founders) (Restored, error) {

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -19,14 +19,14 @@ func (l layout) forcedMarker() string { return filepath.Join(l.member(), "FORCED
 
 // recordForced records whether this start had force-new-cluster. It follows the forcing, so that an interrupted one can be
 // repeated. A member that had no data to force records it too, since its settings may be those of the forced member.
-func (l layout) recordForced(forced bool) error {
+func (l layout) recordForced(files disk.FS, forced bool) error {
 	switch {
 	case forced == exists(l.forcedMarker()):
 		return nil
 	case forced:
 		return writeDurably(l.forcedMarker(), nil)
 	default:
-		return os.Remove(l.forcedMarker())
+		return removeDurably(files, l.forcedMarker())
 	}
 }
 
@@ -79,7 +79,7 @@ func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ 
 	c.Logger.Warn("this member is now the only one of its cluster; remove force-new-cluster before the next start",
 		"members removed", len(rec.Machine.RemovedMembers()), "revision", rec.Machine.Revision(), "identity", record.ID.String())
 	// No other member relies on lost data any more, and the member's own removal was another cluster's decision.
-	return record, errors.Join(os.RemoveAll(d.layout.lostMarker()), os.RemoveAll(d.layout.removedMarker()))
+	return record, errors.Join(removeDurably(c.FS, d.layout.lostMarker()), removeDurably(c.FS, d.layout.removedMarker()))
 }
 
 // applyAll applies the entries above the machine's index, committed or not.

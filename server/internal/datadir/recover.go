@@ -21,7 +21,7 @@ import (
 // Config says which directory to open, and how.
 type Config struct {
 	Path string
-	// FS holds the WAL, and syncs what Open finds.
+	// FS holds the WAL, and syncs what Open finds and the markers that it removes.
 	FS disk.FS
 	// QuotaBytes is how large the data may grow; negative: without limit.
 	QuotaBytes int64
@@ -66,6 +66,7 @@ func StateConfig() state.Config { return state.Config{HistoryBytes: windowBytes}
 
 // Open locks a data directory, creates the member in it if there is none, and recovers its state.
 func Open(c Config) (*Dir, *Recovered, error) {
+	c.FS = cmp.Or(c.FS, disk.OS())
 	l := layout{root: c.Path}
 	lock, err := lockDataDir(l)
 	if err != nil {
@@ -83,7 +84,7 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 	for _, dir := range l.nested() {
 		c.Logger.Warn("the data directory contains another: "+nestedAdvice, "other", dir)
 	}
-	if err := l.syncFound(cmp.Or(c.FS, disk.OS())); err != nil {
+	if err := l.syncFound(c.FS); err != nil {
 		return err
 	}
 	if err := convertEtcdutlRestore(l, c.Founders, c.Logger); err != nil {
@@ -101,7 +102,7 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 			return err
 		}
 	}
-	if err := l.recordForced(c.Force != nil); err != nil {
+	if err := l.recordForced(c.FS, c.Force != nil); err != nil {
 		return fmt.Errorf("record the use of force-new-cluster: %w", err)
 	}
 	rec.Stored = l.inspect(rec)

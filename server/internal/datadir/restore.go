@@ -129,7 +129,7 @@ func RestoreFrom(r io.Reader, c RestoreConfig) (out Restored, err error) {
 	if err != nil {
 		return out, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir.spool()), lock.Close()) }()
+	defer func() { err = errors.Join(err, removeDurably(disk.OS(), dir.spool()), lock.Close()) }()
 	f, err := os.OpenFile(dir.spool(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return out, fmt.Errorf("receive snapshot: %w", err)

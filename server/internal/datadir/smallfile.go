@@ -28,6 +28,11 @@ func writeDurably(path string, content []byte) error {
 	return disk.OS().SyncDir(filepath.Dir(path))
 }
 
+// removeDurably removes a file or a directory, if it exists, so that no crash brings it back.
+func removeDurably(files disk.FS, path string) error {
+	return errors.Join(os.RemoveAll(path), files.SyncDir(filepath.Dir(path)))
+}
+
 // encodeChecked returns a format byte, v as JSON, and the CRC-32 of both.
 func encodeChecked[T any](format byte, v T) ([]byte, error) {
 	b, err := json.Marshal(v)
