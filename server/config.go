@@ -181,7 +181,8 @@ type Membership struct {
 	MaxLearners int
 	// ForceNewCluster makes this member the only one of a cluster with a new identity, keeping its data: the last
 	// resort when a majority is permanently lost. As after Restore, the revision jumps and all history is compacted.
-	// Start returns ErrClusterAlive if a quorum of the old members responds.
+	// Start returns ErrClusterAlive if a quorum of the old members responds. Set it for one Start only: a retry
+	// acts as soon as the other members are down, and their newer writes are lost.
 	//
 	// It has no effect if the last Start had it too and the cluster has other members. To force again, first start
 	// without it, or delete the file member/FORCED in DataDir.

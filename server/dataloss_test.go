@@ -415,9 +415,11 @@ func TestForceIsRefusedBesideAQuorum(t *testing.T) {
 		c.Config(0).Membership.ForceNewCluster = true
 		_, err := c.Start(0)
 		require.ErrorIs(t, err, server.ErrClusterAlive)
+		require.ErrorContains(t, err, "remove force-new-cluster from this member's settings now")
 		c.Kill(1)
 		_, err = c.Start(0)
 		require.ErrorIs(t, err, server.ErrClusterAlive, "it would complete the quorum")
+		require.ErrorContains(t, err, "remove force-new-cluster from this member's settings now")
 		c.Config(0).Membership.ForceNewCluster = false
 		c.Restart(0)
 		require.Equal(t, id, identityOf(t, c, 0))
