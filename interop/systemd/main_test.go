@@ -37,6 +37,7 @@ func TestSystemd(t *testing.T) {
 	run("late data disks", lateDataDisks)
 	run("backups", backups)
 	run("refused restores", refusedRestores)
+	run("refused force", refusedForce)
 	run("certificates", certificates)
 	run("worker", worker)
 	for _, r := range release.Earlier {

@@ -95,7 +95,7 @@ func (c *cluster) recoverMajority() {
 	for _, block := range blocks[1:4] {
 		c.follow(block, survivor)
 	}
-	require.NotContains(c.t, survivor.read(settingsFile), "FORCE_NEW_CLUSTER")
+	survivor.requireUsualStart()
 	c.write(survivor, "alone")
 
 	others := c.members[1:]
@@ -106,4 +106,29 @@ func (c *cluster) recoverMajority() {
 		c.join(m, commands[i])
 	}
 	c.check("recovered")
+}
+
+// refusedForce forces a member beside a running majority. That start must not be retried.
+func refusedForce(c *cluster) {
+	c.install(c.members...)
+	c.found()
+	blocks := c.blocks("operations", "The majority is lost", 5)
+	a := c.members[0]
+	a.run(blocks[0])
+	a.fails(blocks[2], "latchkey.service failed")
+	a.waitLog("latchkey", "force-new-cluster is refused")
+	require.Equal(c.t, "failed", a.property("latchkey", "ActiveState"))
+	a.requireUsualStart()
+
+	c.write(c.members[1], "without-a")
+	c.reboot("kill")
+	c.check("rebooted")
+}
+
+// requireUsualStart requires that nothing is left of a forced start.
+func (m *machine) requireUsualStart() {
+	m.t.Helper()
+	require.NotContains(m.t, m.read(settingsFile), "FORCE_NEW_CLUSTER")
+	require.NotContains(m.t, m.property("latchkey", "Environment"), "FORCE_NEW_CLUSTER")
+	require.Equal(m.t, "on-failure", m.property("latchkey", "Restart"))
 }
