@@ -85,7 +85,7 @@ type sweepWait struct {
 	done     chan struct{} // closed when swept
 }
 
-// sweepSlice is how many keys one slice of a compaction visits: well under a
+// sweepSlice is the default of Config.SweepKeys: well under a
 // millisecond, so that a put is not held up.
 const sweepSlice = 500
 
@@ -347,7 +347,7 @@ func (a *applier) sweep() {
 	var more bool
 	var compact int64
 	a.store.With(func(m *state.Machine) {
-		more = m.Sweep(sweepSlice)
+		more = m.Sweep(a.cfg.SweepKeys)
 		compact = m.CompactRevision()
 		a.store.publishTotals()
 	})

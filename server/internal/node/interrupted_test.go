@@ -101,3 +101,37 @@ func TestWALIsResetOnlyAfterTheInstall(t *testing.T) {
 	require.EqualValues(t, 1, log.Stats().Appends, "only what precedes the snapshot")
 	require.NoError(t, log.Close())
 }
+
+// unreleasableWAL cannot remove segments.
+type unreleasableWAL struct{ instantWAL }
+
+func (unreleasableWAL) ReleaseBeyond(uint64, int64) error { return errPowerCut }
+
+func TestFailedReleaseEndsTheAppender(t *testing.T) {
+	a := idleNode(t, unreleasableWAL{}).appender
+	var failure error
+	a.cfg.Hooks.Fail = func(err error) { failure = err }
+	acknowledged := 0
+	a.synced = func(work []*replica.Append) { acknowledged += len(work) }
+	a.release.Store(new(walRelease))
+	for term := range uint64(2) {
+		a.inbox.add(&replica.Append{HardState: &raftpb.HardState{Term: new(term + 2)}, Sync: true})
+		a.step()
+	}
+	require.ErrorIs(t, failure, errPowerCut)
+	require.Equal(t, 1, acknowledged, "only the write before the release")
+}
+
+func TestFailedApplyEndsTheApplier(t *testing.T) {
+	a := idleNode(t, instantWAL{}).applier
+	var failure error
+	a.cfg.Hooks.Fail = func(err error) { failure = err }
+	before := a.store.Applied()
+	malformed := replica.Entry{Index: before + 1, Term: 1, Commands: [][]byte{{0xff}}}
+	for _, e := range []replica.Entry{malformed, {Index: before + 2, Term: 1}} {
+		a.inbox.add(applyWork{apply: &replica.Apply{Entries: []replica.Entry{e}}})
+		a.step()
+	}
+	require.ErrorContains(t, failure, "apply:")
+	require.Equal(t, before, a.store.Applied())
+}

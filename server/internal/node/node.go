@@ -32,7 +32,7 @@ type Transport interface {
 	Active(id uint64) (since time.Time, ok bool)
 }
 
-// Config is everything that a Node uses. All fields but Tune and BatchBytes are required.
+// Config is everything that a Node uses. All fields but Tune, BatchBytes and SweepKeys are required.
 type Config struct {
 	ID uint64
 	// Log is what was recovered, and Store holds the machine at the index of its snapshot.
@@ -48,6 +48,8 @@ type Config struct {
 	Tune func(*replica.Config)
 	// BatchBytes limits the entries of one WAL batch, unless one alone is larger.
 	BatchBytes int
+	// SweepKeys is how many keys one slice of a compaction visits.
+	SweepKeys int
 
 	HeartbeatInterval, ElectionTimeout time.Duration
 	// RequestTimeout is how long a proposal or read may wait.
@@ -107,6 +109,7 @@ const (
 // New returns a Node that does not run yet. Calls that wait for it fail once stopped has ended.
 func New(stopped context.Context, c Config) (*Node, error) {
 	c.BatchBytes = cmp.Or(c.BatchBytes, batchBytesMax)
+	c.SweepKeys = cmp.Or(c.SweepKeys, sweepSlice)
 	r, err := newReplica(c)
 	if err != nil {
 		return nil, fmt.Errorf("start replica: %w", err)

@@ -16,7 +16,7 @@ type Scheduler interface {
 	// NewTask returns a task that calls step each time it is woken, one call at a time.
 	NewTask(name string, step func()) Task
 
-	// Wait receives from ready, or returns the cause of ctx if ctx ends first. It is for callers: no step waits.
+	// Wait receives from ready, or returns the cause of ctx if ctx ends first. Of the tasks, only the appender may wait.
 	Wait(ctx context.Context, ready <-chan struct{}) error
 	// WithTimeout is context.WithTimeoutCause.
 	WithTimeout(parent context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc)
