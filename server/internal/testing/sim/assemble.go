@@ -24,7 +24,7 @@ func (n *member) assemble(rec replica.Recovered) {
 	cfg := node.Config{
 		ID: n.id, Log: rec, Store: n.applied, WAL: memberWAL{n}, Transport: transport{n}, Scheduler: clock, Apply: n.apply,
 		HeartbeatInterval: heartbeatInterval, ElectionTimeout: electionTimeout, RequestTimeout: requestTimeout, SlowWrite: slowWrite,
-		CommandLimit: func() int { return math.MaxInt }, BatchBytes: s.WALBatchBytes, Logger: log,
+		CommandLimit: func() int { return math.MaxInt }, BatchBytes: s.WALBatchBytes, SweepKeys: s.SweepKeys, Logger: log,
 		Tune: func(c *replica.Config) {
 			c.Origin, c.Logger, c.ElectionBackoff = s.rng.Uint64()|1, nil, electionBackoff
 			c.MaxEntryBytes, c.MaxBatchesInFlight, c.MaxLogBytes, c.BusyAppends = s.EntryBytes, s.BatchesInFlight, s.LogBytes, s.BusyAppends
@@ -75,7 +75,9 @@ func (n *member) fail(err error) {
 	switch {
 	case errors.Is(err, errSync), errors.Is(err, maintenance.ErrStalled):
 		n.failure = err
-		n.s.afterOn(n, 0, n.stopped)
+		// The process takes a moment to end, but not beyond the healing, which must find it down.
+		delay := min(n.s.around(n.s.Sync), max(n.s.Active-n.s.now, 0))
+		n.s.afterOn(n, delay, n.stopped)
 	case n.s.operator != nil && (errors.Is(err, replica.ErrLogLost) || errors.Is(err, identity.ErrMixedLog)):
 		n.cluster.verified = false
 		n.s.afterOn(n, 0, func() { n.stopFor(identity.Lost, err) })

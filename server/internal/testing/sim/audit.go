@@ -77,7 +77,7 @@ func (n *member) auditLeadership() {
 func (n *member) auditExpiries() {
 	before := n.leases.overdue
 	n.leases.overdue = nil
-	if !n.leads() || n.leases.promotedIn != n.term || n.leases.proposing > 0 || n.s.now < n.resumedAt {
+	if !n.promoted() || n.leases.proposing > 0 || n.s.now < n.resumedAt {
 		return
 	}
 	n.leases.overdue = n.s.oracle.leases.overdue(n)

@@ -18,17 +18,19 @@
 //
 //   - Races within a step. A step runs until it blocks, so no lock is contended, and a missing lock or a wrong order of
 //     atomic operations has no effect. TestNoGapOnGoingLive, TestJoinWhileDispatching, TestHalfARevisionIsNotSent,
-//     TestReplace, TestConcurrentStreams and TestMailboxLosesNothing cover them, also under the race detector.
+//     TestReplace, TestConcurrentStreams and TestMailboxLosesNothing cover some, also under the race detector. Others,
+//     such as the order of the two accesses in Hub.attach, rest on their comments and on review.
 //   - Real goroutines: node.Goroutines, WaitLeader, Status, and calls that are cut short when a member stops. The tests
 //     of package server run on them.
-//   - Sizes that the load does not reach: thousands of leases or unapplied entries, large transactions, and a sweep in
-//     several slices. TestExpiryProposesManyBatches, TestMassRenewalIsMovedInBoundedSteps, TestManyLeasesEndTogether,
-//     TestTooMuchToApply and TestShortCommands have them.
+//   - Sizes that the load does not reach: thousands of leases or unapplied entries, and large transactions.
+//     TestExpiryProposesManyBatches, TestMassRenewalIsMovedInBoundedSteps, TestManyLeasesEndTogether, TestTooMuchToApply
+//     and TestShortCommands have them.
 //   - Malformed input: batches, messages and settings. See FuzzDecodeBatch, TestStepRefuses and
 //     TestLeaderRefusesMalformedChanges.
 //   - Failures that end a member, other than those of the WAL's sync: of an apply, an install or a release of segments.
-//     TestWALIsResetOnlyAfterTheInstall has the install.
-//   - Users and tokens, the accounting of memory, metrics and logs. Packages server, rpc and auth test them.
+//     See TestFailedApplyEndsTheApplier, TestWALIsResetOnlyAfterTheInstall and TestFailedReleaseEndsTheAppender.
+//   - What only the parts outside the simulator call: users and tokens, the lock service, the least TTL, the quarantine,
+//     the accounting of memory, metrics and logs. Packages server, rpc, auth and maintenance test them.
 //
 // A statement that is executed is not thereby checked: no oracle sees a fault that only costs time or memory.
 //
@@ -89,8 +91,8 @@
 //     A watcher ends as compacted only if it needs a compacted revision. An idle stream has sent all that its member has
 //     applied, and every report that is due (watchoracle.go).
 //   - lease: an expiry is proposed by the leader of its entry's term, and not before the send time of the last
-//     acknowledged renewal plus the time to live, on that leader's clock. The response to a renewal or TimeToLive is true
-//     of a lease that had the id during the call (leaseoracle.go).
+//     acknowledged renewal plus the time to live, on that leader's clock. The response to a renewal or TimeToLive fits
+//     a lease that had the id during the call, and the remaining time is at least what was promised (leaseoracle.go).
 //   - published: reads and watches have a revision before any response does. A member's figures, health checks and signals
 //     about its leader agree with its state (audit.go).
 //   - lock: tokens ascend, a holder's key is the oldest at the revision that made it holder, and guarded writes ascend.

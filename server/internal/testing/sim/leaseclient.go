@@ -126,8 +126,11 @@ func (s *sim) raceExpiry(ids []int64) {
 func (n *member) renewAll(ids []int64, done func()) {
 	leases := n.s.oracle.leases
 	n.handle(func(ctx context.Context) {
-		call := leases.beginRenewal(ids...)
-		if ttls, err := n.lessor.RenewAll(ctx, ids); err == nil {
+		call := leases.beginCall()
+		finish := n.beginRenewal(ids...)
+		ttls, err := n.lessor.RenewAll(ctx, ids)
+		finish(err != nil)
+		if err == nil {
 			for i, id := range ids {
 				leases.renewed(call, id, time.Duration(ttls[i])*time.Second)
 			}
@@ -139,7 +142,7 @@ func (n *member) renewAll(ids []int64, done func()) {
 func (n *member) timeToLive(id int64) {
 	leases := n.s.oracle.leases
 	n.handle(func(ctx context.Context) {
-		call := leases.beginCall()
+		call := leases.beginRead(id)
 		status, err := n.lessor.TimeToLive(ctx, id, true)
 		leases.checkStatus(n, call, id, status, err)
 	})

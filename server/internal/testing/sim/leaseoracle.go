@@ -22,10 +22,6 @@ type leaseOracle struct {
 	grants   map[int64][]*grant // by id, oldest first: an id may be granted again after its end
 	expiries []*expiry          // that may be in the log, oldest first
 	held     int64              // the lease of a trial's holder; 0 for none
-
-	// By id: the renewals that may still reach a leader's clock, and when the last of the others returned.
-	unsettled map[int64]int
-	settledAt map[int64]time.Duration
 }
 
 // grant is one lease, from the entry that grants it to the entry that ends it.
@@ -56,14 +52,13 @@ func (e *expiry) since(t time.Duration) time.Duration {
 // leaseCall is the state of the cluster when a client's call began.
 type leaseCall struct {
 	sent        time.Duration
-	index       uint64 // the highest that any member had applied
-	leaderIndex uint64 // the lowest that any leader had applied
+	index       uint64        // the highest that any member had applied
+	promised    time.Duration // for TimeToLive: the grant's renewed
+	leaderIndex uint64        // the lowest that any leader had applied
 }
 
 func newLeaseOracle(s *sim) *leaseOracle {
-	return &leaseOracle{
-		s: s, grants: make(map[int64][]*grant), unsettled: make(map[int64]int), settledAt: make(map[int64]time.Duration),
-	}
+	return &leaseOracle{s: s, grants: make(map[int64][]*grant)}
 }
 
 // lastGrant returns the last grant of an id up to an index, or nil.
@@ -160,20 +155,10 @@ func (o *leaseOracle) beginCall() leaseCall {
 	return c
 }
 
-// beginRenewal is beginCall for a renewal. Unless that fails, renewed follows for each id.
-func (o *leaseOracle) beginRenewal(ids ...int64) leaseCall {
-	for _, id := range ids {
-		o.unsettled[id]++
-	}
-	return o.beginCall()
-}
-
 // renewed checks the response to a renewal, whose ttl is 0 for a lease that is gone. It must be true of a lease that had
 // the id during the call. A leader that has waited in vain for its applier may also respond for a lease whose end it has
 // not applied.
 func (o *leaseOracle) renewed(c leaseCall, id int64, ttl time.Duration) {
-	o.unsettled[id]--
-	o.settledAt[id] = o.s.now
 	floor := c.index
 	if o.s.now-c.sent >= applyGraceMin {
 		floor = c.leaderIndex
@@ -201,6 +186,21 @@ func (o *leaseOracle) existedThroughout(c leaseCall, id int64) bool {
 	return g != nil && g.live()
 }
 
+// beginRead is beginCall for TimeToLive.
+func (o *leaseOracle) beginRead(id int64) leaseCall {
+	c := o.beginCall()
+	if g := o.at(id, c.index); g != nil {
+		c.promised = g.renewed
+	}
+	return c
+}
+
+// leastRemaining returns the whole seconds that are left, on the fastest clock, of what was promised before the call.
+func (o *leaseOracle) leastRemaining(c leaseCall, g *grant) int64 {
+	elapsed := time.Duration(float64(o.s.now-c.promised)*(1+o.s.ClockSpread)) + time.Microsecond
+	return int64(max(g.ttl-elapsed, 0) / time.Second)
+}
+
 // checkStatus checks the response of a member to TimeToLive, which is a linearizable read.
 func (o *leaseOracle) checkStatus(n *member, c leaseCall, id int64, status api.LeaseStatus, err error) {
 	s := o.s
@@ -211,7 +211,7 @@ func (o *leaseOracle) checkStatus(n *member, c leaseCall, id int64, status api.L
 		return
 	case g == nil || time.Duration(status.Granted)*time.Second != g.ttl || !slices.Equal(status.Keys, n.mach.LeaseKeys(id)):
 		s.violate("lease", "member %d reports %+v for lease %x, which is %+v in the log", n.id, status, id, g)
-	case o.existedThroughout(c, id) && (status.Remaining < 0 || status.Remaining > status.Granted):
+	case o.existedThroughout(c, id) && (status.Remaining < o.leastRemaining(c, g) || status.Remaining > status.Granted):
 		s.violate("lease", "member %d reports that %d of %d seconds remain of lease %x", n.id, status.Remaining, status.Granted, id)
 	}
 	s.oracle.read(n, n.index(), c.index)
@@ -225,8 +225,8 @@ func (o *leaseOracle) overdue(leader *member) (grants []*grant) {
 		if g == nil {
 			o.s.violate("lease", "member %d has lease %x at index %d, but the log does not", leader.id, id, leader.index())
 		}
-		began := max(leader.leases.promotedAt, leader.leases.grantedAt[id], o.settledAt[id])
-		if o.unsettled[id] == 0 && leader.local(o.s.now).Sub(leader.local(began)) > g.ttl {
+		began := max(leader.leases.promotedAt, leader.leases.grantedAt[id], leader.leases.renewedAt[id])
+		if leader.leases.renewing[id] == 0 && leader.local(o.s.now).Sub(leader.local(began)) > g.ttl {
 			grants = append(grants, g)
 		}
 	}

@@ -26,8 +26,8 @@ func leaseSteps(s *sim, leader *member) map[string]func() {
 		"grant":  func() { apply(command(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 1})) },
 		"revoke": func() { apply(command(state.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: id})) },
 		"600ms":  func() { s.now += ms(600) },
-		"renew":  func() { leases.renewed(leases.beginRenewal(id), id, time.Second) },
-		"refuse": func() { leases.renewed(leases.beginRenewal(id), id, 0) },
+		"renew":  func() { leases.renewed(leases.beginCall(), id, time.Second) },
+		"refuse": func() { leases.renewed(leases.beginCall(), id, 0) },
 		"hold":   func() { leases.held = id },
 		"elect":  func() { term++ },
 		"decide": func() {

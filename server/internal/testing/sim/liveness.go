@@ -158,9 +158,12 @@ func (s *sim) hold(home *member) {
 func (n *member) keepHeld(ctx context.Context, id int64) {
 	leases := n.s.oracle.leases
 	for leases.held == id {
-		call := leases.beginRenewal(id)
+		call := leases.beginCall()
 		due := n.s.now + heartbeatInterval/2
-		if ttl, err := n.lessor.Renew(ctx, id); err == nil {
+		finish := n.beginRenewal(id)
+		ttl, err := n.lessor.Renew(ctx, id)
+		finish(err != nil)
+		if err == nil {
 			leases.renewed(call, id, time.Duration(ttl)*time.Second)
 			due = call.sent + time.Second/3
 		}

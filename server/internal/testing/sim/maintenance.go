@@ -20,17 +20,15 @@ func (s *sim) compact() {
 		return
 	}
 	s.after(s.around(s.Compactions), s.compact)
-	s.pick().compact()
+	if n := s.pick(); n.up {
+		back := s.rng.Int64N(oneOf[int64](s.rng, 3, 200, 200))
+		n.compact(max(n.mach.Revision()-back, 1))
+	}
 }
 
 // compact makes old revisions unreadable, as a client or the leader's compactor does.
-func (n *member) compact() {
+func (n *member) compact(revision int64) {
 	s := n.s
-	if !n.up {
-		return
-	}
-	back := s.rng.Int64N(oneOf[int64](s.rng, 3, 200, 200))
-	revision := max(n.mach.Revision()-back, 1)
 	c := command(state.KindCompact, &pb.CompactionRequest{Revision: revision})
 	if n.leads() && s.chance(0.3) {
 		if err := n.driver.ProposeOnce(c); err != nil {
@@ -62,6 +60,13 @@ func (n *member) awaitSweep(revision int64) {
 			n.save()
 		}
 	})
+}
+
+// checkSwept requires that an applier which goes idle has finished the last compaction.
+func (n *member) checkSwept() {
+	if m := n.mach; m.SweptTo() < m.CompactRevision() {
+		n.s.violate("liveness", "member %d stops sweeping before the compact revision %d", n.id, m.CompactRevision())
+	}
 }
 
 // checkHealth makes a health check, which may pass only if the member has applied an entry recently. done gets its result.

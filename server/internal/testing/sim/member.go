@@ -105,6 +105,7 @@ type process struct {
 
 	writing, diskStall, applyStall gate
 	batch                          *wal.Batch // that is being written
+	syncFailed                     bool
 	saving                         bool
 	reconfigured                   bool // raft's configuration is to be checked
 	mutantState
@@ -141,7 +142,7 @@ func (n *member) start() {
 	n.process = process{
 		offers: make(map[offer]uint64),
 		tenure: tenure{began: s.now},
-		leases: lessorState{grantedAt: make(map[int64]time.Duration)},
+		leases: newLessorState(),
 	}
 	rec, ok := n.recover()
 	if !ok {

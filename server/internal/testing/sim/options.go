@@ -86,7 +86,7 @@ type Faults struct {
 	Resizes      time.Duration // changes of members that take the cluster through all its sizes
 	LateApplies  time.Duration // of a member that applies far behind its log
 	LongStalls   time.Duration // of writes, beyond the request timeout and under one leader
-	Overload     float64       // share of expiries that the node refuses at once
+	Overload     float64       // share of expiries that the node refuses
 
 	SlowReaders   float64       // highest share of a watch stream's responses after which its client stops reading
 	SlowReads     float64       // share of a stream's reads of the checkpoint that take long
@@ -120,6 +120,7 @@ type Tuning struct {
 	SaveTime        time.Duration // mean duration of one
 	SegmentBytes    int64
 	WALBatchBytes   int // 0: the default
+	SweepKeys       int // likewise
 	LogBytes        int
 	HistoryBytes    int
 	EntryBytes      int
@@ -144,6 +145,7 @@ func Draw(seed uint64) Options {
 	o.LongStalls = oneOf(rng, 0, 0, 0, ms(6000))
 	o.Overload = oneOf(rng, 0, 0, 0.4)
 	o.WALBatchBytes = oneOf(rng, 0, 0, 1<<10, 4<<10)
+	o.SweepKeys = oneOf(rng, 0, 8)
 	o.Queued = oneOf(rng, 0, 0, 0, 8, 32)
 	switch {
 	case rng.IntN(10) == 0:
@@ -319,6 +321,9 @@ func (o *Options) drawWatches(rng *rand.Rand) {
 	}
 	o.SlowReaders = oneOf(rng, 0, 0.05, 0.4)
 	o.SlowReads = oneOf(rng, 0, 0.1, 0.6)
+	if o.SlowReads > 0 && rng.IntN(2) == 0 {
+		o.HistoryBytes = 2 << 10 // so that streams often read the checkpoint
+	}
 	o.ReadFailures = oneOf(rng, 0, 0.1)
 	o.DispatchDelay = oneOf(rng, 0, ms(1), ms(30))
 }

@@ -184,8 +184,14 @@ func (n *member) renew(id int64, done func(renewed bool)) {
 	}
 	leader := s.nodes[n.lead-1]
 	s.net.call(n, leader, func() {
-		call := s.oracle.leases.beginRenewal(id)
+		call := s.oracle.leases.beginCall()
+		term := leader.term
+		finish := leader.beginRenewal(id)
 		leader.lessor.StartRenewal([]int64{id}, func(ttls []time.Duration, err error) {
+			finish(false)
+			if err == nil && leader.term != term {
+				s.violate("lease", "member %d responds in term %d to a renewal of term %d", leader.id, leader.term, term)
+			}
 			if err == nil {
 				s.oracle.leases.renewed(call, id, ttls[0])
 			}

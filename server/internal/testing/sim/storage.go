@@ -230,6 +230,7 @@ func (w memberWAL) Append(b wal.Batch, sync bool) error {
 	if sync && s.faulty && s.chance(s.SlowSyncs) {
 		takes = min(20*takes, maxSync)
 	}
+	n.checkWrite(b)
 	n.appending(b)
 	if s.Mutant.write(n, &b, &sync, takes) {
 		return nil
@@ -246,10 +247,24 @@ func (w memberWAL) Append(b wal.Batch, sync bool) error {
 	return n.appendWAL(b, sync, func(op disktest.Op) error {
 		if n.failSync && op.Kind == disktest.OpSync {
 			s.counts.SyncFailures++
+			n.syncFailed = true
 			return errSync
 		}
 		return nil
 	})
+}
+
+// checkWrite requires that the member could start from its WAL if the batch were the last.
+func (n *member) checkWrite(b wal.Batch) {
+	if n.syncFailed {
+		n.s.violate("durable", "member %d writes its WAL after a failed sync", n.id)
+	}
+	if len(b.Entries) == 0 {
+		return
+	}
+	if last := b.Entries[len(b.Entries)-1].GetIndex(); b.HardState.GetCommit() > last {
+		n.s.violate("durable", "member %d writes the commit index %d with entries up to %d", n.id, b.HardState.GetCommit(), last)
+	}
 }
 
 // retainedPerSegment is how many bytes that a node retains stand for one simulated segment. A small store thus retains

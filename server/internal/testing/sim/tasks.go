@@ -120,6 +120,9 @@ func (t *task) run() {
 		t.woken = false
 		t.step()
 		n.checkConfiguration()
+		if t.name == node.ApplierTask && !t.woken {
+			n.checkSwept()
+		}
 	default:
 		t.woken = false
 		t.due = true

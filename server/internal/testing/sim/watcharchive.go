@@ -16,7 +16,7 @@ type watchArchive struct{ n *member }
 func (a watchArchive) Scan(from, to int64, fn func(*state.Version) bool) error {
 	n := a.n
 	compactBefore := n.mach.CompactRevision()
-	if err := a.read(n.s.SlowReads); err != nil {
+	if err := a.read(n.s.SlowReads, from, to); err != nil {
 		return err
 	}
 	n.s.counts.ArchiveScans++
@@ -27,7 +27,7 @@ func (a watchArchive) Scan(from, to int64, fn func(*state.Version) bool) error {
 
 // At implements watch.Archive.
 func (a watchArchive) At(key string, revision int64) (*mvccpb.KeyValue, error) {
-	if err := a.read(a.n.s.SlowReads / 20); err != nil { // there is one for each event of a scan
+	if err := a.read(a.n.s.SlowReads/20, revision, revision); err != nil { // there is one for each event of a scan
 		return nil, err
 	}
 	response, err := a.n.applied.View().Range(&pb.RangeRequest{Key: []byte(key), Revision: revision})
@@ -42,14 +42,14 @@ func (a watchArchive) At(key string, revision int64) (*mvccpb.KeyValue, error) {
 }
 
 // read delays the stream, with the given chance, for about the time between two checkpoints. Some slow reads meet a
-// compaction, and some fail.
-func (a watchArchive) read(slow float64) error {
+// compaction of the revisions that they read, and some fail.
+func (a watchArchive) read(slow float64, from, to int64) error {
 	n, s := a.n, a.n.s
 	if !s.faulty || n.installing || !s.chance(slow) {
 		return nil
 	}
-	if s.Compactions > 0 && s.chance(0.3) {
-		n.compact()
+	if s.chance(0.3) {
+		n.compact(from + s.rng.Int64N(to-from+2))
 	}
 	n.archiveReads++
 	n.sleep(min(s.around(s.Checkpoints), maxRead))

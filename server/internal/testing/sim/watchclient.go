@@ -37,18 +37,19 @@ var watchRanges = []watch.Range{
 // watchClient has one watch stream at a time. It creates and cancels watchers, requests progress, and resumes its
 // watchers on another member when the stream ends, or at random.
 type watchClient struct {
-	s      *sim
-	stream *watchStream
-	moves  float64 // the chance that an action is a change of member
-	slow   float64 // the chance that it stops reading after a response
+	s       *sim
+	stream  *watchStream
+	mirrors bool    // it always has a watcher of all events
+	moves   float64 // the chance that an action is a change of member
+	slow    float64 // the chance that it stops reading after a response
 }
 
 func (s *sim) startWatchers() {
-	for range s.Watchers {
-		c := &watchClient{s: s, moves: oneOf(s.rng, 0.005, 0.03, 0.15), slow: s.SlowReaders * s.rng.Float64()}
+	for i := range s.Watchers {
+		c := &watchClient{s: s, mirrors: i%2 == 0, moves: oneOf(s.rng, 0.005, 0.03, 0.15), slow: s.SlowReaders * s.rng.Float64()}
 		s.watchers = append(s.watchers, c)
 		c.stream = s.pick().openStream(c.slow)
-		c.stream.create(newWatcher(watch.Request{Range: allKeys, Start: 1, PrevKV: s.chance(0.5)}))
+		c.keepMirror()
 		s.after(s.around(watchThink), c.act)
 	}
 }
@@ -60,17 +61,38 @@ func (c *watchClient) act() {
 		return
 	}
 	s.after(s.around(watchThink), c.act)
+	c.keepMirror()
 	switch p := s.rng.IntN(100); {
 	case stream.hasEnded() || s.chance(c.moves):
 		c.moveTo(s.pick())
 	case p < 25 && len(stream.watchers) <= streamWatchersMax:
 		stream.create(newWatcher(c.drawRequest()))
 	case p < 40 && len(stream.watchers) > 0:
-		stream.cancel(oneOf(s.rng, stream.watchers...))
+		if w := oneOf(s.rng, stream.watchers...); w != c.mirror() {
+			stream.cancel(w)
+		}
 	case p < 75:
 		stream.requestProgress()
 	default:
 		stream.tick()
+	}
+}
+
+// mirror returns the watcher of all events that the client keeps, or nil.
+func (c *watchClient) mirror() *watcher {
+	for _, w := range c.stream.watchers {
+		if r := w.request; c.mirrors && r.Range == allKeys && !r.NoPut && !r.NoDelete {
+			return w
+		}
+	}
+	return nil
+}
+
+// keepMirror creates that watcher, at the start and after a compaction has ended it.
+func (c *watchClient) keepMirror() {
+	if c.mirrors && c.mirror() == nil {
+		start := max(c.stream.n.mach.CompactRevision(), 1)
+		c.stream.create(newWatcher(watch.Request{Range: allKeys, Start: start, PrevKV: c.s.chance(0.5)}))
 	}
 }
 
@@ -131,7 +153,9 @@ func (s *sim) finishWatches() {
 		if c.stream.hasEnded() || !slices.Contains(s.members(), c.stream.n) {
 			c.moveTo(oneOf(s.rng, s.members()...))
 		}
-		if !s.await(requestTimeout, func() bool { return c.stream.completeAt == s.oracle.revision }) {
+		c.keepMirror()
+		caughtUp := func() bool { return len(c.stream.requests) == 0 && c.stream.completeAt == s.oracle.revision }
+		if !s.await(requestTimeout, caughtUp) {
 			s.violate("watch", "a stream of member %d does not catch up with revision %d", c.stream.n.id, s.oracle.revision)
 		}
 	}

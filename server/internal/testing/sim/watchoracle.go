@@ -54,6 +54,7 @@ type watchOracle struct {
 	progressFloor int64 // the member's revision at the last progress request
 	progressOwed  bool
 	completeAt    int64 // the revision at which nothing was missing; 0 after a new request
+	compactBefore int64 // the member's compact revision when the present step began
 	closing       bool  // progress reports come from Stream.ReportDelivered
 }
 
@@ -82,9 +83,10 @@ func (o *watchOracle) watcher(id int64) *watcher {
 	return o.watchers[i]
 }
 
+// remove forgets a watcher. A progress request that has waited for its start may go on waiting; etcd drops such a request.
 func (o *watchOracle) remove(w *watcher) {
 	o.watchers = slices.DeleteFunc(o.watchers, func(other *watcher) bool { return other == w })
-	if len(o.active()) == 0 {
+	if len(o.active()) == 0 || w.created && o.startsInFuture(w) {
 		o.progressOwed = false
 	}
 }
@@ -107,9 +109,6 @@ func (o *watchOracle) created(w *watcher, id, revision int64, err error) {
 	if w.next == 0 {
 		w.next = revision + 1
 	}
-	if o.startsInFuture(w) {
-		o.progressOwed = false
-	}
 	o.completeAt = 0
 }
 
@@ -131,7 +130,7 @@ func (o *watchOracle) startsInFuture(w *watcher) bool { return w.request.Start >
 
 func (o *watchOracle) progressRequested() {
 	o.progressFloor = o.n.mach.Revision()
-	o.progressOwed = len(o.active()) > 0 && !slices.ContainsFunc(o.active(), o.startsInFuture)
+	o.progressOwed = len(o.active()) > 0
 	o.completeAt = 0
 }
 
@@ -184,10 +183,13 @@ func (o *watchOracle) advance(w *watcher, revision int64, events []*mvccpb.Event
 	w.next = revision + 1
 }
 
-// checkPrevious checks an event's previous version, which may be missing once its revision is compacted.
+// checkPrevious checks an event's previous version, which is missing once its revision is compacted. A compaction
+// during the step allows both.
 func (o *watchOracle) checkPrevious(w *watcher, v *state.Version, got *mvccpb.KeyValue) {
 	var want *state.Version
-	if w.request.PrevKV && (got != nil || v.Mod > o.n.mach.CompactRevision()) {
+	required := v.Mod > o.n.mach.CompactRevision()
+	allowed := v.Mod > o.compactBefore
+	if w.request.PrevKV && (required || allowed && got != nil) {
 		want = o.s.oracle.at(v.Key, v.Mod-1)
 	}
 	if !sameKeyValue(got, want) {
@@ -255,7 +257,7 @@ func (o *watchOracle) checkComplete() {
 		}
 		w.idleTo = revision
 	}
-	if o.progressOwed {
+	if o.progressOwed && !slices.ContainsFunc(o.active(), o.startsInFuture) {
 		o.violate("is idle, but has not responded to the progress request at revision %d", o.progressFloor)
 	}
 	o.completeAt = revision

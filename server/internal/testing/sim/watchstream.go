@@ -82,6 +82,7 @@ func (st *watchStream) serveNext() {
 }
 
 func (st *watchStream) step() {
+	st.compactBefore = st.n.mach.CompactRevision()
 	var err error
 	st.stepDue, err = st.stream.Step(st)
 	switch {
