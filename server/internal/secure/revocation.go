@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"strings"
 	"time"
 )
 
@@ -20,6 +21,16 @@ type certificateID struct{ issuer, serial string }
 
 // anyIssuer is not a distinguished name.
 const anyIssuer = "*"
+
+// canonicalName ignores letter case and extra spaces, as the comparison of names in RFC 5280 does.
+func canonicalName(name pkix.Name) string {
+	var canonical strings.Builder
+	for _, attribute := range name.Names {
+		words := strings.Fields(strings.ToLower(fmt.Sprint(attribute.Value)))
+		fmt.Fprintf(&canonical, "%v=%q", attribute.Type, words)
+	}
+	return canonical.String()
+}
 
 var errVersion1 = errors.New("it holds a version 1 revocation list, and only version 2 is supported: " +
 	"for openssl ca -gencrl, write 01 to a new file, set crlnumber to that file in the CA's section of the configuration, and generate the list again")
@@ -41,7 +52,7 @@ func parseRevocation(content []byte) (revocation, error) {
 		if err != nil {
 			return nil, explainParseError(der, err)
 		}
-		issuer := list.Issuer.String()
+		issuer := canonicalName(list.Issuer)
 		for _, e := range list.RevokedCertificateEntries {
 			serial := string(e.SerialNumber.Bytes())
 			r[certificateID{issuer, serial}] = struct{}{}
@@ -51,7 +62,8 @@ func parseRevocation(content []byte) (revocation, error) {
 	return r, nil
 }
 
-var pemListHeader = regexp.MustCompile(`(?m)^[ \t]*-----BEGIN X509 CRL`)
+// pemListBoundary matches the first and the last line of a list in PEM.
+var pemListBoundary = regexp.MustCompile(`(?m)^[ \t]*-----(BEGIN|END) X509 CRL`)
 
 // splitLists returns the DER encoding of each list in a file.
 func splitLists(content []byte) ([][]byte, error) {
@@ -65,7 +77,9 @@ func splitLists(content []byte) ([][]byte, error) {
 	content = bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
 	lists := pemBlocks(content, "X509 CRL")
 	switch {
-	case len(lists) < len(pemListHeader.FindAllIndex(content, -1)):
+	case bytes.IndexByte(content, asn1.TagOID) >= 0: // a control character, which every list in DER has
+		return nil, errors.New("it mixes PEM with binary data (openssl crl -inform DER converts a list to PEM)")
+	case 2*len(lists) < len(pemListBoundary.FindAllIndex(content, -1)):
 		return nil, errors.New("a PEM block is incomplete or damaged")
 	case len(lists) == 0:
 		return nil, errors.New("it holds no revocation list")
@@ -125,7 +139,7 @@ func (r revocation) check(shown []*x509.Certificate, chains [][]*x509.Certificat
 		for i, c := range chain {
 			id := certificateID{anyIssuer, string(c.SerialNumber.Bytes())}
 			if i > 0 {
-				id.issuer = c.Issuer.String()
+				id.issuer = canonicalName(c.Issuer)
 			}
 			if _, revoked := r[id]; revoked {
 				return fmt.Errorf("the certificate with serial number %x is revoked", c.SerialNumber)

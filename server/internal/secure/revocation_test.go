@@ -153,6 +153,26 @@ func TestSerialNumberOfAnotherIssuer(t *testing.T) {
 	}
 }
 
+func TestIssuerNamesMatchAsInX509(t *testing.T) {
+	a := certtest.New(t)
+	ca := a.Issue("intermediate")
+	list, err := parseRevocation(readFile(t, a.Revoke("crl", false, ca)))
+	require.NoError(t, err)
+	issuer := ca.Certificate.Leaf.Issuer.CommonName
+	checkUnder := func(commonNames ...string) error {
+		var name pkix.RDNSequence
+		for _, each := range commonNames {
+			name = append(name, pkix.Name{CommonName: each}.ToRDNSequence()...)
+		}
+		c := &x509.Certificate{SerialNumber: ca.Certificate.Leaf.SerialNumber}
+		c.Issuer.FillFromRDNSequence(&name)
+		return list.check([]*x509.Certificate{{SerialNumber: big.NewInt(1)}, c}, nil)
+	}
+	require.Error(t, checkUnder(issuer))
+	require.Error(t, checkUnder(" "+strings.ToUpper(issuer)+"  "))
+	require.NoError(t, checkUnder("other", issuer))
+}
+
 // version1List is from "openssl ca -gencrl" without a crlnumber setting.
 const version1List = `-----BEGIN X509 CRL-----
 MIGRMDkwCgYIKoZIzj0EAwIwDTELMAkGA1UEAwwCY2EXDTI3MDEwMTIyMzkzMloX
@@ -179,7 +199,10 @@ func TestUnusableList(t *testing.T) {
 		"certificate in DER": {a.Issue("x").Certificate.Leaf.Raw, "it holds a certificate", replace},
 		"half of a list":     {text[:100], "incomplete", replace},
 		"half of the second": {slices.Concat(text, text[:100]), "incomplete", replace},
-		"the same in DER":    {slices.Concat(der, der[:100]), "malformed", replace},
+		"no second header":   {slices.Concat(text, text[len("-----BEGIN"):]), "incomplete", replace},
+		"PEM, then DER":      {slices.Concat(text, der), "mixes PEM", "openssl crl -inform DER"},
+		"DER, then PEM":      {slices.Concat(der, []byte("\n"), text), "mixes PEM", "openssl crl -inform DER"},
+		"half of a DER list": {slices.Concat(der, der[:100]), "malformed", replace},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRevoking(t)
