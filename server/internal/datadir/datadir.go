@@ -67,6 +67,9 @@ func lockDataDir(l layout) (*dirLock, error) {
 // and its sync, and a power cut must not undo what this one relies on. wal.Open does the same for the WAL.
 func (l layout) syncFound(files disk.FS) error {
 	disk.SyncParents(files, l.dir())
+	if _, err := os.Readlink(l.dir()); err == nil {
+		_ = files.SyncDir(filepath.Dir(l.dir())) // the link may be on another file system, even one that cannot sync
+	}
 	var results []error
 	if info, err := os.Stat(l.db()); err == nil && info.Mode().IsRegular() {
 		results = append(results, syncFile(files, l.db()))

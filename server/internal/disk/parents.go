@@ -7,10 +7,10 @@ import (
 )
 
 // SyncParents makes the names that lead to dir durable, whoever has created them. It syncs the directories above dir,
-// both as it is written and with its links resolved.
+// both as it is written and with its links resolved. It stays on the file system of dir, so that no other disk can delay it.
 //
 // Errors are ignored, because those directories are not the caller's. One may be unreadable, as /var/lib/private is
-// under systemd, or on a file system that cannot sync.
+// under systemd.
 func SyncParents(files FS, dir string) {
 	all := lexicalParents(dir)
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
@@ -18,7 +18,9 @@ func SyncParents(files FS, dir string) {
 	}
 	slices.Sort(all)
 	for _, parent := range slices.Compact(all) {
-		_ = files.SyncDir(parent)
+		if sameFileSystem(parent, dir) {
+			_ = files.SyncDir(parent)
+		}
 	}
 }
 
