@@ -172,7 +172,8 @@ func (o *leaseOracle) renewed(c leaseCall, id int64, ttl time.Duration) {
 		return
 	}
 	o.s.counts.Renewals++
-	for _, g := range candidates {
+	// The newest lease that fits must keep the promise: a leader that responded for an older one starts the newest later.
+	for _, g := range slices.Backward(candidates) {
 		if g.ttl == ttl && (g.expiredBy == nil || g.expiredBy.since(c.sent) >= ttl) {
 			g.renewed = max(g.renewed, c.sent)
 			return

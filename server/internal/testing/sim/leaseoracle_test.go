@@ -22,12 +22,15 @@ func leaseSteps(s *sim, leader *member) map[string]func() {
 		s.oracle.applying(leader, replica.Entry{Index: s.oracle.index() + 1, Term: term}, []state.Command{c})
 	}
 	var decision *expiry
+	var call leaseCall
 	return map[string]func(){
 		"grant":  func() { apply(command(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 1})) },
 		"revoke": func() { apply(command(state.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: id})) },
 		"600ms":  func() { s.now += ms(600) },
 		"renew":  func() { leases.renewed(leases.beginCall(), id, time.Second) },
 		"refuse": func() { leases.renewed(leases.beginCall(), id, 0) },
+		"send":   func() { call = leases.beginCall() },
+		"ack":    func() { leases.renewed(call, id, time.Second) },
 		"hold":   func() { leases.held = id },
 		"elect":  func() { term++ },
 		"decide": func() {
@@ -43,6 +46,7 @@ func TestLeaseOracle(t *testing.T) {
 	for script, oracle := range map[string]string{
 		"grant renew 600ms 600ms decide refuse expire refuse":           "",
 		"grant 600ms 600ms decide drop renew 600ms 600ms decide expire": "",
+		"grant 600ms 600ms decide send revoke grant ack expire":         "",
 		"grant 600ms 600ms decide revoke grant expire renew":            "",
 
 		"grant 600ms decide expire":                                "lease",
