@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -71,7 +72,11 @@ func splitLists(content []byte) ([][]byte, error) {
 		return nil, errors.New("it is empty")
 	}
 	if !bytes.Contains(content, []byte("-----BEGIN")) {
-		return splitDER(content), nil
+		lists := slices.DeleteFunc(splitDER(content), isCertificate)
+		if len(lists) == 0 {
+			return nil, errors.New("it holds a certificate")
+		}
+		return lists, nil
 	}
 	// pem.Decode skips a block that is damaged or follows a byte order mark, which would drop its revocations.
 	content = bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
@@ -87,26 +92,31 @@ func splitLists(content []byte) ([][]byte, error) {
 	return lists, nil
 }
 
-// splitDER splits concatenated DER sequences. The last part may be malformed, or have trailing bytes.
+// splitDER splits concatenated DER sequences. The last part may be malformed. Other trailing bytes are ignored, as in x509.
 func splitDER(content []byte) (parts [][]byte) {
 	const sequenceTag = 0x30
 	for {
 		var first asn1.RawValue
 		rest, err := asn1.Unmarshal(content, &first)
-		rest = bytes.TrimLeft(rest, "\r\n")
-		if err != nil || len(rest) == 0 || rest[0] != sequenceTag {
+		if err != nil {
 			return append(parts, content)
 		}
 		parts = append(parts, first.FullBytes)
+		rest = bytes.TrimLeft(rest, " \t\r\n")
+		if len(rest) == 0 || rest[0] != sequenceTag {
+			return parts
+		}
 		content = rest
 	}
 }
 
-// explainParseError tells a certificate from a version 1 list: x509 reports an unsupported version for both.
+func isCertificate(der []byte) bool {
+	_, err := x509.ParseCertificate(der)
+	return err == nil
+}
+
+// explainParseError recognizes a version 1 list, for which x509 only reports an unsupported version.
 func explainParseError(der []byte, cause error) error {
-	if _, err := x509.ParseCertificate(der); err == nil {
-		return notAList(errors.New("it holds a certificate"))
-	}
 	var version1 struct {
 		List struct { // no version field comes first
 			Signature  pkix.AlgorithmIdentifier

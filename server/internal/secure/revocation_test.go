@@ -243,6 +243,8 @@ func TestEveryListInAFileCounts(t *testing.T) {
 		"CRLF": bytes.ReplaceAll(slices.Concat(first, second), newline, []byte("\r\n")),
 		"BOM":  slices.Concat(bom, first, bom, second),
 		"DER":  slices.Concat(readFile(t, a.Revoke("der", true)), newline, readFile(t, b.Revoke("der", true)), newline),
+		"DER with spaces and a certificate": slices.Concat(
+			readFile(t, a.Revoke("der", true)), []byte(" \n"), readFile(t, b.Revoke("der", true)), alice.Certificate.Leaf.Raw, newline),
 	} {
 		list, err := parseRevocation(content)
 		require.NoError(t, err, name)
