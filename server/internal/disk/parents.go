@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// SyncParents makes the names that lead to dir durable, whoever has created them. It syncs the directories above dir,
+// SyncParents makes the names that lead to dir durable, also those that another process made. It syncs the directories above dir,
 // both as it is written and with its links resolved. It stays on the file system of dir, so that no other disk can delay it.
 //
 // Errors are ignored, because those directories are not the caller's. One may be unreadable, as /var/lib/private is

@@ -139,7 +139,7 @@ func (r revocation) union(other revocation) revocation {
 }
 
 // check looks at every certificate that was shown, and at every one of the chains that vouch for it.
-// As in etcd, a leaf's serial number counts whoever issued it. A CA's counts only in its issuer's list, because refusing
+// As in etcd, a leaf's serial number counts in any list. A CA's counts only in its issuer's list, because refusing
 // a CA by mistake refuses all its certificates.
 func (r revocation) check(shown []*x509.Certificate, chains [][]*x509.Certificate) error {
 	if len(r) == 0 {

@@ -63,9 +63,9 @@ type MistakeCounts struct {
 	FellBack, Exits                      int // of Provisional directories; of members that have not run
 }
 
-// Add adds c to the sum.
-func (sum *Counts) Add(c Counts) {
-	a, b := sum.fields(), c.fields()
+// Add adds other to c.
+func (c *Counts) Add(other Counts) {
+	a, b := c.fields(), other.fields()
 	for i := range a {
 		*a[i].n += *b[i].n
 	}
@@ -157,12 +157,12 @@ func (c *Counts) fields() []countField {
 }
 
 // coverageFields are the counts that no long run may leave at 0.
-func (sum *Counts) coverageFields() (fields []countField) {
+func (c *Counts) coverageFields() (fields []countField) {
 	for t := range transitions {
-		fields = append(fields, countField{"strikes after " + transitionTable[t].name, &sum.StrikesAfter[t]})
+		fields = append(fields, countField{"strikes after " + transitionTable[t].name, &c.StrikesAfter[t]})
 	}
 	for r := range rareStates {
-		fields = append(fields, countField{r.String(), &sum.Reached[r]})
+		fields = append(fields, countField{r.String(), &c.Reached[r]})
 	}
 	return fields
 }
