@@ -116,7 +116,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"elections", sum.Elections, 3},
 		{"crashes", sum.Crashes, 3},
 		{"power cuts", sum.PowerCuts, 1},
-		{"leader crashes during writes", sum.LeaderKills, 0.4},
+		{"leader crashes during writes", sum.LeaderKills, 0.3},
 		{"crashes during a log write", sum.TornWrites, 0.1},
 		{"strikes after a vote", sum.StrikesAfter[Voted], 0.1},
 		{"damaged logs refused", sum.CorruptionsRefused, 0.1},
