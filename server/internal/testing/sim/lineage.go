@@ -29,6 +29,7 @@ func (l *link) continues(earlier *link) bool {
 // entryKey names an entry. Only a membership change can be proposed in two histories, and its batch tells the two apart.
 type entryKey struct {
 	index    uint64
+	term     uint64 // a dropped command may be proposed again at the same index
 	commands string
 	batch    string // of a membership change: it names the start that proposed it
 }
@@ -42,7 +43,7 @@ func (op *operator) applying(n *member, e replica.Entry, _ []state.Command) {
 	if len(e.Commands) == 0 {
 		return
 	}
-	key := entryKey{index: e.Index, commands: string(bytes.Join(e.Commands, nil)), batch: string(e.ConfChange.GetContext())}
+	key := entryKey{index: e.Index, term: e.Term, commands: string(bytes.Join(e.Commands, nil)), batch: string(e.ConfChange.GetContext())}
 	l := op.entries[key]
 	if l == nil {
 		l = &link{before: n.history, index: e.Index}
@@ -56,7 +57,10 @@ func (op *operator) applying(n *member, e replica.Entry, _ []state.Command) {
 	n.history = l
 }
 
-func (op *operator) applied(n *member, _ replica.Entry) {
+func (op *operator) applied(n *member, e replica.Entry) {
+	if e.ConfChange != nil {
+		op.noteReusedDirectories(n)
+	}
 	_ = n.cluster.guard.Follow(n.mach.Members()) // its save cannot fail
 }
 

@@ -81,7 +81,7 @@ func (op *operator) grow() {
 // add adds a voter at a host.
 func (op *operator) add(leader *member, h *host) {
 	s := op.s
-	if !h.empty && slices.Contains(leader.mach.RemovedMembers(), h.member.id) { // it has not heard of that yet
+	if !h.empty && slices.Contains(leader.mach.RemovedMembers(), h.member.id) { // the entry may come after finish has begun
 		h.replacing = true
 	}
 	if h.off {
@@ -92,6 +92,15 @@ func (op *operator) add(leader *member, h *host) {
 	}
 	change := &state.MemberChange{ID: op.newID(h), PeerURLs: h.peerURLs()}
 	s.afterOn(leader, s.around(s.Outage/4), func() { leader.change(state.KindMemberAdd, change, 0) })
+}
+
+// noteReusedDirectories marks the hosts that n's cluster has added again while they have a removed member's directory.
+func (op *operator) noteReusedDirectories(n *member) {
+	for _, h := range op.hosts {
+		if !h.empty && n.memberAt(h).ID != 0 && slices.Contains(n.mach.RemovedMembers(), h.member.id) {
+			h.replacing = true
+		}
+	}
 }
 
 // shrink removes a member.
