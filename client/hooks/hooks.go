@@ -86,7 +86,7 @@ type Kind string
 
 // The kinds of activities.
 const (
-	Wait    Kind = "wait"    // for a lock, permits, leadership, a barrier or a service's response
+	Wait    Kind = "wait"    // for a lock, permits, leadership, a barrier, a batch or a service's response
 	Hold    Kind = "hold"    // a lock, permits, leadership, a registration or a session
 	Suspect Kind = "suspect" // a session's renewals are overdue
 	Send    Kind = "send"    // jobs are enqueued, or a message is published
@@ -113,6 +113,7 @@ const (
 	Membership Recipe = "membership"
 	Cache      Recipe = "cache"
 	Counter    Recipe = "counter"
+	Batch      Recipe = "batch" // its name is that of a set of batches
 )
 
 // Outcome classifies a result. The values are few, so they can be labels of metrics.

@@ -13,6 +13,7 @@
 //	service          <name>/<id>  <name>.unhealthy/<id>
 //	membership       <name>/<id>, and the locks <name>.shares/<item>
 //	queue            q/<name>/<section>/..., among them m/config and p/window/<lease>
+//	batches          batch/<name>/{set,collector/holder}  batch/<name>/{o,e,x,j}/...
 //	topic            topics/<name>, and topic/<name>:..., among them window/<lease>
 //	request, reply   service/<name>:..., among them call/<id>
 //	transaction      latchkey.tx/<lease>/<n>

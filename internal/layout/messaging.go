@@ -74,6 +74,13 @@ func SplitQueueKey(key string) (name, rest string, ok bool) {
 	return "", "", false
 }
 
+// JobRecord returns the part of a job's ID, "<shard>-<priority>-<record>", that is the last segment of its key below
+// [QueueItems], wherever the job moves.
+func JobRecord(id string) string {
+	parts := strings.SplitN(id, "-", 3)
+	return parts[len(parts)-1]
+}
+
 // SplitTopicKey returns the topic that a key below [TopicRoot] belongs to, and the key below the topic's prefix.
 func SplitTopicKey(key string) (name, rest string) {
 	name, rest, _ = strings.Cut(strings.TrimPrefix(key, TopicRoot), ":")
@@ -84,6 +91,7 @@ func SplitTopicKey(key string) (name, rest string) {
 const (
 	anyQueue = `.*` + QueueRoot + `.+/`
 	anyTopic = `.*` + TopicRoot + `[^:]+:`
+	anyBatch = `.*` + BatchRoot + `[^/]+/` + BatchJobs + `[^/]+/`
 	job      = `[0-9a-f]{4}[/-](?:[0-9a-f]{2}|t)[/-][0-9a-f]{16}`
 	hash     = `[0-9a-f]{32}$`
 	revision = `[0-9a-f]{16}`
@@ -97,15 +105,16 @@ var (
 		`(` + anyTopic + TopicLog + `)[0-9]+/` + revision,
 		`(` + anyTopic + TopicDedup + `)` + hash,
 		`(` + anyTopic + TopicGroups + `[^/]+/` + GroupDead + `)` + revision + `-`,
+		`(` + anyBatch + `(?:` + BatchPending + `|` + BatchSucceeded + `|` + BatchFailed + `))[^/]+[+~][^/]+$`,
 	}, "|") + `)`)
 	windowKey = regexp.MustCompile(`(?s)^(?:` + anyQueue + QueueWindows + `|` + anyTopic + TopicWindows + `)[^/]+$`)
 	callKey   = regexp.MustCompile(ServiceRoot + `[^:]+:` + ServiceCalls + `[0-9a-f-]{36}$`)
 )
 
-// BacklogOf recognizes the keys that a queue or topic has for each job or message, of which there can be millions. It returns
-// the prefix that such a key shares with the others, which a scan for names can skip, or "".
+// BacklogOf recognizes the keys that a queue, topic or batch has for each job or message, of which there can be millions.
+// It returns the prefix that such a key shares with the others, which a scan for names can skip, or "".
 func BacklogOf(key string) string {
-	if !strings.Contains(key, QueueRoot) && !strings.Contains(key, TopicRoot) {
+	if !strings.Contains(key, QueueRoot) && !strings.Contains(key, TopicRoot) && !strings.Contains(key, BatchRoot) {
 		return "" // much faster than the expression
 	}
 	if m := backlogKey.FindStringSubmatch(key); m != nil {

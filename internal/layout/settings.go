@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Settings is the form of the one key that every queue, or every topic, has.
+// Settings is the form of the one key that every queue, every topic or every set of batches has.
 type Settings struct {
 	// ValueStart is how the key's value begins.
 	ValueStart string
@@ -14,7 +14,7 @@ type Settings struct {
 	badName       *regexp.Regexp
 }
 
-// The two forms.
+// The forms of queues and topics.
 var (
 	QueueSettings = Settings{
 		ValueStart: `{"version":`,

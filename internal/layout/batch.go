@@ -1,0 +1,56 @@
+package layout
+
+import (
+	"bytes"
+	"encoding/json"
+	"regexp"
+)
+
+// BatchRoot is the prefix of the keys of all sets of batches.
+const BatchRoot = "batch/"
+
+// Keys of a set of batches, below its [BatchPrefix].
+const (
+	BatchSet       = "set"
+	BatchCollector = "collector/holder" // has a lease, but is not named after it: no release takes it for a lock
+	BatchOpen      = "o/"
+	BatchEnded     = "e/"
+	BatchExpiries  = "x/"
+	BatchJobs      = "j/"
+)
+
+// Keys of one batch, below "<BatchJobs><id>/".
+const (
+	BatchData      = "data"
+	BatchPending   = "p/"
+	BatchSucceeded = "d/"
+	BatchFailed    = "f/"
+)
+
+// BatchSettings is the form of the key that a set has while it has a batch. The name in the key is escaped;
+// [BatchSetName] returns the set's name.
+var BatchSettings = Settings{
+	ValueStart: `{"batches":`,
+	before:     BatchRoot,
+	after:      "/" + BatchSet,
+	badName:    regexp.MustCompile(`^$|/`),
+}
+
+// BatchPrefix returns the prefix of all keys of a set, whose name was escaped by names.Join.
+func BatchPrefix(escaped string) string { return BatchRoot + escaped + "/" }
+
+// BatchSetValue is the value of the key [BatchSet].
+type BatchSetValue struct {
+	Format int    `json:"batches"`
+	Name   string `json:"name"`
+}
+
+// BatchSetName returns the name in the value of a set's key, and whether the value is one.
+func BatchSetName(value []byte) (name string, ok bool) {
+	if !bytes.HasPrefix(value, []byte(BatchSettings.ValueStart)) {
+		return "", false
+	}
+	var set BatchSetValue
+	err := json.Unmarshal(value, &set)
+	return set.Name, err == nil && set.Name != ""
+}
