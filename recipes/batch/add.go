@@ -1,0 +1,200 @@
+package batch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+const (
+	// addMax is the number of jobs in a transaction. Servers allow 128 conditions, and a job without a unique key has four.
+	addMax = 30
+	// resultKept is how long a job's result waits for a sweep.
+	resultKept = 30 * 24 * time.Hour
+)
+
+// Item is one job for [AddAll].
+type Item[J any] struct {
+	Key   string
+	Value J
+	Opts  []queue.EnqueueOption
+}
+
+// Add enqueues a job in q, unless the batch has had one with this queue and key. So it is safe to repeat after any error.
+// key has 1 to 4,096 bytes. q must have the set's client and namespace. The batch needs the job's result, and replaces
+// [queue.KeepResult]. It is a request.
+//
+// In a handler, Add commits at once and not with the job's Tx: the new job stays if the handler fails. If q is at
+// [queue.WithMaxLength], Add waits for room within [Set.Start], and returns [queue.ErrFull] in a handler.
+//
+// Errors include [ErrInvalid], [ErrClosed], [ErrNotFound], and those of [queue.Queue.EnqueueTx].
+func Add[J any](ctx context.Context, b *Batch, q *queue.Queue[J], key string, v J, opts ...queue.EnqueueOption) error {
+	return AddAll(ctx, b, q, Item[J]{Key: key, Value: v, Opts: opts})
+}
+
+// AddAll is [Add] for any number of jobs, in their order and with up to 30 in a transaction. It checks all keys first.
+// After any other error, the earlier jobs may have been added. It is a request, whose timeout applies to each transaction.
+func AddAll[J any](ctx context.Context, b *Batch, q *queue.Queue[J], items ...Item[J]) error {
+	if b == nil || b.store == nil {
+		return fmt.Errorf("add to batch: %w: the Batch must come from Start or Of", ErrInvalid)
+	}
+	if b.id == "" {
+		return fmt.Errorf("add to batch: %w: Of was given a job that is in no batch of %q", ErrNotFound, b.set)
+	}
+	a := adder[J]{batch: b, queue: q}
+	err := wrap("add to", b.set, b.id, a.addAll(ctx, items))
+	if err != nil {
+		b.failure.CompareAndSwap(nil, &err)
+	}
+	return err
+}
+
+// adder adds jobs of one queue to a batch.
+type adder[J any] struct {
+	batch *Batch
+	queue *queue.Queue[J]
+}
+
+func (a adder[J]) addAll(ctx context.Context, items []Item[J]) error {
+	if err := a.check(items); err != nil {
+		return err
+	}
+	size := addMax
+	for len(items) > 0 {
+		next := items[:min(size, len(items))]
+		n, err := a.addWhenRoom(ctx, next)
+		tooMuch := errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrTooManyOps)
+		switch {
+		case tooMuch && len(next) > 1:
+			size = len(next) / 2
+		case err != nil:
+			return err
+		default:
+			items = items[n:]
+		}
+	}
+	return nil
+}
+
+func (a adder[J]) check(items []Item[J]) error {
+	if a.queue == nil {
+		return fmt.Errorf("%w: the queue is nil", ErrInvalid)
+	}
+	if err := checkText("queue name", a.queue.Name(), textBytesMax); err != nil {
+		return err
+	}
+	for _, it := range items {
+		if err := checkLength("key", it.Key, textBytesMax); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(it.Opts, func(opt queue.EnqueueOption) bool { return opt == nil }) {
+			return fmt.Errorf("%w: an option of job %s is nil", ErrInvalid, quote(it.Key))
+		}
+	}
+	return nil
+}
+
+// addWhenRoom repeats add. A producer waits while the queue is full, also through an outage. A handler does not wait,
+// because its own job may have the room.
+func (a adder[J]) addWhenRoom(ctx context.Context, items []Item[J]) (n int, err error) {
+	waiting := false
+	again := func(err error) bool {
+		if errors.Is(err, queue.ErrFull) {
+			waiting = a.batch.producer
+			return waiting
+		}
+		return waiting && client.IsTransient(err) && !retry.Rejected(err)
+	}
+	err = retry.While(ctx, again, func() error {
+		return a.batch.store.Repeat(ctx, func(ctx context.Context) (err error) {
+			n, err = a.add(ctx, items)
+			return err
+		})
+	})
+	return n, err
+}
+
+// add commits one transaction, and returns how many of the first items the batch then has. Those are all, unless the
+// queue has become full.
+func (a adder[J]) add(ctx context.Context, items []Item[J]) (n int, _ error) {
+	keys := make([]string, len(items))
+	for i, it := range items {
+		keys[i] = it.Key
+	}
+	probe, err := a.batch.probe(ctx, a.queue.Name(), keys...)
+	if err != nil {
+		return 0, err
+	}
+	tx, err := a.batch.store.Begin(ctx, probe.Batch)
+	if err != nil {
+		return 0, err
+	}
+	for _, it := range items {
+		if !probe.Has[it.Key] {
+			err = a.stage(tx, probe.Batch.Ref(), it)
+		}
+		if errors.Is(err, queue.ErrFull) && n > 0 {
+			break
+		}
+		if err != nil {
+			return 0, a.explain(ctx, it.Key, err)
+		}
+		probe.Has[it.Key] = true
+		n++
+	}
+	if tx.Len() == 0 {
+		return n, nil
+	}
+	if err := a.checkQueue(tx, probe); err != nil {
+		return 0, err
+	}
+	_, err = tx.Commit(ctx)
+	return n, err
+}
+
+func (a adder[J]) stage(tx *client.Tx, ref store.Ref, it Item[J]) error {
+	own := []queue.EnqueueOption{queue.KeepResult(resultKept), queue.Header(jobHeader, a.batch.header())}
+	id, err := a.queue.EnqueueTx(tx, it.Value, slices.Concat(it.Opts, own)...)
+	if err != nil {
+		return err
+	}
+	a.batch.store.StagePending(tx, ref, store.Job{Queue: a.queue.Name(), Key: it.Key, ID: id})
+	return nil
+}
+
+// explain returns the error for a job that the queue has refused. That is a conflict if the job's unique key is taken
+// because a concurrent call or a late request has just added the same job.
+func (a adder[J]) explain(ctx context.Context, key string, refusal error) error {
+	if errors.Is(refusal, queue.ErrDuplicate) {
+		probe, err := a.batch.probe(ctx, a.queue.Name(), key)
+		if err != nil {
+			return err
+		}
+		if probe.Has[key] {
+			return client.ErrConflict
+		}
+	}
+	return fmt.Errorf("job %s: %w", quote(key), refusal)
+}
+
+// checkQueue refuses a queue of another client or namespace, where a sweep would not find the jobs that tx has staged.
+func (a adder[J]) checkQueue(tx *client.Tx, probe store.Probe) error {
+	if err := tx.CheckReads(); err != nil { // tx has read nothing, so it has failed in Tx.In
+		return fmt.Errorf("%w: queue %q must be opened with the same client as the batches", ErrInvalid, a.queue.Name())
+	}
+	if probe.QueueCreated == a.queue.Created() {
+		return nil
+	}
+	probe, err := a.batch.probe(tx.Context(), a.queue.Name()) // staging creates a deleted queue again
+	if err == nil && probe.QueueCreated != a.queue.Created() {
+		return fmt.Errorf("%w: queue %q must be in the same namespace as the batches", ErrInvalid, a.queue.Name())
+	}
+	return err
+}

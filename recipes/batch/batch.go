@@ -1,0 +1,105 @@
+package batch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"sync/atomic"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+	"github.com/latchkey-go/latchkey/recipes/names"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// jobHeader names a job's batch as "<set>/<token>/<id>". The set and the ID are escaped, so the value is safe in an HTTP
+// header or an environment variable.
+const jobHeader = "latchkey-batch"
+
+// Batch is a batch that [Add] can add jobs to. It comes from [Set.Start] or [Set.Of], and is safe for concurrent use.
+type Batch struct {
+	store *store.Store
+	set   string
+	id    string
+	token string
+
+	// producer is true for the Batch of Start, which is valid only in one epoch of the client.
+	producer bool
+	epoch    uint64
+	failure  atomic.Pointer[error] // the first error of Add
+}
+
+// Of returns the batch of a running job, whose handler may add to the batch despite the seal. It sends no request.
+func (s *Set[T]) Of(j *queue.RawJob) *Batch {
+	none := &Batch{store: s.store, set: s.name}
+	if j == nil {
+		return none
+	}
+	parts := strings.Split(j.Header[jobHeader], "/")
+	if len(parts) != 3 || parts[0] != names.Join(s.name) {
+		return none
+	}
+	id, err := url.PathUnescape(parts[2])
+	if err != nil {
+		return none
+	}
+	return &Batch{store: s.store, set: s.name, id: id, token: parts[1]}
+}
+
+// ID returns the batch's ID, or "" if [Set.Of] was given a job that is in no batch of the set.
+func (b *Batch) ID() string { return b.id }
+
+// header returns the value of jobHeader.
+func (b *Batch) header() string {
+	return names.Join(b.set) + "/" + b.token + "/" + url.PathEscape(b.id)
+}
+
+func (b *Batch) firstFailure() error {
+	if err := b.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// probe is store.Store.Probe, with an error if the batch takes no jobs from b.
+func (b *Batch) probe(ctx context.Context, queue string, keys ...string) (store.Probe, error) {
+	p, err := b.store.Probe(ctx, store.RefOf(b.id), queue, keys...)
+	return p, b.check(p.Batch, err)
+}
+
+// check returns the error of a read, or why the batch that was read takes no jobs from b.
+func (b *Batch) check(stored store.Batch, readErr error) error {
+	switch {
+	case b.producer && b.store.Epoch() != b.epoch:
+		return fmt.Errorf("%w; call Start again to add the jobs that were lost", client.ErrClusterChanged)
+	case readErr != nil:
+		return readErr
+	case stored.Token != b.token: // a later batch has the ID
+		return errEnded
+	case b.producer && stored.Sealed:
+		return errSealed
+	case stored.Canceled:
+		return errCanceled
+	case b.producer && stored.Abandoned:
+		return errAbandoned
+	case !stored.IsOpen():
+		return errEnded
+	}
+	return nil
+}
+
+// seal is idempotent.
+func (b *Batch) seal(ctx context.Context) error {
+	stored, err := b.store.Load(ctx, store.RefOf(b.id))
+	err = b.check(stored, err)
+	if errors.Is(err, errSealed) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	stored.Sealed = true
+	return b.store.Save(ctx, stored)
+}

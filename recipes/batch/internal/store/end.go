@@ -1,0 +1,122 @@
+package store
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// followUpOverhead is more than a follow-up job takes beyond the header and the data of its batch.
+const followUpOverhead = 4 << 10
+
+// StageFollowUp stages the follow-up of an ended batch, and returns the job's ID.
+type StageFollowUp func(tx *client.Tx, ended Header, data json.RawMessage) (queue.ID, error)
+
+// End ends a batch from Count and enqueues its follow-up, or returns client.ErrConflict; see invariant 3.
+func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Header, error) {
+	ref := b.Ref()
+	data, err := s.client.GetOne(ctx, s.dataKey(ref))
+	if err != nil && !errors.Is(err, client.ErrNotFound) { // if another sweep has deleted the key, the commit conflicts
+		return Header{}, err
+	}
+	// The end frees the keys of the succeeded jobs, which may be what fills the store. So it must not wait for space.
+	size := len(encode(b.Header)) + len(data.Value) + followUpOverhead
+	tx, err := s.Begin(space.Replacing(ctx, space.Job{Key: s.client.Prefix() + b.key, Size: size}), b)
+	if err != nil {
+		return Header{}, err
+	}
+	tx.Drains()
+	tx.If(client.ModRevision(s.jobsOf(ref), client.Prefix()).Less(b.counted + 1))
+
+	h := b.Header
+	h.Ended = time.Now().UTC()
+	h.FollowUp, err = stage(tx, h, data.Value)
+	if err != nil {
+		return Header{}, err
+	}
+	tx.Delete(s.openKey(ref))
+	tx.Delete(s.dataKey(ref))
+	tx.Stage(client.OpDelete(s.sectionOf(ref, Succeeded), client.Prefix()))
+	tx.Put(s.endedKey(ref), encode(h))
+	tx.Put(s.expiryKey(h), nil)
+	_, err = tx.Commit(ctx)
+	return h, err
+}
+
+// expiriesAt sorts after the expiries that are earlier than t.
+func (s *Store) expiriesAt(t time.Time) string {
+	return fmt.Sprintf("%s%s%016x/", s.prefix, layout.BatchExpiries, t.UnixMilli())
+}
+
+func (s *Store) expiryKey(h Header) string {
+	return s.expiriesAt(h.Ended.Add(h.Keep)) + string(RefOf(h.ID))
+}
+
+// Expiry is the key that says when an ended batch has been kept for long enough.
+type Expiry string
+
+// Expiries yields those before now, oldest first. It does not read the other kept batches.
+func (s *Store) Expiries(ctx context.Context, now time.Time) iter.Seq2[Expiry, error] {
+	return func(yield func(Expiry, error) bool) {
+		scan := scanKeys(s.client, s.prefix+layout.BatchExpiries)
+		scan.End = s.expiriesAt(now)
+		for kv, err := range scan.KVs(ctx) {
+			if !yield(Expiry(kv.Key), err) {
+				return
+			}
+		}
+	}
+}
+
+// LoadExpired returns the batch of an expiry. It returns ErrNotFound if that is gone, even if a later batch has its ID.
+func (s *Store) LoadExpired(ctx context.Context, e Expiry) (Batch, error) {
+	b, err := s.Load(ctx, refIn(string(e)))
+	if err == nil && s.expiryKey(b.Header) != string(e) {
+		return Batch{}, ErrNotFound
+	}
+	return b, err
+}
+
+// Delete deletes an ended batch and the results of its dead jobs. It returns client.ErrConflict if the batch is gone.
+func (s *Store) Delete(ctx context.Context, b Batch) error {
+	if b.Failed > 0 {
+		if err := s.deleteResults(ctx, b); err != nil {
+			return err
+		}
+	}
+	_, err := s.write(ctx, b,
+		client.OpDelete(b.key),
+		client.OpDelete(s.expiryKey(b.Header)),
+		client.OpDelete(s.jobsOf(b.Ref()), client.Prefix()),
+	)
+	return err
+}
+
+func (s *Store) deleteResults(ctx context.Context, b Batch) error {
+	for jobs, err := range s.Jobs(ctx, b.Ref(), Failed) {
+		if err != nil {
+			return err
+		}
+		var deletes []client.Op
+		for _, j := range jobs {
+			if j.Reason == Dead {
+				deletes = append(deletes, client.OpDelete(j.resultKey()))
+			}
+		}
+		for ops := range slices.Chunk(deletes, opsMax) {
+			if _, err := s.write(ctx, b, ops...); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

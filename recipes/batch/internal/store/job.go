@@ -1,0 +1,161 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"iter"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/names"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// Section is where a job's key is, and so how the job is counted.
+type Section string
+
+// The sections.
+const (
+	Pending   Section = layout.BatchPending
+	Succeeded Section = layout.BatchSucceeded
+	Failed    Section = layout.BatchFailed
+)
+
+var sections = [...]Section{Pending, Succeeded, Failed}
+
+// The reasons of a failure, as package batch exports them.
+const (
+	Dead    = "dead"
+	Expired = "expired"
+	Removed = "removed"
+)
+
+// Outcome is how a job is counted. Only a failed job has a reason and an error.
+type Outcome struct {
+	Section       Section
+	Reason, Error string
+}
+
+// Job is a pending or failed job of a batch.
+type Job struct {
+	Queue, Key string
+	ID         queue.ID
+	Outcome
+	// Modified is the revision of the job's key. The job was enqueued by then.
+	Modified client.Revision
+	// Result is set by [Store.Unsettled], if the queue has one.
+	Result *queue.Result
+
+	resultModified client.Revision
+}
+
+func (j Job) resultKey() string {
+	return layout.QueuePrefix(j.Queue) + layout.QueueResults + string(j.ID)
+}
+
+// record is the value of the key of a pending or failed job.
+type record struct {
+	Queue  string   `json:"queue"`
+	Key    string   `json:"key,omitempty"`
+	RawKey []byte   `json:"rawKey,omitempty"` // in place of a key that is not UTF-8, which JSON would change
+	ID     queue.ID `json:"job"`
+	Reason string   `json:"reason,omitempty"`
+	Error  string   `json:"error,omitempty"`
+}
+
+// value returns the value of the job's key with an outcome.
+func (j Job) value(o Outcome) []byte {
+	if o.Section == Succeeded {
+		return nil
+	}
+	r := record{Queue: j.Queue, ID: j.ID, Reason: o.Reason, Error: o.Error}
+	if utf8.ValidString(j.Key) {
+		r.Key = j.Key
+	} else {
+		r.RawKey = []byte(j.Key)
+	}
+	return encode(r)
+}
+
+func decodeJobs(kvs []client.KV, section Section) ([]Job, error) {
+	jobs := make([]Job, len(kvs))
+	for i, kv := range kvs {
+		var r record
+		if err := json.Unmarshal(kv.Value, &r); err != nil {
+			return nil, undecodable(kv, err)
+		}
+		jobs[i] = Job{
+			Queue:    r.Queue,
+			Key:      cmp.Or(r.Key, string(r.RawKey)),
+			ID:       r.ID,
+			Outcome:  Outcome{Section: section, Reason: r.Reason, Error: r.Error},
+			Modified: kv.ModRevision,
+		}
+	}
+	return jobs, nil
+}
+
+func (s *Store) jobKey(ref Ref, section Section, queue, key string) string {
+	return s.sectionOf(ref, section) + names.Join(queue, key)
+}
+
+// Jobs yields the pending or the failed jobs of a batch in pages, not at one revision.
+func (s *Store) Jobs(ctx context.Context, ref Ref, section Section) iter.Seq2[[]Job, error] {
+	return func(yield func([]Job, error) bool) {
+		for page, err := range scanValues(s.client, s.sectionOf(ref, section)).Pages(ctx) {
+			var jobs []Job
+			if err == nil {
+				jobs, err = decodeJobs(page.KVs, section)
+			}
+			if !yield(jobs, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// Probe is what a producer reads before it adds jobs of one queue.
+type Probe struct {
+	Batch Batch
+	// Has contains the keys with which the batch has had a job.
+	Has map[string]bool
+	// QueueCreated is the create revision of the queue in the set's namespace, or zero if there is none.
+	QueueCreated client.Revision
+}
+
+// Probe reads a batch, and which of a few keys it has, at one revision.
+func (s *Store) Probe(ctx context.Context, ref Ref, queue string, keys ...string) (Probe, error) {
+	ops := append(s.headerReads(ref), client.OpGet(layout.QueueSettings.Key(queue), client.KeysOnly()))
+	for _, key := range keys {
+		for _, section := range sections {
+			ops = append(ops, client.OpGet(s.jobKey(ref, section, queue, key), client.CountOnly()))
+		}
+	}
+	res, epoch, err := s.read(ctx, ops...)
+	if err != nil {
+		return Probe{}, err
+	}
+	b, err := batchIn(res.Results, epoch)
+	if err != nil {
+		return Probe{}, err
+	}
+	p := Probe{Batch: b, Has: make(map[string]bool), QueueCreated: found(res.Results[headerOps]).CreateRevision}
+	exists := func(r client.OpResult) bool { return r.Get.Count > 0 }
+	rest := res.Results[headerOps+1:]
+	for _, key := range keys {
+		p.Has[key] = slices.ContainsFunc(rest[:len(sections)], exists)
+		rest = rest[len(sections):]
+	}
+	return p, nil
+}
+
+// StagePending stages the key of a job that a transaction from Begin enqueues; see invariant 1.
+func (s *Store) StagePending(tx *client.Tx, ref Ref, j Job) {
+	for _, section := range sections {
+		tx.If(client.Missing(s.jobKey(ref, section, j.Queue, j.Key)))
+	}
+	tx.Put(s.jobKey(ref, Pending, j.Queue, j.Key), j.value(Outcome{Section: Pending}))
+}

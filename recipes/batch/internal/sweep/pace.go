@@ -1,0 +1,43 @@
+package sweep
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+)
+
+const (
+	pauseMin = 250 * time.Millisecond
+	// pauseIdle is the pause of a batch that has not changed for idleDivisor times as long.
+	pauseIdle   = 5 * time.Second
+	idleDivisor = 4
+	// pausePerJob bounds the rate at which the sweeps of a large batch read.
+	pausePerJob = 100 * time.Microsecond
+
+	// KeepMin is how long an ended batch is kept at least, so that a Wait between two sweeps still finds it.
+	KeepMin = pauseIdle + 2*time.Second
+)
+
+// pace spaces the sweeps of one batch.
+type pace struct {
+	last    store.Header
+	changed time.Time
+}
+
+func (p *pace) observe(h store.Header, now time.Time) {
+	if h != p.last {
+		p.last = h
+		p.changed = now
+	}
+}
+
+// pause returns the time until the next sweep.
+func (p *pace) pause(now time.Time) time.Duration {
+	idle := min(pauseIdle, now.Sub(p.changed)/idleDivisor)
+	size := time.Duration(p.last.Pending+p.last.Failed) * pausePerJob
+	return max(pauseMin, idle, size)
+}
+
+// idOr returns the batch's ID, or ref if its header was never read.
+func (p *pace) idOr(ref store.Ref) string { return cmp.Or(p.last.ID, string(ref)) }

@@ -1,0 +1,242 @@
+// Package sweep counts the jobs of batches, ends the batches, and deletes them later.
+//
+//	Collect ─┬─► tracker ─► Sweeper ─► store     one goroutine for each open batch
+//	         └─► cleaner ────────────► store
+//	Sweeper.Wait ─────────► Sweeper ─► store
+//
+// A sweep of a batch has these steps. Any process may sweep at any time; package store says why that is safe.
+//
+//  1. Mark the batch as abandoned if it was not sealed in time.
+//  2. Record the outcomes of the pending jobs that have ended.
+//  3. Count the keys.
+//  4. Check whether dead jobs were redriven. This follows the count, so a redrive before the last job's end is seen.
+//  5. If the batch is canceled, cancel its pending jobs.
+//  6. If no job is pending and no producer may add one, end the batch.
+//
+// Invariant: only a stored successful result means success. A job is removed only if it was absent from its queue at
+// one revision, and has no result when its key moves.
+package sweep
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// unsealedAfter is how long an unsealed batch may stay unchanged before that is logged.
+const unsealedAfter = 5 * time.Minute
+
+// Config configures a Sweeper.
+type Config struct {
+	Client  *client.Client
+	Store   *store.Store
+	Subject report.Subject
+	// FollowUpQueue is the name of the queue in which StageFollowUp stages its jobs.
+	FollowUpQueue string
+	StageFollowUp store.StageFollowUp
+}
+
+// Sweeper sweeps the batches of one set. It has no state, and is safe for concurrent use.
+type Sweeper struct{ conf Config }
+
+// New returns a sweeper.
+func New(conf Config) *Sweeper { return &Sweeper{conf: conf} }
+
+// Wait sweeps a batch until it has ended. With an error, it returns the batch as it was last counted.
+func (s *Sweeper) Wait(ctx context.Context, ref store.Ref) (store.Header, error) {
+	var p pace
+	trouble := func(err error) { s.trouble(ref, &p, err) }
+	err := retry.Loop(ctx, trouble, func() error {
+		for {
+			err := s.step(ctx, ref, &p)
+			if err != nil || !p.last.IsOpen() {
+				return err
+			}
+			if !s.pause(ctx, p.pause(time.Now())) {
+				return retry.Why(ctx)
+			}
+		}
+	})
+	return p.last, err
+}
+
+// pause waits for d, or until the client begins to close. It returns false if ctx ends first.
+func (s *Sweeper) pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	case <-s.conf.Client.Closing().Done():
+		backoff.Sleep(ctx, pauseMin) // requests work until the client has closed
+	}
+	return ctx.Err() == nil
+}
+
+func (s *Sweeper) trouble(ref store.Ref, p *pace, err error) {
+	s.conf.Subject.Trouble("cannot sweep batch", err, "id", p.idOr(ref))
+}
+
+// step sweeps a batch once, and notes its state in p.
+func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *pace) error {
+	conflict := func(err error) bool { return errors.Is(err, client.ErrConflict) }
+	return retry.While(ctx, conflict, func() error {
+		b, err := s.conf.Store.Count(ctx, ref)
+		if err != nil {
+			return err
+		}
+		p.observe(b.Header, time.Now())
+		if !b.IsOpen() {
+			return nil
+		}
+		h, err := s.sweep(client.WithReserve(ctx), b)
+		if err != nil {
+			return err
+		}
+		p.observe(h, time.Now())
+		if h.IsFilling() && time.Since(p.changed) >= unsealedAfter {
+			s.conf.Subject.Log.Warn("batch is not sealed; if its producer has stopped, call Start again or cancel the batch",
+				"id", h.ID, "started", h.Started, "deadline", h.SealBy)
+		}
+		return nil
+	})
+}
+
+// sweep takes an open batch from Count through the steps. It returns client.ErrConflict if the batch must be read again.
+func (s *Sweeper) sweep(ctx context.Context, b store.Batch) (store.Header, error) {
+	b, err := s.abandonIfLate(ctx, b)
+	if err == nil {
+		b, err = s.countPending(ctx, b)
+	}
+	if err != nil || !b.IsOpen() {
+		return b.Header, err
+	}
+	if b.Failed > 0 {
+		redriven, err := s.settle(ctx, b, store.Failed)
+		if err != nil {
+			return store.Header{}, err
+		}
+		if redriven {
+			return store.Header{}, client.ErrConflict
+		}
+	}
+	switch {
+	case b.Pending > 0 && b.Canceled:
+		return b.Header, s.CancelJobs(ctx, b)
+	case b.Pending > 0 || b.IsFilling():
+		return b.Header, nil
+	}
+	return s.conf.Store.End(ctx, b, s.conf.StageFollowUp)
+}
+
+// abandonIfLate closes a batch to its producer after the seal timeout, and returns the batch as it then is.
+func (s *Sweeper) abandonIfLate(ctx context.Context, b store.Batch) (store.Batch, error) {
+	if !b.IsFilling() || time.Now().Before(b.SealBy) {
+		return b, nil
+	}
+	b.Abandoned = true
+	if err := s.conf.Store.Save(ctx, b); err != nil {
+		return store.Batch{}, err
+	}
+	s.conf.Subject.Log.Warn("batch was abandoned, because it was not sealed in time", "id", b.ID, "started", b.Started)
+	return s.conf.Store.Count(ctx, b.Ref())
+}
+
+// countPending settles the pending jobs, and returns the batch with its new counts.
+func (s *Sweeper) countPending(ctx context.Context, b store.Batch) (store.Batch, error) {
+	if b.Pending == 0 {
+		return b, nil
+	}
+	changed, err := s.settle(ctx, b, store.Pending)
+	if err != nil || !changed {
+		return b, err
+	}
+	return s.conf.Store.Count(ctx, b.Ref())
+}
+
+// settle records the new outcomes of the jobs in a section, and reports whether there were any.
+//
+// Looking for a job in its queue takes several requests. So pending jobs are looked for only until the batch shows that
+// it is active: by a job that is alive, or one that has just ended. A later sweep finds the removed ones.
+func (s *Sweeper) settle(ctx context.Context, b store.Batch, section store.Section) (changed bool, _ error) {
+	queues := newFinder(s.conf.Client)
+	active := false
+	for jobs, err := range s.conf.Store.Unsettled(ctx, b.Ref(), section) {
+		if err != nil {
+			return false, err
+		}
+		active = active || anyResult(jobs)
+		var moves []store.Move
+		for _, j := range jobs {
+			to := j.Outcome
+			switch {
+			case j.Result != nil:
+				to = outcomeOfResult(*j.Result)
+			case section == store.Failed || !active:
+				info, err := queues.find(ctx, j)
+				if err != nil {
+					return false, err
+				}
+				to = outcomeWithoutResult(j.Outcome, info)
+				active = to.Section == store.Pending
+			}
+			if to != j.Outcome {
+				moves = append(moves, store.Move{Job: j, To: to})
+			}
+		}
+		raced, err := s.conf.Store.Move(ctx, b, moves)
+		if err != nil {
+			return false, err
+		}
+		active = active || raced
+		changed = changed || len(moves) > 0
+	}
+	return changed, nil
+}
+
+// CancelJobs cancels the pending jobs of a canceled batch. Those that have a result have ended, so dead letters stay.
+func (s *Sweeper) CancelJobs(ctx context.Context, b store.Batch) error {
+	byQueue := make(map[string][]queue.ID)
+	for jobs, err := range s.conf.Store.Unsettled(ctx, b.Ref(), store.Pending) {
+		if err != nil {
+			return err
+		}
+		for _, j := range jobs {
+			if j.Result == nil {
+				byQueue[j.Queue] = append(byQueue[j.Queue], j.ID)
+			}
+		}
+	}
+	now, err := s.conf.Store.Load(ctx, b.Ref())
+	switch {
+	case err != nil:
+		return err
+	case now.Epoch != b.Epoch:
+		return client.ErrClusterChanged
+	case now.Token != b.Token:
+		return nil // b has ended, and the jobs may be those of a later batch with its ID
+	}
+	for name, ids := range byQueue {
+		q, err := openExisting(ctx, s.conf.Client, name)
+		if err == nil {
+			_, err = q.CancelAll(ctx, ids...)
+		}
+		if err != nil && !errors.Is(err, queue.ErrNoQueue) {
+			return err
+		}
+	}
+	return nil
+}
+
+// FollowUpJob returns the follow-up of a batch, or queue.ErrNotFound if it is not in its queue.
+func (s *Sweeper) FollowUpJob(ctx context.Context, h store.Header) (queue.Info, error) {
+	if h.IsOpen() {
+		return queue.Info{}, queue.ErrNotFound
+	}
+	return getJob(ctx, s.conf.Client, s.conf.FollowUpQueue, h.FollowUp)
+}

@@ -1,0 +1,136 @@
+package batch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+	"github.com/latchkey-go/latchkey/recipes/batch/internal/sweep"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+const (
+	defaultSealTimeout = 24 * time.Hour
+	defaultKeep        = 24 * time.Hour
+	// nameBytesMax leaves room for the suffix in the name of a queue.
+	nameBytesMax = 256 - len(followUpSuffix)
+)
+
+var reporter = &report.Recipe{Name: hooks.Batch, Attribute: "batches"}
+
+// Option is an option of [Open]. A batch keeps the options of the Set that has created it.
+type Option func(*options)
+
+type options struct{ sealTimeout, keep time.Duration }
+
+// WithSealTimeout sets the time from a batch's creation until it is abandoned, if no call of [Set.Start] has sealed it.
+// It does not limit how long jobs take. Default 24 hours.
+func WithSealTimeout(d time.Duration) Option {
+	return func(o *options) { o.sealTimeout = forever.Cap(d) }
+}
+
+// WithKeep sets how long an ended batch is kept, with its failures. Until then its ID cannot be used again. [Set.Run]
+// deletes the batch about 10 s later at most, once the follow-up has left its queue. Default 24 hours.
+func WithKeep(d time.Duration) Option {
+	return func(o *options) { o.keep = forever.Cap(d) }
+}
+
+func newOptions(opts []Option) (options, error) {
+	o := options{sealTimeout: defaultSealTimeout, keep: defaultKeep}
+	for _, opt := range opts {
+		if opt == nil {
+			return o, fmt.Errorf("%w: an option is nil", ErrInvalid)
+		}
+		opt(&o)
+	}
+	switch {
+	case o.sealTimeout <= 0:
+		return o, fmt.Errorf("%w: WithSealTimeout(%v) must be positive", ErrInvalid, o.sealTimeout)
+	case o.keep <= 0:
+		return o, fmt.Errorf("%w: WithKeep(%v) must be positive", ErrInvalid, o.keep)
+	}
+	return o, nil
+}
+
+// Set is the batches of one name, whose follow-ups get a T. It is a cheap view, needs no closing, and is safe for
+// concurrent use.
+type Set[T any] struct {
+	client  *client.Client
+	name    string
+	opts    options
+	subject report.Subject
+	store   *store.Store
+	sweeper *sweep.Sweeper
+}
+
+// Open returns the named set of batches, and creates the queue of its follow-ups, "<name>.done", if necessary. The name
+// has 1 to 251 bytes of UTF-8, and follows the rules of [queue.Open]. It is a request.
+//
+// Errors include [ErrInvalid].
+func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Set[T], error) {
+	s, err := newSet[T](c, name, opts)
+	if err == nil {
+		_, err = openFollowUps[T](ctx, c, name)
+	}
+	if errors.Is(err, queue.ErrName) {
+		err = fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open batches %s: %w", quote(name), err)
+	}
+	return s, nil
+}
+
+// OpenExisting is [Open] for tools. It writes nothing, and returns [ErrNotFound] if the set has no open or kept batch.
+// It is a request.
+func OpenExisting(ctx context.Context, c *client.Client, name string) (*Set[json.RawMessage], error) {
+	s, err := newSet[json.RawMessage](c, name, nil)
+	var sum store.Summary
+	if err == nil {
+		sum, err = s.store.Summary(ctx)
+	}
+	if err == nil && sum.Open+sum.Ended == 0 {
+		err = fmt.Errorf("%w: the set has none", ErrNotFound)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open batches %s: %w", quote(name), err)
+	}
+	return s, nil
+}
+
+func newSet[T any](c *client.Client, name string, opts []Option) (*Set[T], error) {
+	if c == nil {
+		return nil, fmt.Errorf("%w: the client is nil", ErrInvalid)
+	}
+	if err := checkText("name", name, nameBytesMax); err != nil {
+		return nil, err
+	}
+	o, err := newOptions(opts)
+	if err != nil {
+		return nil, err
+	}
+	s := &Set[T]{client: c, name: name, opts: o, subject: reporter.For(c, name), store: store.New(c, name)}
+	s.sweeper = sweep.New(sweep.Config{
+		Client:        c,
+		Store:         s.store,
+		Subject:       s.subject,
+		FollowUpQueue: FollowUpQueue(name),
+		StageFollowUp: s.stageFollowUp,
+	})
+	return s, nil
+}
+
+// load returns the batch with an ID that the caller has given.
+func (s *Set[T]) load(ctx context.Context, id string) (store.Batch, error) {
+	if err := checkID(id); err != nil {
+		return store.Batch{}, err
+	}
+	return s.store.Load(ctx, store.RefOf(id))
+}
