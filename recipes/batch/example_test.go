@@ -1,0 +1,110 @@
+package batch_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server"
+)
+
+// Resize all photos, and then publish the album.
+func Example() {
+	ctx, c, stop := cluster()
+	defer stop()
+	resize := must(queue.Open[string](ctx, c, "resize"))
+	albums := must(batch.Open[string](ctx, c, "albums"))
+	defer work(ctx, resize, func(context.Context, *queue.Job[string]) error { return nil })()
+
+	check(albums.Start(ctx, "holiday", "ada@example.org", func(b *batch.Batch) error {
+		for _, photo := range []string{"beach.jpg", "hotel.jpg"} {
+			if err := batch.Add(ctx, b, resize, photo, photo); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+
+	ctx, done := context.WithCancel(ctx)
+	defer done()
+	notify := func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
+		fmt.Printf("to %s: %s has %d photos\n", j.Value.Data, j.Value.ID, j.Value.Succeeded)
+		done()
+		return nil
+	}
+	check(albums.Run(ctx, batch.FollowUp[string]{OnSuccess: notify, OnFailure: notify}))
+	// Output: to ada@example.org: holiday has 2 photos
+}
+
+// A crawler's handler adds the pages that it finds. The keys prevent a second visit.
+func ExampleSet_Of() {
+	ctx, c, stop := cluster()
+	defer stop()
+	pages := must(queue.Open[string](ctx, c, "pages"))
+	crawls := must(batch.Open[struct{}](ctx, c, "crawls"))
+	site := map[string][]string{"/": {"/news", "/shop"}, "/news": {"/", "/shop"}, "/shop": {"/old"}}
+
+	defer work(ctx, pages, func(ctx context.Context, j *queue.Job[string]) error {
+		links, found := site[j.Value]
+		if !found {
+			return queue.Discard(errors.New("not found"))
+		}
+		for _, link := range links {
+			if err := batch.Add(ctx, crawls.Of(j.RawJob), pages, link, link); err != nil {
+				return err
+			}
+		}
+		return nil
+	})()
+	check(crawls.Start(ctx, "monday", struct{}{}, func(b *batch.Batch) error { return batch.Add(ctx, b, pages, "/", "/") }))
+
+	_, err := crawls.Wait(ctx, "monday")
+	fmt.Println(err)
+	for failure, err := range crawls.Failures(ctx, "monday") {
+		check(err)
+		fmt.Println(failure.Key, failure.Reason, failure.Error)
+	}
+	// Output:
+	// batch has not succeeded: 1 of 4 jobs failed in "monday"
+	// /old dead not found
+}
+
+// work runs a worker until stop is called.
+func work(ctx context.Context, q *queue.Queue[string], h queue.Handler[string]) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { check(q.Run(ctx, h)) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// cluster starts a member. A real program calls client.New.
+func cluster() (ctx context.Context, c *client.Client, stop func()) {
+	ctx = context.Background()
+	dir := must(os.MkdirTemp("", "example-batch-"))
+	s := must(server.Start(ctx, server.Config{
+		DataDir: dir, ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
+	}))
+	return ctx, s.Client(), func() {
+		_ = s.Stop(ctx)
+		_ = os.RemoveAll(dir)
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}

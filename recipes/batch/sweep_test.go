@@ -1,0 +1,184 @@
+package batch_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// discardFirst makes a dead letter of job 0.
+func discardFirst(_ context.Context, j *queue.Job[int]) error {
+	if j.Value == 0 {
+		return queue.Discard(errors.New("not a photo"))
+	}
+	return nil
+}
+
+func with(jobs []batch.Item[int], opts ...queue.EnqueueOption) {
+	for i := range jobs {
+		jobs[i].Opts = opts
+	}
+}
+
+func TestEachEndOfAJobIsCounted(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		jobs := items(5)
+		with(jobs[1:2], queue.TTL(time.Second))
+		with(jobs[2:3], queue.Group("purged"))
+		with(jobs[3:4], queue.Delay(time.Minute))
+		r.start("a", jobs...)
+		must(r.q.Purge(r.ctx, queue.Filter{Group: "purged"}))
+		time.Sleep(2 * time.Second)
+		r.work(discardFirst)
+		r.run()
+		time.Sleep(10 * time.Second)
+		require.Equal(t, counts{pending: 1, succeeded: 1, failed: 3}, r.counts("a"))
+
+		require.EqualError(t, r.followUp().Err(), `batch has not succeeded: 3 of 5 jobs failed in "a"`)
+		require.Equal(t, map[batch.Reason]int{batch.Dead: 1, batch.Expired: 1, batch.Removed: 1}, r.reasons("a"))
+		letter := collect(r.q.Items(r.ctx, queue.Filter{State: queue.Dead}))[0]
+		dead := batch.Failure{Queue: "resize", Key: "0", Job: letter.ID, Reason: batch.Dead, Error: "not a photo"}
+		require.Contains(t, collect(r.set.Failures(r.ctx, "a")), dead)
+		require.Len(t, r.keys("q/resize/r/"), 1, "only the dead job keeps its result")
+	})
+}
+
+func TestListingOfTheQueueMissesNoLiveJob(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		jobs := items(1000)[700:] // their keys are in order
+		with(jobs[:290], queue.Group("purged"))
+		with(jobs[290:295], queue.Delay(time.Minute))
+		r.start("a", jobs...)
+		must(r.q.Purge(r.ctx, queue.Filter{Group: "purged"}))
+		r.traffic.Requests.Store(0)
+		r.run()
+		time.Sleep(time.Second)
+		require.Equal(t, counts{pending: 10, failed: 290}, r.counts("a"))
+		require.Less(t, r.traffic.Requests.Load(), int64(600), "not several for each job")
+		r.work(succeed)
+		require.Equal(t, counts{succeeded: 10, failed: 290}, countsOf(r.followUp().Status))
+	})
+}
+
+func TestRedrivenJobsAreAwaited(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var repaired atomic.Bool
+		r.work(func(context.Context, *queue.Job[int]) error {
+			if repaired.Load() {
+				return nil
+			}
+			return queue.Discard(errCrash)
+		})
+		r.run()
+		r.startHalf("a", 70)
+		r.start("ended", items(1)...)
+		time.Sleep(time.Minute)
+		require.Equal(t, "ended", r.followUp().ID)
+		require.Equal(t, counts{failed: 70}, r.counts("a"))
+
+		require.NoError(t, r.q.Pause(r.ctx))
+		time.Sleep(time.Second)
+		must(r.q.Dead().Redrive(r.ctx))
+		r.start("a")
+		time.Sleep(time.Second)
+		require.Equal(t, counts{pending: 70}, r.counts("a"))
+		repaired.Store(true)
+		require.NoError(t, r.q.Resume(r.ctx))
+		require.Equal(t, counts{succeeded: 70}, countsOf(r.followUp().Status))
+		require.Equal(t, counts{failed: 1}, r.counts("ended"))
+	})
+}
+
+func TestLostResultIsNoSuccess(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a", items(3)...)
+		r.work(discardFirst)
+		time.Sleep(time.Second)
+		must(r.c.Delete(r.ctx, "q/resize/r/", client.Prefix()))
+		_, err := r.set.Wait(r.ctx, "a")
+		require.ErrorIs(t, err, batch.ErrFailed)
+		require.Equal(t, map[batch.Reason]int{batch.Dead: 1, batch.Removed: 2}, r.reasons("a"))
+	})
+}
+
+func TestCancelKeepsWhatHasEnded(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		jobs := items(100)
+		with(jobs[3:], queue.Delay(time.Hour))
+		r.start("a", jobs...)
+		r.start("other", jobs[99])
+		r.work(discardFirst)
+		time.Sleep(time.Second)
+		require.NoError(t, r.set.Cancel(r.ctx, "a"))
+		stats := must(r.q.Stats(r.ctx))
+		require.Equal(t, 1, stats.Delayed)
+		require.Equal(t, 1, stats.Dead)
+
+		r.run()
+		ended := r.followUp()
+		require.True(t, ended.Canceled)
+		require.Equal(t, counts{succeeded: 2, failed: 98}, countsOf(ended.Status))
+
+		r.start("empty")
+		require.NoError(t, r.followUp().Err())
+		require.NoError(t, r.set.Cancel(r.ctx, "empty"))
+		require.NoError(t, must(r.set.Status(r.ctx, "empty")).Err())
+	})
+}
+
+func TestIdleBatchWritesNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a", items(50)...)
+		r.run()
+		time.Sleep(time.Minute)
+		before := r.revision()
+		r.traffic.Requests.Store(0)
+		time.Sleep(time.Minute)
+		require.Equal(t, before, r.revision())
+		require.Less(t, r.traffic.Requests.Load(), int64(10*60))
+	})
+}
+
+func TestAnotherRunTakesOver(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		stopFirst := r.run()
+		time.Sleep(time.Second)
+		stopSecond := r.run()
+		time.Sleep(time.Second)
+		stopFirst()
+		r.start("a")
+		ended := r.followUp()
+		require.WithinDuration(t, ended.Started, ended.Ended, time.Second)
+
+		must(r.c.Delete(r.ctx, "batch/albums/collector/", client.Prefix()))
+		time.Sleep(3 * time.Second)
+		require.NotEmpty(t, must(r.set.Stats(r.ctx)).Sweeper)
+		stopSecond()
+		time.Sleep(time.Second)
+		require.Equal(t, batch.Stats{Ended: 1}, must(r.set.Stats(r.ctx)))
+	})
+}
+
+func TestUnreadableBatchIsReportedAndStopsNoOther(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		must(r.c.Put(r.ctx, "batch/albums/o/a", []byte(`{"version":2}`)))
+		r.run()
+		r.start("b")
+		require.Equal(t, "b", r.followUp().ID)
+		time.Sleep(2 * time.Second)
+		require.Contains(t, must(r.set.Stats(r.ctx)).SweepError, "it has format 2")
+		require.Len(t, r.log.Lines("cannot sweep batch"), 1)
+
+		must(r.c.Delete(r.ctx, "batch/albums/o/a"))
+		time.Sleep(7 * time.Second)
+		require.Empty(t, must(r.set.Stats(r.ctx)).SweepError)
+	})
+}
