@@ -99,7 +99,7 @@ func endWhileFull(t *testing.T, r *rig) {
 	}
 	fill()
 	must(r.c.Put(client.WithReserve(r.ctx), "fill/reserve", make([]byte, 256<<10)))
-	time.Sleep(15 * time.Second)
+	r.member.Elapse(15 * time.Second)
 	require.ErrorIs(t, r.tryStart("new", items(1)...), client.ErrNoSpace)
 	r.start("runs")
 
