@@ -31,7 +31,7 @@
 // Those of "scale" have no rate: each fills a fresh cluster with one thing in
 // large numbers and notes what a member then holds, five seconds later, and how
 // long a member that was killed, or told to stop, is away. -scale 0.1 takes a
-// tenth of the numbers. Those of "stress", jobs400k, sessions10k, h2load and soak have
+// tenth of the numbers. Those of "stress" and "batch", jobs400k, sessions10k, h2load and soak have
 // fresh clusters too, and heed -scale.
 //
 // A fault is seen by a client that writes 1,000 times a second, watches what it

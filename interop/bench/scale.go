@@ -17,6 +17,7 @@ import (
 const (
 	scaleGroup  = "scale"
 	stressGroup = "stress"
+	batchGroup  = "batch"
 )
 
 // settleTime is between the end of the work and the look at the memory: what a
@@ -41,6 +42,8 @@ var scaleScenarios = []scaleScenario{
 	{stressGroup, "expiry100k", "100,000 leases with a key each that end together", expireLeases},
 	{stressGroup, "rejoin", "a follower catches up beside a writer, from the log and by a snapshot", rejoinFollower},
 	{"jobs400k", "jobs400k", "400,000 waiting jobs of 256 bytes: resident memory", fillJobs},
+	{batchGroup, "batch20k", "a batch of 20,000 empty jobs beside as many plain ones: time and memory", measureBatch(20_000)},
+	{batchGroup, "batch200k", "the same with 200,000", measureBatch(200_000)},
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
