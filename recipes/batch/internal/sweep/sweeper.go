@@ -230,6 +230,9 @@ func (s *Sweeper) CancelJobs(ctx context.Context, b store.Batch) error {
 			return err
 		}
 	}
+	if s.conf.Client.Epoch() != b.Epoch { // the restored batch may not be canceled
+		return client.ErrClusterChanged
+	}
 	return nil
 }
 
