@@ -108,7 +108,7 @@ func TestStoredFormat(t *testing.T) {
 		for key, value := range map[string]string{
 			"set":                  `{"batches":1,"name":"albums"}`,
 			"o/a=2F1":              "{" + header + "}",
-			"j/a=2F1/data":         `"ada"`,
+			"j/a=2F1/data":         `{"data":"ada"}`,
 			"j/a=2F1/d/resize+1":   "",
 			"j/a=2F1/f/resize+2":   `{"queue":"resize","key":"2","job":"0000-00-2","reason":"expired","error":"late"}`,
 			"j/a=2F1/p/resize+=FF": `{"queue":"resize","rawKey":"/w==","job":"0000-00-3"}`,

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -24,12 +23,12 @@ type StageFollowUp func(tx *client.Tx, ended Header, data json.RawMessage) (queu
 // End ends a batch from Count and enqueues its follow-up, or returns client.ErrConflict; see invariant 3.
 func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Header, error) {
 	ref := b.Ref()
-	data, err := s.client.GetOne(ctx, s.dataKey(ref))
-	if err != nil && !errors.Is(err, client.ErrNotFound) { // if another sweep has deleted the key, the commit conflicts
+	data, err := s.readData(ctx, b)
+	if err != nil {
 		return Header{}, err
 	}
 	// The end frees the keys of the succeeded jobs, which may be what fills the store. So it must not wait for space.
-	size := len(encode(b.Header)) + len(data.Value) + followUpOverhead
+	size := len(encode(b.Header)) + len(data) + followUpOverhead
 	tx, err := s.Begin(space.Replacing(ctx, space.Job{Key: s.client.Prefix() + b.key, Size: size}), b)
 	if err != nil {
 		return Header{}, err
@@ -39,7 +38,7 @@ func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Header, 
 
 	h := b.Header
 	h.Ended = time.Now().UTC()
-	h.FollowUp, err = stage(tx, h, data.Value)
+	h.FollowUp, err = stage(tx, h, data)
 	if err != nil {
 		return Header{}, err
 	}
@@ -50,6 +49,19 @@ func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Header, 
 	tx.Put(s.expiryKey(h), nil)
 	_, err = tx.Commit(ctx)
 	return h, err
+}
+
+func (s *Store) readData(ctx context.Context, b Batch) (json.RawMessage, error) {
+	key := s.dataKey(b.Ref())
+	res, err := s.ifUnchanged(ctx, b, client.OpGet(key))
+	if err != nil {
+		return nil, err
+	}
+	var wrapped wrappedData
+	if err := json.Unmarshal(found(res.Results[0]).Value, &wrapped); err != nil {
+		return nil, undecodable(key, err)
+	}
+	return wrapped.Data, nil
 }
 
 // expiriesAt sorts after the expiries that are earlier than t.
@@ -93,7 +105,7 @@ func (s *Store) Delete(ctx context.Context, b Batch) error {
 			return err
 		}
 	}
-	_, err := s.write(ctx, b,
+	_, err := s.ifUnchanged(ctx, b,
 		client.OpDelete(b.key),
 		client.OpDelete(s.expiryKey(b.Header)),
 		client.OpDelete(s.jobsOf(b.Ref()), client.Prefix()),
@@ -113,7 +125,7 @@ func (s *Store) deleteResults(ctx context.Context, b Batch) error {
 			}
 		}
 		for ops := range slices.Chunk(deletes, opsMax) {
-			if _, err := s.write(ctx, b, ops...); err != nil {
+			if _, err := s.ifUnchanged(ctx, b, ops...); err != nil {
 				return err
 			}
 		}

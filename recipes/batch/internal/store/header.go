@@ -65,7 +65,13 @@ func (b Batch) Ref() Ref { return refIn(b.key) }
 
 func (b Batch) unchanged() client.Compare { return client.ModRevision(b.key).Equal(b.modified) }
 
-func encode[T Header | record | Collector | layout.BatchSetValue](v T) []byte {
+// wrappedData is the value of a batch's data key. Tools recognize services and topics by the fields of a value, which a
+// program's data could have.
+type wrappedData struct {
+	Data json.RawMessage `json:"data"`
+}
+
+func encode[T Header | wrappedData | record | Collector | layout.BatchSetValue](v T) []byte {
 	value, _ := json.Marshal(v) // these types always encode
 	return value
 }
@@ -74,10 +80,10 @@ func decodeHeader(kv client.KV) (Header, error) {
 	var h Header
 	err := json.Unmarshal(kv.Value, &h)
 	if err != nil {
-		return Header{}, undecodable(kv, err)
+		return Header{}, undecodable(kv.Key, err)
 	}
 	if h.Format != format {
-		return Header{}, undecodable(kv, fmt.Errorf("it has format %d, and this release reads format %d", h.Format, format))
+		return Header{}, undecodable(kv.Key, fmt.Errorf("it has format %d, and this release reads format %d", h.Format, format))
 	}
 	return h, nil
 }
@@ -146,7 +152,7 @@ func (s *Store) Count(ctx context.Context, ref Ref) (Batch, error) {
 
 // Create stores a batch unless there is one with its ID, and returns the stored one. Like a queue's producer, it stops
 // before the store is full.
-func (s *Store) Create(ctx context.Context, h Header, data []byte) (Batch, error) {
+func (s *Store) Create(ctx context.Context, h Header, data json.RawMessage) (Batch, error) {
 	h.Format = format
 	header := encode(h)
 	err := space.Of(s.client, s.prefix).Admit(ctx, len(header)+len(data))
@@ -154,7 +160,11 @@ func (s *Store) Create(ctx context.Context, h Header, data []byte) (Batch, error
 		return Batch{}, err
 	}
 	ref := RefOf(h.ID)
-	writes := []client.Op{client.OpPut(s.openKey(ref), header), client.OpPut(s.dataKey(ref), data), s.opRegister()}
+	writes := []client.Op{
+		client.OpPut(s.openKey(ref), header),
+		client.OpPut(s.dataKey(ref), encode(wrappedData{Data: data})),
+		s.opRegister(),
+	}
 	missing := []client.Compare{client.Missing(s.openKey(ref)), client.Missing(s.endedKey(ref))}
 	epoch := s.client.Epoch()
 	res, err := s.client.Txn().InEpoch(epoch).If(missing...).Then(writes...).Else(s.headerReads(ref)...).Commit(ctx)
@@ -170,6 +180,6 @@ func (s *Store) Create(ctx context.Context, h Header, data []byte) (Batch, error
 // Save stores the edited flags of an open batch, or returns client.ErrConflict. It may use the reserve.
 func (s *Store) Save(ctx context.Context, b Batch) error {
 	b.Counts = Counts{}
-	_, err := s.write(client.WithReserve(ctx), b, client.OpPut(b.key, encode(b.Header)))
+	_, err := s.ifUnchanged(client.WithReserve(ctx), b, client.OpPut(b.key, encode(b.Header)))
 	return err
 }

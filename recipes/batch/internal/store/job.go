@@ -85,7 +85,7 @@ func decodeJobs(kvs []client.KV, section Section) ([]Job, error) {
 	for i, kv := range kvs {
 		var r record
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return nil, undecodable(kv, err)
+			return nil, undecodable(kv.Key, err)
 		}
 		jobs[i] = Job{
 			Queue:    r.Queue,

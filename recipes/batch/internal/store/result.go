@@ -56,7 +56,7 @@ func (s *Store) readResults(ctx context.Context, jobs []Job) ([]client.KV, error
 			continue
 		}
 		if err := json.Unmarshal(kv.Value, &jobs[i].Result); err != nil {
-			return nil, undecodable(kv, err)
+			return nil, undecodable(kv.Key, err)
 		}
 		jobs[i].resultModified = kv.ModRevision
 		kvs[i] = kv
@@ -86,7 +86,7 @@ func (s *Store) Move(ctx context.Context, b Batch, moves []Move) (raced bool, _ 
 				break
 			}
 		}
-		res, err := s.write(ctx, b, ops...)
+		res, err := s.ifUnchanged(ctx, b, ops...)
 		if err != nil {
 			return false, s.explainDenial(err, jobs)
 		}

@@ -94,8 +94,8 @@ func (s *Store) read(ctx context.Context, ops ...client.Op) (res *client.TxnResu
 	return res, epoch, err
 }
 
-// write executes operations if the header of b is unchanged. Otherwise it returns client.ErrConflict.
-func (s *Store) write(ctx context.Context, b Batch, ops ...client.Op) (*client.TxnResult, error) {
+// ifUnchanged executes operations if the header of b is unchanged. Otherwise it returns client.ErrConflict.
+func (s *Store) ifUnchanged(ctx context.Context, b Batch, ops ...client.Op) (*client.TxnResult, error) {
 	res, err := s.client.Txn().InEpoch(b.Epoch).If(b.unchanged()).Then(ops...).Commit(ctx)
 	if err == nil && !res.Succeeded {
 		return nil, client.ErrConflict
@@ -146,6 +146,6 @@ func found(res client.OpResult) client.KV {
 	return res.Get.KVs[0]
 }
 
-func undecodable(kv client.KV, err error) error {
-	return fmt.Errorf("decode key %q: %w", kv.Key, err)
+func undecodable(key string, err error) error {
+	return fmt.Errorf("decode key %q: %w", key, err)
 }
