@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/names"
 )
 
 // Kind is the recipe that uses a name.
@@ -35,6 +36,8 @@ const (
 	// queueSettings and topicSettings are the one key that every queue and topic has.
 	queueSettings Kind = "queue"
 	topicSettings Kind = "topic"
+	// batchSettings is the key that a set has while it has a batch.
+	batchSettings Kind = "batches"
 )
 
 // labelMax limits the bytes of an owner or a proposal that the index keeps.
@@ -44,7 +47,7 @@ const labelMax = 256
 type entry struct {
 	kind              Kind
 	name              string
-	namespace         string // of a queue or topic; the name of any other kind includes it
+	namespace         string // of a queue, topic or batch set; the name of any other kind includes it
 	lease             client.LeaseID
 	created, modified client.Revision
 	label             string // the owner, a candidate's proposal or identity, or an error
@@ -53,7 +56,7 @@ type entry struct {
 	waits             bool   // for permits; of an instance: it is draining
 }
 
-// form is the form of the settings of a queue or topic.
+// form is the form of the settings of a queue, topic or batch set.
 type form struct {
 	kind Kind
 	layout.Settings
@@ -62,11 +65,28 @@ type form struct {
 var (
 	queueForm = form{queueSettings, layout.QueueSettings}
 	topicForm = form{topicSettings, layout.TopicSettings}
+	batchForm = form{batchSettings, layout.BatchSettings}
 )
 
-// settingsForms returns the forms that a key has. If it has both, as "faq/topics/m/config" does, its value decides.
+// classify returns the entry of a key that has the form, or nil if its value is not the recipe's.
+func (f form) classify(kv client.KV) *entry {
+	if !bytes.HasPrefix(kv.Value, []byte(f.ValueStart)) {
+		return nil
+	}
+	at := f.Addresses(kv.Key)[0]
+	if f.kind != batchSettings {
+		return &entry{kind: f.kind, namespace: at.Namespace, name: at.Name}
+	}
+	name, ok := layout.BatchSetName(kv.Value) // the key has only the escaped name
+	if !ok || names.Join(name) != at.Name {
+		return nil
+	}
+	return &entry{kind: f.kind, namespace: at.Namespace, name: name}
+}
+
+// settingsForms returns the forms that a key has. If it has two, as "faq/topics/m/config" does, its value decides.
 func settingsForms(key string) (forms []form) {
-	for _, f := range []form{queueForm, topicForm} {
+	for _, f := range []form{queueForm, topicForm, batchForm} {
 		if len(f.Addresses(key)) > 0 {
 			forms = append(forms, f)
 		}
@@ -106,9 +126,8 @@ const draining = "draining"
 func classify(kv client.KV) *entry {
 	if kv.Lease == 0 {
 		for _, f := range settingsForms(kv.Key) {
-			if bytes.HasPrefix(kv.Value, []byte(f.ValueStart)) {
-				at := f.Addresses(kv.Key)[0]
-				return &entry{kind: f.kind, namespace: at.Namespace, name: at.Name}
+			if e := f.classify(kv); e != nil {
+				return e
 			}
 		}
 		if name, kind := barrierOf(kv.Key); kind != "" {

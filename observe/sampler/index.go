@@ -30,7 +30,7 @@ var ErrScanning = errors.New("the first scan of the keys has not ended")
 // catalog is the result of a scan. After an error it has what was known until then.
 type catalog struct {
 	names    Names
-	settings []*entry // of the queues and topics, by namespace and name
+	settings []*entry // of the queues, topics and batch sets, by namespace and name
 	allowed  []readable.Span
 	overfull bool // some settings are left out
 	err      error
@@ -101,7 +101,7 @@ func (x *index) scan(ctx context.Context) *catalog {
 	byName := make(map[string][]*entry)
 	for _, seg := range x.scanner.segments {
 		for _, e := range seg.entries {
-			if e.kind == queueSettings || e.kind == topicSettings {
+			if e.kind == queueSettings || e.kind == topicSettings || e.kind == batchSettings {
 				out.settings = append(out.settings, e)
 			} else {
 				byName[e.name] = append(byName[e.name], e)

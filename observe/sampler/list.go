@@ -36,6 +36,13 @@ func (s *Sampler) Queues(ctx context.Context) ([]Queue, error) { return allQueue
 // Topics is like [Sampler.Queues], for topics.
 func (s *Sampler) Topics(ctx context.Context) ([]Topic, error) { return allTopics.own(ctx, s) }
 
+// BatchSets returns the sorted names of the sets in the sampler's own namespace that have an open or kept batch.
+// The first call waits for the scan of the keys. With an error, the list may be incomplete.
+func (s *Sampler) BatchSets(ctx context.Context) ([]string, error) {
+	found := s.root.index.get(ctx)
+	return found.below(s.prefix, batchForm)[""], found.incomplete()
+}
+
 func listTopics(ctx context.Context, c *client.Client) (names []string, _ error) {
 	for info, err := range pubsub.List(ctx, c, "**") {
 		if err != nil {
@@ -69,7 +76,7 @@ func (b backlogs[T]) names(ctx context.Context, s *Sampler, scanned func() *cata
 	return found.below(s.prefix, b.form)[""], found.err
 }
 
-// below returns the sorted names of the queues or topics at and below a prefix, by their
+// below returns the sorted names of the queues, topics or batch sets at and below a prefix, by their
 // namespace relative to it.
 func (c *catalog) below(prefix string, f form) map[string][]string {
 	out := make(map[string][]string)
