@@ -33,9 +33,10 @@ func (h History) Growth(period time.Duration) float64 {
 	return float64(last.Value-first.Value) / covered.Seconds()
 }
 
-// history holds a History for each figure, and a Loss for each count of dropped work.
+// history holds a History for each figure, a Loss for each count of dropped work, and the progress of batches.
 type history struct {
-	losses losses
+	losses  losses
+	batches batchHistory
 
 	mu     sync.Mutex
 	series map[string]History
@@ -60,6 +61,7 @@ func (h *history) add(figure string, value int64) History {
 // prune forgets the figures that are no longer sampled.
 func (h *history) prune() {
 	h.losses.prune()
+	h.batches.prune()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for figure, points := range h.series {

@@ -7,18 +7,20 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// ListMax is how many queues, and how many topics, of one namespace are sampled.
+// ListMax is how many queues, how many topics and how many batch sets of one namespace are sampled, and how many open
+// batches of one set.
 const ListMax = 1000
 
-// backlogs is what differs between listing and reading queues, and topics.
+// backlogs is what differs between listing and reading queues, topics and batch sets.
 type backlogs[T any] struct {
 	source Source
 	form   form
-	list   func(context.Context, *client.Client) ([]string, error)
+	list   func(context.Context, *client.Client) ([]string, error) // nil if only the scan finds the names
 	read   func(*Sampler, context.Context, string) T
 	err    func(T) error
 	gone   error // of one that was deleted after it was listed
@@ -27,6 +29,8 @@ type backlogs[T any] struct {
 var (
 	allQueues = backlogs[Queue]{SourceQueues, queueForm, queue.List, (*Sampler).Queue, func(q Queue) error { return q.Err }, queue.ErrNoQueue}
 	allTopics = backlogs[Topic]{SourceTopics, topicForm, listTopics, (*Sampler).Topic, func(t Topic) error { return t.Err }, pubsub.ErrNoTopic}
+	// Batch sets are not listed, because programs may have any number of their own keys below "batch/".
+	allBatchSets = backlogs[BatchSet]{SourceBatches, batchForm, nil, (*Sampler).batchSet, func(b BatchSet) error { return b.err }, batch.ErrNotFound}
 )
 
 // Queues returns the first [ListMax] queues of the sampler's own namespace, by name.

@@ -26,11 +26,11 @@ type Tally struct {
 }
 
 // Namespaces returns the sampler's own namespace, and then those below it that have a
-// queue or a topic, by prefix. With an error, the list may be incomplete.
+// queue, a topic or a batch, by prefix. With an error, the list may be incomplete.
 func (s *Sampler) Namespaces(ctx context.Context) ([]Tally, error) {
 	found := s.root.index.get(ctx)
 	queues, topics := found.below(s.prefix, queueForm), found.below(s.prefix, topicForm)
-	prefixes := prefixesOf(queues, topics)
+	prefixes := prefixesOf(queues, topics, found.below(s.prefix, batchForm))
 	names := found.names.split(s.prefix, prefixes)
 	out := make([]Tally, len(prefixes))
 	for i, prefix := range prefixes {
@@ -39,9 +39,12 @@ func (s *Sampler) Namespaces(ctx context.Context) ([]Tally, error) {
 	return out, found.incomplete()
 }
 
-// prefixesOf returns "" and the namespaces of some queues and topics, sorted.
-func prefixesOf(queues, topics map[string][]string) []string {
-	prefixes := slices.AppendSeq(slices.AppendSeq([]string{""}, maps.Keys(queues)), maps.Keys(topics))
+// prefixesOf returns "" and the namespaces of some queues, topics and batch sets, sorted.
+func prefixesOf(lists ...map[string][]string) []string {
+	prefixes := []string{""}
+	for _, byNamespace := range lists {
+		prefixes = slices.AppendSeq(prefixes, maps.Keys(byNamespace))
+	}
 	slices.Sort(prefixes)
 	return slices.Compact(prefixes)
 }

@@ -1,5 +1,5 @@
 // Package sampler collects cluster-wide figures: the members, the depth of queues, the
-// lag of consumer groups, and the locks, elections, barriers and services in use. The
+// lag of consumer groups, the open batches, and the locks, elections, barriers and services in use. The
 // console and the Prometheus collector in observe/clustermetrics read them from here.
 //
 // All callers of one [Sampler] share its reads. A figure is read at most once per
@@ -28,10 +28,12 @@
 //
 //   - the oldest job of a queue, for its age, and up to 8 jobs whose worker has died, for their crashes;
 //   - a few jobs of a queue that has had no success for five minutes, to find a stall;
+//   - in [Sampler.DeadFollowUps], up to 8 dead letters;
 //   - in [Sampler.Sizes], a sample of all values.
 //
 // With or without a caller, the sampler reads:
 //
+//   - the counts of each set's open batches, without their data (at most 1,000 batches of a set);
 //   - the oldest message of a consumer group that has had no success for five minutes;
 //   - the lease of each election's leader, with the names of its keys, about once per TTL, to find a crash (at most 200
 //     leases);
@@ -73,8 +75,8 @@ const (
 
 // Config configures a [Sampler]. The zero value is ready to use.
 type Config struct {
-	// Interval is the minimum time between two reads of a figure. Default 2 s. Queues and
-	// topics are also read every five intervals without a caller, for their history.
+	// Interval is the minimum time between two reads of a figure. Default 2 s. Queues, topics
+	// and batches are also read every five intervals without a caller, for their history.
 	Interval time.Duration
 	// User is the name that the client is logged in with. Set it for a user who may not
 	// read all keys: the sampler then keeps to that user's permissions.
@@ -96,6 +98,9 @@ type Sampler struct {
 	topics  memo.Map[Topic]
 	size    memo.Value[Size]
 	history history
+
+	batchSets     memo.Map[BatchSet]
+	deadFollowUps memo.Map[[]DeadFollowUp]
 
 	// The remaining fields are used only in the root.
 	tasks      *tasks
@@ -136,6 +141,8 @@ func (s *Sampler) Refresh() {
 		in.lists.Forget()
 		in.queues.Forget()
 		in.topics.Forget()
+		in.batchSets.Forget()
+		in.deadFollowUps.Forget()
 	}
 }
 
@@ -152,11 +159,13 @@ func (s *Sampler) record() {
 			in.queues.Prune()
 			in.counts.Prune()
 			in.topics.Prune()
+			in.batchSets.Prune()
+			in.deadFollowUps.Prune()
 		}
 	}
 }
 
-// recordOnce adds to the history of all queues and topics, and reads no job to do so.
+// recordOnce adds to the history of all queues, topics and batch sets, and reads no job to do so.
 func (s *Sampler) recordOnce() {
 	s.recordUsage()
 	counts := allQueues

@@ -20,8 +20,8 @@ var ErrLimit = errors.New("limit reached")
 
 // Survey is the figures of all namespaces, and what is missing from them.
 type Survey struct {
-	// Namespaces has the sampler's own, and then those below it that have a queue or a
-	// topic, by prefix.
+	// Namespaces has the sampler's own, and then those below it that have a queue, a
+	// topic or a batch, by prefix.
 	Namespaces []Namespace
 	Gaps       []Gap
 	// Restricted means that the user may read only a part of the keys. What lies outside
@@ -38,6 +38,8 @@ type Namespace struct {
 	Topics []Topic
 	// Names is what lies in this namespace and in none below it.
 	Names Names
+	// BatchSets are those that could be read, by name.
+	BatchSets []BatchSet
 }
 
 // Source is a kind of figures.
@@ -45,9 +47,10 @@ type Source string
 
 // The sources that a [Gap] can be in.
 const (
-	SourceQueues Source = "queues"
-	SourceTopics Source = "topics"
-	SourceLocks  Source = "locks" // with elections, barriers and services
+	SourceQueues  Source = "queues"
+	SourceTopics  Source = "topics"
+	SourceBatches Source = "batches"
+	SourceLocks   Source = "locks" // with elections, barriers and services
 	// SourceNamespaces means that whole namespaces may be missing.
 	SourceNamespaces Source = "namespaces"
 )
@@ -56,12 +59,12 @@ const (
 type Gap struct {
 	Namespace string // as in Namespace.Prefix
 	Source    Source
-	Name      string // of a queue or topic; empty if it concerns several
+	Name      string // of a queue, topic or batch set; empty if it concerns several
 	Err       error
 }
 
 // Survey reads the sampler's namespace and all below it: at most [ListMax] queues and as many
-// topics in each, and 10,000 in all. When ctx ends, it returns what it has.
+// topics and batch sets in each, and 10,000 in all. When ctx ends, it returns what it has.
 func (s *Sampler) Survey(ctx context.Context) Survey { return s.survey(ctx, allQueues) }
 
 func (s *Sampler) survey(ctx context.Context, queueReader backlogs[Queue]) Survey {
@@ -74,22 +77,30 @@ func (s *Sampler) survey(ctx context.Context, queueReader backlogs[Queue]) Surve
 	found := s.root.index.get(scanCtx)
 
 	var queues surveyed[Queue]
+	var sets surveyed[BatchSet]
 	var wg sync.WaitGroup
 	wg.Go(func() { queues = queueReader.survey(ctx, s, found) })
+	wg.Go(func() { sets = allBatchSets.survey(ctx, s, found) })
 	topics := allTopics.survey(ctx, s, found)
 	wg.Wait()
 
-	out := Survey{Gaps: slices.Concat(scanGaps(found), queues.gaps, topics.gaps)}
+	out := Survey{Gaps: slices.Concat(scanGaps(found), queues.gaps, topics.gaps, sets.gaps)}
 	whole := readable.Prefix(s.prefix)
 	out.Restricted = found.err == nil && !slices.Equal(readable.Within(found.allowed, whole), []readable.Span{whole})
-	prefixes := prefixesOf(queues.names, topics.names)
+	prefixes := prefixesOf(queues.names, topics.names, sets.names)
 	names := found.names.split(s.prefix, prefixes)
 	for _, prefix := range prefixes {
-		out.Namespaces = append(out.Namespaces, Namespace{prefix, queues.read[prefix], topics.read[prefix], names[prefix]})
+		out.Namespaces = append(out.Namespaces, Namespace{prefix, queues.read[prefix], topics.read[prefix], names[prefix], sets.read[prefix]})
 		for _, t := range topics.read[prefix] {
 			if t.Omitted > 0 {
 				err := fmt.Errorf("%w: %d consumer groups or durable subscriptions are left out", ErrLimit, t.Omitted)
 				out.Gaps = append(out.Gaps, Gap{prefix, SourceTopics, t.Name, err})
+			}
+		}
+		for _, set := range sets.read[prefix] {
+			if set.Omitted > 0 {
+				err := fmt.Errorf("%w: %d of %d open batches are left out", ErrLimit, set.Omitted, set.Open)
+				out.Gaps = append(out.Gaps, Gap{prefix, SourceBatches, set.Name, err})
 			}
 		}
 	}
@@ -108,19 +119,18 @@ func scanGaps(found *catalog) (gaps []Gap) {
 	return gaps
 }
 
-// surveyed is the queues or the topics of a survey, by namespace.
+// surveyed is the queues, the topics or the batch sets of a survey, by namespace.
 type surveyed[T any] struct {
 	names map[string][]string
 	read  map[string][]T
 	gaps  []Gap
 }
 
-// address is the place of a queue or topic.
+// address is the place of a queue, topic or batch set.
 type address struct{ namespace, name string }
 
-func (b backlogs[T]) survey(ctx context.Context, s *Sampler, found *catalog) surveyed[T] {
-	out := surveyed[T]{names: found.below(s.prefix, b.form), read: make(map[string][]T)}
-	miss := func(at address, err error) { out.gaps = append(out.gaps, Gap{at.namespace, b.source, at.name, err}) }
+// listWithin is names, but returns those of the scan and an error as soon as ctx ends.
+func (b backlogs[T]) listWithin(ctx context.Context, s *Sampler, found *catalog) ([]string, error) {
 	type listed struct {
 		names []string
 		err   error
@@ -129,11 +139,21 @@ func (b backlogs[T]) survey(ctx context.Context, s *Sampler, found *catalog) sur
 		l.names, l.err = b.names(ctx, s, func() *catalog { return found })
 		return l
 	})
-	if err == nil {
-		out.names[""], err = own[0].names, own[0].err
-	}
 	if err != nil {
-		miss(address{}, err)
+		return found.below(s.prefix, b.form)[""], err
+	}
+	return own[0].names, own[0].err
+}
+
+func (b backlogs[T]) survey(ctx context.Context, s *Sampler, found *catalog) surveyed[T] {
+	out := surveyed[T]{names: found.below(s.prefix, b.form), read: make(map[string][]T)}
+	miss := func(at address, err error) { out.gaps = append(out.gaps, Gap{at.namespace, b.source, at.name, err}) }
+	if b.list != nil {
+		own, err := b.listWithin(ctx, s, found)
+		out.names[""] = own
+		if err != nil {
+			miss(address{}, err)
+		}
 	}
 
 	var wanted []address
