@@ -67,11 +67,13 @@ func (r *report) addGap(in scope, gap sampler.Gap) {
 		s = in.subject("Queue "+gap.Name, "queue", "name", gap.Name)
 	case gap.Source == sampler.SourceTopics && gap.Name != "":
 		s = in.subject("Topic "+gap.Name, "topic", "name", gap.Name)
+	case gap.Source == sampler.SourceBatches && gap.Name != "":
+		s = in.batchSet(gap.Name)
 	}
 	r.explain(unseen, runbookNotSeen, s, gap.Err.Error(), "could not be read completely")
 }
 
-// addQueue reports on a queue. retries are the errors of delayed jobs that have failed.
+// addQueue reports on a queue, except for its dead letters. retries are the errors of delayed jobs that have failed.
 func (r *report) addQueue(in scope, q sampler.Queue, retries errorSample) {
 	tab := func(state string) subject {
 		return in.subject("Queue "+q.Name, "queue", "name", q.Name, "state", state)
@@ -113,8 +115,12 @@ func (r *report) addQueue(in scope, q sampler.Queue, retries errorSample) {
 	}
 	r.addAbandoned(tab("workers"), q.Abandoned)
 	r.addLoss(s, q.Expiring, "job", "that expired unstarted")
+}
+
+func (r *report) addDeadJobs(in scope, q sampler.Queue) {
 	if q.Dead > 0 {
-		r.add(warning, runbookDeadLetters, tab("dead"), "has %s", plural(q.Dead, "dead letter"))
+		s := in.subject("Queue "+q.Name, "queue", "name", q.Name, "state", "dead")
+		r.add(warning, runbookDeadLetters, s, "has %s", plural(q.Dead, "dead letter"))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // nextDeploy returns a time at which the job of a cron tick runs. A deploy that stops all replicas at the tick itself
@@ -38,6 +39,7 @@ func TestHealthyWorkWithDeploysReportsNothing(t *testing.T) {
 			p.work(handle)
 			p.consume(handle)
 			p.cron()
+			p.sweep(succeed)
 			p.campaign()
 			p.register(address)
 			p.lockInTurn()
@@ -46,6 +48,7 @@ func TestHealthyWorkWithDeploysReportsNothing(t *testing.T) {
 		producer := s.program()
 		producer.enqueue()
 		producer.publish()
+		require.NoError(s.t, producer.startBatch("may", succeed, queue.Delay(deployEvery*3/2))) // open during both deploys
 		replicas := []*program{start("a:80"), start("b:80")}
 		for deploy := range int(testrun.Size(2*deployEvery, 2*deployEvery, 24*time.Hour) / deployEvery) {
 			s.elapse(time.Until(nextDeploy()))

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -186,6 +187,54 @@ var incidents = []incident{
 		finding: `Cron entry invoices of pay has missed its ticks`,
 		metric:  positive(`latchkey_queue_missed_cron_entries{queue="pay"}`),
 		entry:   runbookCronMissed,
+	},
+	{
+		name: "no process sweeps a batch",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().work(succeed)
+			sweeper := s.program()
+			sweeper.sweep(succeed)
+			require.NoError(s.t, s.program().startBatch("may", succeed, queue.Delay(4*time.Minute)))
+			return sweeper.stop, func() { s.program().sweep(succeed) }
+		},
+		noLog:   "no process calls Run",
+		finding: `Batch may of payroll is not swept`,
+		metric:  positive(`latchkey_batch_unswept_seconds{set="payroll"}`),
+		entry:   runbookBatchUnswept,
+	},
+	{
+		name: "a batch is not sealed",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().work(succeed)
+			s.program().sweep(succeed)
+			cause = func() { require.Error(s.t, s.program().startBatch("may", fail)) }
+			cure = func() { require.NoError(s.t, s.program().startBatch("may", succeed)) }
+			return cause, cure
+		},
+		log:     `msg="batch is not sealed.* batches=payroll`,
+		finding: `Batch may of payroll is not sealed`,
+		metric:  positive(`latchkey_batch_unsealed{set="payroll"}`),
+		entry:   runbookBatchUnsealed,
+	},
+	{
+		name: "a follow-up becomes a dead letter",
+		prepare: func(s *site) (cause, cure func()) {
+			p := s.program()
+			p.work(succeed)
+			p.sweep(s.whileBroken(func(ctx context.Context) error { return queue.Discard(fail(ctx)) }))
+			require.NoError(s.t, p.startBatch("may", succeed, queue.Delay(4*time.Minute)))
+			return s.breakDown, func() {
+				s.repair()
+				q, err := queue.Open[[]byte](p.ctx, p.client, batch.FollowUpQueue("payroll"), queue.MustExist())
+				require.NoError(s.t, err)
+				_, err = q.Dead().Redrive(p.ctx)
+				require.NoError(s.t, err)
+			}
+		},
+		log:     `dead letters".* queue=payroll.done .*database is down`,
+		finding: `Batch may of payroll has a dead follow-up.*database is down`,
+		metric:  positive(`latchkey_batch_dead_follow_ups{queue="payroll.done",set="payroll"}`),
+		entry:   runbookFollowUpDead,
 	},
 	{
 		name: "no candidate is healthy",

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -107,6 +108,28 @@ func (p *program) cron() {
 	q := p.queue()
 	entry := queue.Cron[string]{Name: "invoices", Schedule: "* * * * *", Job: func(time.Time) string { return "tick" }}
 	p.run(func(ctx context.Context) error { return q.Cron(ctx, entry) })
+}
+
+func (p *program) batches() *batch.Set[string] {
+	set, err := batch.Open[string](p.ctx, p.client, "payroll")
+	require.NoError(p.t, err)
+	return set
+}
+
+// startBatch adds a job to a batch, and seals the batch if f then succeeds.
+func (p *program) startBatch(id string, f workFunc, opts ...queue.EnqueueOption) error {
+	return p.batches().Start(p.ctx, id, "report", func(b *batch.Batch) error {
+		return errors.Join(batch.Add(p.ctx, b, p.queue(), "ann", "salary", opts...), f(p.ctx))
+	})
+}
+
+// sweep runs the batches, with f as their follow-up.
+func (p *program) sweep(f workFunc) {
+	set := p.batches()
+	followUp := func(ctx context.Context, _ *queue.Job[batch.Ended[string]]) error { return f(ctx) }
+	p.run(func(ctx context.Context) error {
+		return set.Run(ctx, batch.FollowUp[string]{OnSuccess: followUp, OnFailure: followUp})
+	})
 }
 
 func (p *program) topic() *pubsub.Topic[string] {

@@ -75,7 +75,7 @@ func (o *overviewPage) finish(r request) overviewPage {
 
 func top[T any](rows []T) []T { return rows[:min(len(rows), overviewRows)] }
 
-// addSurvey adds the queues, topics and locks of all namespaces to o.
+// addSurvey adds the queues, topics, batches and locks of all namespaces to o.
 func (v *visitor) addSurvey(ctx context.Context, o *overviewPage, s sampler.Survey) {
 	scopeOf := func(namespace string) scope {
 		return scope{namespace, func(page string, pairs ...string) string { return v.linkIn(namespace, page, pairs...) }}
@@ -95,8 +95,12 @@ func (v *visitor) addSurvey(ctx context.Context, o *overviewPage, s sampler.Surv
 }
 
 func (v *visitor) addNamespace(ctx context.Context, o *overviewPage, in scope, ns sampler.Namespace) {
+	deadReported := v.addBatchSets(ctx, &o.report, in, ns)
 	for _, q := range ns.Queues {
 		o.addQueue(in, q, v.retryErrors(ctx, ns.Prefix, q))
+		if !deadReported[q.Name] {
+			o.addDeadJobs(in, q)
+		}
 		o.Queues = append(o.Queues, busyQueue{location{ns.Prefix, in.link("queue", "name", q.Name)}, q})
 		o.Ready = o.Ready.plus(amount{int64(q.Ready), q.Estimated})
 	}

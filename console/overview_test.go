@@ -161,6 +161,7 @@ func TestFindingsOfRecipes(t *testing.T) {
 			{Name: "over", Expiring: sampler.Loss{Count: 3, At: now.Add(-time.Hour)}},
 		} {
 			r.addQueue(in, q, errorSample{})
+			r.addDeadJobs(in, q)
 		}
 		r.addQueue(in, sampler.Queue{Name: "resting"}, errorSample{counts: map[string]int{"refused": 3}})
 		r.addQueue(in, sampler.Queue{Name: "huge"}, errorSample{err: context.DeadlineExceeded})

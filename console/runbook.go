@@ -33,6 +33,13 @@ const (
 	runbookCronMissed   runbookEntry = "cron-missed"
 )
 
+// The entries on batches.
+const (
+	runbookBatchUnswept  runbookEntry = "batch-not-swept"
+	runbookBatchUnsealed runbookEntry = "batch-not-sealed"
+	runbookFollowUpDead  runbookEntry = "follow-up-dead"
+)
+
 // The entries on locks, elections and services.
 const (
 	runbookLockHeldLong       runbookEntry = "lock-held-long"

@@ -1,4 +1,4 @@
-# Alerts on queues, topics, locks, elections and services. Their metrics come from /metrics of `latchkey console`, or of any
+# Alerts on queues, topics, batches, locks, elections and services. Their metrics come from /metrics of `latchkey console`, or of any
 # program that registers observe/clustermetrics. Scrape it under another job than the members. recipes_test.yaml has the unit tests.
 #
 # Conditions that have the same remedy are one alert. "or" keeps only the first of two series with the same labels: those of
@@ -83,8 +83,11 @@ groups:
             {{- with $labels.namespace }} in {{ . }}{{ end }} has hung handlers
           description: "They ignore their contexts and occupy slots. The console shows their processes. A restart frees the slots."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
+      # The follow-ups of batches have their own alert.
       - alert: LatchkeyDeadLetters
-        expr: latchkey_queue_jobs{state="dead"} > 0 or latchkey_topic_group_dead_letters > 0
+        expr: |
+          (latchkey_queue_jobs{state="dead"} > 0 unless ignoring (state, set) latchkey_batch_dead_follow_ups)
+          or latchkey_topic_group_dead_letters > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -115,6 +118,32 @@ groups:
           summary: "a cron entry of queue {{ $labels.queue }}{{ with $labels.namespace }} in {{ . }}{{ end }} misses its ticks"
           description: "No process runs the entry, or it cannot enqueue. The console shows which one it is."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#cron-missed
+      # The figure is 0 during the first minute.
+      - alert: LatchkeyBatchNotSwept
+        expr: latchkey_batch_unswept_seconds > 0
+        for: 4m
+        labels: {severity: critical}
+        annotations:
+          summary: "batch set {{ $labels.set }}{{ with $labels.namespace }} in {{ . }}{{ end }} has open batches that are not swept"
+          description: "They cannot end. Start a process that calls Run, or fix the error that the console shows."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#batch-not-swept
+      # A console that has just started needs up to five minutes to see that a slow producer still adds jobs.
+      - alert: LatchkeyBatchNotSealed
+        expr: latchkey_batch_unsealed > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "batch set {{ $labels.set }}{{ with $labels.namespace }} in {{ . }}{{ end }} has a batch that is not sealed"
+          description: "Its producer has failed or is blocked. The console shows the batch. Repeat its Start, or cancel it."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#batch-not-sealed
+      - alert: LatchkeyFollowUpDead
+        expr: latchkey_batch_dead_follow_ups > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "batch set {{ $labels.set }}{{ with $labels.namespace }} in {{ . }}{{ end }} has dead follow-ups"
+          description: "The console shows their batches and errors. Fix the cause, then redrive them."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#follow-up-dead
       - alert: LatchkeyElectionHasNoLeader
         expr: latchkey_election_leaderless > 0
         for: 1m

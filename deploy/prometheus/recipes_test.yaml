@@ -332,3 +332,55 @@ tests:
               summary: "service a has no instance up"
               description: "Its instances fail their health checks, or the last one has crashed. The console shows which."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#service-empty
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_batch_unswept_seconds{namespace="shop/",set="a"}', values: 60+60x30}
+      - {series: 'latchkey_batch_unswept_seconds{set="healthy"}', values: 0+0x30}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: LatchkeyBatchNotSwept}
+      - eval_time: 30m
+        alertname: LatchkeyBatchNotSwept
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop/, set: a}
+            exp_annotations:
+              summary: "batch set a in shop/ has open batches that are not swept"
+              description: "They cannot end. Start a process that calls Run, or fix the error that the console shows."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#batch-not-swept
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_batch_unsealed{namespace="shop/",set="a"}', values: 1+0x30}
+      - {series: 'latchkey_batch_unsealed{set="healthy"}', values: 0+0x30}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: LatchkeyBatchNotSealed}
+      - eval_time: 30m
+        alertname: LatchkeyBatchNotSealed
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop/, set: a}
+            exp_annotations:
+              summary: "batch set a in shop/ has a batch that is not sealed"
+              description: "Its producer has failed or is blocked. The console shows the batch. Repeat its Start, or cancel it."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#batch-not-sealed
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_batch_dead_follow_ups{namespace="shop/",set="a",queue="a.done"}', values: 1+0x30}
+      - {series: 'latchkey_batch_dead_follow_ups{set="healthy",queue="healthy.done"}', values: 0+0x30}
+      - {series: 'latchkey_queue_jobs{namespace="shop/",queue="a.done",state="dead"}', values: 1+0x30}
+      - {series: 'latchkey_queue_jobs{queue="a.done",state="dead"}', values: 1+0x30} # an ordinary queue
+    alert_rule_test:
+      - {eval_time: 3m, alertname: LatchkeyFollowUpDead}
+      - eval_time: 30m
+        alertname: LatchkeyFollowUpDead
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop/, set: a, queue: a.done}
+            exp_annotations:
+              summary: "batch set a in shop/ has dead follow-ups"
+              description: "The console shows their batches and errors. Fix the cause, then redrive them."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#follow-up-dead
+      - eval_time: 30m
+        alertname: LatchkeyDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: a.done, state: dead}
+            exp_annotations:
+              summary: "queue a.done has dead letters"
+              description: "The console shows their last errors. Fix the cause, then redrive or delete them."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters

@@ -1,5 +1,5 @@
 // Package clustermetrics is a Prometheus collector for the state of the recipes in a
-// cluster: latchkey_queue_*, latchkey_topic_*, latchkey_lock_*, latchkey_election_* and
+// cluster: latchkey_queue_*, latchkey_topic_*, latchkey_batch_*, latchkey_lock_*, latchkey_election_* and
 // latchkey_service_*. The console serves it at /metrics; [docs/observability.md] lists the series.
 //
 // The figures describe the cluster, not the process, so one collector per cluster is
@@ -66,6 +66,13 @@ var (
 	durableLag     = desc("topic_subscription_lag_messages", "Messages that the durable subscription has not read.", "topic", "subscription")
 	durableTrimmed = counter("topic_subscription_trimmed_messages_total", "Messages that retention deleted unread.", "topic", "subscription")
 
+	batchOpen     = desc("batch_open", "Batches of the set that have not ended.", "set")
+	batchJobs     = desc("batch_jobs", "Jobs of the open batches at their last sweep, by state: pending, succeeded or failed.", "set", "state")
+	batchOldest   = desc("batch_oldest_open_age_seconds", "Age of the oldest open batch; 0 if there is none.", "set")
+	batchUnswept  = desc("batch_unswept_seconds", "How long batches have been open while no Run sweeps all of them; 0 below a minute.", "set")
+	batchUnsealed = desc("batch_unsealed", "Batches that are not sealed, and were not seen to gain a job for five minutes.", "set")
+	batchDead     = desc("batch_dead_follow_ups", "Follow-ups that are dead letters in the set's queue.", "set", "queue")
+
 	lockHolders  = desc("lock_holders", "Holders of all locks of a kind: lock, rwlock or semaphore.", "kind")
 	lockWaiters  = desc("lock_waiters", "Waiters for all locks of a kind.", "kind")
 	lockBlocking = desc("lock_longest_contended_hold_seconds", "Longest current hold of a lock of a kind that has waiters.", "kind")
@@ -75,7 +82,7 @@ var (
 	leaderless  = desc("election_leaderless", "1 while the election has no leader, and an unhealthy candidate or a failure within the last hour, or while its leaders keep failing; otherwise absent.", "name")
 	serviceDown = desc("service_down", "1 while no instance is up, and one is unhealthy or the last was lost within an hour, or while all keep failing; otherwise absent.", "name")
 
-	sampleOK   = desc("sample_success", "1 if all figures of a source could be read, in all namespaces: queues, topics or locks.", "source")
+	sampleOK   = desc("sample_success", "1 if all figures of a source could be read, in all namespaces: queues, topics, batches or locks.", "source")
 	restricted = desc("sample_restricted", "1 if the user may read only a part of the keys, to which the figures are limited.")
 )
 
@@ -146,6 +153,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		out := gauges{ch, ns.Prefix}
 		out.queues(ns.Queues)
 		out.topics(ns.Topics)
+		out.batchSets(ns)
 		out.vacancies(ns.Names.Vacancies)
 		if locksKnown {
 			out.locks(ns.Names.Locks)
@@ -164,7 +172,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	missing[sampler.SourceLocks] = missing[sampler.SourceLocks] || named > namedLocksMax
 	out := gauges{ch: ch}
 	out.set(restricted, one(survey.Restricted))
-	for _, source := range []sampler.Source{sampler.SourceQueues, sampler.SourceTopics, sampler.SourceLocks} {
+	for _, source := range []sampler.Source{sampler.SourceQueues, sampler.SourceTopics, sampler.SourceBatches, sampler.SourceLocks} {
 		out.set(sampleOK, one(!missing[source] && !missing[sampler.SourceNamespaces]), string(source))
 	}
 }
@@ -204,6 +212,21 @@ func (out gauges) topics(topics []sampler.Topic) {
 		for _, d := range t.Durables {
 			out.set(durableLag, float64(d.Lag.Messages), t.Name, d.Name)
 			out.set(durableTrimmed, float64(d.Lag.Trimmed), t.Name, d.Name)
+		}
+	}
+}
+
+func (out gauges) batchSets(ns sampler.Namespace) {
+	for _, s := range ns.BatchSets {
+		out.set(batchOpen, float64(s.Open), s.Name)
+		out.set(batchJobs, float64(s.Pending), s.Name, "pending")
+		out.set(batchJobs, float64(s.Succeeded), s.Name, "succeeded")
+		out.set(batchJobs, float64(s.Failed), s.Name, "failed")
+		out.set(batchOldest, age(s.Oldest.Started), s.Name)
+		out.set(batchUnswept, age(s.UnsweptSince), s.Name)
+		out.set(batchUnsealed, float64(len(s.Unsealed)), s.Name)
+		if q, ok := ns.FollowUps(s.Name); ok {
+			out.set(batchDead, float64(q.Dead), s.Name, q.Name)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/observe/sampler"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -157,11 +158,52 @@ func TestNamespacesAreLabeled(t *testing.T) {
 	})
 }
 
+func TestBatchSeriesCoverTheOpenBatches(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), servertest.One(t).Client()
+		q, queueErr := queue.Open[string](ctx, c, "resize", queue.WithShards(1))
+		albums, setErr := batch.Open[int](ctx, c, "albums")
+		require.NoError(t, errors.Join(queueErr, setErr))
+		for id, jobs := range map[string][]string{"ended": {"ok"}, "a": {"ok", "bad", "slow"}, "b": {"ok", "slow", "slow"}} {
+			require.NoError(t, albums.Start(ctx, id, 0, func(b *batch.Batch) error {
+				for i, job := range jobs {
+					require.NoError(t, batch.Add(ctx, b, q, fmt.Sprint(i), job))
+				}
+				return nil
+			}))
+		}
+		results := map[string]error{"bad": queue.Discard(errors.New("failed")), "slow": queue.Snooze(time.Hour)}
+		resize := func(_ context.Context, j *queue.Job[string]) error { return results[j.Value] }
+		publish := func(context.Context, *queue.Job[batch.Ended[int]]) error { return results["bad"] }
+		running, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		var worker sync.WaitGroup
+		worker.Go(func() { assert.NoError(t, q.Run(running, resize)) })
+		assert.NoError(t, albums.Run(running, batch.FollowUp[int]{OnSuccess: publish, OnFailure: publish}))
+		worker.Wait()
+		time.Sleep(time.Minute)
+
+		s := sampler.New(c, sampler.Config{})
+		defer s.Close()
+		require.Subset(t, scrape(t, s, Config{}), map[string]int{
+			"latchkey_batch_open albums":                        2,
+			"latchkey_batch_jobs albums pending":                3,
+			"latchkey_batch_jobs albums succeeded":              2,
+			"latchkey_batch_jobs albums failed":                 1,
+			"latchkey_batch_oldest_open_age_seconds albums":     70,
+			"latchkey_batch_unswept_seconds albums":             70,
+			"latchkey_batch_unsealed albums":                    0,
+			"latchkey_batch_dead_follow_ups albums.done albums": 1,
+			"latchkey_sample_success batches":                   1,
+		})
+	})
+}
+
 func TestRulesAndManualNameTheMetrics(t *testing.T) {
 	descs := make(chan *prometheus.Desc, 100)
 	collector{}.Describe(descs)
 	close(descs)
-	name := regexp.MustCompile(`latchkey_(queue|topic|lock|election|service|sample)_[a-z_]+`)
+	name := regexp.MustCompile(`latchkey_(queue|topic|batch|lock|election|service|sample)_[a-z_]+`)
 	var served []string
 	for d := range descs {
 		served = append(served, name.FindString(d.String()))

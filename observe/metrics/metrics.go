@@ -43,12 +43,12 @@ type Config struct {
 	Buckets []float64
 }
 
-// DefaultName keeps the names of elections, queues, topics, services and groups, of which
+// DefaultName keeps the names of elections, queues, topics, batch sets, services and groups, of which
 // a program has few. It returns "" for locks, semaphores, barriers, caches and counters,
 // whose names often contain an id.
 func DefaultName(recipe hooks.Recipe, name string) string {
 	switch recipe {
-	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Service, hooks.Discovery, hooks.Membership:
+	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Service, hooks.Discovery, hooks.Membership, hooks.Batch:
 		return name
 	default:
 		return ""
