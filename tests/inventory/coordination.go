@@ -18,7 +18,7 @@ import (
 func lookalikes(x string) []string {
 	return []string{
 		x + "/window", x + "/p/window", x + ":window", "q/" + x + "/p/window", "topic/" + x + ":window", "topic/" + x + ":log",
-		"topics/" + x, x + ".prio", x + ".req", x + ".unhealthy", x + "/g/m",
+		"topics/" + x, x + ".prio", x + ".req", x + ".unhealthy", x + "/g/m", "batch/" + x, "batch/" + x + "s/collector",
 	}
 }
 

@@ -36,6 +36,7 @@ func Run(t *testing.T, c *client.Client, command Command) {
 		p.useMembership()
 		p.useValues()
 		p.useQueue()
+		p.useBatches()
 		p.useTopic()
 		p.useRequests()
 	}
@@ -78,6 +79,7 @@ const (
 	memberships
 	queues
 	topics
+	batchSets
 )
 
 // names is what a program has made.
@@ -100,7 +102,7 @@ func (n names) with(inner names) names {
 	all := make(names)
 	for k := range n {
 		all[k] = n.of(k)
-		if k == queues || k == topics {
+		if k == queues || k == topics || k == batchSets {
 			continue
 		}
 		for _, name := range inner[k] {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -48,6 +49,43 @@ func (p *program) useQueue() {
 	})
 	p.awaitKeys("q/mail/m/config q/mail/m/s/ q/mail/m/rate q/mail/i/ q/mail/r/ q/mail/u/ q/mail/w/")
 	p.awaitKeys("q/mail/k/tick q/mail/p/cron/tick q/mail/p/schedule/tick")
+}
+
+// useBatches leaves two open batches and two kept ones. Their IDs, keys and data resemble those of other recipes.
+func (p *program) useBatches() {
+	type data map[string]string
+	q, err := queue.Open[string](p.ctx, p.client, "mail", queue.MustExist())
+	p.must(err)
+	set, err := batch.Open[data](p.ctx, p.client, p.made.add(batchSets, "letters"), batch.WithSealTimeout(time.Hour), batch.WithKeep(time.Hour))
+	p.must(err)
+	p.made.add(queues, batch.FollowUpQueue("letters"))
+	followed := make(chan struct{}, 2)
+	followUp := func(context.Context, *queue.Job[batch.Ended[data]]) error {
+		followed <- struct{}{}
+		return nil
+	}
+	p.run(func() error { return set.Run(p.ctx, batch.FollowUp[data]{OnSuccess: followUp, OnFailure: followUp}) })
+	start := func(id string, d data, delay time.Duration) {
+		p.must(set.Start(p.ctx, id, d, func(b *batch.Batch) error {
+			return batch.AddAll(p.ctx, b, q,
+				batch.Item[string]{Key: "step.gen"},
+				batch.Item[string]{Key: "word.count", Opts: []queue.EnqueueOption{queue.Delay(delay)}})
+		}))
+	}
+	start("open", data{"Addr": "ann", "by": "bob"}, time.Hour)
+	start("hot-topics", data{"partitions": "all"}, time.Hour)
+	start("done", nil, 0)
+	start("word.count", nil, time.Hour)
+	p.must(set.Cancel(p.ctx, "word.count"))
+	for range cap(followed) {
+		select {
+		case <-followed:
+		case <-time.After(patience):
+			p.t.Fatal("a follow-up did not run")
+		}
+	}
+	p.awaitKeys("batch/letters/set batch/letters/collector/ batch/letters/o/ batch/letters/e/ batch/letters/x/")
+	p.awaitKeys("batch/letters/j/open/p/ batch/letters/j/open/d/")
 }
 
 func (p *program) useTopic() {

@@ -93,6 +93,7 @@ func (o operator) checkMetrics(text string, made names) {
 	for label, want := range map[string][]string{
 		"queue":        made[queues],
 		"topic":        made[topics],
+		"set":          made[batchSets],
 		"group":        {group},
 		"subscription": {"archive"},
 	} {
