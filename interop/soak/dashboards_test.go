@@ -22,6 +22,8 @@ import (
 var mayBeEmpty = map[string]string{
 	"Quotas of prefixes in use": "no prefix has a quota by default",
 	"Calls that failed":         "there may be none",
+	"Open batches":              "the workers start no batch",
+	"Jobs of open batches":      "the workers start no batch",
 }
 
 // mostlyZero has the titles of the panels that show only trouble.

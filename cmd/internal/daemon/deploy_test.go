@@ -24,6 +24,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -251,6 +252,9 @@ func scrapeNewCluster(t *testing.T) map[string][]string {
 	}
 	_, err = lock.New(shop, "db").Acquire(ctx)
 	require.NoError(t, err)
+	albums, err := batch.Open[int](ctx, shop, "albums")
+	require.NoError(t, err)
+	require.NoError(t, albums.Start(ctx, "summer", 0, func(*batch.Batch) error { return nil }))
 	ui := console.New(c, console.Config{})
 	defer ui.Close()
 	web := &httptest.Server{Listener: memnet.Listen(t), Config: &http.Server{Handler: ui}}
