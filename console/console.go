@@ -1,6 +1,6 @@
 // Package console is the web console of a Latchkey or etcd cluster: members, locks,
-// elections, barriers, queues, topics, services and keys, live. `latchkey console` runs
-// it, and a program can mount it under any path that ends in a slash:
+// elections, barriers, queues, batches, topics, services and keys, live. `latchkey console`
+// runs it, and a program can mount it under any path that ends in a slash:
 //
 //	ui := console.New(c, console.Config{})
 //	defer ui.Close()
@@ -39,6 +39,9 @@
 //   - Jobs or keys: 50 rows, however many there are. For dead letters, the server sorts the keys of all of them.
 //   - A job that has moved or ended: the keys of its shard's delayed jobs.
 //   - A short job ID: the keys of all the queue's jobs, for at most 3 seconds.
+//   - Batches: the counts of the first open ones of at most 10 sets. For the ended ones, the server sorts all that a
+//     set keeps. That list is reused for a second per 10,000 batches, and the page shows its age.
+//   - A batch: its counts, its follow-up and its first failures.
 //   - The leases, or the keys of a lease: the whole list, because the API has no paging for it. It is reused for a
 //     second per 1,000 entries, and the page shows its age.
 //   - The list of namespaces: a sample of values, for the sizes.

@@ -22,7 +22,7 @@ const (
 	namespaceMark = "ns="
 	// scanPatience is how long a page waits for the list of namespaces.
 	scanPatience = 3 * time.Second
-	// elsewhereMax is how many other namespaces a list of queues or topics links to.
+	// elsewhereMax is how many other namespaces a list of queues, topics or batch sets links to.
 	elsewhereMax = 20
 )
 
@@ -190,13 +190,24 @@ func (v *visitor) tallies(ctx context.Context) ([]sampler.Tally, error) {
 	return v.sampler.Namespaces(ctx)
 }
 
-// elsewhere renders what the list of queues or of topics leaves out: those beyond the
-// sampler's limit, and those in other namespaces.
-func (v *visitor) elsewhere(ctx context.Context, page string) template.HTML {
-	number := func(t sampler.Tally) int { return t.Queues }
-	if page == "topics" {
+// elsewhere renders what the list of queues, of topics or of batch sets leaves out: those
+// beyond the sampler's limit, and those in other namespaces.
+func (v *visitor) elsewhere(ctx context.Context, r request) template.HTML {
+	ctx, cancel := context.WithTimeout(ctx, scanPatience)
+	defer cancel()
+	page := r.Page
+	var number func(sampler.Tally) int
+	switch {
+	case page == "queues":
+		number = func(t sampler.Tally) int { return t.Queues }
+	case page == "topics":
 		number = func(t sampler.Tally) int { return t.Topics }
-	} else if page != "queues" {
+	case page == "batches" && r.Get("name") == "":
+		number = func(t sampler.Tally) int {
+			sets, _ := v.sampler.In(t.Prefix).BatchSets(ctx) // tallies reports the error of the scan
+			return len(sets)
+		}
+	default:
 		return ""
 	}
 	type chip struct {

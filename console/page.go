@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -95,6 +96,8 @@ var pages = map[string]page{
 	"queues":     {section: "Queues", load: show((*visitor).queues)},
 	"queue":      {section: "Queues", load: show((*visitor).queue)},
 	"job":        {section: "Queues", load: show((*visitor).job)},
+	"batches":    {section: "Batches", load: show((*visitor).batches)},
+	"batch":      {section: "Batches", load: show((*visitor).batch)},
 	"topics":     {section: "Topics", load: show((*visitor).topics)},
 	"topic":      {section: "Topics", load: show((*visitor).topic)},
 	"group":      {section: "Topics", load: show((*visitor).group)},
@@ -108,6 +111,22 @@ var pages = map[string]page{
 	"edit":       {section: "Keys", load: show((*visitor).edit), static: true},
 	"leases":     {section: "Leases", load: show((*visitor).leases)},
 	"lease":      {section: "Leases", load: show((*visitor).lease)},
+}
+
+// section is an entry of the navigation, with the key that opens it.
+type section struct{ Name, Link, Key string }
+
+var navigation = []section{
+	{"Overview", "./", "1"},
+	{"Queues", "queues", "2"},
+	{"Batches", "batches", "b"},
+	{"Topics", "topics", "3"},
+	{"Locks", "locks", "4"},
+	{"Elections", "elections", "5"},
+	{"Barriers", "barriers", "6"},
+	{"Services", "services", "7"},
+	{"Keys", "keys", "8"},
+	{"Leases", "leases", "9"},
 }
 
 // view is a rendered page without its frame. Its JSON is an event of the stream.
@@ -180,7 +199,7 @@ func (v *visitor) render(p page, r request) (view, error) {
 	r.epoch = v.client.Epoch()
 	body, err := p.load(ctx, v, r)
 	if err == nil {
-		body += v.elsewhere(ctx, r.Page)
+		body += v.elsewhere(ctx, r)
 	}
 	return view{Body: body, status: http.StatusOK}, err
 }
@@ -218,10 +237,10 @@ func statusOf(err error) int {
 	case is(client.ErrPermissionDenied, errReadOnly):
 		return http.StatusForbidden
 	case is(errNotFound, client.ErrNotFound, client.ErrLeaseNotFound, barrier.ErrNotFound, queue.ErrNoQueue, queue.ErrNotFound,
-		pubsub.ErrNoTopic, pubsub.ErrNoGroup, discovery.ErrNoInstance):
+		pubsub.ErrNoTopic, pubsub.ErrNoGroup, discovery.ErrNoInstance, batch.ErrNotFound):
 		return http.StatusNotFound
 	case is(errInput, client.ErrEmptyKey, client.ErrTooLarge, lock.ErrName, election.ErrName, barrier.ErrName, queue.ErrName,
-		pubsub.ErrName, discovery.ErrName):
+		pubsub.ErrName, discovery.ErrName, batch.ErrInvalid):
 		return http.StatusBadRequest
 	case is(errChanged, lock.ErrNotHeld, lock.ErrConflict, lock.ErrUnreachable, election.ErrConflict, election.ErrNoLeader,
 		election.ErrNoCandidate, election.ErrUnheard, queue.ErrClaimed, queue.ErrDead, queue.ErrOption):
@@ -235,19 +254,15 @@ func statusOf(err error) int {
 // writePage sends a view in the frame that all pages share.
 func (c *Console) writePage(w http.ResponseWriter, r *http.Request, v view) {
 	chosen, _ := namespaceOf(r) // v has the error
-	type entry struct{ Name, Link string }
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(v.status)
 	_, _ = io.WriteString(w, string(mustRender("frame", struct {
 		view
-		Navigation []entry
+		Navigation []section
 		Top        string
 		Namespace  string
 		ReadOnly   bool
-	}{v, []entry{
-		{"Overview", "./"}, {"Queues", "queues"}, {"Topics", "topics"}, {"Locks", "locks"}, {"Elections", "elections"},
-		{"Barriers", "barriers"}, {"Services", "services"}, {"Keys", "keys"}, {"Leases", "leases"},
-	}, topOf(r), c.visitors.base.Prefix() + chosen, c.conf.ReadOnly})))
+	}{v, navigation, topOf(r), c.visitors.base.Prefix() + chosen, c.conf.ReadOnly})))
 }
 
 // link returns the relative URL of a page with pairs of parameter names and values.
@@ -286,6 +301,11 @@ type listing[T any] struct {
 
 // paginate returns the page that r asks for of the rows whose name contains its filter.
 func paginate[T any](r request, all []T, name func(T) string) listing[T] {
+	return paginateBy(pageSize, r, all, name)
+}
+
+// paginateBy is paginate for pages of another size.
+func paginateBy[T any](perPage int, r request, all []T, name func(T) string) listing[T] {
 	var rows []T
 	filter := strings.ToLower(strings.TrimSpace(r.Get("q")))
 	for _, row := range all {
@@ -294,12 +314,12 @@ func paginate[T any](r request, all []T, name func(T) string) listing[T] {
 		}
 	}
 	n, _ := strconv.Atoi(r.Get("page")) // anything else means the first page
-	n = max(1, min(n, (len(rows)+pageSize-1)/pageSize))
-	out := listing[T]{Rows: rows[(n-1)*pageSize : min(n*pageSize, len(rows))], Total: len(rows)}
+	n = max(1, min(n, (len(rows)+perPage-1)/perPage))
+	out := listing[T]{Rows: rows[(n-1)*perPage : min(n*perPage, len(rows))], Total: len(rows)}
 	if n > 1 {
 		out.Prev = r.With("page", strconv.Itoa(n-1))
 	}
-	if n*pageSize < len(rows) {
+	if n*perPage < len(rows) {
 		out.Next = r.With("page", strconv.Itoa(n+1))
 	}
 	return out

@@ -29,7 +29,7 @@ var templates = sync.OnceValue(func() map[bool]*template.Template {
 		sets[readOnly] = template.Must(template.New("").Funcs(template.FuncMap{
 			"link": link, "writable": func() bool { return !readOnly },
 			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when,
-			"preview": preview, "shorten": shorten, "format": format, "spark": spark,
+			"preview": preview, "shorten": shorten, "format": format, "spark": spark, "plural": plural[int],
 			"less": func(n int) int { return n - 1 }, "stale": func(t time.Time) bool { return time.Since(t) > 3*refreshEvery },
 			"buttons": func(b ...button) []button { return b }, "searchbox": newSearchBox, "position": position,
 			"visible": escaper(visible), "visibleLines": escaper(visibleLines),

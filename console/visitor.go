@@ -53,6 +53,7 @@ type visitor struct {
 	plans plans
 
 	errorSamples memo.Map[map[string]int] // of the overview
+	endedBatches memo.Map[endedList]
 	// The API pages neither the leases nor the keys of a lease.
 	leaseIDs   memo.Value[leaseList]
 	leaseInfos memo.Map[leaseRow]
@@ -93,6 +94,7 @@ func (a *account) newVisitor(namespace string) *visitor {
 	}
 	v.leaseIDs.Items = func(l leaseList) int { return len(l.ids) }
 	v.leaseInfos.Items = func(l leaseRow) int { return len(l.Keys) }
+	v.endedBatches.Items = func(l endedList) int { return l.kept / sortedPerItem }
 	return v
 }
 
@@ -326,6 +328,7 @@ func (v *visitor) tidy() {
 	v.views.Prune()
 	v.leaseInfos.Prune()
 	v.errorSamples.Prune()
+	v.endedBatches.Prune()
 }
 
 // sessionID returns the id in the request's cookie.

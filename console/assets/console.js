@@ -234,9 +234,10 @@ addEventListener("submit", (event) => {
 
 addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input:not([type=checkbox]), textarea, select, dialog")) return;
+  const section = [...document.querySelectorAll("aside nav a")].find((a) => a.ariaKeyShortcuts === event.key);
   if (event.key === "/") document.querySelector("input[type=search]")?.focus();
   else if (event.key === "p") togglePause();
-  else if (/^[1-9]$/.test(event.key)) document.querySelectorAll("aside nav a")[event.key - 1].click();
+  else if (section) section.click();
   else return;
   event.preventDefault();
 });
