@@ -49,10 +49,10 @@ func (d *Demo) startFleet(start, life context.Context) error {
 		host.serve, host.shareRegions, host.sendEmails,
 	}
 	only := [][]task{
-		{host.sell, host.runCron},
-		{host.resizeImages, host.bill},
-		{host.analyze, host.followConfig},
-		{host.deliverWebhooks, host.ship},
+		{host.sell, host.runCron, host.uploadAlbum},
+		{host.resizeImages, host.bill, host.convertPhotos},
+		{host.analyze, host.followConfig, host.uploadAlbum},
+		{host.deliverWebhooks, host.ship, host.publishAlbums},
 	}
 	for i, name := range hosts {
 		for _, t := range append(only[i], everywhere...) {

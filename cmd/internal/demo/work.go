@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// order is the value of all jobs and messages. Its number decides which steps fail.
+// order is the value of the jobs and messages of a sale. Its number decides which steps fail.
 type order struct {
 	Number   int64  `json:"order"`
 	Customer string `json:"customer"`

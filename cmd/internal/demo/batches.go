@@ -1,0 +1,103 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
+	"github.com/latchkey-go/latchkey/recipes/counter"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// albumsMax stops the uploads while batches are not deleted, as when a visitor has paused their follow-ups.
+const albumsMax = 40
+
+// photo is the value of a job in an album's batch.
+type photo struct {
+	Album  int64 `json:"album"`
+	Number int   `json:"photo"`
+}
+
+// damaged is true for one photo of every fourth album, beginning with the first.
+func (p photo) damaged() bool { return p.Album%4 == 1 && p.Number == 3 }
+
+func openAlbums(ctx context.Context, c *client.Client) (*batch.Set[int64], error) {
+	return batch.Open[int64](ctx, c, "albums", batch.WithKeep(5*time.Minute), batch.WithSealTimeout(time.Minute))
+}
+
+// openPhotos keeps enough dead letters for the batches that are kept.
+func openPhotos(ctx context.Context, c *client.Client) (*queue.Queue[photo], error) {
+	return queue.Open[photo](ctx, c, "photos", queue.WithShards(4), queue.WithDeadMaxCount(albumsMax))
+}
+
+// uploadAlbum starts a batch with the photos of a product, and waits for its end.
+func (h host) uploadAlbum(ctx context.Context) error {
+	albums, err := openAlbums(ctx, h.Client)
+	if err != nil {
+		return err
+	}
+	stats, err := albums.Stats(ctx)
+	if err != nil || stats.Open+stats.Ended >= albumsMax {
+		return err
+	}
+	photos, err := openPhotos(ctx, h.Client)
+	if err != nil {
+		return err
+	}
+	album, err := counter.NewInt64(h.Client, "stats/albums").Add(ctx, 1)
+	if err != nil {
+		return err
+	}
+	id := fmt.Sprintf("album-%d", album)
+	err = albums.Start(ctx, id, album, func(b *batch.Batch) error {
+		return batch.AddAll(ctx, b, photos, photosOf(album)...)
+	})
+	if err != nil {
+		return err
+	}
+	_, err = albums.Wait(ctx, id)
+	return err
+}
+
+// photosOf returns an album's jobs. They are due a second apart, so that all open batches advance together.
+func photosOf(album int64) []batch.Item[photo] {
+	items := make([]batch.Item[photo], 15+rand.N(45))
+	for i := range items {
+		items[i] = batch.Item[photo]{
+			Key:   fmt.Sprintf("photo-%02d.jpg", i+1),
+			Value: photo{Album: album, Number: i + 1},
+			Opts:  []queue.EnqueueOption{queue.Delay(time.Duration(i) * time.Second)},
+		}
+	}
+	return items
+}
+
+func (h host) convertPhotos(ctx context.Context) error {
+	photos, err := openPhotos(ctx, h.Client)
+	if err != nil {
+		return err
+	}
+	return photos.Run(ctx, func(ctx context.Context, j *queue.Job[photo]) error {
+		work(ctx, time.Second)
+		if j.Value.damaged() {
+			return queue.Discard(errors.New("invalid JPEG format: missing SOI marker"))
+		}
+		return nil
+	}, queue.WithConcurrency(4), queue.WithDrainTimeout(time.Millisecond))
+}
+
+func (h host) publishAlbums(ctx context.Context) error {
+	albums, err := openAlbums(ctx, h.Client)
+	if err != nil {
+		return err
+	}
+	publish := func(ctx context.Context, _ *queue.Job[batch.Ended[int64]]) error {
+		work(ctx, 4*time.Second)
+		return nil
+	}
+	return albums.Run(ctx, batch.FollowUp[int64]{OnSuccess: publish, OnFailure: publish}, queue.WithDrainTimeout(time.Millisecond))
+}
