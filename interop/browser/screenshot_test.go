@@ -50,6 +50,8 @@ func illustrateDemo(b tab) {
 	b.open("queue?name=thumbnails")
 	backoff.Sleep(b.t.Context(), 30*time.Second) // rates are measured only while the page is open
 	b.illustrate("queue")
+	b.open("batches")
+	b.illustrate("batches")
 	b.open("topic?name=orders")
 	b.illustrate("topic")
 	b.open("cluster")

@@ -134,6 +134,8 @@ var demoPages = []struct{ name, link, click, text string }{
 	{"queue-workers", "queue?name=emails&state=workers", "", "pid"},
 	{"queue-cron", "queue?name=emails&state=cron", "", "sales-report"},
 	{"job", "queue?name=emails&state=dead", "td a", `"customer": "`},
+	{"batches", "batches", "", "album-"},
+	{"batch", "batch?name=albums&id=album-1", "", "invalid JPEG"},
 	{"topics", "topics", "", "analytics"},
 	{"topic", "topic?name=orders", "", "shipping"},
 	{"tail", "topic?name=orders&tab=tail", "", "@example.com"},
