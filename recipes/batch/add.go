@@ -48,10 +48,18 @@ func AddAll[J any](ctx context.Context, b *Batch, q *queue.Queue[J], items ...It
 	if b.id == "" {
 		return fmt.Errorf("add to batch: %w: Of was given a job that is in no batch of %q", ErrNotFound, b.set)
 	}
-	a := adder[J]{batch: b, queue: q}
-	err := wrap("add to", b.set, b.id, a.addAll(ctx, items))
-	if err != nil {
-		b.failure.CompareAndSwap(nil, &err)
+	if q == nil {
+		err := wrap("add to", b.set, b.id, fmt.Errorf("%w: the queue is nil", ErrInvalid))
+		b.missing.note(jobName{}, err)
+		return err
+	}
+	added, err := adder[J]{batch: b, queue: q}.addAll(ctx, items)
+	err = wrap("add to", b.set, b.id, err)
+	for _, it := range items[added:] {
+		b.missing.note(jobName{q.Name(), it.Key}, err)
+	}
+	for _, it := range items[:added] {
+		b.missing.note(jobName{q.Name(), it.Key}, nil)
 	}
 	return err
 }
@@ -62,31 +70,29 @@ type adder[J any] struct {
 	queue *queue.Queue[J]
 }
 
-func (a adder[J]) addAll(ctx context.Context, items []Item[J]) error {
+// addAll returns how many of the first items the batch has, also with an error.
+func (a adder[J]) addAll(ctx context.Context, items []Item[J]) (added int, _ error) {
 	if err := a.check(items); err != nil {
-		return err
+		return 0, err
 	}
 	size := addMax
-	for len(items) > 0 {
-		next := items[:min(size, len(items))]
+	for added < len(items) {
+		next := items[added:min(added+size, len(items))]
 		n, err := a.addWhenRoom(ctx, next)
 		tooMuch := errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrTooManyOps)
 		switch {
 		case tooMuch && len(next) > 1:
 			size = len(next) / 2
 		case err != nil:
-			return err
+			return added, err
 		default:
-			items = items[n:]
+			added += n
 		}
 	}
-	return nil
+	return added, nil
 }
 
 func (a adder[J]) check(items []Item[J]) error {
-	if a.queue == nil {
-		return fmt.Errorf("%w: the queue is nil", ErrInvalid)
-	}
 	if err := checkText("queue name", a.queue.Name(), textBytesMax); err != nil {
 		return err
 	}

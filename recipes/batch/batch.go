@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
-	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
@@ -28,7 +27,7 @@ type Batch struct {
 	// producer is true for the Batch of Start, which is valid only in one epoch of the client.
 	producer bool
 	epoch    uint64
-	failure  atomic.Pointer[error] // the first error of Add
+	missing  missingJobs
 }
 
 // Of returns the batch of a running job, whose handler may add to the batch despite the seal. It sends no request.
@@ -54,13 +53,6 @@ func (b *Batch) ID() string { return b.id }
 // header returns the value of jobHeader.
 func (b *Batch) header() string {
 	return names.Join(b.set) + "/" + b.token + "/" + url.PathEscape(b.id)
-}
-
-func (b *Batch) firstFailure() error {
-	if err := b.failure.Load(); err != nil {
-		return *err
-	}
-	return nil
 }
 
 // probe is store.Store.Probe, with an error if the batch takes no jobs from b.

@@ -23,8 +23,9 @@ const (
 // the batch can succeed only after it is sealed. id has 1 to 4,096 bytes of UTF-8. The follow-up gets data, which is
 // stored as JSON of at most 64 KiB. It is a request, whose timeout applies to each step.
 //
-// If fill or any of its calls of [Add] fails, Start returns that error, and the batch stays unsealed with the jobs that it
-// has. Call Start again to add the rest, or [Set.Cancel]. Otherwise the batch is abandoned after [WithSealTimeout].
+// If fill fails, or a call of [Add] that fill has not repeated successfully, Start returns that error. The batch then stays
+// unsealed with the jobs that it has. Call Start again to add the rest, or [Set.Cancel]. Otherwise the batch is abandoned
+// after [WithSealTimeout].
 //
 // Repeated and concurrent calls are safe, and should add the same jobs. The data of the first call stays. Once the batch
 // is sealed, and for as long as it is kept, Start logs a warning and returns nil without calling fill.
@@ -43,7 +44,7 @@ func (s *Set[T]) Start(ctx context.Context, id string, data T, fill func(*Batch)
 	refusal := wrap("start", s.name, id, b.check(stored, nil))
 	if refusal == nil {
 		err = fill(b)
-		refusal = b.firstFailure()
+		refusal = b.missing.firstError()
 	}
 	if errors.Is(refusal, errSealed) {
 		s.subject.Log.Warn("batch is already sealed; adding nothing", "id", id, "started", stored.Started)
@@ -95,7 +96,8 @@ func encodeData[T any](data T) ([]byte, error) {
 }
 
 // Cancel closes a batch and cancels its pending jobs, as [queue.Queue.CancelAll] does. It needs no [Set.Run]. The next
-// sweep counts those jobs as [Removed] and ends the batch, and OnFailure follows; handlers may still be stopping then.
+// sweep counts those jobs as [Removed] and ends the batch, and OnFailure follows. Handlers may still be stopping then, and
+// one that has started during the call may run to its end, without its Tx.
 // Cancel leaves an ended batch alone. It is a request, whose timeout applies to each step.
 //
 // If the error is [client.ErrUncertain], the batch may be closed. A sweep or another call then cancels the remaining jobs.

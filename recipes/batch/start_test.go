@@ -247,3 +247,18 @@ func TestJobCannotExtendALaterBatchWithItsID(t *testing.T) {
 		require.ErrorIs(t, batch.Add(r.ctx, old, r.q, "late", 1), batch.ErrClosed)
 	})
 }
+
+func TestRepeatedAddAllowsTheSeal(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		ended, cancel := context.WithCancel(r.ctx)
+		cancel()
+		failThenAdd := func(n int) error {
+			return r.set.Start(r.ctx, "a", "", func(b *batch.Batch) error {
+				require.Error(t, batch.AddAll(ended, b, r.q, items(3)...))
+				return batch.AddAll(r.ctx, b, r.q, items(n)...)
+			})
+		}
+		require.ErrorIs(t, failThenAdd(2), context.Canceled)
+		require.NoError(t, failThenAdd(3))
+	})
+}

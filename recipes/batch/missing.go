@@ -1,0 +1,49 @@
+package batch
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+)
+
+// missingJobs has the jobs that Add has failed to add, and that no later call has added. Start seals only without any.
+// The zero value has none. It is safe for concurrent use.
+type missingJobs struct {
+	mu       sync.Mutex
+	jobs     map[jobName]addFailure
+	failures int
+}
+
+type jobName struct{ queue, key string }
+
+type addFailure struct {
+	number int
+	err    error
+}
+
+// note records the outcome of adding a job.
+func (m *missingJobs) note(job jobName, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil {
+		delete(m.jobs, job)
+		return
+	}
+	if m.jobs == nil {
+		m.jobs = make(map[jobName]addFailure)
+	}
+	m.failures++
+	m.jobs[job] = addFailure{number: m.failures, err: err}
+}
+
+// firstError returns the earliest error of a missing job, or nil.
+func (m *missingJobs) firstError() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.jobs) == 0 {
+		return nil
+	}
+	byNumber := func(a, b addFailure) int { return cmp.Compare(a.number, b.number) }
+	return slices.MinFunc(slices.Collect(maps.Values(m.jobs)), byNumber).err
+}
