@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -46,6 +47,59 @@ func TestDeadFollowUpKeepsItsBatch(t *testing.T) {
 		require.Equal(t, "data of a", r.followUp().Data)
 		time.Sleep(10 * time.Second)
 		require.Empty(t, collect(r.set.List(r.ctx)))
+	})
+}
+
+func TestDeadFollowUpsDelayNoOtherCleanup(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.open(batch.WithKeep(time.Second))
+		followUp := func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
+			if j.Value.ID == "healthy" {
+				return nil
+			}
+			return queue.Discard(errCrash)
+		}
+		for i := range 200 {
+			r.start(strconv.Itoa(i))
+		}
+		r.runWith(batch.FollowUp[string]{OnSuccess: followUp, OnFailure: followUp})
+		time.Sleep(10 * time.Second)
+		r.traffic.Requests.Store(0)
+		r.start("healthy")
+		time.Sleep(11 * time.Second)
+		require.Equal(t, 200, must(r.set.Stats(r.ctx)).Ended)
+		require.Less(t, r.traffic.Requests.Load(), int64(200))
+	})
+}
+
+func TestCleanupKeepsAProgramsOwnKey(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		must(r.c.Put(r.ctx, "batch/albums/set", []byte("mine")))
+		r.run()
+		time.Sleep(10 * time.Second)
+		require.Contains(t, r.keys("batch/"), "batch/albums/set")
+	})
+}
+
+func TestWaitIgnoresALaterBatchWithItsID(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.open(batch.WithKeep(time.Second))
+		r.run()
+		r.start("a", items(1)...)
+		c, cut := r.member.ClientWith(client.Config{Namespace: namespace})
+		waited := make(chan error, 1)
+		r.background(func(ctx context.Context) error {
+			_, err := must(batch.OpenExisting(ctx, c, "albums")).Wait(ctx, "a")
+			waited <- err
+			return nil
+		})
+		time.Sleep(time.Second)
+		cut(20 * time.Second)
+		require.NoError(t, r.set.Cancel(r.ctx, "a"))
+		time.Sleep(15 * time.Second)
+		r.open()
+		r.start("a")
+		require.ErrorIs(t, <-waited, batch.ErrNotFound)
 	})
 }
 

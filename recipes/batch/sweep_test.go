@@ -3,11 +3,14 @@ package batch_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
@@ -41,13 +44,15 @@ func TestEachEndOfAJobIsCounted(t *testing.T) {
 		r.run()
 		time.Sleep(10 * time.Second)
 		require.Equal(t, counts{pending: 1, succeeded: 1, failed: 3}, r.counts("a"))
+		require.Len(t, r.keys("q/resize/r/"), 1, "only the dead job keeps its result")
 
 		require.EqualError(t, r.followUp().Err(), `batch has not succeeded: 3 of 5 jobs failed in "a"`)
 		require.Equal(t, map[batch.Reason]int{batch.Dead: 1, batch.Expired: 1, batch.Removed: 1}, r.reasons("a"))
 		letter := collect(r.q.Items(r.ctx, queue.Filter{State: queue.Dead}))[0]
 		dead := batch.Failure{Queue: "resize", Key: "0", Job: letter.ID, Reason: batch.Dead, Error: "not a photo"}
 		require.Contains(t, collect(r.set.Failures(r.ctx, "a")), dead)
-		require.Len(t, r.keys("q/resize/r/"), 1, "only the dead job keeps its result")
+		time.Sleep(time.Second)
+		require.Empty(t, r.keys("q/resize/r/"))
 	})
 }
 
@@ -180,5 +185,86 @@ func TestUnreadableBatchIsReportedAndStopsNoOther(t *testing.T) {
 		must(r.c.Delete(r.ctx, "batch/albums/o/a"))
 		time.Sleep(7 * time.Second)
 		require.Empty(t, must(r.set.Stats(r.ctx)).SweepError)
+	})
+}
+
+// redriveFirst makes an unsealed batch "a" whose only job is counted as dead, but is back in its queue.
+func (r *rig) redriveFirst() {
+	r.startHalf("a", 1)
+	stopWork := r.work(discardFirst)
+	stopRun := r.run()
+	r.member.Elapse(time.Second)
+	stopWork()
+	stopRun()
+	require.Equal(r.t, counts{failed: 1}, r.counts("a"))
+	must(r.q.Dead().Redrive(r.ctx))
+}
+
+func TestJobThatSucceedsWhileItIsLookedFor(t *testing.T) {
+	for name, prepare := range map[string]func(*rig){"pending": func(*rig) {}, "redriven": (*rig).redriveFirst} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				prepare(r)
+				r.start("a", items(1)...)
+				finishJob := sync.OnceFunc(func() {
+					r.work(succeed)
+					time.Sleep(time.Second)
+				})
+				beforeLookup := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+					if read, ok := req.(*pb.RangeRequest); ok && string(read.Key) == namespace+"q/resize/m/config" {
+						finishJob()
+					}
+					return invoke(ctx, method, req, reply, cc, opts...)
+				}
+				c, _ := r.member.ClientWith(client.Config{Namespace: namespace, DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(beforeLookup)}})
+				status, err := must(batch.OpenExisting(r.ctx, c, "albums")).Wait(r.ctx, "a")
+				require.NoError(t, err)
+				require.Equal(t, counts{succeeded: 1}, countsOf(status))
+			})
+		})
+	}
+}
+
+func TestCancelRemovesRedrivenJobs(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.redriveFirst()
+		require.NoError(t, r.set.Cancel(r.ctx, "a"))
+		require.Empty(t, r.keys("q/resize/i/"))
+	})
+}
+
+func TestCancelStopsHandlersAndStartsNone(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a", items(500)...)
+		var running atomic.Int64
+		r.work(func(ctx context.Context, _ *queue.Job[int]) error {
+			running.Add(1)
+			defer running.Add(-1)
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		time.Sleep(2 * time.Second)
+		require.Positive(t, running.Load())
+		require.NoError(t, r.set.Cancel(r.ctx, "a"))
+		time.Sleep(time.Second)
+		require.Zero(t, running.Load())
+	})
+}
+
+func TestIdleSweepsReadNeitherDeadJobsNorTheBacklog(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		for range 200 {
+			must(r.q.Enqueue(r.ctx, 1, queue.Delay(time.Hour)))
+		}
+		jobs := items(100)
+		with(jobs[:1], queue.Delay(2*time.Hour))
+		r.start("a", jobs...)
+		stop := r.work(func(context.Context, *queue.Job[int]) error { return queue.Discard(errCrash) })
+		r.run()
+		time.Sleep(30 * time.Second)
+		stop()
+		r.traffic.Keys.Store(0)
+		time.Sleep(10 * time.Second)
+		require.Less(t, r.traffic.Keys.Load(), int64(100))
 	})
 }

@@ -21,17 +21,17 @@ const followUpOverhead = 4 << 10
 type StageFollowUp func(tx *client.Tx, ended Header, data json.RawMessage) (queue.ID, error)
 
 // End ends a batch from Count and enqueues its follow-up, or returns client.ErrConflict; see invariant 3.
-func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Header, error) {
+func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Batch, error) {
 	ref := b.Ref()
 	data, err := s.readData(ctx, b)
 	if err != nil {
-		return Header{}, err
+		return Batch{}, err
 	}
 	// The end frees the keys of the succeeded jobs, which may be what fills the store. So it must not wait for space.
 	size := len(encode(b.Header)) + len(data) + followUpOverhead
 	tx, err := s.Begin(space.Replacing(ctx, space.Job{Key: s.client.Prefix() + b.key, Size: size}), b)
 	if err != nil {
-		return Header{}, err
+		return Batch{}, err
 	}
 	tx.Drains()
 	tx.If(client.ModRevision(s.jobsOf(ref), client.Prefix()).Less(b.counted + 1))
@@ -40,15 +40,15 @@ func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Header, 
 	h.Ended = time.Now().UTC()
 	h.FollowUp, err = stage(tx, h, data)
 	if err != nil {
-		return Header{}, err
+		return Batch{}, err
 	}
 	tx.Delete(s.openKey(ref))
 	tx.Delete(s.dataKey(ref))
 	tx.Stage(client.OpDelete(s.sectionOf(ref, Succeeded), client.Prefix()))
 	tx.Put(s.endedKey(ref), encode(h))
 	tx.Put(s.expiryKey(h), nil)
-	_, err = tx.Commit(ctx)
-	return h, err
+	revision, err := tx.Commit(ctx)
+	return Batch{Header: h, Epoch: b.Epoch, key: s.endedKey(ref), modified: revision}, err
 }
 
 func (s *Store) readData(ctx context.Context, b Batch) (json.RawMessage, error) {
@@ -76,11 +76,12 @@ func (s *Store) expiryKey(h Header) string {
 // Expiry is the key that says when an ended batch has been kept for long enough.
 type Expiry string
 
-// Expiries yields those before now, oldest first. It does not read the other kept batches.
-func (s *Store) Expiries(ctx context.Context, now time.Time) iter.Seq2[Expiry, error] {
+// Expiries yields those of a period, oldest first. It does not read the other kept batches.
+func (s *Store) Expiries(ctx context.Context, from, until time.Time) iter.Seq2[Expiry, error] {
 	return func(yield func(Expiry, error) bool) {
 		scan := scanKeys(s.client, s.prefix+layout.BatchExpiries)
-		scan.End = s.expiriesAt(now)
+		scan.From = s.expiriesAt(from)
+		scan.End = s.expiriesAt(until)
 		for kv, err := range scan.KVs(ctx) {
 			if !yield(Expiry(kv.Key), err) {
 				return
@@ -100,10 +101,8 @@ func (s *Store) LoadExpired(ctx context.Context, e Expiry) (Batch, error) {
 
 // Delete deletes an ended batch and the results of its dead jobs. It returns client.ErrConflict if the batch is gone.
 func (s *Store) Delete(ctx context.Context, b Batch) error {
-	if b.Failed > 0 {
-		if err := s.deleteResults(ctx, b); err != nil {
-			return err
-		}
+	if err := s.DeleteResults(ctx, b); err != nil { // a job that was redriven after the end has a new one
+		return err
 	}
 	_, err := s.ifUnchanged(ctx, b,
 		client.OpDelete(b.key),
@@ -113,7 +112,11 @@ func (s *Store) Delete(ctx context.Context, b Batch) error {
 	return err
 }
 
-func (s *Store) deleteResults(ctx context.Context, b Batch) error {
+// DeleteResults deletes the results of an ended batch's dead jobs.
+func (s *Store) DeleteResults(ctx context.Context, b Batch) error {
+	if b.Failed == 0 {
+		return nil
+	}
 	for jobs, err := range s.Jobs(ctx, b.Ref(), Failed) {
 		if err != nil {
 			return err

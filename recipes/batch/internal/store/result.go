@@ -64,11 +64,14 @@ func (s *Store) readResults(ctx context.Context, jobs []Job) ([]client.KV, error
 	return kvs, nil
 }
 
-// Move is a job from Unsettled with a new outcome.
+// Move is a job from Unsettled with its present outcome.
 type Move struct {
 	Job Job
 	To  Outcome
 }
+
+// Changes reports whether the outcome is new. If not, only the conditions of the move are checked.
+func (m Move) Changes() bool { return m.To != m.Job.Outcome }
 
 // Move records new outcomes; see invariant 2. It skips a job whose key or result has changed since they were read, and
 // then reports raced. It returns client.ErrConflict if the batch's header has changed.
@@ -99,6 +102,10 @@ func (s *Store) Move(ctx context.Context, b Batch, moves []Move) (raced bool, _ 
 func (s *Store) opMove(ref Ref, m Move, value []byte) client.Op {
 	j := m.Job
 	from := s.jobKey(ref, j.Section, j.Queue, j.Key)
+	unchanged := []client.Compare{client.ModRevision(from).Equal(j.Modified), client.ModRevision(j.resultKey()).Equal(j.resultModified)}
+	if !m.Changes() {
+		return client.OpTxn(unchanged, nil, nil)
+	}
 	to := s.jobKey(ref, m.To.Section, j.Queue, j.Key)
 	ops := []client.Op{client.OpPut(to, value)}
 	if from != to {
@@ -108,7 +115,6 @@ func (s *Store) opMove(ref Ref, m Move, value []byte) client.Op {
 	if j.Result != nil && m.To.Reason != Dead {
 		ops = append(ops, client.OpDelete(j.resultKey()))
 	}
-	unchanged := []client.Compare{client.ModRevision(from).Equal(j.Modified), client.ModRevision(j.resultKey()).Equal(j.resultModified)}
 	return client.OpTxn(unchanged, ops, nil)
 }
 

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -12,10 +13,11 @@ import (
 
 func (s *Store) setKey() string { return s.prefix + layout.BatchSet }
 
+func (s *Store) setValue() []byte { return encode(layout.BatchSetValue{Format: format, Name: s.name}) }
+
 // opRegister creates the key by which tools find the set.
 func (s *Store) opRegister() client.Op {
-	value := encode(layout.BatchSetValue{Format: format, Name: s.name})
-	return client.OpTxn([]client.Compare{client.Missing(s.setKey())}, []client.Op{client.OpPut(s.setKey(), value)}, nil)
+	return client.OpTxn([]client.Compare{client.Missing(s.setKey())}, []client.Op{client.OpPut(s.setKey(), s.setValue())}, nil)
 }
 
 // UnregisterIfEmpty deletes the set's key if the set has no batch.
@@ -36,7 +38,7 @@ type Summary struct {
 	Open, Ended int
 	Collector   Collector
 
-	registered bool
+	registered bool // the set's key exists, and is not a program's own
 }
 
 // Summary reads the set in one request.
@@ -45,7 +47,7 @@ func (s *Store) Summary(ctx context.Context) (Summary, error) {
 		opCount(s.prefix+layout.BatchOpen),
 		opCount(s.prefix+layout.BatchEnded),
 		client.OpGet(s.collectorKey()),
-		client.OpGet(s.setKey(), client.CountOnly()),
+		client.OpGet(s.setKey()),
 	)
 	if err != nil {
 		return Summary{}, err
@@ -54,7 +56,7 @@ func (s *Store) Summary(ctx context.Context) (Summary, error) {
 		Open:       int(res.Results[0].Get.Count),
 		Ended:      int(res.Results[1].Get.Count),
 		Collector:  decodeCollector(found(res.Results[2])),
-		registered: res.Results[3].Get.Count > 0,
+		registered: bytes.Equal(found(res.Results[3]).Value, s.setValue()),
 	}, nil
 }
 

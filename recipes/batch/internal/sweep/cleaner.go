@@ -29,13 +29,25 @@ type cleaner struct {
 	checkedEmpty bool
 }
 
+// run checks each batch soon after its expiry. The overdue ones, which had to stay then, are checked again at a pace
+// that depends on their number.
 func (c *cleaner) run(ctx context.Context) {
+	var checkedUntil, recheckAt time.Time
 	for {
-		overdue, err := c.pass(ctx)
+		now := time.Now()
+		recheck := !now.Before(recheckAt)
+		if recheck {
+			checkedUntil = time.UnixMilli(0)
+		}
+		overdue, err := c.pass(ctx, checkedUntil, now)
 		if err != nil && ctx.Err() == nil {
 			c.trouble(err)
 		}
-		if !backoff.Sleep(ctx, max(cleanEvery, time.Duration(overdue)*pausePerOverdue)) {
+		checkedUntil = now
+		if recheck {
+			recheckAt = time.Now().Add(time.Duration(overdue) * pausePerOverdue)
+		}
+		if !backoff.Sleep(ctx, cleanEvery) {
 			return
 		}
 	}
@@ -43,9 +55,9 @@ func (c *cleaner) run(ctx context.Context) {
 
 func (c *cleaner) trouble(err error) { c.subject.Trouble("cannot delete ended batches", err) }
 
-// pass returns how many batches have expired but must stay.
-func (c *cleaner) pass(ctx context.Context) (overdue int, _ error) {
-	for expiry, err := range c.store.Expiries(ctx, time.Now()) {
+// pass deletes the batches that have expired in a period, and returns how many of them must stay.
+func (c *cleaner) pass(ctx context.Context, from, until time.Time) (overdue int, _ error) {
+	for expiry, err := range c.store.Expiries(ctx, from, until) {
 		if err != nil {
 			return overdue, err
 		}

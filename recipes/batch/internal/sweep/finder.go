@@ -40,6 +40,14 @@ type finder struct {
 	client   *client.Client
 	lookups  map[string]int
 	listings map[string]listing
+	alive    *position // of the last live job that it has found
+}
+
+// position is the key at which a job was alive. Getting a delayed job reads the keys of all delayed jobs in its shard.
+// So the next sweep first checks whether that one key still exists.
+type position struct {
+	job queue.ID
+	key string
 }
 
 // listing has the jobs and dead letters of a queue at one revision, by the last segments of their keys.
@@ -48,8 +56,8 @@ type listing struct {
 	items, dead map[string]bool
 }
 
-func newFinder(c *client.Client) *finder {
-	return &finder{client: c, lookups: make(map[string]int), listings: make(map[string]listing)}
+func newFinder(c *client.Client, alive *position) *finder {
+	return &finder{client: c, lookups: make(map[string]int), listings: make(map[string]listing), alive: alive}
 }
 
 // find returns a state that a job has had since its key was written. That is empty if the job was not in its queue.
@@ -66,9 +74,22 @@ func (f *finder) find(ctx context.Context, j store.Job) (queue.Info, error) {
 		return queue.Info{State: l.stateOf(j.ID)}, nil
 	}
 	f.lookups[j.Queue]++
+	return f.lookUp(ctx, j)
+}
+
+func (f *finder) lookUp(ctx context.Context, j store.Job) (queue.Info, error) {
+	if f.alive.job == j.ID {
+		res, err := f.client.Get(ctx, f.alive.key, client.CountOnly())
+		if err != nil || res.Count > 0 {
+			return queue.Info{State: queue.Ready}, err
+		}
+	}
 	info, err := getJob(ctx, f.client, j.Queue, j.ID)
 	if errors.Is(err, queue.ErrNotFound) {
 		return queue.Info{}, nil
+	}
+	if isAlive(info) { // the cursor of a single job is its key
+		*f.alive = position{job: j.ID, key: layout.QueuePrefix(j.Queue) + info.Cursor()}
 	}
 	return info, err
 }

@@ -19,6 +19,23 @@ func anyResult(jobs []store.Job) bool {
 	return slices.ContainsFunc(jobs, func(j store.Job) bool { return j.Result != nil })
 }
 
+// movesByResult returns the moves of the jobs whose results differ from their recorded outcomes.
+func movesByResult(jobs []store.Job) []store.Move {
+	var moves []store.Move
+	for _, j := range jobs {
+		if j.Result == nil {
+			continue
+		}
+		move := store.Move{Job: j, To: outcomeOfResult(*j.Result)}
+		if move.Changes() {
+			moves = append(moves, move)
+		}
+	}
+	return moves
+}
+
+func isAlive(info queue.Info) bool { return info.State != "" && info.State != queue.Dead }
+
 func outcomeOfResult(r queue.Result) store.Outcome {
 	switch {
 	case r.Expired:
@@ -32,7 +49,7 @@ func outcomeOfResult(r queue.Result) store.Outcome {
 // outcomeWithoutResult judges a job by its state in its queue, which is empty if the job is not there.
 func outcomeWithoutResult(recorded store.Outcome, info queue.Info) store.Outcome {
 	switch {
-	case info.State != "" && info.State != queue.Dead:
+	case isAlive(info):
 		return store.Outcome{Section: store.Pending}
 	case recorded.Section == store.Failed:
 		return recorded

@@ -9,9 +9,10 @@
 //  1. Mark the batch as abandoned if it was not sealed in time.
 //  2. Record the outcomes of the pending jobs that have ended.
 //  3. Count the keys.
-//  4. Check whether dead jobs were redriven. This follows the count, so a redrive before the last job's end is seen.
-//  5. If the batch is canceled, cancel its pending jobs.
-//  6. If no job is pending and no producer may add one, end the batch.
+//  4. If jobs are pending or the producer may add some, stop. In a canceled batch, cancel those jobs first.
+//  5. Check whether dead jobs were redriven, and stop if so. This follows the count, so it sees each redrive before the
+//     last job's end.
+//  6. End the batch.
 //
 // Invariant: only a stored successful result means success. A job is removed only if it was absent from its queue at
 // one revision, and has no result when its key moves.
@@ -20,6 +21,7 @@ package sweep
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -51,7 +53,7 @@ func New(conf Config) *Sweeper { return &Sweeper{conf: conf} }
 
 // Wait sweeps a batch until it has ended. With an error, it returns the batch as it was last counted.
 func (s *Sweeper) Wait(ctx context.Context, ref store.Ref) (store.Header, error) {
-	var p pace
+	var p progress
 	trouble := func(err error) { s.trouble(ref, &p, err) }
 	err := retry.Loop(ctx, trouble, func() error {
 		for {
@@ -78,23 +80,26 @@ func (s *Sweeper) pause(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-func (s *Sweeper) trouble(ref store.Ref, p *pace, err error) {
+func (s *Sweeper) trouble(ref store.Ref, p *progress, err error) {
 	s.conf.Subject.Trouble("cannot sweep batch", err, "id", p.idOr(ref))
 }
 
 // step sweeps a batch once, and notes its state in p.
-func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *pace) error {
+func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *progress) error {
 	conflict := func(err error) bool { return errors.Is(err, client.ErrConflict) }
 	return retry.While(ctx, conflict, func() error {
 		b, err := s.conf.Store.Count(ctx, ref)
 		if err != nil {
 			return err
 		}
+		if p.last.Token != "" && p.last.Token != b.Token {
+			return fmt.Errorf("%w: it is gone, and a later batch has its ID", store.ErrNotFound)
+		}
 		p.observe(b.Header, time.Now())
 		if !b.IsOpen() {
 			return nil
 		}
-		h, err := s.sweep(client.WithReserve(ctx), b)
+		h, err := s.sweep(client.WithReserve(ctx), b, newFinder(s.conf.Client, &p.alive))
 		if err != nil {
 			return err
 		}
@@ -107,31 +112,44 @@ func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *pace) error {
 	})
 }
 
-// sweep takes an open batch from Count through the steps. It returns client.ErrConflict if the batch must be read again.
-func (s *Sweeper) sweep(ctx context.Context, b store.Batch) (store.Header, error) {
+// sweep takes an open batch from Count through the steps. It returns client.ErrConflict if another process has changed it.
+func (s *Sweeper) sweep(ctx context.Context, b store.Batch, queues *finder) (store.Header, error) {
 	b, err := s.abandonIfLate(ctx, b)
 	if err == nil {
-		b, err = s.countPending(ctx, b)
-	}
-	if err != nil || !b.IsOpen() {
-		return b.Header, err
-	}
-	if b.Failed > 0 {
-		redriven, err := s.settle(ctx, b, store.Failed)
-		if err != nil {
-			return store.Header{}, err
-		}
-		if redriven {
-			return store.Header{}, client.ErrConflict
-		}
+		b, err = s.countPending(ctx, b, queues)
 	}
 	switch {
+	case err != nil || !b.IsOpen():
+		return b.Header, err
 	case b.Pending > 0 && b.Canceled:
 		return b.Header, s.CancelJobs(ctx, b)
 	case b.Pending > 0 || b.IsFilling():
 		return b.Header, nil
 	}
-	return s.conf.Store.End(ctx, b, s.conf.StageFollowUp)
+	return s.end(ctx, b)
+}
+
+// end ends a batch without pending jobs, unless dead ones were redriven.
+func (s *Sweeper) end(ctx context.Context, b store.Batch) (store.Header, error) {
+	if b.Failed > 0 {
+		redriven, err := s.settleDead(ctx, b)
+		if err != nil {
+			return store.Header{}, err
+		}
+		if redriven {
+			b, err = s.conf.Store.Count(ctx, b.Ref())
+			return b.Header, err
+		}
+	}
+	ended, err := s.conf.Store.End(ctx, b, s.conf.StageFollowUp)
+	if err != nil {
+		return store.Header{}, err
+	}
+	err = s.conf.Store.DeleteResults(ctx, ended)
+	if err != nil { // the cleaner deletes them too
+		s.conf.Subject.Routine("cannot delete the results of dead jobs", err, "id", b.ID)
+	}
+	return ended.Header, nil
 }
 
 // abandonIfLate closes a batch to its producer after the seal timeout, and returns the batch as it then is.
@@ -148,92 +166,15 @@ func (s *Sweeper) abandonIfLate(ctx context.Context, b store.Batch) (store.Batch
 }
 
 // countPending settles the pending jobs, and returns the batch with its new counts.
-func (s *Sweeper) countPending(ctx context.Context, b store.Batch) (store.Batch, error) {
+func (s *Sweeper) countPending(ctx context.Context, b store.Batch, queues *finder) (store.Batch, error) {
 	if b.Pending == 0 {
 		return b, nil
 	}
-	changed, err := s.settle(ctx, b, store.Pending)
+	changed, err := s.settlePending(ctx, b, queues)
 	if err != nil || !changed {
 		return b, err
 	}
 	return s.conf.Store.Count(ctx, b.Ref())
-}
-
-// settle records the new outcomes of the jobs in a section, and reports whether there were any.
-//
-// Looking for a job in its queue takes several requests. So pending jobs are looked for only until the batch shows that
-// it is active: by a job that is alive, or one that has just ended. A later sweep finds the removed ones.
-func (s *Sweeper) settle(ctx context.Context, b store.Batch, section store.Section) (changed bool, _ error) {
-	queues := newFinder(s.conf.Client)
-	active := false
-	for jobs, err := range s.conf.Store.Unsettled(ctx, b.Ref(), section) {
-		if err != nil {
-			return false, err
-		}
-		active = active || anyResult(jobs)
-		var moves []store.Move
-		for _, j := range jobs {
-			to := j.Outcome
-			switch {
-			case j.Result != nil:
-				to = outcomeOfResult(*j.Result)
-			case section == store.Failed || !active:
-				info, err := queues.find(ctx, j)
-				if err != nil {
-					return false, err
-				}
-				to = outcomeWithoutResult(j.Outcome, info)
-				active = to.Section == store.Pending
-			}
-			if to != j.Outcome {
-				moves = append(moves, store.Move{Job: j, To: to})
-			}
-		}
-		raced, err := s.conf.Store.Move(ctx, b, moves)
-		if err != nil {
-			return false, err
-		}
-		active = active || raced
-		changed = changed || len(moves) > 0
-	}
-	return changed, nil
-}
-
-// CancelJobs cancels the pending jobs of a canceled batch. Those that have a result have ended, so dead letters stay.
-func (s *Sweeper) CancelJobs(ctx context.Context, b store.Batch) error {
-	byQueue := make(map[string][]queue.ID)
-	for jobs, err := range s.conf.Store.Unsettled(ctx, b.Ref(), store.Pending) {
-		if err != nil {
-			return err
-		}
-		for _, j := range jobs {
-			if j.Result == nil {
-				byQueue[j.Queue] = append(byQueue[j.Queue], j.ID)
-			}
-		}
-	}
-	now, err := s.conf.Store.Load(ctx, b.Ref())
-	switch {
-	case err != nil:
-		return err
-	case now.Epoch != b.Epoch:
-		return client.ErrClusterChanged
-	case now.Token != b.Token:
-		return nil // b has ended, and the jobs may be those of a later batch with its ID
-	}
-	for name, ids := range byQueue {
-		q, err := openExisting(ctx, s.conf.Client, name)
-		if err == nil {
-			_, err = q.CancelAll(ctx, ids...)
-		}
-		if err != nil && !errors.Is(err, queue.ErrNoQueue) {
-			return err
-		}
-	}
-	if s.conf.Client.Epoch() != b.Epoch { // the restored batch may not be canceled
-		return client.ErrClusterChanged
-	}
-	return nil
 }
 
 // FollowUpJob returns the follow-up of a batch, or queue.ErrNotFound if it is not in its queue.

@@ -70,7 +70,7 @@ func (t *tracker) update(ctx context.Context, open map[store.Ref]client.Revision
 
 func (t *tracker) follow(ctx context.Context, ref store.Ref, wake <-chan struct{}) {
 	defer t.forget(ref)
-	p := pace{changed: time.Now()}
+	p := progress{changed: time.Now()}
 	for t.slots.Acquire(ctx, 1) == nil {
 		err := t.sweeper.step(ctx, ref, &p)
 		t.slots.Release(1)

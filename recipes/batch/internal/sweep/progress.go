@@ -19,13 +19,14 @@ const (
 	KeepMin = pauseIdle + 2*time.Second
 )
 
-// pace spaces the sweeps of one batch.
-type pace struct {
+// progress is what the sweeps of one batch have seen.
+type progress struct {
 	last    store.Header
 	changed time.Time
+	alive   position
 }
 
-func (p *pace) observe(h store.Header, now time.Time) {
+func (p *progress) observe(h store.Header, now time.Time) {
 	if h != p.last {
 		p.last = h
 		p.changed = now
@@ -33,11 +34,11 @@ func (p *pace) observe(h store.Header, now time.Time) {
 }
 
 // pause returns the time until the next sweep.
-func (p *pace) pause(now time.Time) time.Duration {
+func (p *progress) pause(now time.Time) time.Duration {
 	idle := min(pauseIdle, now.Sub(p.changed)/idleDivisor)
-	size := time.Duration(p.last.Pending+p.last.Failed) * pausePerJob
+	size := time.Duration(p.last.Pending) * pausePerJob
 	return max(pauseMin, idle, size)
 }
 
 // idOr returns the batch's ID, or ref if its header was never read.
-func (p *pace) idOr(ref store.Ref) string { return cmp.Or(p.last.ID, string(ref)) }
+func (p *progress) idOr(ref store.Ref) string { return cmp.Or(p.last.ID, string(ref)) }
