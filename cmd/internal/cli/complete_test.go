@@ -54,7 +54,9 @@ func TestCompletionFindsLocksAroundABacklog(t *testing.T) {
 
 func TestCompletionIsQuickAndSilentInAnOutage(t *testing.T) {
 	t.Parallel()
-	for _, line := range []string{"queue stats ", "topic sub ", "topic work t ", "locks show ", "locks show --user=ann "} {
+	for _, line := range []string{
+		"queue stats ", "topic sub ", "topic work t ", "locks show ", "locks show --user=ann ", "batch list ", "batch wait s ",
+	} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
 			inBubble(t, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"strings"
 
@@ -39,8 +40,10 @@ func (a *App) ConnectAs(conf client.Config) (*client.Client, error) {
 }
 
 // Warnings returns the logger for a command that waits through outages, and so has no error to report them with.
-func (a *App) Warnings() *slog.Logger {
-	return slog.New(slog.NewTextHandler(a.Notes(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+func (a *App) Warnings() *slog.Logger { return warningsTo(a.Notes()) }
+
+func warningsTo(w io.Writer) *slog.Logger {
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
 // Outages is Warnings for a command that reports everything else in its own words.

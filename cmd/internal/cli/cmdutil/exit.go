@@ -15,6 +15,9 @@ const (
 	exitUncertain = 3 // the outcome is unknown
 )
 
+// ExitBatchFailed is the exit code of `latchkey batch wait` for a batch that has ended without success.
+const ExitBatchFailed = 4
+
 // The exit codes of `latchkey lock` and `elect`, beside those of their command; they are
 // the same that timeout(1) and env(1) have.
 const (

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -38,7 +39,10 @@ func readSecret(ctx context.Context, f *os.File) (string, error) {
 	return string(secret), errors.Join(err, term.Restore(fd, before))
 }
 
-const progressInterval = 250 * time.Millisecond
+const (
+	progressInterval = 250 * time.Millisecond
+	eraseLine        = "\r\x1b[K"
+)
 
 // ShowProgress keeps one line on the standard error up to date with status and the elapsed time, if that is a terminal.
 // stop erases the line.
@@ -62,7 +66,7 @@ func drawProgress(ctx context.Context, w io.Writer, status func(context.Context)
 		for {
 			select {
 			case <-ctx.Done():
-				fmt.Fprint(w, "\r\x1b[K")
+				fmt.Fprint(w, eraseLine)
 				return
 			case <-time.After(progressInterval):
 				fmt.Fprintf(w, "\r%s (%s)\x1b[K", status(ctx), time.Since(begin).Truncate(time.Second))
@@ -73,6 +77,25 @@ func drawProgress(ctx context.Context, w io.Writer, status func(context.Context)
 		cancel()
 		<-done
 	}
+}
+
+// WarningsAboveProgress is Warnings for a command that calls ShowProgress. A warning replaces the progress line, which
+// is then drawn below it.
+func (a *App) WarningsAboveProgress() *slog.Logger {
+	if _, ok := TerminalOf(a.ErrOut); !ok {
+		return a.Warnings()
+	}
+	return warningsTo(lineEraser{a.Notes()})
+}
+
+// lineEraser erases a terminal's current line before each write.
+type lineEraser struct{ to io.Writer }
+
+func (w lineEraser) Write(line []byte) (int, error) {
+	if _, err := io.WriteString(w.to, eraseLine+string(line)); err != nil {
+		return 0, err
+	}
+	return len(line), nil
 }
 
 // WrittenBelow is a status for ShowProgress that counts the bytes written to the files below dir from now on.

@@ -1,4 +1,4 @@
-// Package recipes has the commands for locks, elections, barriers, counters, services, queues and topics.
+// Package recipes has the commands for locks, elections, barriers, counters, services, queues, topics and batches.
 package recipes
 
 import (
@@ -16,6 +16,6 @@ func Commands(shared *cmdutil.App) []*cobra.Command {
 	return []*cobra.Command{
 		newLockCommand(a), newRWLockCommand(a), newSemaphoreCommand(a), newLocksCommand(a),
 		newElectCommand(a), newBarrierCommand(a), newCounterCommand(a), newServiceCommand(a),
-		newRenderCommand(a), newQueueCommand(a), newTopicCommand(a),
+		newRenderCommand(a), newQueueCommand(a), newTopicCommand(a), newBatchCommand(a),
 	}
 }

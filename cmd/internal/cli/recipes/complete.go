@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -18,8 +19,8 @@ import (
 // fails, it returns the names that it has found so far.
 type nameSource func(ctx context.Context, c *client.Client, args []string, prefix string) []string
 
-// AddCompletion makes c and the commands below it complete the arguments that their use lines call QUEUE, TOPIC and
-// GROUP, and the names of locks and elections.
+// AddCompletion makes c and the commands below it complete the arguments that their use lines call QUEUE, TOPIC,
+// GROUP and SET, the IDs of batches, and the names of locks and elections.
 func AddCompletion(shared *cmdutil.App, c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		AddCompletion(shared, sub)
@@ -50,6 +51,12 @@ func sourceOf(c *cobra.Command, word string) nameSource {
 		return topicNames
 	case "GROUP":
 		return groupNames
+	case "SET":
+		return batchSetNames
+	case "ID":
+		if c.Parent().Name() == "batch" {
+			return batchIDs
+		}
 	case "NAME", "PREFIX":
 		if recipes := commandRecipes[strings.Fields(c.CommandPath())[1]]; recipes != nil {
 			return func(ctx context.Context, cl *client.Client, _ []string, prefix string) []string {
@@ -86,6 +93,28 @@ func groupNames(ctx context.Context, c *client.Client, args []string, _ string) 
 		}
 	}
 	return names
+}
+
+func batchSetNames(ctx context.Context, c *client.Client, _ []string, _ string) []string {
+	names, _ := batch.Sets(ctx, c)
+	return names
+}
+
+// batchIDs returns the batches of the set in the first argument.
+func batchIDs(ctx context.Context, c *client.Client, args []string, prefix string) (ids []string) {
+	set, err := batch.OpenExisting(ctx, c, args[0])
+	if err != nil {
+		return nil
+	}
+	for status, err := range set.List(ctx) {
+		if err != nil || len(ids) == cmdutil.CompletionsMax {
+			break
+		}
+		if strings.HasPrefix(status.ID, prefix) {
+			ids = append(ids, status.ID)
+		}
+	}
+	return ids
 }
 
 // commandRecipes has the recipes whose names each top-level command takes.

@@ -7,10 +7,12 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 func TestSharedLockOutput(t *testing.T) {
@@ -71,6 +73,34 @@ func TestServiceOutput(t *testing.T) {
 	clitest.GoldenAnswer(t, "service-list", func(string) cmdutil.Answer { return instancesAnswer(instances) })
 	clitest.GoldenAnswer(t, "service-list-nothing", func(string) cmdutil.Answer { return instancesAnswer(nil) })
 	clitest.GoldenAnswer(t, "service-change", func(string) cmdutil.Answer { return changeAnswer("lost", instances[0], 12) })
+}
+
+func TestBatchOutput(t *testing.T) {
+	const job = "0003-00-000000000000002a-8f14e45f-000000000001"
+	started := time.Unix(1_700_000_000, 0).In(time.FixedZone("east", 3600))
+	ended := started.Add(time.Minute)
+	failed := batch.Status{ID: "f", Succeeded: 48, Failed: 2, Sealed: true, Started: started, Ended: ended}
+	for name, r := range map[string]cmdutil.Answer{
+		"batch-list": batchesAnswer([]batch.Status{
+			{ID: "a", Started: started},
+			{ID: "b", Pending: 3, Succeeded: 2, Failed: 1, Sealed: true, Started: started},
+			{ID: "c", Pending: 1, Sealed: true, Canceled: true, Started: started},
+			{ID: "d", Pending: 1, Abandoned: true, Started: started},
+			{ID: "e", Succeeded: 50, Sealed: true, Started: started, Ended: ended},
+			failed,
+			{ID: "g", Failed: 1, Canceled: true, Started: started, Ended: ended},
+			{ID: "two\nlines", Abandoned: true, Started: started, Ended: ended},
+		}),
+		"batch-status": batchStatusAnswer(failed,
+			followUpJSON{State: queue.Dead, Queue: "albums.done", Job: job, LastError: "no mail server"},
+			batch.Stats{Sweeper: "host:17", SweepError: "permission denied"}),
+		"batch-failures": batchFailuresAnswer([]batch.Failure{
+			{Queue: "resize", Key: "a.jpg", Job: job, Reason: batch.Dead, Error: "panic\nstack"},
+			{Queue: "resize", Key: "\xff", Job: job, Reason: batch.Removed},
+		}),
+	} {
+		clitest.GoldenAnswer(t, name, func(string) cmdutil.Answer { return r })
+	}
 }
 
 func TestTopicOutput(t *testing.T) {

@@ -1,0 +1,142 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/recipes/batch"
+)
+
+const batchWaitLong = `Wait until a batch has ended, and print its state and counts. A terminal shows the progress meanwhile.
+
+It sweeps the batch itself, so it needs no program that calls Run, but the same permissions. It outlasts outages, and
+does not wait for the follow-up. A signal ends only the wait, not the batch.
+
+Exit codes:
+  0    the batch has succeeded
+  4    the batch has ended without success: a job failed, or it was canceled or abandoned
+  124  --wait expired first
+  1    another error, such as a batch that does not exist
+  2    invalid command line`
+
+const (
+	// lastSweepTime is how long before the end of --wait a new Wait begins, which sweeps at once. An older one pauses for
+	// seconds. It is also the shortest wait, so that a script that polls sees the end of a batch that nothing else sweeps.
+	lastSweepTime = time.Second
+	// batchCountInterval limits how often the progress line makes a member count a batch's keys.
+	batchCountInterval = time.Second
+	// batchBarWidth keeps the progress line within 80 columns.
+	batchBarWidth = 20
+)
+
+// batchWaitOptions are the flags of batch wait.
+type batchWaitOptions struct {
+	wait    time.Duration
+	bounded bool // wait was given
+}
+
+func newBatchWaitCommand(a *app) *cobra.Command {
+	var o batchWaitOptions
+	c := &cobra.Command{
+		Use:   "wait SET ID",
+		Short: "wait until a batch has ended; the exit code is its outcome",
+		Long:  batchWaitLong,
+		Example: `  latchkey batch wait albums summer && ./announce.sh
+  latchkey batch wait albums summer --wait=10m --output=json`,
+		Args: cmdutil.Exactly("SET", "ID"),
+		RunE: func(c *cobra.Command, args []string) error {
+			ctx := c.Context()
+			o.bounded = c.Flags().Changed("wait")
+			err := a.WithClientAs(client.Config{Logger: a.WarningsAboveProgress()}, func(cl *client.Client) error {
+				return useBatchSet(ctx, cl, args[0], func(set *batchSet) error { return a.printBatchOutcome(ctx, set, args[1], o) })
+			})
+			return a.waited(ctx, err)
+		},
+	}
+	c.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait at most; less than 1s counts as 1s (no limit)")
+	return a.AddGlobals(c)
+}
+
+// printBatchOutcome prints a batch when it has ended, and returns an ExitCode unless it has succeeded.
+func (a *app) printBatchOutcome(ctx context.Context, set *batchSet, id string, o batchWaitOptions) error {
+	status, outcome := a.awaitBatch(ctx, set, id, o)
+	if outcome != nil && !errors.Is(outcome, batch.ErrFailed) {
+		return outcome
+	}
+	if err := a.Print(batchAnswer(status)); err != nil {
+		return err
+	}
+	if outcome == nil {
+		return nil
+	}
+	if status.Failed > 0 {
+		outcome = fmt.Errorf("%w: latchkey batch failures lists the failed jobs", outcome)
+	}
+	return cmdutil.ExitCode{Code: cmdutil.ExitBatchFailed, Err: outcome}
+}
+
+// awaitBatch calls Wait within --wait, and shows the progress.
+func (a *app) awaitBatch(ctx context.Context, set *batchSet, id string, o batchWaitOptions) (batch.Status, error) {
+	stop := a.ShowProgress(ctx, batchProgress(set, id))
+	defer stop()
+	if !o.bounded {
+		return set.Wait(ctx, id)
+	}
+	limit := a.limitWait(max(o.wait, lastSweepTime), func(ctx context.Context) error { return batchObstacle(ctx, set, id) })
+	lastSweep := limit.deadline.Add(-lastSweepTime)
+	early, cancel := context.WithDeadline(ctx, lastSweep)
+	defer cancel()
+	status, err := set.Wait(early, id)
+	if time.Now().Before(lastSweep) {
+		return status, err
+	}
+	return awaitWithin(ctx, limit, func(ctx context.Context) (batch.Status, error) { return set.Wait(ctx, id) })
+}
+
+// batchObstacle returns what keeps the next sweep from ending a batch.
+func batchObstacle(ctx context.Context, set *batchSet, id string) error {
+	status, err := set.Status(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case status.Canceled:
+		return nil
+	case status.Pending > 0, !status.Sealed && !status.Abandoned:
+		return blockedf("batch %q is %s, with %d of %d jobs pending", id, batchState(status), status.Pending, batchSize(status))
+	}
+	return nil
+}
+
+func batchSize(s batch.Status) int { return s.Pending + s.Succeeded + s.Failed }
+
+// batchProgress is a status for ShowProgress.
+func batchProgress(set *batchSet, id string) func(context.Context) string {
+	var line string
+	var counted time.Time
+	return func(ctx context.Context) string {
+		if time.Since(counted) < batchCountInterval {
+			return line
+		}
+		status, err := set.Status(ctx, id)
+		if err != nil {
+			return "waiting for the cluster"
+		}
+		line = batchProgressLine(status)
+		counted = time.Now()
+		return line
+	}
+}
+
+func batchProgressLine(s batch.Status) string {
+	ended := s.Succeeded + s.Failed
+	filled := batchBarWidth * ended / max(batchSize(s), 1)
+	bar := strings.Repeat("#", filled) + strings.Repeat("-", batchBarWidth-filled)
+	return fmt.Sprintf("[%s] %d/%d jobs, %d failed, %s", bar, ended, batchSize(s), s.Failed, batchState(s))
+}
