@@ -139,6 +139,12 @@ const scenarios = {
 
   completing: () => take(name, 1),
 
+  async discarding() {
+    await take(name, 3, ({ value }) => {
+      if (value === "bad") throw new Discard("bad photo");
+    });
+  },
+
   drained: () => assert.rejects(agent.lock(name, ({ signal }) => signal.aborted || once(signal, "abort")), /shutting down/),
 
   helper: () => new Agent().lock(`${name}-helper`, { wait: 30_000 }, () => {}),

@@ -171,6 +171,14 @@ def completing():
     take(name, 1)
 
 
+def discarding():
+    def handle(job):
+        if job.value == "bad":
+            raise latchkey.Discard("bad photo")
+
+    take(name, 3, handle)
+
+
 def drained():
     with expect.assertRaisesRegex(latchkey.Lost, "shutting down"), agent.lock(name) as held:
         held.lost.wait()
