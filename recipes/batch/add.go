@@ -116,7 +116,8 @@ func (a adder[J]) addWhenRoom(ctx context.Context, items []Item[J]) (n int, err 
 			waiting = a.batch.producer
 			return waiting
 		}
-		return waiting && client.IsTransient(err) && !retry.Rejected(err)
+		timedOut := errors.Is(err, context.DeadlineExceeded) // also while other transactions hold the last room
+		return waiting && (timedOut || client.IsTransient(err) && !retry.Rejected(err))
 	}
 	err = retry.While(ctx, again, func() error {
 		return a.batch.store.Repeat(ctx, func(ctx context.Context) (err error) {
