@@ -82,6 +82,26 @@ func TestWaitReportsABatchThatWasLostWithItsCluster(t *testing.T) {
 	})
 }
 
+func TestWaitFollowUpOutlastsRetriesAndARestore(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a", items(2)...)
+		restore := r.snapshot()
+		r.work(succeed)
+		followUp := func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
+			if j.Attempt == 1 {
+				return queue.Retry(errCrash, 20*time.Second)
+			}
+			j.Tx().Put("published", nil)
+			return nil
+		}
+		r.runWith(batch.FollowUp[string]{OnSuccess: followUp, OnFailure: followUp})
+		time.AfterFunc(5*time.Second, restore)
+		status := must(r.set.WaitFollowUp(r.ctx, "a"))
+		require.Len(t, r.keys("published"), 1)
+		require.Equal(t, status, must(r.set.WaitFollowUp(r.ctx, "a")))
+	})
+}
+
 const smallQuota = 2 << 20
 
 // endWhileFull checks that batches end without room for any other write.

@@ -40,6 +40,8 @@ func TestDeadFollowUpKeepsItsBatch(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, queue.Dead, must(r.set.FollowUpJob(r.ctx, "a")).State)
 		require.NotEmpty(t, r.log.Lines("albums.done"))
+		_, err := r.set.WaitFollowUp(r.ctx, "a")
+		require.ErrorIs(t, err, queue.ErrDead)
 		stop()
 
 		r.run()

@@ -96,22 +96,3 @@ func unlessStopped(ctx context.Context, err error) error {
 	}
 	return err
 }
-
-// Wait waits until a batch has ended, and returns its status and [Status.Err]. It sweeps the batch itself, so it needs no
-// [Set.Run], but the same permissions. It does not wait for the follow-up. With another error, the status is the last
-// that Wait has seen. It is a wait.
-//
-// It returns [ErrNotFound] if the batch has not been started, is no longer kept, or was lost with its cluster.
-func (s *Set[T]) Wait(ctx context.Context, id string) (Status, error) {
-	if err := checkID(id); err != nil {
-		return Status{}, wrap("wait for", s.name, id, err)
-	}
-	span := reporter.Wait(ctx, s.client, s.name)
-	h, err := s.sweeper.Wait(ctx, store.RefOf(id))
-	span.End(err)
-	status := statusOf(h)
-	if err != nil {
-		return status, wrap("wait for", s.name, id, err)
-	}
-	return status, status.Err()
-}

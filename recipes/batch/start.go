@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -47,13 +48,26 @@ func (s *Set[T]) Start(ctx context.Context, id string, data T, fill func(*Batch)
 		refusal = b.missing.firstError()
 	}
 	if errors.Is(refusal, errSealed) {
-		s.subject.Log.Warn("batch is already sealed; adding nothing", "id", id, "started", stored.Started)
+		s.subject.Log.Warn("batch is already sealed; adding nothing", "id", id, "started", stored.Started, "state", stateOf(stored.Header))
 		return nil
 	}
 	if err != nil || refusal != nil {
 		return cmp.Or(err, refusal)
 	}
 	return wrap("seal", s.name, id, s.store.Repeat(ctx, b.seal))
+}
+
+// stateOf describes a sealed batch for the log.
+func stateOf(h store.Header) string {
+	switch {
+	case h.Canceled:
+		return "canceled"
+	case h.IsOpen():
+		return "running"
+	case h.Failed > 0:
+		return "failed"
+	}
+	return "succeeded"
 }
 
 // create returns the stored batch, which it creates if there is none.
@@ -75,9 +89,20 @@ func (s *Set[T]) create(ctx context.Context, id string, data T) (stored store.Ba
 		if errors.Is(err, ErrNotFound) {
 			stored, err = s.store.Create(ctx, h, value)
 		}
-		return err
+		if err != nil || stored.Token == h.Token || !stored.IsFilling() {
+			return err
+		}
+		return s.warnOfOtherData(ctx, stored, value)
 	})
 	return stored, err
+}
+
+func (s *Set[T]) warnOfOtherData(ctx context.Context, stored store.Batch, data []byte) error {
+	first, err := s.store.Data(ctx, stored)
+	if err == nil && !bytes.Equal(first, data) {
+		s.subject.Log.Warn("batch was started with other data; keeping that data and its jobs", "id", stored.ID, "started", stored.Started)
+	}
+	return err
 }
 
 // encodeData also refuses data that the follow-up could not decode, which would show only after all jobs have run.

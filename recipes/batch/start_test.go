@@ -31,7 +31,9 @@ func TestRepeatedStartAddsTheRest(t *testing.T) {
 		r.run()
 		r.work(succeed)
 		r.startHalf("a", 40)
+		r.startHalf("a", 40)
 		time.Sleep(10 * time.Second)
+		require.Empty(t, r.log.String())
 		require.Empty(t, r.ended)
 		require.Equal(t, counts{succeeded: 40}, r.counts("a"))
 
@@ -40,10 +42,10 @@ func TestRepeatedStartAddsTheRest(t *testing.T) {
 		require.Equal(t, "first data", ended.Data)
 		require.Equal(t, counts{succeeded: 100}, countsOf(ended.Status))
 		require.Equal(t, ended.Status, must(r.set.Wait(r.ctx, "a")))
-		require.Empty(t, r.log.String())
+		require.Len(t, r.log.Lines("other data"), 1)
 
 		require.NoError(t, r.set.Start(r.ctx, "a", "", func(*batch.Batch) error { return errCrash }))
-		require.Len(t, r.log.Lines("already sealed"), 1)
+		require.Contains(t, r.log.Lines("already sealed")[0], "state=succeeded")
 		time.Sleep(10 * time.Second)
 		require.Empty(t, r.ended)
 	})

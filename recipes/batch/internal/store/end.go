@@ -23,7 +23,7 @@ type StageFollowUp func(tx *client.Tx, ended Header, data json.RawMessage) (queu
 // End ends a batch from Count and enqueues its follow-up, or returns client.ErrConflict; see invariant 3.
 func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Batch, error) {
 	ref := b.Ref()
-	data, err := s.readData(ctx, b)
+	data, err := s.Data(ctx, b)
 	if err != nil {
 		return Batch{}, err
 	}
@@ -51,7 +51,8 @@ func (s *Store) End(ctx context.Context, b Batch, stage StageFollowUp) (Batch, e
 	return Batch{Header: h, Epoch: b.Epoch, key: s.endedKey(ref), modified: revision}, err
 }
 
-func (s *Store) readData(ctx context.Context, b Batch) (json.RawMessage, error) {
+// Data returns the data of an open batch, or client.ErrConflict if its header has changed.
+func (s *Store) Data(ctx context.Context, b Batch) (json.RawMessage, error) {
 	key := s.dataKey(b.Ref())
 	res, err := s.ifUnchanged(ctx, b, client.OpGet(key))
 	if err != nil {

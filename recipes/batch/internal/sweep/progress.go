@@ -22,6 +22,7 @@ const (
 // progress is what the sweeps of one batch have seen.
 type progress struct {
 	last    store.Header
+	epoch   uint64 // of the client, when last was read
 	changed time.Time
 	alive   position
 }

@@ -25,11 +25,9 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // unsealedAfter is how long an unsealed batch may stay unchanged before that is logged.
@@ -51,35 +49,6 @@ type Sweeper struct{ conf Config }
 // New returns a sweeper.
 func New(conf Config) *Sweeper { return &Sweeper{conf: conf} }
 
-// Wait sweeps a batch until it has ended. With an error, it returns the batch as it was last counted.
-func (s *Sweeper) Wait(ctx context.Context, ref store.Ref) (store.Header, error) {
-	var p progress
-	trouble := func(err error) { s.trouble(ref, &p, err) }
-	err := retry.Loop(ctx, trouble, func() error {
-		for {
-			err := s.step(ctx, ref, &p)
-			if err != nil || !p.last.IsOpen() {
-				return err
-			}
-			if !s.pause(ctx, p.pause(time.Now())) {
-				return retry.Why(ctx)
-			}
-		}
-	})
-	return p.last, err
-}
-
-// pause waits for d, or until the client begins to close. It returns false if ctx ends first.
-func (s *Sweeper) pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	case <-s.conf.Client.Closing().Done():
-		backoff.Sleep(ctx, pauseMin) // requests work until the client has closed
-	}
-	return ctx.Err() == nil
-}
-
 func (s *Sweeper) trouble(ref store.Ref, p *progress, err error) {
 	s.conf.Subject.Trouble("cannot sweep batch", err, "id", p.idOr(ref))
 }
@@ -95,6 +64,7 @@ func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *progress) error {
 		if p.last.Token != "" && p.last.Token != b.Token {
 			return fmt.Errorf("%w: it is gone, and a later batch has its ID", store.ErrNotFound)
 		}
+		p.epoch = b.Epoch
 		p.observe(b.Header, time.Now())
 		if !b.IsOpen() {
 			return nil
@@ -175,12 +145,4 @@ func (s *Sweeper) countPending(ctx context.Context, b store.Batch, queues *finde
 		return b, err
 	}
 	return s.conf.Store.Count(ctx, b.Ref())
-}
-
-// FollowUpJob returns the follow-up of a batch, or queue.ErrNotFound if it is not in its queue.
-func (s *Sweeper) FollowUpJob(ctx context.Context, h store.Header) (queue.Info, error) {
-	if h.IsOpen() {
-		return queue.Info{}, queue.ErrNotFound
-	}
-	return getJob(ctx, s.conf.Client, s.conf.FollowUpQueue, h.FollowUp)
 }
