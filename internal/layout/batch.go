@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"regexp"
+	"strings"
 )
 
 // BatchRoot is the prefix of the keys of all sets of batches.
@@ -38,6 +39,15 @@ var BatchSettings = Settings{
 
 // BatchPrefix returns the prefix of all keys of a set, whose name was escaped by names.Join.
 func BatchPrefix(escaped string) string { return BatchRoot + escaped + "/" }
+
+var batchJobKey = regexp.MustCompile(BatchRoot + `[^/]+/` + BatchJobs + `[^/]+/` +
+	`(?:` + BatchPending + `|` + BatchSucceeded + `|` + BatchFailed + `)[\w=-]+[+~][\w=~-]+$`)
+
+// IsBatchJob reports whether a key, in any namespace, has the name of a job in a batch. Such a key has no lease, which
+// tells it from a service's instance with the same name.
+func IsBatchJob(key string) bool {
+	return strings.Contains(key, BatchRoot) && batchJobKey.MatchString(key)
+}
 
 // BatchSetValue is the value of the key [BatchSet].
 type BatchSetValue struct {

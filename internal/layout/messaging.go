@@ -91,7 +91,6 @@ func SplitTopicKey(key string) (name, rest string) {
 const (
 	anyQueue = `.*` + QueueRoot + `.+/`
 	anyTopic = `.*` + TopicRoot + `[^:]+:`
-	anyBatch = `.*` + BatchRoot + `[^/]+/` + BatchJobs + `[^/]+/`
 	job      = `[0-9a-f]{4}[/-](?:[0-9a-f]{2}|t)[/-][0-9a-f]{16}`
 	hash     = `[0-9a-f]{32}$`
 	revision = `[0-9a-f]{16}`
@@ -105,7 +104,6 @@ var (
 		`(` + anyTopic + TopicLog + `)[0-9]+/` + revision,
 		`(` + anyTopic + TopicDedup + `)` + hash,
 		`(` + anyTopic + TopicGroups + `[^/]+/` + GroupDead + `)` + revision + `-`,
-		`(` + anyBatch + `(?:` + BatchPending + `|` + BatchSucceeded + `|` + BatchFailed + `))[^/]+[+~][^/]+$`,
 	}, "|") + `)`)
 	windowKey = regexp.MustCompile(`(?s)^(?:` + anyQueue + QueueWindows + `|` + anyTopic + TopicWindows + `)[^/]+$`)
 	callKey   = regexp.MustCompile(ServiceRoot + `[^:]+:` + ServiceCalls + `[0-9a-f-]{36}$`)
@@ -114,7 +112,11 @@ var (
 // BacklogOf recognizes the keys that a queue, topic or batch has for each job or message, of which there can be millions.
 // It returns the prefix that such a key shares with the others, which a scan for names can skip, or "".
 func BacklogOf(key string) string {
-	if !strings.Contains(key, QueueRoot) && !strings.Contains(key, TopicRoot) && !strings.Contains(key, BatchRoot) {
+	if IsBatchJob(key) {
+		section, _ := Split(key)
+		return section + "/"
+	}
+	if !strings.Contains(key, QueueRoot) && !strings.Contains(key, TopicRoot) {
 		return "" // much faster than the expression
 	}
 	if m := backlogKey.FindStringSubmatch(key); m != nil {

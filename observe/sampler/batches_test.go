@@ -81,6 +81,17 @@ func TestOtherKeysBelowBatchAreNoSets(t *testing.T) {
 	})
 }
 
+func TestInstanceWithTheNameOfABatchJobIsShown(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t).Client()
+		session, err := c.Session(t.Context())
+		require.NoError(t, err)
+		_, err = c.Put(t.Context(), "batch/eu/j/x/p/a+b", []byte(`{"Addr":"h:1"}`), client.WithLease(session.ID()))
+		require.NoError(t, err)
+		require.Len(t, fresh(t, start(t, c, Config{})).Namespaces[0].Names.Services, 1)
+	})
+}
+
 func TestBatchSetsOfAUserWithFewPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx := t.Context()

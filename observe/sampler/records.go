@@ -25,7 +25,9 @@ var registrationStarts = []string{layout.InstanceStart, `{"Addr"`, `{"meta"`, `{
 // values. The cluster checks each key's lease or the start of its value before it sends
 // the value, so other data stays there.
 func readRecords(ctx context.Context, c *client.Client, kvs []client.KV) ([]client.KV, error) {
-	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool { return layout.BacklogOf(kv.Key) != "" })
+	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool {
+		return layout.BacklogOf(kv.Key) != "" && !layout.IsBatchJob(kv.Key) // only its lease tells what that is
+	})
 	hidden, err := leasesHidden(ctx, c, kvs)
 	if err != nil {
 		return nil, err
