@@ -84,7 +84,7 @@ func (v *visitor) addSurvey(ctx context.Context, o *overviewPage, s sampler.Surv
 		o.addGap(scopeOf(gap.Namespace), gap)
 	}
 	if s.Restricted {
-		o.add(unseen, runbookNotSeen, subject{"Keys", link("keys")}, "outside your permissions were not read, nor the queues, topics and locks among them")
+		o.add(unseen, runbookNotSeen, subject{"Keys", link("keys")}, "outside your permissions were not read, nor the queues, topics, batches and locks among them")
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()

@@ -141,7 +141,7 @@ func (s *Set[T]) Cancel(ctx context.Context, id string) error {
 	}
 	err = s.sweeper.CancelJobs(ctx, b)
 	if err != nil {
-		return wrap("cancel", s.name, id, fmt.Errorf("%w: some jobs may remain; cancel it again: %w", client.ErrUncertain, err))
+		return wrap("cancel", s.name, id, fmt.Errorf("%w: some jobs may remain: %w", client.ErrUncertain, err))
 	}
 	return nil
 }
