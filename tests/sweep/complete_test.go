@@ -18,6 +18,8 @@ var noRow = []string{
 	// They only read, or wait.
 	"barrier.Gate.Closed", "barrier.Gate.Wait", "barrier.Inspect", "barrier.Latch.Left", "barrier.Latch.Wait",
 	"barrier.Phaser.Phase", "barrier.Phaser.AwaitAdvance",
+	"batch.OpenExisting", "batch.Sets", "batch.Set.Failures", "batch.Set.FollowUpJob", "batch.Set.Latest", "batch.Set.List",
+	"batch.Set.Stats", "batch.Set.Status",
 	"cache.New", "cache.Cache.Events", "cache.Cache.Sync", "cache.Cache.WaitRev", "cache.Cache.WaitSynced",
 	"cache.Persistent.States", "cache.Persistent.Wait",
 	"client.New", "client.Client.Alarms", "client.Client.AskProgress", "client.Client.AuthStatus",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -25,7 +26,8 @@ import (
 // Reads returns rows for the calls that reach the cluster and have no row in All. They have only a Call, for
 // sweep.RunOutages.
 func Reads() []sweep.Row {
-	return slices.Concat(keyReads(), clusterReads(), valueReads(), barrierReads(), lockReads(), presenceReads(), queueReads(), topicReads())
+	return slices.Concat(keyReads(), clusterReads(), valueReads(), barrierReads(), lockReads(), presenceReads(),
+		queueReads(), topicReads(), batchReads())
 }
 
 // calls are the methods of one object, by name.
@@ -322,4 +324,22 @@ func topicReads() []sweep.Row {
 		topics.rows("pubsub.", func(t *sweep.Trial) *textTopic { return openTopic(t, t.Client) }),
 		groups.rows("pubsub.Group.", func(t *sweep.Trial) group { return openTopic(t, t.Client).Group("g") }),
 	)
+}
+
+func batchReads() []sweep.Row {
+	functions := calls[*client.Client]{
+		"OpenExisting": named(batch.OpenExisting),
+		"Sets":         func(ctx context.Context, c *client.Client) error { return errOf(batch.Sets(ctx, c)) },
+	}
+	sets := calls[*batchSet]{
+		"List":        looped((*batchSet).List),
+		"Stats":       plain((*batchSet).Stats),
+		"Failures":    func(ctx context.Context, s *batchSet) error { return exhaust(s.Failures(ctx, batchID)) },
+		"FollowUpJob": func(ctx context.Context, s *batchSet) error { return errOf(s.FollowUpJob(ctx, batchID)) },
+		"Latest":      func(ctx context.Context, s *batchSet) error { return errOf(s.Latest(ctx, 1)) },
+		"Status":      func(ctx context.Context, s *batchSet) error { return errOf(s.Status(ctx, batchID)) },
+	}
+	return append(functions.rows("batch.", clientOf), sets.rows("batch.Set.", func(t *sweep.Trial) *batchSet {
+		return newBatchTrial(t).set
+	})...)
 }
