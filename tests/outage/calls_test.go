@@ -58,6 +58,9 @@ var calls = []call{
 	{[]string{"pubsub.Group.Batches"}, pullBatches, publish},
 	{[]string{"pubsub.Topic.Publisher"}, runPublisher, readTopic},
 	{[]string{"pubsub.Service.Serve"}, serve, request},
+	{[]string{"batch.Set.Run"}, runBatches, completeBatch},
+	{[]string{"batch.Set.Wait"}, forEachToken(awaitBatch), removeJob},
+	{[]string{"batch.Add"}, forEachToken(addToFullQueue), removeJob},
 }
 
 // each passes every element to f, and returns the error that ends the loop.

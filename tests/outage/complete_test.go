@@ -17,15 +17,18 @@ import (
 var finite = []string{
 	// One pass over what is stored.
 	"lock.List", "pubsub.List", "pubsub.Group.Dead", "queue.DeadLetters.Items", "queue.Queue.Items", "queue.Queue.EnqueueSeq",
-	"pubsub.Topic.Retained", "queue.DeadLetters.Newest",
+	"pubsub.Topic.Retained", "queue.DeadLetters.Newest", "batch.Set.Failures", "batch.Set.List",
 	// One acquisition, which ends with the cause when it is lost. Their suites test the waiting.
 	"lock.Lock.Do", "lock.RWLock.Do", "lock.RWLock.RDo", "lock.Semaphore.Do", "lock.DoAll",
 	"barrier.Cyclic.Join", "barrier.Double.Enter", "client.Client.NewSession", "client.Client.Session", "client.New",
 }
 
+// polling are the calls that have a row although their shape does not show that they run for long.
+var polling = []string{"batch.Add", "batch.Set.Wait"}
+
 var (
 	streamResult = regexp.MustCompile(`^iter\.Seq2\[.*, error\]$`)
-	handlerParam = regexp.MustCompile(`^(func\((ctx )?context\.Context|Handler\[|\.\.\.Cron\[)`)
+	handlerParam = regexp.MustCompile(`^(func\((ctx )?context\.Context|Handler\[|FollowUp\[|\.\.\.Cron\[)`)
 )
 
 // TestMatrixIsComplete finds the long-running calls by their shape: they return an
@@ -44,7 +47,7 @@ func TestMatrixIsComplete(t *testing.T) {
 	for _, c := range calls {
 		listed = append(listed, c.covers...)
 	}
-	require.ElementsMatch(t, slices.Collect(maps.Keys(found)), listed)
+	require.ElementsMatch(t, slices.AppendSeq(slices.Clone(polling), maps.Keys(found)), listed)
 }
 
 func longRunning(t *testing.T, dir string) (names []string) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -188,4 +189,34 @@ func TestGateThroughFailover(t *testing.T) {
 	require.Empty(t, passed, "the gate is closed")
 	f.mustDo(gate.Open)
 	require.NoError(t, <-passed)
+}
+
+// The leader dies while the batch is being filled, and its first job may already be counted.
+func TestBatchThroughFailover(t *testing.T) {
+	f := newFailover(t)
+	set := must(f, func() (*batch.Set[string], error) { return batch.Open[string](f.ctx, f.a, name) })
+	jobs := must(f, func() (*queue.Queue[string], error) { return queue.Open[string](f.ctx, f.a, name) })
+	followed, report := context.WithCancel(f.ctx)
+	defer report()
+	f.start(func(ctx context.Context) error { return runQueue(ctx, f.b, func(string) {}) })
+	ended := f.start(func(ctx context.Context) error { return runBatches(ctx, f.b, func(string) { report() }) })
+
+	killLeader := sync.OnceFunc(f.killLeader)
+	f.mustDo(func(ctx context.Context) error {
+		return set.Start(ctx, "id", "", func(b *batch.Batch) error {
+			if err := batch.Add(ctx, b, jobs, "before", ""); err != nil {
+				return err
+			}
+			killLeader()
+			return batch.Add(ctx, b, jobs, "after", "")
+		})
+	})
+	select {
+	case <-followed.Done():
+	case err := <-ended:
+		t.Fatalf("Run ended without the follow-up: %v", err)
+	}
+	status, err := set.Wait(f.ctx, "id")
+	require.NoError(t, err)
+	require.Equal(t, 2, status.Succeeded)
 }

@@ -1,0 +1,128 @@
+package outage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// The rows of batches have a batch and a queue for each token, which is the ID of the one and the name of the other.
+
+// tokenBatch is the batch of a token. Its queue holds one job.
+type tokenBatch struct {
+	token string
+	set   *batch.Set[string]
+	jobs  *queue.Queue[string]
+}
+
+func openBatch(ctx context.Context, c *client.Client, token string) (tokenBatch, error) {
+	return repeat(ctx, func() (tokenBatch, error) {
+		set, err := batch.Open[string](ctx, c, name)
+		if err != nil {
+			return tokenBatch{}, err
+		}
+		jobs, err := queue.Open[string](ctx, c, token, queue.WithShards(1), queue.WithMaxLength(1))
+		return tokenBatch{token: token, set: set, jobs: jobs}, err
+	})
+}
+
+// start starts the batch with one job.
+func (b tokenBatch) start(ctx context.Context) error {
+	_, err := repeat(ctx, func() (struct{}, error) {
+		return struct{}{}, b.set.Start(ctx, b.token, b.token, func(open *batch.Batch) error { return batch.Add(ctx, open, b.jobs, "job", "") })
+	})
+	return err
+}
+
+// removeJob ends the job in the token's queue.
+func removeJob(ctx context.Context, c *client.Client, token string, _ func(string)) error {
+	b, err := openBatch(ctx, c, token)
+	if err != nil {
+		return err
+	}
+	return errorOf(b.jobs.Purge(ctx, queue.Filter{}))
+}
+
+func completeBatch(ctx context.Context, c *client.Client, token string, report func(string)) error {
+	b, err := openBatch(ctx, c, token)
+	if err != nil {
+		return err
+	}
+	return errors.Join(b.start(ctx), removeJob(ctx, c, token, report))
+}
+
+func runBatches(ctx context.Context, c *client.Client, report func(string)) error {
+	followUp := func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
+		report(j.Value.Data)
+		return nil
+	}
+	return setUp(ctx, func() (*batch.Set[string], error) { return batch.Open[string](ctx, c, name) }, func(set *batch.Set[string]) error {
+		return set.Run(ctx, batch.FollowUp[string]{OnSuccess: followUp, OnFailure: followUp})
+	})
+}
+
+// forEachToken makes a row of a call that ends with one result. It starts the calls of all tokens at once, so that of
+// the last one lasts through the outage.
+func forEachToken(wait func(context.Context, tokenBatch) error) func(context.Context, *client.Client, func(string)) error {
+	return func(ctx context.Context, c *client.Client, report func(string)) error {
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, fail := context.WithCancelCause(ctx)
+		defer fail(nil)
+		for _, token := range []string{"after", "during", "before"} {
+			b, err := openBatch(ctx, c, token)
+			if err != nil {
+				return err
+			}
+			running.Go(func() {
+				if err := wait(ctx, b); err != nil {
+					fail(fmt.Errorf("batch %q: %w", token, err))
+					return
+				}
+				report(token)
+			})
+		}
+		<-ctx.Done()
+		return context.Cause(ctx)
+	}
+}
+
+// awaitBatch calls Wait again only if the batch has gone with its cluster.
+func awaitBatch(ctx context.Context, b tokenBatch) error {
+	if err := b.start(ctx); err != nil {
+		return err
+	}
+	status, err := b.set.Wait(ctx, b.token)
+	switch {
+	case errors.Is(err, batch.ErrFailed) && status.Failed == 1:
+		return nil
+	case errors.Is(err, batch.ErrNotFound) && errorOf(b.set.Status(ctx, b.token)) != nil:
+		return awaitBatch(ctx, b)
+	}
+	return errors.Join(fmt.Errorf("unexpected status %+v", status), err)
+}
+
+// addToFullQueue adds two jobs, of which the second waits for room. That wait may fail only on a full store or in
+// another cluster.
+func addToFullQueue(ctx context.Context, b tokenBatch) error {
+	var waitErr error
+	err := b.set.Start(ctx, b.token, "", func(open *batch.Batch) error {
+		if err := batch.Add(ctx, open, b.jobs, "first", ""); err != nil {
+			return err
+		}
+		waitErr = batch.Add(ctx, open, b.jobs, "second", "")
+		return waitErr
+	})
+	refused := errors.Is(err, client.ErrClusterChanged) || errors.Is(err, client.ErrNoSpace)
+	otherStepFailed := waitErr == nil && client.IsTransient(err)
+	if (refused || otherStepFailed) && ctx.Err() == nil {
+		linger(ctx)
+		return addToFullQueue(ctx, b)
+	}
+	return err
+}
