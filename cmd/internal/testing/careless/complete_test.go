@@ -2,6 +2,7 @@ package careless
 
 import (
 	"encoding/json"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -80,6 +81,20 @@ func TestHandlesAreComplete(t *testing.T) {
 		listed = append(listed, h.covers...)
 	}
 	require.ElementsMatch(t, found, listed)
+}
+
+// batchParam is a user's code that a batch runs.
+var batchParam = regexp.MustCompile(`^(func\(|FollowUp\[|queue\.Handler\[)`)
+
+// TestBatchRowsAreComplete fails when a call that runs such code has no rows.
+func TestBatchRowsAreComplete(t *testing.T) {
+	var found []string
+	for name, f := range exported.Funcs(t, "../../../../recipes/batch") {
+		if slices.ContainsFunc(f.Params, batchParam.MatchString) {
+			found = append(found, name)
+		}
+	}
+	require.ElementsMatch(t, found, slices.Collect(maps.Keys(batchRows)))
 }
 
 // agentRoutes returns the agent's paths that end with a name, without that.
