@@ -1,4 +1,4 @@
-// Package delivery holds the random runs of queues and consumer groups. It has no other code.
+// Package delivery holds the random runs of queues, consumer groups and batches. It has no other code.
 //
 // In a run, one process sends jobs or messages and three handle them, for 30 s of virtual time. Meanwhile:
 //
@@ -18,6 +18,18 @@
 //  3. Order: the transactions of one key commit in the order in which the items were sent, except those of dead letters.
 //  4. Exclusion: no two handlers of one key have a live context at the same time.
 //  5. Liveness: no consumer ends by itself, and the backlog is empty within two minutes of the last fault.
+//
+// # Batches
+//
+// Batches meet the same faults, also on three members whose leader changes. Their producers are killed, run side by side,
+// or never return. Jobs add jobs, expire, die, and are canceled or redriven. Batches are canceled, and calls of Wait sweep
+// beside those of Run. Invariants 2 and 5 hold, and these:
+//
+//  6. Counts: each job that was added is counted once. It has succeeded only if its transaction has committed.
+//  7. Reasons: a job is dead, expired or removed, and a batch canceled or abandoned, only if the run gave cause for that.
+//  8. Follow-up: each batch has one, with its data and with the status that Wait returns.
+//  9. End: no job commits after its batch has ended, or after Cancel has returned, except a redriven one.
+//  10. Cleanup: a batch is kept for its time and for its follow-up. Then neither its keys nor its jobs' results are left.
 //
 // # Seeds
 //

@@ -36,7 +36,18 @@ func (r *run) causeIncident(ctx context.Context) {
 	case percent <= 60 && r.fillsQuota:
 		// Producers stop first, then other writes. The reserve is the last to be used up.
 		_ = r.fillQuota(ctx, pick[int64](r.random, 0, 0, quota*91/100, quota*96/100, quota+1600<<10, quota+2200<<10))
+	case percent > 80 && len(r.cluster.Endpoints()) > 1:
+		r.changeLeader()
 	}
+}
+
+// changeLeader kills or stops the leader, and starts it again when another member leads.
+func (r *run) changeLeader() {
+	leader := r.cluster.Leader()
+	end := pick(r.random, r.cluster.Kill, r.cluster.Kill, r.cluster.Stop)
+	end(leader)
+	r.t.Logf("member %d leads after member %d", r.cluster.Leader(), leader)
+	r.cluster.Restart(leader)
 }
 
 // replace stops a consumer, and starts another one without waiting for it.

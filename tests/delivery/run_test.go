@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -38,7 +39,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// recipe is a queue or a topic with its consumer group.
+// recipe is a queue, a topic with its consumer group, or a set of batches.
 type recipe interface {
 	// send sends some items in packs, and some one by one.
 	send(ctx context.Context, packed, single int)
@@ -75,31 +76,43 @@ type process struct {
 	stop   context.CancelFunc // ends a consumer, which then closes its client
 }
 
-// runSeeds makes a run for each seed of the level. It needs no goleak: a bubble fails if a goroutine outlives it.
+// runSeeds checks the delivery of a recipe's items, for each seed of the level.
 func runSeeds(t *testing.T, open func(*run) recipe) {
-	test := t.Name()
-	optiontest.Run(t, testrun.Size[uint64](2, 5, 250), func(t *testing.T, c optiontest.Case) {
-		t.Parallel()
-		_, seed, _ := strings.Cut(t.Name(), "seed=")
-		t.Logf("replay: LATCHKEY_TEST_SEED=%s go test ./tests/delivery -run '^%s$' -count=20 -failfast", seed, test)
-		bubble.Test(t, func(t *testing.T) {
-			r := newRun(t, newRandom(c.Uint64()))
-			r.recipe = open(r)
-			defer r.stopConsumers()
-			r.causeFaults()
-			r.heal()
-			r.drain()
-			r.handler.repaired.Store(true)
-			require.NoError(t, r.recipe.redriveAll(t.Context()))
-			r.drain()
-			r.ledger.check(r.admin)
-		})
+	forSeeds(t, testrun.Size[uint64](2, 5, 250), []int{1}, func(r *run) {
+		r.play(open(r), func() { r.ledger.check(r.admin) })
 	})
 }
 
-func newRun(t *testing.T, random *random) *run {
+// forSeeds makes a run for the seeds 1 to last, which take the numbers of members in turn.
+// It needs no goleak: a bubble fails if a goroutine outlives it.
+func forSeeds(t *testing.T, last uint64, members []int, f func(*run)) {
+	test := t.Name()
+	optiontest.Run(t, last, func(t *testing.T, c optiontest.Case) {
+		t.Parallel()
+		_, text, _ := strings.Cut(t.Name(), "seed=")
+		seed, err := strconv.Atoi(text)
+		require.NoError(t, err)
+		t.Logf("replay: LATCHKEY_TEST_SEED=%d go test ./tests/delivery -run '^%s$' -count=20 -failfast", seed, test)
+		bubble.Test(t, func(t *testing.T) { f(newRun(t, newRandom(c.Uint64()), members[seed%len(members)])) })
+	})
+}
+
+// play takes the steps of the package comment. It then calls check, while the consumers are still running.
+func (r *run) play(subject recipe, check func()) {
+	r.recipe = subject
+	defer r.stopConsumers()
+	r.causeFaults()
+	r.heal()
+	r.drain()
+	r.handler.repaired.Store(true)
+	require.NoError(r.t, r.recipe.redriveAll(r.t.Context()))
+	r.drain()
+	check()
+}
+
+func newRun(t *testing.T, random *random, members int) *run {
 	r := &run{t: t, random: random, ledger: newLedger(t), fillsQuota: random.oneIn(2)}
-	r.cluster = servertest.One(t, func(c *server.Config) { c.HeartbeatInterval = 200 * time.Millisecond })
+	r.cluster = servertest.New(t, members, func(c *server.Config) { c.HeartbeatInterval = 200 * time.Millisecond })
 	r.admin = r.cluster.Client().Namespace(namespace)
 	r.network = newNetwork(t, r.cluster.Endpoints()[0], r.admin)
 	r.handler = &handler{ledger: r.ledger, random: random.split(), failPercent: pick(random, 5, 15, 40)}
