@@ -37,6 +37,7 @@ var suites = []struct {
 	{"membership", membershiptest.Run},
 	{"pubsub", pubsubtest.Run},
 	{"queue", queuetest.Run},
+	{"batch", runBatches},
 }
 
 // whole is all of a suite whose cases can be chosen.
