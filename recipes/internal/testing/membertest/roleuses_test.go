@@ -129,6 +129,7 @@ var roleUses = map[string]roleUse{
 			r.ok(errOf(q.Stats(r.ctx)))
 		},
 	},
+	batchRow: {coversNested: true, write: useBatches, read: inspectBatches},
 	"topic": {
 		write: useTopic,
 		optional: func(r *roleRig, c *client.Client) {
