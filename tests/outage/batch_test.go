@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
@@ -15,9 +16,10 @@ import (
 
 // tokenBatch is the batch of a token. Its queue holds one job.
 type tokenBatch struct {
-	token string
-	set   *batch.Set[string]
-	jobs  *queue.Queue[string]
+	token   string
+	set     *batch.Set[string]
+	jobs    *queue.Queue[string]
+	wasFull *atomic.Bool // the queue has returned ErrFull
 }
 
 func openBatch(ctx context.Context, c *client.Client, token string) (tokenBatch, error) {
@@ -26,17 +28,36 @@ func openBatch(ctx context.Context, c *client.Client, token string) (tokenBatch,
 		if err != nil {
 			return tokenBatch{}, err
 		}
-		jobs, err := queue.Open[string](ctx, c, token, queue.WithShards(1), queue.WithMaxLength(1))
-		return tokenBatch{token: token, set: set, jobs: jobs}, err
+		b := tokenBatch{token: token, set: set, wasFull: new(atomic.Bool)}
+		b.jobs, err = queue.Open[string](ctx, c, token, queue.WithShards(1), queue.WithMaxLength(1), queue.WithEnqueueMiddleware(b.noteFull))
+		return b, err
 	})
+}
+
+func (b tokenBatch) noteFull(next queue.EnqueueFunc) queue.EnqueueFunc {
+	return func(ctx context.Context, jobs []*queue.Outgoing) error {
+		err := next(ctx, jobs)
+		if errors.Is(err, queue.ErrFull) {
+			b.wasFull.Store(true)
+		}
+		return err
+	}
 }
 
 // start starts the batch with one job.
 func (b tokenBatch) start(ctx context.Context) error {
-	_, err := repeat(ctx, func() (struct{}, error) {
-		return struct{}{}, b.set.Start(ctx, b.token, b.token, func(open *batch.Batch) error { return batch.Add(ctx, open, b.jobs, "job", "") })
-	})
-	return err
+	for {
+		err := b.set.Start(ctx, b.token, b.token, func(open *batch.Batch) error { return batch.Add(ctx, open, b.jobs, "job", "") })
+		if !isRepeatable(err) || ctx.Err() != nil {
+			return err
+		}
+		linger(ctx)
+	}
+}
+
+// isRepeatable includes a timeout, because a failed transaction holds its room in a queue for longer than requestTimeout.
+func isRepeatable(err error) bool {
+	return client.IsTransient(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // removeJob ends the job in the token's queue.
@@ -108,19 +129,22 @@ func awaitBatch(ctx context.Context, b tokenBatch) error {
 }
 
 // addToFullQueue adds two jobs, of which the second waits for room. That wait may fail only on a full store or in
-// another cluster.
+// another cluster. The steps before and after it are requests, which can time out.
 func addToFullQueue(ctx context.Context, b tokenBatch) error {
-	var waitErr error
+	waitFailed := false
 	err := b.set.Start(ctx, b.token, "", func(open *batch.Batch) error {
-		if err := batch.Add(ctx, open, b.jobs, "first", ""); err != nil {
-			return err
+		for _, key := range []string{"first", "second"} {
+			b.wasFull.Store(false)
+			if err := batch.Add(ctx, open, b.jobs, key, ""); err != nil {
+				waitFailed = b.wasFull.Load()
+				return err
+			}
 		}
-		waitErr = batch.Add(ctx, open, b.jobs, "second", "")
-		return waitErr
+		return nil
 	})
 	refused := errors.Is(err, client.ErrClusterChanged) || errors.Is(err, client.ErrNoSpace)
-	otherStepFailed := waitErr == nil && client.IsTransient(err)
-	if (refused || otherStepFailed) && ctx.Err() == nil {
+	requestFailed := !waitFailed && isRepeatable(err)
+	if (refused || requestFailed) && ctx.Err() == nil {
 		linger(ctx)
 		return addToFullQueue(ctx, b)
 	}
