@@ -32,8 +32,8 @@
 //   - One follow-up: it is enqueued exactly once, after the last job, however the producer ends. Like any job it runs at
 //     least once, and its Tx commits exactly once.
 //   - Added jobs: a job that a handler adds before it returns keeps the batch open.
-//   - Redriven jobs: a dead job that is redriven before the last job ends is awaited. It counts as failed until
-//     no other job is pending. After the batch has ended, a redrive changes nothing in it.
+//   - Redriven jobs: a dead job that is redriven before the last job ends is awaited. After the batch has ended, a redrive
+//     changes nothing in it.
 //   - Idle batches: a batch whose jobs do not end causes no writes.
 //
 // # Failure handling
@@ -54,7 +54,8 @@
 // # Limits and keys
 //
 // Sweeps of a batch are 250 ms apart, up to 5 s while nothing changes, and at least 0.1 ms for each pending job.
-// Each takes several requests, so plan for hundreds of open batches in a set.
+// Each takes several requests, so plan for hundreds of open batches in a set. A redrive shows in the counts up to 0.1 s
+// later for each failed job.
 //
 // Jobs are not packed. One takes about 800 bytes while it is pending, and 300 until one transaction ends its batch. So the
 // whole batch must fit into the quota. A failed job takes up to 700 bytes for as long as its batch is kept.

@@ -74,6 +74,17 @@ func TestDeadFollowUpsDelayNoOtherCleanup(t *testing.T) {
 	})
 }
 
+func TestWaitFollowUpLogsAMissingRun(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a")
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		_, err := r.set.WaitFollowUp(ctx, "a")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Len(t, r.log.Lines("check that a process calls Run"), 1)
+	})
+}
+
 func TestCleanupKeepsAProgramsOwnKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		must(r.c.Put(r.ctx, "batch/albums/set", []byte("mine")))

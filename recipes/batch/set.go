@@ -37,7 +37,7 @@ func WithSealTimeout(d time.Duration) Option {
 }
 
 // WithKeep sets how long an ended batch is kept, with its failures. Until then its ID cannot be used again. [Set.Run]
-// deletes the batch about 10 s later at most, once the follow-up has left its queue. Default 24 hours.
+// deletes the batch within about 10 s after that, or later if the follow-up is still in its queue. Default 24 hours.
 func WithKeep(d time.Duration) Option {
 	return func(o *options) { o.keep = forever.Cap(d) }
 }

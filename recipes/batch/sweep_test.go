@@ -200,6 +200,27 @@ func (r *rig) redriveFirst() {
 	must(r.q.Dead().Redrive(r.ctx))
 }
 
+// openIntercepted opens the set with another client, which calls before ahead of each of its reads.
+func (r *rig) openIntercepted(before func(*pb.RangeRequest)) *batch.Set[string] {
+	intercept := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if read, ok := req.(*pb.RangeRequest); ok {
+			before(read)
+		}
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+	c, _ := r.member.ClientWith(client.Config{Namespace: namespace, DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)}})
+	return must(batch.Open[string](r.ctx, c, "albums"))
+}
+
+func TestRedriveShowsWhileTheBatchIsOpen(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.redriveFirst()
+		r.run()
+		time.Sleep(time.Second)
+		require.Equal(t, counts{pending: 1}, r.counts("a"))
+	})
+}
+
 func TestJobThatSucceedsWhileItIsLookedFor(t *testing.T) {
 	for name, prepare := range map[string]func(*rig){"pending": func(*rig) {}, "redriven": (*rig).redriveFirst} {
 		t.Run(name, func(t *testing.T) {
@@ -210,14 +231,12 @@ func TestJobThatSucceedsWhileItIsLookedFor(t *testing.T) {
 					r.work(succeed)
 					time.Sleep(time.Second)
 				})
-				beforeLookup := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-					if read, ok := req.(*pb.RangeRequest); ok && string(read.Key) == namespace+"q/resize/m/config" {
+				set := r.openIntercepted(func(read *pb.RangeRequest) {
+					if string(read.Key) == namespace+"q/resize/m/config" {
 						finishJob()
 					}
-					return invoke(ctx, method, req, reply, cc, opts...)
-				}
-				c, _ := r.member.ClientWith(client.Config{Namespace: namespace, DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(beforeLookup)}})
-				status, err := must(batch.OpenExisting(r.ctx, c, "albums")).Wait(r.ctx, "a")
+				})
+				status, err := set.Wait(r.ctx, "a")
 				require.NoError(t, err)
 				require.Equal(t, counts{succeeded: 1}, countsOf(status))
 			})
@@ -245,18 +264,26 @@ func TestCancelStopsHandlersAndStartsNone(t *testing.T) {
 		})
 		time.Sleep(2 * time.Second)
 		require.Positive(t, running.Load())
-		require.NoError(t, r.set.Cancel(r.ctx, "a"))
+		compacted := false
+		set := r.openIntercepted(func(read *pb.RangeRequest) {
+			if read.Revision > 0 && !compacted {
+				compacted = true
+				require.NoError(t, r.c.Compact(r.ctx, must(r.c.Put(r.ctx, "later", nil)).Revision))
+			}
+		})
+		require.NoError(t, set.Cancel(r.ctx, "a"))
+		require.True(t, compacted)
 		time.Sleep(time.Second)
 		require.Zero(t, running.Load())
 	})
 }
 
-func TestIdleSweepsReadNeitherDeadJobsNorTheBacklog(t *testing.T) {
+func TestIdleSweepsSeldomReadDeadJobsAndNeverTheBacklog(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		for range 200 {
 			must(r.q.Enqueue(r.ctx, 1, queue.Delay(time.Hour)))
 		}
-		jobs := items(100)
+		jobs := items(300)
 		with(jobs[:1], queue.Delay(2*time.Hour))
 		r.start("a", jobs...)
 		stop := r.work(func(context.Context, *queue.Job[int]) error { return queue.Discard(errCrash) })
@@ -264,7 +291,7 @@ func TestIdleSweepsReadNeitherDeadJobsNorTheBacklog(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		stop()
 		r.traffic.Keys.Store(0)
-		time.Sleep(10 * time.Second)
-		require.Less(t, r.traffic.Keys.Load(), int64(100))
+		time.Sleep(25 * time.Second)
+		require.Less(t, r.traffic.Keys.Load(), int64(2*300+200), "the dead jobs and their results once at most")
 	})
 }

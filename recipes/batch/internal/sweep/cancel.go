@@ -2,14 +2,19 @@ package sweep
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
+
+// cancelEachMax is up to how many jobs CancelAll cancels one by one, and so stops each handler.
+const cancelEachMax = 60
 
 // jobIDs is a set of the jobs of one queue.
 type jobIDs map[queue.ID]bool
@@ -29,8 +34,9 @@ func (s *Sweeper) CancelJobs(ctx context.Context, b store.Batch) error {
 	case now.Token != b.Token || !now.IsOpen():
 		return nil // b has ended, and the jobs may be those of a later batch with its ID
 	}
+	compacted := func(err error) bool { return errors.Is(err, client.ErrCompacted) }
 	for name, ids := range byQueue {
-		err := s.cancelIn(ctx, name, ids)
+		err := retry.While(ctx, compacted, func() error { return s.cancelIn(ctx, name, ids) })
 		if err != nil && !errors.Is(err, queue.ErrNoQueue) {
 			return err
 		}
@@ -82,20 +88,32 @@ func (s *Sweeper) cancelIn(ctx context.Context, name string, ids jobIDs) error {
 	if err != nil {
 		return err
 	}
-	var claimed []queue.ID
-	for job, err := range q.Items(ctx, queue.Filter{State: queue.Running}) {
+	var claimed jobIDs
+	if len(ids) > cancelEachMax {
+		claimed, err = claimedAmong(ctx, q, ids)
 		if err != nil {
 			return err
 		}
-		if ids[job.ID] {
-			claimed = append(claimed, job.ID)
-			delete(ids, job.ID)
-		}
 	}
-	_, err = q.CancelAll(ctx, slices.Collect(maps.Keys(ids))...)
+	waiting := slices.DeleteFunc(slices.Collect(maps.Keys(ids)), func(id queue.ID) bool { return claimed[id] })
+	_, err = q.CancelAll(ctx, waiting...)
 	if err != nil {
 		return err
 	}
-	_, err = q.CancelAll(ctx, claimed...)
+	_, err = q.CancelAll(ctx, slices.Collect(maps.Keys(claimed))...)
 	return err
+}
+
+// claimedAmong takes a request for each claimed job of the queue.
+func claimedAmong(ctx context.Context, q *queue.Queue[json.RawMessage], ids jobIDs) (jobIDs, error) {
+	claimed := make(jobIDs)
+	for job, err := range q.Items(ctx, queue.Filter{State: queue.Running}) {
+		if err != nil {
+			return nil, err
+		}
+		if ids[job.ID] {
+			claimed[job.ID] = true
+		}
+	}
+	return claimed, nil
 }

@@ -14,6 +14,8 @@ const (
 	idleDivisor = 4
 	// pausePerJob bounds the rate at which the sweeps of a large batch read.
 	pausePerJob = 100 * time.Microsecond
+	// pausePerFailure does so for the checks of its dead jobs, whose results can be large.
+	pausePerFailure = 100 * time.Millisecond
 
 	// KeepMin is how long an ended batch is kept at least, so that a Wait between two sweeps still finds it.
 	KeepMin = pauseIdle + 2*time.Second
@@ -21,10 +23,11 @@ const (
 
 // progress is what the sweeps of one batch have seen.
 type progress struct {
-	last    store.Header
-	epoch   uint64 // of the client, when last was read
-	changed time.Time
-	alive   position
+	last        store.Header
+	epoch       uint64 // of the client, when last was read
+	changed     time.Time
+	alive       position
+	deadChecked time.Time
 }
 
 func (p *progress) observe(h store.Header, now time.Time) {
@@ -39,6 +42,10 @@ func (p *progress) pause(now time.Time) time.Duration {
 	idle := min(pauseIdle, now.Sub(p.changed)/idleDivisor)
 	size := time.Duration(p.last.Pending) * pausePerJob
 	return max(pauseMin, idle, size)
+}
+
+func (p *progress) deadCheckDue(failed int, now time.Time) bool {
+	return now.Sub(p.deadChecked) >= time.Duration(failed)*pausePerFailure
 }
 
 // idOr returns the batch's ID, or ref if its header was never read.

@@ -9,10 +9,9 @@
 //  1. Mark the batch as abandoned if it was not sealed in time.
 //  2. Record the outcomes of the pending jobs that have ended.
 //  3. Count the keys.
-//  4. If jobs are pending or the producer may add some, stop. In a canceled batch, cancel those jobs first.
-//  5. Check whether dead jobs were redriven, and stop if so. This follows the count, so it sees each redrive before the
-//     last job's end.
-//  6. End the batch.
+//  4. Check whether dead jobs were redriven, and stop if so. Before the end this always happens, and it follows the
+//     count, so it sees each redrive before the last job's end. Until then, its pace depends on the number of failures.
+//  5. If no job is pending and the producer may add none, end the batch. Otherwise cancel a canceled batch's jobs.
 //
 // Invariant: only a stored successful result means success. A job is removed only if it was absent from its queue at
 // one revision, and has no result when its key moves.
@@ -69,7 +68,7 @@ func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *progress) error {
 		if !b.IsOpen() {
 			return nil
 		}
-		h, err := s.sweep(client.WithReserve(ctx), b, newFinder(s.conf.Client, &p.alive))
+		h, err := s.sweep(client.WithReserve(ctx), b, p)
 		if err != nil {
 			return err
 		}
@@ -83,34 +82,36 @@ func (s *Sweeper) step(ctx context.Context, ref store.Ref, p *progress) error {
 }
 
 // sweep takes an open batch from Count through the steps. It returns client.ErrConflict if another process has changed it.
-func (s *Sweeper) sweep(ctx context.Context, b store.Batch, queues *finder) (store.Header, error) {
+func (s *Sweeper) sweep(ctx context.Context, b store.Batch, p *progress) (store.Header, error) {
 	b, err := s.abandonIfLate(ctx, b)
 	if err == nil {
-		b, err = s.countPending(ctx, b, queues)
+		b, err = s.countPending(ctx, b, newFinder(s.conf.Client, &p.alive))
 	}
-	switch {
-	case err != nil || !b.IsOpen():
+	if err != nil || !b.IsOpen() {
 		return b.Header, err
-	case b.Pending > 0 && b.Canceled:
-		return b.Header, s.CancelJobs(ctx, b)
-	case b.Pending > 0 || b.IsFilling():
-		return b.Header, nil
 	}
-	return s.end(ctx, b)
-}
-
-// end ends a batch without pending jobs, unless dead ones were redriven.
-func (s *Sweeper) end(ctx context.Context, b store.Batch) (store.Header, error) {
-	if b.Failed > 0 {
+	complete := b.Pending == 0 && !b.IsFilling()
+	if b.Failed > 0 && (complete || p.deadCheckDue(b.Failed, time.Now())) {
 		redriven, err := s.settleDead(ctx, b)
 		if err != nil {
 			return store.Header{}, err
 		}
+		p.deadChecked = time.Now()
 		if redriven {
 			b, err = s.conf.Store.Count(ctx, b.Ref())
 			return b.Header, err
 		}
 	}
+	switch {
+	case complete:
+		return s.end(ctx, b)
+	case b.Canceled:
+		return b.Header, s.CancelJobs(ctx, b)
+	}
+	return b.Header, nil
+}
+
+func (s *Sweeper) end(ctx context.Context, b store.Batch) (store.Header, error) {
 	ended, err := s.conf.Store.End(ctx, b, s.conf.StageFollowUp)
 	if err != nil {
 		return store.Header{}, err

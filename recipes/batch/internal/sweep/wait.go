@@ -12,6 +12,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
+// unclaimedAfter is how long an awaited follow-up may wait for a worker before that is logged.
+const unclaimedAfter = 30 * time.Second
+
 // Wait sweeps a batch until it has ended. With an error, it returns the batch as it was last counted.
 func (s *Sweeper) Wait(ctx context.Context, ref store.Ref) (store.Header, error) {
 	var p progress
@@ -37,6 +40,8 @@ func (s *Sweeper) WaitFollowUp(ctx context.Context, ref store.Ref) (store.Header
 			return s.conf.Client.Epoch() == epoch, nil
 		case job.State == queue.Dead:
 			return false, fmt.Errorf("its follow-up in queue %q: %w: %s", s.conf.FollowUpQueue, queue.ErrDead, job.LastError)
+		case job.State == queue.Ready && !job.Retrying() && time.Since(p.changed) >= unclaimedAfter:
+			s.conf.Subject.Log.Warn("follow-up has not started; check that a process calls Run", "id", p.last.ID)
 		}
 		return false, err
 	})
