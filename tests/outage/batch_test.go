@@ -113,17 +113,29 @@ func forEachToken(wait func(context.Context, tokenBatch) error) func(context.Con
 	}
 }
 
-// awaitBatch calls Wait again only if the batch has gone with its cluster.
-func awaitBatch(ctx context.Context, b tokenBatch) error {
+func awaitBatch(ctx context.Context, b tokenBatch) error { return b.await(ctx, b.set.Wait) }
+
+func awaitFollowUps(ctx context.Context, c *client.Client, report func(string)) error {
+	ctx, stop := context.WithCancel(ctx)
+	ran := make(chan error, 1)
+	go func() { ran <- runBatches(ctx, c, func(string) {}) }()
+	await := func(ctx context.Context, b tokenBatch) error { return b.await(ctx, b.set.WaitFollowUp) }
+	err := forEachToken(await)(ctx, c, report)
+	stop()
+	return errors.Join(err, <-ran)
+}
+
+// await calls wait again only if the batch has gone with its cluster.
+func (b tokenBatch) await(ctx context.Context, wait func(context.Context, string) (batch.Status, error)) error {
 	if err := b.start(ctx); err != nil {
 		return err
 	}
-	status, err := b.set.Wait(ctx, b.token)
+	status, err := wait(ctx, b.token)
 	switch {
 	case errors.Is(err, batch.ErrFailed) && status.Failed == 1:
 		return nil
 	case errors.Is(err, batch.ErrNotFound) && errorOf(b.set.Status(ctx, b.token)) != nil:
-		return awaitBatch(ctx, b)
+		return b.await(ctx, wait)
 	}
 	return errors.Join(fmt.Errorf("unexpected status %+v", status), err)
 }

@@ -60,6 +60,7 @@ var calls = []call{
 	{[]string{"pubsub.Service.Serve"}, serve, request},
 	{[]string{"batch.Set.Run"}, runBatches, completeBatch},
 	{[]string{"batch.Set.Wait"}, forEachToken(awaitBatch), removeJob},
+	{[]string{"batch.Set.WaitFollowUp"}, awaitFollowUps, removeJob},
 	{[]string{"batch.Add"}, forEachToken(addToFullQueue), removeJob},
 }
 

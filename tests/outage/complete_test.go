@@ -24,7 +24,7 @@ var finite = []string{
 }
 
 // polling are the calls that have a row although their shape does not show that they run for long.
-var polling = []string{"batch.Add", "batch.Set.Wait"}
+var polling = []string{"batch.Add", "batch.Set.Wait", "batch.Set.WaitFollowUp"}
 
 var (
 	streamResult = regexp.MustCompile(`^iter\.Seq2\[.*, error\]$`)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -43,6 +44,7 @@ func batchRows() []sweep.Row {
 		}),
 		batchRow("Set.Cancel", cancelBatch),
 		batchRow("Set.Wait", awaitBatch),
+		batchRow("Set.WaitFollowUp", awaitFollowUp),
 		batchRow("Set.Run", followBatch),
 	}
 }
@@ -221,15 +223,37 @@ func awaitBatch(t batchTrial, op *sweep.Op) {
 	op.Interfere = t.end
 }
 
+// awaitFollowUp waits for a batch whose follow-up the other client runs.
+func awaitFollowUp(t batchTrial, op *sweep.Op) {
+	t.start()
+	t.end()
+	followUps, err := queue.Open[batch.Ended[string]](t.Ctx, t.Other, batch.FollowUpQueue(sweep.Name))
+	require.NoError(t, err)
+	op.Call = func(ctx context.Context) error {
+		var worker sync.WaitGroup
+		defer worker.Wait()
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		worker.Go(func() { _ = followUps.Run(ctx, commitFollowUp) }) // without it, the wait fails
+		if _, err := t.set.WaitFollowUp(ctx, batchID); err != nil {
+			return errors.Join(client.ErrUncertain, err) // the follow-up may have run
+		}
+		return nil
+	}
+	op.Effects = t.jobs.commits
+}
+
+func commitFollowUp(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
+	j.Tx().Put(effectKey, nil)
+	return nil
+}
+
 // followBatch runs the set until the follow-up's transaction has committed. The other writer sweeps too.
 func followBatch(t batchTrial, op *sweep.Op) {
 	t.start(subjectJob)
 	t.finishJob()
 	followUp := batch.FollowUp[string]{
-		OnSuccess: func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
-			j.Tx().Put(effectKey, nil)
-			return nil
-		},
+		OnSuccess: commitFollowUp,
 		OnFailure: func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
 			t.Errorf("the batch has failed: %+v", j.Value)
 			return nil
