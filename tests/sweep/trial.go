@@ -104,17 +104,29 @@ func (t *Trial) Leases() []client.LeaseID { return t.wire.granted() }
 func (t *Trial) Keys(prefix string) []client.KV {
 	res, err := t.Other.Get(t.Ctx, prefix, client.Prefix())
 	require.NoError(t, err)
-	return slices.DeleteFunc(res.KVs, func(kv client.KV) bool { return client.IsMarker(kv.Key) || isNeighbor(kv) })
+	return slices.DeleteFunc(res.KVs, isIncidental)
 }
 
-// DeleteAll deletes what Keys returns, at one revision.
+func isIncidental(kv client.KV) bool { return client.IsMarker(kv.Key) || isNeighbor(kv) }
+
+// DeleteAll deletes what Keys returns, at one revision. It lists them again if another goroutine of the call has
+// created a key meanwhile.
 func (t *Trial) DeleteAll() {
-	txn := t.Other.Txn()
-	for _, kv := range t.Keys("") {
-		txn.Then(client.OpDelete(kv.Key))
+	const attempts = 100
+	for range attempts {
+		listed, err := t.Other.Get(t.Ctx, "", client.Prefix())
+		require.NoError(t, err)
+		txn := t.Other.Txn().If(client.CreateRevision("", client.Prefix()).Less(listed.Revision + 1))
+		for _, kv := range slices.DeleteFunc(listed.KVs, isIncidental) {
+			txn.Then(client.OpDelete(kv.Key))
+		}
+		res, err := txn.Commit(t.Ctx)
+		require.NoError(t, err)
+		if res.Succeeded {
+			return
+		}
 	}
-	_, err := txn.Commit(t.Ctx)
-	require.NoError(t, err)
+	require.Fail(t, "keys were created during each attempt to delete them")
 }
 
 // Count returns 1 if happened is true, and otherwise 0.
