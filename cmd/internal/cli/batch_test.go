@@ -166,11 +166,13 @@ func TestBatchWaitExitsWithTheOutcome(t *testing.T) {
 		began := time.Now()
 		sh.expect("wait albums summer --wait=20s", 124, noOutput, `^latchkey: the wait timed out after 20s: .* 2 of 2 jobs pending\n$`)
 		require.WithinDuration(t, began.Add(20*time.Second), time.Now(), time.Second)
-		sh.expect("wait albums fall --wait=0", 124, noOutput, `"fall" is unsealed`)
+		for _, wait := range []string{"-1s", "0", "1us", "50ms"} {
+			sh.expect("wait albums fall --wait="+wait, 124, noOutput, `"fall" is unsealed`)
+		}
 		sh.runJobs()
 		sh.expect("wait albums fall", 4, "^state abandoned\n", "not sealed")
 		sh.expect("wait albums summer --wait=0", 0, "^state succeeded\npending 0\nsucceeded 2\nfailed 0\n", noOutput)
-		for _, flags := range []string{"", "--wait=0", "--wait=1h"} {
+		for _, flags := range []string{"", "--wait=-1s", "--wait=0", "--wait=1us", "--wait=1h"} {
 			sh.expect("wait albums winter -wjson "+flags, 4, `"state":"failed","pending":0,"succeeded":1,"failed":1`, "latchkey batch failures")
 		}
 	})

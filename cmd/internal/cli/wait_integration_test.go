@@ -30,7 +30,7 @@ func (s *shell) hold(line string) (release func()) {
 	}
 }
 
-// waits has a row for each command whose --wait is a duration, but for step-down, which has its own test.
+// waits has a row for each command whose --wait is a duration, but for step-down and batch wait, which have their own tests.
 var waits = []struct{ line, rival, named string }{
 	{"lock l -- true", "lock l --owner=ann", `held by "ann"`},
 	{"rwlock r -- true", "rwlock r --shared --owner=ann", `held by "ann"`},
@@ -44,7 +44,7 @@ var waits = []struct{ line, rival, named string }{
 func TestWaitGetsWhatIsFreeAndNamesWhatIsNot(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	tested := map[string]bool{"latchkey elect step-down": true}
+	tested := map[string]bool{"latchkey elect step-down": true, "latchkey batch wait": true}
 	for _, tt := range waits {
 		c, _, _ := newRoot(&cmdutil.App{}).Find(strings.Fields(tt.line))
 		tested[c.CommandPath()] = true
