@@ -191,11 +191,8 @@ func TestDeadWatchdogIsReplaced(t *testing.T) {
 	awaitExit()
 	id, err := unix.Getpgid(program)
 	require.NoError(t, err)
-	w.guard(group{Key: groupKey{ID: int64(id)}}, time.Time{}) // as Run is about to
-	w.mu.Lock()
-	require.NoError(t, w.orders.Close()) // as at the death of this process
-	w.orders = nil
-	w.mu.Unlock()
+	w.guard(commandGroups{Own: id}, time.Time{}) // as Run is about to
+	endOrders(t, w)
 	require.Equal(t, 137, (<-result).code)
 	require.False(t, runs(program))
 }

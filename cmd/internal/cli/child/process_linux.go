@@ -63,7 +63,6 @@ func (p *process) spawn() error {
 // wait reaps the leader. The group must not be signalled afterwards.
 func (p *process) wait() error {
 	<-p.exited
-	p.subgroups.release()
 	p.supervisor.remove(p)
 	return p.cmd.Wait()
 }
@@ -89,8 +88,7 @@ func (p *process) terminate() { p.forward(unix.SIGTERM) }
 // kill sends SIGKILL to the group and its subgroups.
 func (p *process) kill() {
 	p.subgroups.search(p.id)
-	p.signal(unix.SIGKILL)
-	p.subgroups.signal(unix.SIGKILL)
+	p.groups().kill()
 }
 
 // spareSubgroups leaves the subgroups running if the leader, which has ended, did so without a signal.
@@ -110,12 +108,17 @@ func (p *process) finish() bool {
 	return !p.subgroups.run()
 }
 
-func (p *process) group() group { return group{Key: groupKey{ID: int64(p.id)}} }
+func (p *process) groups() commandGroups {
+	return commandGroups{Own: p.id, Subgroups: p.subgroups.groups}
+}
 
-// killAt tells the watchdog the deadline.
+// killAt sends the watchdog the deadline, and the subgroups that a search finds if one is due.
 func (p *process) killAt(deadline time.Time) {
-	p.supervisor.watchdog.guard(p.group(), deadline)
-	p.subgroups.killAt(p.id, deadline)
+	p.supervisor.watchdog.guard(p.groups(), deadline) // first, because a search takes time
+	if p.subgroups.searchDue() {
+		p.subgroups.search(p.id)
+		p.supervisor.watchdog.guard(p.groups(), deadline)
+	}
 }
 
 // shareInterrupt passes a Ctrl-C that has ended the command on to our own group, which the terminal left out. A script

@@ -63,6 +63,7 @@ func (r *run) supervise(ctx, held context.Context) {
 			}
 			if !stopped {
 				r.process.spareSubgroups()
+				r.process.killAt(r.deadline) // so that the watchdog spares them too
 			}
 			if !r.got(syscall.SIGTERM) { // else the others are stopping, and like the first may take their time
 				r.termAt = time.Now().Add(r.command.Grace)

@@ -18,17 +18,34 @@ const searchPause = 10 * time.Millisecond
 // clockTick is the unit of a process's start time.
 const clockTick = 10 * time.Millisecond
 
+// commandGroups are the process groups of a command.
+type commandGroups struct {
+	// Own is the id of the first process's group. It cannot be reused until that process is reaped.
+	Own int
+	// Subgroups has each group after that of its parent.
+	Subgroups []group
+}
+
+// kill sends SIGKILL to parents before their children. A script that outlived its child would run its next line, which
+// could start an unknown group, or exit with 0.
+func (c commandGroups) kill() {
+	_ = unix.Kill(-c.Own, unix.SIGKILL) // fails as process.signal does
+	for _, g := range c.Subgroups {
+		g.signal(unix.SIGKILL)
+	}
+}
+
 // groupKey identifies a process group.
 type groupKey struct {
 	ID int64
-	// Started is the start time of its leader. It is 0 for a command's own group, whose id cannot be reused.
+	// Started is the start time of its leader.
 	Started int64
 }
 
-// group is a process group of a command.
+// group is a subgroup of a command.
 type group struct {
 	Key groupKey
-	// Seen is the last time, in clock ticks, at which a subgroup is known to have existed.
+	// Seen is the last time, in clock ticks, at which the group is known to have existed.
 	Seen int64
 }
 
@@ -40,9 +57,6 @@ func (g group) signal(s syscall.Signal) bool {
 // ownsID reports whether the group's id has not been reused, as it can be while latchkey is suspended. A group without
 // a leader needs a process that had started when it was last seen.
 func (g group) ownsID() bool {
-	if g.Key.Started == 0 {
-		return true
-	}
 	id := int(g.Key.ID)
 	if started := startTime(id); started != 0 {
 		return started == g.Key.Started
@@ -60,7 +74,6 @@ func ticksNow() int64 { return int64(bootTime() / clockTick) }
 //
 // It belongs to the goroutine of Command.Run.
 type subgroups struct {
-	watchdog   *watchdog
 	groups     []group
 	searchAt   time.Time
 	terminated bool
@@ -106,22 +119,12 @@ func (s *subgroups) dropEnded() {
 		if g.signal(0) {
 			g.Seen = now
 			left = append(left, g)
-		} else {
-			s.watchdog.release(g)
 		}
 	}
 	s.groups = left
 }
 
-// killAt tells the watchdog the deadline, after a search if one is due.
-func (s *subgroups) killAt(first int, deadline time.Time) {
-	if !time.Now().Before(s.searchAt) {
-		s.search(first)
-	}
-	for _, g := range s.groups {
-		s.watchdog.guard(g, deadline)
-	}
-}
+func (s *subgroups) searchDue() bool { return !time.Now().Before(s.searchAt) }
 
 func (s *subgroups) signal(signal syscall.Signal) {
 	for _, g := range s.groups {
@@ -144,12 +147,7 @@ func (s *subgroups) run() bool {
 }
 
 // release leaves the groups running.
-func (s *subgroups) release() {
-	for _, g := range s.groups {
-		s.watchdog.release(g)
-	}
-	s.groups = nil
-}
+func (s *subgroups) release() { s.groups = nil }
 
 // childrenOf returns the children of a process, and the number of its threads. One that has ended has neither.
 func childrenOf(pid int) (children []int, threads int) {

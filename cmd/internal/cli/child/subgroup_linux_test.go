@@ -3,9 +3,11 @@
 package child
 
 import (
+	"bufio"
 	"context"
 	"os"
 	"os/exec"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -71,13 +73,62 @@ func TestWatchdogKillsProgramBehindTimeout(t *testing.T) {
 	result := start(t.Context(), t.Context(), g)
 	awaitExit := clitest.WatchExit(t, nextPID(t, lines))
 	polled.awaitSearch()
-	w := &g.Supervisor.watchdog
-	w.mu.Lock()
-	require.NoError(t, w.orders.Close()) // as at the death of this process
-	w.orders = nil
-	w.mu.Unlock()
+	endOrders(t, &g.Supervisor.watchdog)
 	awaitExit()
 	require.Equal(t, 137, (<-result).code)
+}
+
+// A script that outlives its child runs its next line, which may start a group that the watchdog does not know.
+func TestWatchdogKillsScriptsBeforeTheirChildren(t *testing.T) {
+	for name, trigger := range map[string]func(*testing.T, *process){
+		"at the deadline": func(_ *testing.T, p *process) { p.killAt(time.Now().Add(20 * time.Millisecond)) },
+		"when the orders end": func(t *testing.T, p *process) {
+			p.killAt(time.Time{})
+			endOrders(t, &p.supervisor.watchdog)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for range 10 { // a wrong order shows only if a script is scheduled between two signals
+				p, lines := startNestedScripts(t, 20)
+				trigger(t, p)
+				continued := lines.Scan()
+				require.False(t, continued, lines.Text())
+				require.EqualError(t, p.wait(), "signal: killed")
+				p.supervisor.Close()
+			}
+		})
+	}
+}
+
+// startNestedScripts starts scripts that each run the next one in a new group, and print a line when it has ended.
+func startNestedScripts(t *testing.T, depth int) (p *process, lines *bufio.Scanner) {
+	t.Helper()
+	// $0 is this script, and $1 the number of groups that are still to start.
+	const nested = `
+		if [ $1 = 0 ]; then echo started; exec sleep 60; fi
+		timeout 60 sh -c "$0" "$0" $(($1 - 1))
+		echo continued`
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", nested, nested, strconv.Itoa(depth))
+	out, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	supervisor := new(Supervisor)
+	t.Cleanup(supervisor.Close)
+	p, err = supervisor.start(cmd, time.Time{}, func(note string) { t.Error(note) })
+	require.NoError(t, err)
+	lines = bufio.NewScanner(out)
+	require.Equal(t, "started", nextLine(t, lines))
+	p.subgroups.search(p.id)
+	require.Len(t, p.subgroups.groups, depth)
+	return p, lines
+}
+
+// endOrders closes the watchdog's pipe, as the death of this process does.
+func endOrders(t *testing.T, w *watchdog) {
+	t.Helper()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	require.NoError(t, w.orders.Close())
+	w.orders = nil
 }
 
 func TestDaemonsStay(t *testing.T) {

@@ -58,7 +58,6 @@ func (s *Supervisor) start(cmd *exec.Cmd, deadline time.Time, note func(string))
 	}
 	// A command that does not have our input has no use for the terminal, and must not get its signals.
 	p := &process{supervisor: s, cmd: cmd, exited: make(chan struct{}), detached: cmd.Stdin != os.Stdin}
-	p.subgroups.watchdog = &s.watchdog
 	p.interactive = !p.detached && s.terminal.isForCommand()
 	if err := p.spawn(); err != nil {
 		if p.interactive {
@@ -77,7 +76,7 @@ func (s *Supervisor) remove(p *process) {
 	defer s.mu.Unlock()
 	s.groups = slices.DeleteFunc(s.groups, func(other *process) bool { return other == p })
 	p.hadTerminal = s.terminal.takeFrom(p.id)
-	s.watchdog.release(p.group())
+	s.watchdog.release(p.groups())
 }
 
 func (s *Supervisor) handleSignals() (stop func()) {

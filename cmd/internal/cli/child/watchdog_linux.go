@@ -1,7 +1,7 @@
 package child
 
 import (
-	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io"
 	"math"
@@ -33,9 +33,9 @@ func Init() {
 	}
 }
 
-// order tells the watchdog when to kill a process group. It replaces earlier orders for the group.
+// order tells the watchdog when to kill a command. It replaces earlier orders for the command.
 type order struct {
-	Group group
+	Groups commandGroups
 	// At is a time on CLOCK_BOOTTIME, so an order that is read late does not extend it; or never, or released.
 	At time.Duration
 }
@@ -51,29 +51,30 @@ func bootTime() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// serveOrders is the watchdog process. The orders end when their sender dies; it then kills every group that is left.
+// serveOrders is the watchdog process. The orders end when their sender dies; it then kills every command that is left.
 func serveOrders(orders io.Reader) {
 	type guarded struct {
-		group group
-		timer *time.Timer
+		groups commandGroups
+		timer  *time.Timer
 	}
-	groups := make(map[groupKey]guarded)
+	commands := make(map[int]guarded)
+	decoder := json.NewDecoder(orders)
 	for {
 		var o order
-		if binary.Read(orders, binary.NativeEndian, &o) != nil {
+		if decoder.Decode(&o) != nil {
 			break
 		}
-		if g, ok := groups[o.Group.Key]; ok {
-			g.timer.Stop()
-			delete(groups, o.Group.Key)
+		if c, ok := commands[o.Groups.Own]; ok {
+			c.timer.Stop()
+			delete(commands, o.Groups.Own)
 		}
 		if o.At != released {
-			timer := time.AfterFunc(o.At-bootTime(), func() { o.Group.signal(unix.SIGKILL) })
-			groups[o.Group.Key] = guarded{o.Group, timer}
+			timer := time.AfterFunc(o.At-bootTime(), o.Groups.kill)
+			commands[o.Groups.Own] = guarded{o.Groups, timer}
 		}
 	}
-	for _, g := range groups {
-		g.group.signal(unix.SIGKILL)
+	for _, c := range commands {
+		c.groups.kill()
 	}
 }
 
@@ -115,17 +116,17 @@ func (w *watchdog) openLocked() error {
 	return nil
 }
 
-// guard has the group killed at the deadline, unless that is zero, and when this process dies. Run repeats the call
-// while the group exists, so a watchdog that replaces a dead one learns of every group.
-func (w *watchdog) guard(g group, deadline time.Time) {
-	o := order{Group: g, At: never}
+// guard has a command killed at the deadline, unless that is zero, and when this process dies. Run repeats the call
+// while the command exists, so a watchdog that replaces a dead one learns of every command.
+func (w *watchdog) guard(groups commandGroups, deadline time.Time) {
+	o := order{Groups: groups, At: never}
 	if !deadline.IsZero() {
 		o.At = bootTime() + time.Until(deadline)
 	}
 	w.send(o)
 }
 
-func (w *watchdog) release(g group) { w.send(order{Group: g, At: released}) }
+func (w *watchdog) release(groups commandGroups) { w.send(order{Groups: groups, At: released}) }
 
 func (w *watchdog) send(o order) {
 	w.mu.Lock()
@@ -143,7 +144,7 @@ func (w *watchdog) writeLocked(o order) error {
 	if err := w.orders.SetWriteDeadline(time.Now().Add(orderTimeout)); err != nil {
 		return err
 	}
-	return binary.Write(w.orders, binary.NativeEndian, o)
+	return json.NewEncoder(w.orders).Encode(o)
 }
 
 // close ends the watchdog for good.
