@@ -72,6 +72,8 @@ func testCreateLate(t *testing.T, h *harness) {
 		r, err := discovery.Register(ctx, c, at("a", "h:1"))
 		if abandon {
 			require.ErrorIs(t, err, context.Canceled)
+			// A retry may still be in flight. The next registration waits until its key is removed.
+			h.close(h.register(c, at("b", "h:2")))
 		} else {
 			require.NoError(t, err)
 			h.close(r)
