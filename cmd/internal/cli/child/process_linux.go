@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -28,6 +29,7 @@ type process struct {
 	detached   bool          // it has a session of its own, and so no terminal
 	signalled  bool          // a signal has ended the leader; readable once exited is closed
 	subgroups  subgroups
+	killTime   atomic.Pointer[time.Time] // from when this process or the watchdog kills the groups; zero for never
 
 	interactive bool // it gets the terminal whenever this process has it; protected by the supervisor's mu
 	hadTerminal bool // at its end; written by wait
@@ -88,8 +90,12 @@ func (p *process) terminate() { p.forward(unix.SIGTERM) }
 // kill sends SIGKILL to the group and its subgroups.
 func (p *process) kill() {
 	p.subgroups.search(p.id)
+	p.killTime.Store(new(time.Now()))
 	p.groups().kill()
 }
+
+// isBeingKilled reports whether a SIGSTOP may be the first step of commandGroups.kill.
+func (p *process) isBeingKilled() bool { return passed(*p.killTime.Load()) }
 
 // spareSubgroups leaves the subgroups running if the leader, which has ended, did so without a signal.
 func (p *process) spareSubgroups() {
@@ -114,6 +120,7 @@ func (p *process) groups() commandGroups {
 
 // killAt sends the watchdog the deadline, and the subgroups that a search finds if one is due.
 func (p *process) killAt(deadline time.Time) {
+	p.killTime.Store(&deadline)
 	p.supervisor.watchdog.guard(p.groups(), deadline) // first, because a search takes time
 	if p.subgroups.searchDue() {
 		p.subgroups.search(p.id)

@@ -26,19 +26,28 @@ type commandGroups struct {
 	Subgroups []group
 }
 
-// kill sends SIGKILL to parents before their children. A script that outlived its child would run its next line, which
-// could start an unknown group, or exit with 0.
+// kill suspends all groups, and then kills them. A script that saw its child or the writer of its input end would run its
+// next line, which could start an unknown group, or exit with 0.
+//
+// Parents are suspended first, because a shell with job control continues when its child is suspended. They are killed
+// last, because the kernel resumes a group that becomes orphaned.
 func (c commandGroups) kill() {
-	_ = unix.Kill(-c.Own, unix.SIGKILL) // fails as process.signal does
+	if len(c.Subgroups) > 0 {
+		_ = unix.Kill(-c.Own, unix.SIGSTOP) // fails as process.signal does
+	}
 	for _, g := range c.Subgroups {
+		g.signal(unix.SIGSTOP)
+	}
+	for _, g := range slices.Backward(c.Subgroups) {
 		g.signal(unix.SIGKILL)
 	}
+	_ = unix.Kill(-c.Own, unix.SIGKILL) // fails as process.signal does
 }
 
 // groupKey identifies a process group.
 type groupKey struct {
 	ID int64
-	// Started is the start time of its leader.
+	// Started is the start time of its leader, or 0 if that had ended when the group was found.
 	Started int64
 }
 
@@ -92,8 +101,8 @@ func (s *subgroups) search(first int) {
 		if its, _ := unix.Getsid(pid); its != session { // a daemon
 			continue
 		}
-		if leader, _ := unix.Getpgid(pid); leader == pid && pid != first {
-			s.add(pid, session)
+		if id, err := unix.Getpgid(pid); err == nil && id != first {
+			s.add(id, pid, session)
 		}
 		children, threads := childrenOf(pid)
 		pending = append(pending, children...)
@@ -102,12 +111,17 @@ func (s *subgroups) search(first int) {
 	s.searchAt = time.Now().Add(time.Duration(visited) * searchPause)
 }
 
-func (s *subgroups) add(leader, session int) {
+// add adds the group of a command's process, if that member leads the group or the leader has ended, as in a pipeline.
+// It never adds latchkey's group, whose id is 0 if the leader is in another PID namespace.
+func (s *subgroups) add(id, member, session int) {
+	known := slices.ContainsFunc(s.groups, func(g group) bool { return g.Key.ID == int64(id) })
+	if known || id == 0 || id == unix.Getpgrp() {
+		return
+	}
 	now := ticksNow()
-	key := groupKey{ID: int64(leader), Started: startTime(leader)}
-	known := slices.ContainsFunc(s.groups, func(g group) bool { return g.Key == key })
-	its, _ := unix.Getsid(leader) // setsid may have made it a leader since the caller's check
-	if its == session && key.Started != 0 && !known {
+	key := groupKey{ID: int64(id), Started: startTime(id)}
+	its, _ := unix.Getsid(member) // setsid may have made it a leader since the caller's check
+	if its == session && (member == id || key.Started == 0) {
 		s.groups = append(s.groups, group{Key: key, Seen: now})
 	}
 }

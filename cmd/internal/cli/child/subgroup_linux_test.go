@@ -78,37 +78,45 @@ func TestWatchdogKillsProgramBehindTimeout(t *testing.T) {
 	require.Equal(t, 137, (<-result).code)
 }
 
-// A script that outlives its child runs its next line, which may start a group that the watchdog does not know.
-func TestWatchdogKillsScriptsBeforeTheirChildren(t *testing.T) {
-	for name, trigger := range map[string]func(*testing.T, *process){
+// A script that notices the end of another group runs its next line, which may start a group that is not known.
+func TestNoScriptContinuesWhileItIsKilled(t *testing.T) {
+	// $0 is the script, and $1 the number of groups that are still to start.
+	const last = `if [ $1 = 0 ]; then echo started; exec sleep 60; fi; `
+	const next = `timeout 60 sh -c "$0" "$0" $(($1 - 1))`
+	scripts := map[string]string{
+		"waits for its child":   last + next + `; echo continued`,
+		"reads from its parent": last + `sleep 60 | ` + next + ` & read line; echo continued`,
+	}
+	triggers := map[string]func(*testing.T, *process){
+		"after the grace": func(_ *testing.T, p *process) { p.kill() },
 		"at the deadline": func(_ *testing.T, p *process) { p.killAt(time.Now().Add(20 * time.Millisecond)) },
 		"when the orders end": func(t *testing.T, p *process) {
 			p.killAt(time.Time{})
 			endOrders(t, &p.supervisor.watchdog)
 		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			for range 10 { // a wrong order shows only if a script is scheduled between two signals
-				p, lines := startNestedScripts(t, 20)
-				trigger(t, p)
-				continued := lines.Scan()
-				require.False(t, continued, lines.Text())
-				require.EqualError(t, p.wait(), "signal: killed")
-				p.supervisor.Close()
-			}
-		})
+	}
+	for what, text := range scripts {
+		for when, trigger := range triggers {
+			t.Run(what+"/"+when, func(t *testing.T) {
+				for range 5 { // a fault shows only if a script is scheduled between two signals
+					p, lines := startNestedScripts(t, text, 20)
+					trigger(t, p)
+					continued := lines.Scan()
+					require.False(t, continued, lines.Text())
+					require.EqualError(t, p.wait(), "signal: killed")
+					p.supervisor.Close()
+				}
+			})
+		}
 	}
 }
 
-// startNestedScripts starts scripts that each run the next one in a new group, and print a line when it has ended.
-func startNestedScripts(t *testing.T, depth int) (p *process, lines *bufio.Scanner) {
+// startNestedScripts starts a script that calls itself in depth subgroups, and returns when they are all known.
+func startNestedScripts(t *testing.T, text string, depth int) (p *process, lines *bufio.Scanner) {
 	t.Helper()
-	// $0 is this script, and $1 the number of groups that are still to start.
-	const nested = `
-		if [ $1 = 0 ]; then echo started; exec sleep 60; fi
-		timeout 60 sh -c "$0" "$0" $(($1 - 1))
-		echo continued`
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", nested, nested, strconv.Itoa(depth))
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", text, text, strconv.Itoa(depth))
+	_, err := cmd.StdinPipe() // stays open and empty
+	require.NoError(t, err)
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	supervisor := new(Supervisor)
@@ -129,6 +137,20 @@ func endOrders(t *testing.T, w *watchdog) {
 	defer w.mu.Unlock()
 	require.NoError(t, w.orders.Close())
 	w.orders = nil
+}
+
+func TestGroupWithoutALeaderIsStopped(t *testing.T) {
+	t.Parallel()
+	// The pipeline's first process leads its group. The loop waits until that process is reaped.
+	g, lines := script(t, `set -m; echo $BASHPID | { read leader; while kill -0 $leader; do :; done; echo $BASHPID; sleep 60; }`)
+	g.Argv[0] = "bash"
+	g.ErrOut = nil // Run would wait for a pipe
+	held, lose := context.WithCancelCause(t.Context())
+	result := start(t.Context(), held, g)
+	program := nextPID(t, lines)
+	lose(errTaken)
+	require.ErrorIs(t, (<-result).err, errTaken)
+	require.False(t, runs(program))
 }
 
 func TestDaemonsStay(t *testing.T) {

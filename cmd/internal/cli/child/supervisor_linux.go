@@ -125,7 +125,7 @@ func (s *Supervisor) handleStops() {
 		firstUse := needsTerminal && !p.interactive
 		p.interactive = p.interactive || needsTerminal
 		switch {
-		case by == 0:
+		case by == 0, p.isBeingKilled():
 		case needsTerminal && s.terminal.belongsTo(unix.Getpgrp()):
 			s.resume(p)
 		case firstUse:
