@@ -229,7 +229,7 @@ func batchAwaitsARedrive(r *batchRig) {
 	repaired.Store(true)
 	_, err := r.jobs.Dead().Redrive(r.ctx, r.failures()[0].Job)
 	require.NoError(r, err)
-	require.NoError(r, r.jobs.RunNow(r.ctx, r.delayedJob()))
+	require.NoError(r, r.jobs.Reschedule(r.ctx, r.delayedJob(), time.Now()))
 	r.requireFollowUp("success: 2 succeeded, 0 failed")
 }
 

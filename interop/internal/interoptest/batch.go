@@ -18,7 +18,7 @@ func RunBatch(ctx context.Context, t testing.TB, endpoints []string, name string
 	const id = " 2027/été 100% \"a\"=$b\r\n\x00\x1b\u202e" // no HTTP header or environment variable can hold it
 	c, err := client.New(client.Config{Endpoints: endpoints})
 	require.NoError(t, err)
-	defer c.Close()
+	defer func() { require.NoError(t, c.Close()) }()
 	q, err := queue.Open[string](ctx, c, name)
 	require.NoError(t, err)
 	set, err := batch.Open[string](ctx, c, name)
