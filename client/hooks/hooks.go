@@ -32,9 +32,24 @@ type Set struct {
 	// Drop is called when jobs or messages were deleted without having been processed.
 	Drop func(Drop)
 	// Expect is called when activities become possible, so that their counters can start at zero: with Send when a queue
-	// or topic is opened, and with Process when a worker, a group's member or a subscription starts. Only Kind, Recipe,
-	// Name and Group are set.
+	// or topic is opened, and with Process when a worker, a group's member or a subscription starts. A relay of an
+	// outbox starts with Send too. Only Kind, Recipe, Name and Group are set.
 	Expect func(Activity)
+	// Backlog is called every few seconds for each SQL outbox that the client relays, or has recently added rows to.
+	Backlog func(Backlog)
+}
+
+// Backlog is a measurement of the rows in an SQL outbox.
+type Backlog struct {
+	// Name is "queue/<name>" or "topic/<name>".
+	Name string
+	// Series identifies a series of measurements within the process. A name has one for each client, namespace and *sql.DB.
+	Series uint64
+	// Ended means that the series is over, and its last measurement no longer applies. The fields below are then zero.
+	Ended bool
+
+	Waiting, Refused int64
+	OldestAge        time.Duration // of the waiting rows
 }
 
 // Drop is a number of jobs or messages that will never be processed.
@@ -113,7 +128,9 @@ const (
 	Membership Recipe = "membership"
 	Cache      Recipe = "cache"
 	Counter    Recipe = "counter"
-	Batch      Recipe = "batch" // its name is that of a set of batches
+	Batch      Recipe = "batch"  // its name is that of a set of batches
+	Rate       Recipe = "rate"   // its name is that of a limiter, never a key
+	Outbox     Recipe = "outbox" // its name is "queue/<name>" or "topic/<name>"
 )
 
 // Outcome classifies a result. The values are few, so they can be labels of metrics.
@@ -143,7 +160,7 @@ const (
 
 // Outcomes of Wait and Send.
 const (
-	Busy      Outcome = "busy"      // a try found the lock held, or the queue is full
+	Busy      Outcome = "busy"      // a try found the lock held, the queue is full, or a rate limit is reached
 	Duplicate Outcome = "duplicate" // of a unique key, a dedup id or a cron tick
 	Staged    Outcome = "staged"    // in a transaction, which may yet fail or run again
 )
@@ -156,14 +173,14 @@ const (
 	Lost     Outcome = "lost"     // the claim or the partition was lost meanwhile
 )
 
-// Reasons of a Drop.
+// Reasons of a Drop. An outbox also drops a row that is a Duplicate.
 const (
 	Expired     Outcome = "expired"      // a job did not start within its TTL
 	Trimmed     Outcome = "trimmed"      // retention deleted messages before their consumer had read them
 	DeadTrimmed Outcome = "dead_trimmed" // dead letters exceeded their limits
 )
 
-// Join returns hooks that call those of all sets: Begin, Trouble, Drop and Expect in order,
+// Join returns hooks that call those of all sets: Begin, Trouble, Drop, Expect and Backlog in order,
 // and the ends of activities in reverse order.
 func Join(sets ...Set) Set {
 	var all Set
@@ -207,6 +224,15 @@ func join(first, second Set) Set {
 		both.Expect = func(a Activity) {
 			first.Announce(a)
 			second.Expect(a)
+		}
+	}
+	switch {
+	case first.Backlog == nil:
+		both.Backlog = second.Backlog
+	case second.Backlog != nil:
+		both.Backlog = func(b Backlog) {
+			first.Backlog(b)
+			second.Backlog(b)
 		}
 	}
 	return both
