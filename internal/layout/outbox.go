@@ -1,0 +1,8 @@
+package layout
+
+// OutboxRoot is the prefix of the receipts of all SQL outboxes.
+const OutboxRoot = "outbox/"
+
+// OutboxReceipt returns the key that lists the rows last relayed from a database to a queue or topic. Both parts were
+// escaped by names.Join.
+func OutboxReceipt(destination, source string) string { return OutboxRoot + destination + "/" + source }
