@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/reserve"
 )
 
 // lateRoundsMax bounds how often one commit builds its late writes again.
@@ -71,7 +73,7 @@ func (l *lateWrites) build(ctx context.Context) error {
 // send executes the commit, and repeats it while its late writes are what refuses it.
 func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
 	if r.drains {
-		ctx = context.WithValue(ctx, reserveKey{}, halfReserve)
+		ctx = reserve.With(ctx, halfReserve)
 	}
 	if !r.unsure { // otherwise the same request is sent again
 		if err := r.buildLate(ctx); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client/internal/conn"
+	"github.com/latchkey-go/latchkey/internal/reserve"
 )
 
 // Usage is how much of the store's quota is in use, in bytes.
@@ -32,27 +33,21 @@ func (c *Client) Usage(ctx context.Context) (Usage, error) {
 	return Usage{Used: resp.DbSizeInUse, Quota: max(0, resp.DbSizeQuota)}, nil
 }
 
-// reserveKey is the context key of a reserveClaim.
-type reserveKey struct{}
-
-// reserveClaim is the metadata with which a request asks for the reserve, as pairs. It is nil for none.
-type reserveClaim []string
-
 var (
-	wholeReserve = reserveClaim{latchkeyv1.MetadataReserve, "true"}
-	halfReserve  = reserveClaim{latchkeyv1.MetadataReserve, "true", latchkeyv1.MetadataReserve, latchkeyv1.ReserveHalf}
+	wholeReserve = reserve.Claim{latchkeyv1.MetadataReserve, "true"}
+	halfReserve  = reserve.Claim{latchkeyv1.MetadataReserve, "true", latchkeyv1.MetadataReserve, latchkeyv1.ReserveHalf}
 )
 
 // WithReserve returns a context whose writes and lease grants succeed on a full Latchkey store or prefix, as long as a
 // small reserve above the quota lasts. It is for locks, and for work that frees more space than it takes, such as claiming
 // a job in order to delete it. It costs nothing while the store has room, and has no effect on etcd.
 func WithReserve(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reserveKey{}, wholeReserve)
+	return reserve.With(ctx, wholeReserve)
 }
 
 // WithoutReserve undoes [WithReserve], for a context that is passed on to code that may add data.
 func WithoutReserve(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reserveKey{}, reserveClaim(nil))
+	return reserve.With(ctx, nil)
 }
 
 // Drains is for a recipe that ends a job or a message in a handler's transaction. The commit may then use the reserve (see
@@ -79,7 +74,7 @@ func (t quotaTransport) Unary(ctx context.Context, ep *conn.Endpoint, r conn.Req
 	if !ep.IsLatchkey() && !t.unchanged(ctx, ep, r, before) {
 		return sent, err
 	}
-	claim, _ := ctx.Value(reserveKey{}).(reserveClaim)
+	claim := reserve.Of(ctx)
 	if claim == nil {
 		return false, err
 	}
