@@ -142,6 +142,16 @@ func Retry(err error, after time.Duration) error { return attempt.Retry(err, aft
 // enqueue a job in [Msg.Tx] instead.
 func Snooze(d time.Duration) error { return attempt.Snooze(d) }
 
+// Directive says which of [Discard], [Retry] and [Snooze] has made a handler's error.
+type Directive struct {
+	Discard, Retry, Snooze bool          // at most one is true
+	Delay                  time.Duration // as passed to Retry or Snooze
+}
+
+// DirectiveOf returns the outermost directive in err, for a handler's unit test or a middleware. It returns the zero
+// Directive for nil and for any other error.
+func DirectiveOf(err error) Directive { return Directive(attempt.DirectiveOf(err)) }
+
 // Dead is the earlier name of Discard.
 //
 // Deprecated: Use [Discard].

@@ -88,6 +88,16 @@ func Discard(err error) error { return attempt.Discard(err) }
 // Snooze returns an error that makes the job run again after d, without counting a failed attempt.
 func Snooze(d time.Duration) error { return attempt.Snooze(d) }
 
+// Directive says which of [Discard], [Retry] and [Snooze] has made a handler's error.
+type Directive struct {
+	Discard, Retry, Snooze bool          // at most one is true
+	Delay                  time.Duration // as passed to Retry or Snooze
+}
+
+// DirectiveOf returns the outermost directive in err, for a handler's unit test or a middleware. It returns the zero
+// Directive for nil and for any other error.
+func DirectiveOf(err error) Directive { return Directive(attempt.DirectiveOf(err)) }
+
 // wrap adds what was being done.
 func (q *core) wrap(what string, err error) error {
 	if err != nil {

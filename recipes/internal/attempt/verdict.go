@@ -53,6 +53,26 @@ func (d *directive) Error() string {
 
 func (d *directive) Unwrap() error { return d.err }
 
+// Directive is the Directive of packages queue and pubsub, which document it.
+type Directive struct {
+	Discard, Retry, Snooze bool
+	Delay                  time.Duration
+}
+
+// DirectiveOf returns the directive that [Policy.Judge] follows for a handler's error.
+func DirectiveOf(err error) Directive {
+	d, ok := errors.AsType[*directive](callback.Checked(err))
+	switch {
+	case !ok:
+		return Directive{}
+	case d.discard:
+		return Directive{Discard: true}
+	case d.snooze:
+		return Directive{Snooze: true, Delay: *d.delay}
+	}
+	return Directive{Retry: true, Delay: *d.delay}
+}
+
 // Kind says what becomes of a job or message after an attempt.
 type Kind uint8
 
