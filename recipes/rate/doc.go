@@ -1,0 +1,54 @@
+// Package rate limits how often all processes together do something, for each of any number of keys.
+//
+//	crm := rate.New(c, "crm", 10, 20) // for each key: 10 a second, in bursts of up to 20
+//	if err := crm.Wait(ctx, tenant); err != nil {
+//		return err
+//	}
+//
+// A handler calls [Limiter.Allow] instead and returns its error, which snoozes the job and frees its slot.
+//
+// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/rate.md.
+//
+// This package is part of the core, and has no extras. See [Core and extras].
+//
+// # Waits and requests
+//
+// A wait, such as [Limiter.Wait], lasts until it succeeds, fails permanently, or its context ends, also through an outage.
+// A request, such as [Limiter.Allow], gets [client.Config.RequestTimeout] if its context has no deadline.
+//
+// # Guarantees
+//
+//   - Bounded: the calls for one key that begin and end within a time t get at most burst + rate × t permits.
+//   - Stored first: only a nil error grants permits, and only after the cluster has stored that they were taken.
+//   - Turns: waiting clients take turns, however many callers each has. They take precedence over Allow.
+//   - Wrong clocks: a wrong clock blocks no client. Each jump forward gains at most one burst and the reserved permits, for
+//     each key.
+//   - Idle keys: a key is deleted when its bucket is full again, plus a tenth of that time and a few seconds. After a
+//     reservation it can last twice as long.
+//
+// # Failure handling
+//
+//   - A response is lost: the write is sent again. If another client has written meanwhile, the first write's permits are lost.
+//   - An outage: Allow returns [client.ErrUnavailable]. Wait logs a warning and continues.
+//   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and continues. A call uses the store's
+//     reserve, which locks need too, only if its context has [client.WithReserve].
+//   - A Wait is canceled: that costs nothing before it has reserved its permits, which it does one second and a tenth of
+//     its wait before they are due. Afterwards the client's next caller gets the permits, or they lapse.
+//   - The rate or the burst is changed: each caller applies its own, at once. During a deploy the larger ones bound the total.
+//   - The cluster is restored, or a key is deleted: the key can grant one more burst.
+//
+// # Limits and keys
+//
+// A grant takes a write, which concurrent calls of one client for one key share. So the limiter suits outgoing calls, not
+// incoming traffic, and etcd needs auto-compaction. A refusal writes nothing, and may rest on a read that is a second old.
+//
+// The write is a compare-and-swap. A client gets no turn while clients that are closer to the cluster write the key during
+// each of its round trips, and logs a warning then.
+//
+// After a fast clock has written a key, a new process cannot credit the time for which the key was idle before.
+//
+// All keys are under "rate/<name>/"; [docs/internals/keys.md] describes them.
+//
+// [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
+// [docs/internals/keys.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md
+package rate

@@ -1,0 +1,135 @@
+package rate
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+)
+
+// atMax limits a record's time, so that a clock that follows it cannot overflow.
+const atMax = math.MaxInt64 / 2
+
+// record is the value of a key, in format 1.
+type record struct {
+	Tokens float64 `json:"tokens"` // negative while permits are reserved
+	At     int64   `json:"at"`     // see clock
+	ID     uint32  `json:"id"`     // random, so that a client recognizes its write after a lost response
+}
+
+// fullBucket is what a missing key means, for any burst.
+var fullBucket = record{Tokens: math.Inf(1)}
+
+// cachedKey is a client's copy of a stored key. One goroutine at a time uses it.
+//
+// Invariant: record differs from value only by permits that this client has taken with that very value, and has granted
+// to no caller. The next write compares the value, so it returns those permits only if no other client has written since.
+type cachedKey struct {
+	client *client.Client
+	key    string
+
+	value  []byte // nil if the key is missing
+	record record
+	seen   time.Time // when the cluster last confirmed value
+	nextID uint32    // of all writes that compare value; at most one of them is applied
+}
+
+func newCachedKey(c *client.Client, key string) cachedKey {
+	return cachedKey{client: c, key: key, record: fullBucket, nextID: rand.Uint32()}
+}
+
+// refresh reads the key.
+func (k *cachedKey) refresh(ctx context.Context) error {
+	res, err := k.client.Get(ctx, k.key)
+	if err != nil {
+		return err
+	}
+	return k.observe(res.KVs)
+}
+
+// swap stores a record for at least ttl, if the copy is current. Otherwise it updates the copy and returns false.
+func (k *cachedKey) swap(ctx context.Context, r record, ttl time.Duration) (swapped bool, _ error) {
+	ctx, cancel := retry.Bounded(ctx, k.client)
+	defer cancel()
+	r.ID = k.nextID
+	value, err := json.Marshal(r)
+	if err != nil {
+		return false, err
+	}
+	leases := leasepool.New(k.client)
+	lease, err := leases.Get(ctx, ttl)
+	if err != nil {
+		return false, err
+	}
+	res, err := k.putIfUnchanged(ctx, value, lease)
+	if errors.Is(err, client.ErrLeaseNotFound) {
+		_, err = leases.Replace(ctx, ttl, lease)
+		return false, err
+	}
+	if err != nil {
+		return false, err
+	}
+	if !res.Succeeded {
+		found := res.Results[0].Get.KVs
+		if len(found) == 0 || !bytes.Equal(found[0].Value, value) {
+			return false, k.observe(found)
+		}
+	}
+	k.set(value, r)
+	return true, nil
+}
+
+// putIfUnchanged writes the key, or else reads it. It sends the request again after a lost response.
+func (k *cachedKey) putIfUnchanged(ctx context.Context, value []byte, lease client.LeaseID) (*client.TxnResult, error) {
+	unchanged := client.Missing(k.key)
+	if k.value != nil {
+		unchanged = client.Value(k.key).Equal(k.value)
+	}
+	put := client.OpPut(k.key, value, client.WithLease(lease))
+	var res *client.TxnResult
+	err := retry.Do(ctx, func() (err error) {
+		res, err = k.client.Txn().If(unchanged).Then(put).Else(client.OpGet(k.key)).Commit(ctx)
+		return err
+	})
+	return res, err
+}
+
+// refund returns permits of the last swap that no caller has got. No other request may have followed that swap.
+func (k *cachedKey) refund(permits float64) { k.record.Tokens += permits }
+
+// observe updates the copy from the result of a read.
+func (k *cachedKey) observe(found []client.KV) error {
+	if len(found) == 0 {
+		k.set(nil, fullBucket)
+		return nil
+	}
+	value := found[0].Value
+	var r record
+	err := json.Unmarshal(value, &r)
+	if err != nil || r.At <= 0 || r.At > atMax {
+		return fmt.Errorf("key %q has a value that no limiter has written; delete the key or use another name", k.key)
+	}
+	abandoned := r.ID == k.nextID // a swap that had returned an error was applied
+	if abandoned || bytes.Equal(value, k.value) {
+		r = k.record
+	}
+	k.set(bytes.Clone(value), r)
+	return nil
+}
+
+func (k *cachedKey) set(value []byte, r record) {
+	if !bytes.Equal(value, k.value) {
+		k.nextID = rand.Uint32()
+	}
+	k.value = value
+	k.record = r
+	k.seen = time.Now()
+}
