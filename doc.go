@@ -21,6 +21,8 @@
 // Beside them:
 //
 //   - [github.com/latchkey-go/latchkey/recipes/batch] runs a set of jobs, and then one follow-up.
+//   - [github.com/latchkey-go/latchkey/recipes/rate] limits the rate of all processes together, for each key.
+//   - [github.com/latchkey-go/latchkey/recipes/outbox] enqueues or publishes exactly if an SQL transaction commits.
 //   - [github.com/latchkey-go/latchkey/recipes/fence] lets a resource reject a holder that has lost its lock.
 //   - [github.com/latchkey-go/latchkey/recipes/names] builds a valid name from any text.
 //   - [github.com/latchkey-go/latchkey/recipes/discovery] registers and finds the instances of a service.

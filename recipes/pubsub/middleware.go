@@ -27,7 +27,7 @@ type PublishFunc func(ctx context.Context, m *Outgoing) error
 
 // PublishMiddleware wraps every way to publish. It must call next, or refuse the message
 // with an error. In Publish, next returns when the message is durable; in PublishTx, when
-// it is staged; in a Publisher, when it is accepted.
+// it is staged; in a Publisher and an outbox, when it is accepted.
 type PublishMiddleware func(next PublishFunc) PublishFunc
 
 // WithPublishMiddleware wraps what this Topic object publishes; the first middleware is

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/portable"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/publish"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -31,6 +32,7 @@ const (
 // A Topic follows its name: if the topic is deleted and created again, later calls use the new one, with its settings.
 type Topic[T any] struct {
 	*topic
+	outboxHandle[T]
 	codec client.Codec[T]
 	keyOf func(T) string // may be nil
 }
@@ -147,6 +149,7 @@ func configure[T any](opts []Option) (*Topic[T], options, error) {
 		opt(&o)
 	}
 	t := &Topic[T]{codec: client.JSON[T]()}
+	t.outboxHandle = portable.NewHandle(destination[T]{t})
 	var ok bool
 	if o.codec != nil {
 		if t.codec, ok = o.codec.(client.Codec[T]); !ok {

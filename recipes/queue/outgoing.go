@@ -19,7 +19,7 @@ type Outgoing struct {
 	// Payload and Header may be changed before next is called. Header is not nil.
 	Payload []byte
 	Header  map[string]string
-	// ID is set when next has returned nil, unless the job is from a Producer or Cron.
+	// ID is set when next has returned nil, unless the job is from a Producer, Cron or an outbox.
 	ID ID
 }
 
@@ -28,8 +28,8 @@ type EnqueueFunc func(ctx context.Context, jobs []*Outgoing) error
 
 // EnqueueMiddleware wraps every way to enqueue, as [Middleware] wraps handlers. It must
 // pass on the jobs that it was given, or refuse them with an error. In Enqueue and
-// EnqueueBatch, next returns when the jobs are durable; in EnqueueTx, a Producer and Cron,
-// when the job is accepted. EnqueueTx stages it only if the middleware returns nil.
+// EnqueueBatch, next returns when the jobs are durable; in EnqueueTx, a Producer, Cron and an outbox,
+// when the job is accepted. EnqueueTx and an outbox stage it only if the middleware returns nil.
 type EnqueueMiddleware func(next EnqueueFunc) EnqueueFunc
 
 // WithEnqueueMiddleware wraps the enqueues of this Queue object; the first middleware is

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/portable"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
@@ -33,6 +34,7 @@ func convertIDs[To, From ~string](ids []From) (converted []To) {
 // same queue. It is safe for concurrent use.
 type Queue[T any] struct {
 	*core
+	outboxHandle[T]
 	codec client.Codec[T]
 }
 
@@ -66,6 +68,7 @@ func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Opt
 		return nil, fmt.Errorf("open queue %q: %w", name, err)
 	}
 	q := &Queue[T]{codec: client.JSON[T]()}
+	q.outboxHandle = portable.NewHandle(destination[T]{q})
 	if o.codec != nil {
 		codec, ok := o.codec.(client.Codec[T])
 		if !ok {

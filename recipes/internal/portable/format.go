@@ -1,0 +1,105 @@
+package portable
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+// format is the first byte of a row's data, which JSON follows. docs/internals/keys.md describes the fields. Texts are byte
+// slices, because JSON changes strings that are not UTF-8. A field that older relays must not ignore needs a new format.
+const format = 1
+
+var (
+	// ErrDamaged means that a row's data cannot be decoded.
+	ErrDamaged = errors.New("data is damaged")
+	// ErrExpired means that a job's TTL has passed.
+	ErrExpired = errors.New("job's TTL has passed")
+)
+
+// Content is what jobs and messages have in common.
+type Content struct {
+	Payload []byte      `json:"payload"`          // required
+	Headers [][2][]byte `json:"headers,omitzero"` // names and values
+}
+
+// Job is the data of a queue's row.
+type Job struct {
+	Content
+	Due         int64         `json:"due_us,omitzero"`     // Unix microseconds
+	Expires     int64         `json:"expires_us,omitzero"` // Unix microseconds
+	Priority    int           `json:"priority,omitzero"`
+	Group       []byte        `json:"group,omitempty"`
+	Unique      []byte        `json:"unique,omitempty"`
+	UntilStart  bool          `json:"until_start,omitzero"`
+	WindowedKey []byte        `json:"windowed,omitempty"`
+	Window      time.Duration `json:"window_ns,omitzero"`
+	Attempts    int           `json:"attempts,omitzero"`
+	Timeout     time.Duration `json:"timeout_ns,omitzero"`
+	KeepResult  time.Duration `json:"keep_result_ns,omitzero"`
+}
+
+// Message is the data of a topic's row.
+type Message struct {
+	Content
+	Key     []byte `json:"key,omitempty"`
+	DedupID []byte `json:"dedup,omitempty"`
+}
+
+// NewContent returns the content with a payload and headers, each of which may be nil.
+func NewContent(payload []byte, header map[string]string) Content {
+	c := Content{Payload: payload}
+	if payload == nil {
+		c.Payload = []byte{}
+	}
+	for _, name := range slices.Sorted(maps.Keys(header)) {
+		c.Headers = append(c.Headers, [2][]byte{[]byte(name), []byte(header[name])})
+	}
+	return c
+}
+
+// Header returns the headers, or nil if there are none.
+func (c Content) Header() map[string]string {
+	if len(c.Headers) == 0 {
+		return nil
+	}
+	header := make(map[string]string, len(c.Headers))
+	for _, pair := range c.Headers {
+		header[string(pair[0])] = string(pair[1])
+	}
+	return header
+}
+
+func (c Content) hasPayload() bool { return c.Payload != nil }
+
+type row interface {
+	Job | Message
+	hasPayload() bool
+}
+
+// Marshal returns a row's data.
+func Marshal[R row](r R) []byte {
+	text, _ := json.Marshal(r) // bytes and integers always encode
+	return append([]byte{format}, text...)
+}
+
+// Unmarshal decodes a row's data. The error for a later format does not match [ErrDamaged].
+func Unmarshal[R row](data []byte) (r R, _ error) {
+	if len(data) == 0 || data[0] < format {
+		return r, fmt.Errorf("%w: it does not begin with a format number", ErrDamaged)
+	}
+	if data[0] > format {
+		return r, fmt.Errorf("data has format %d, but this release reads only format %d; "+
+			"upgrade this process, or set the row's column refused to let later rows pass", data[0], format)
+	}
+	if err := json.Unmarshal(data[1:], &r); err != nil {
+		return r, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	if !r.hasPayload() {
+		return r, fmt.Errorf("%w: it has no payload", ErrDamaged)
+	}
+	return r, nil
+}

@@ -1,0 +1,124 @@
+// Package relay moves the committed rows of an outbox to their queue or topic. The receipt, a key in the cluster for each
+// destination and database, lists the rows that were last relayed. While rows wait, a relay repeats a round:
+//
+//  1. Read the receipt, and delete its rows.
+//  2. Select the oldest rows.
+//  3. If the receipt is unchanged, stage those rows and replace the receipt, in one transaction.
+//
+// Invariants:
+//
+//  1. A receipt is replaced only after its rows were deleted. So a relayed row is in the receipt or deleted, and a round
+//     that has selected it cannot commit. That needs no lock, no election and no time limit.
+//  2. A round relays a prefix of the rows that it has selected. Only a refused row is passed by later ones.
+//  3. A round knows nothing of the outcome of earlier rounds but the receipt, so it may fail at any point.
+package relay
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
+)
+
+const cannotRelay = "outbox cannot relay; rows wait"
+
+var (
+	idlePauses     = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
+	conflictPauses = backoff.Policy{Min: idlePauses.Max, Max: idlePauses.Max}
+	failurePauses  = backoff.Policy{Min: 50 * time.Millisecond, Max: time.Second}
+)
+
+// Table is what a relay needs of a [table.Table].
+type Table interface {
+	Source(ctx context.Context) (string, error)
+	Oldest(ctx context.Context, source string, rowsMax, bytesMax int) ([]table.Row, error)
+	Delete(ctx context.Context, ids []string) error
+	Refuse(ctx context.Context, id, reason string) error
+}
+
+// Config configures a relay.
+type Config struct {
+	Client *client.Client
+	// Destination names the queue or topic in the receipt's key.
+	Destination string
+	Table       Table
+	// Stage adds a row's data to a transaction.
+	Stage func(tx *client.Tx, data []byte) error
+	// Added is notified when this process has inserted a row, whose commit is likely to follow soon.
+	Added   wakeup.Signal
+	Subject report.Subject
+}
+
+type relay struct {
+	conf Config
+
+	rowsMax    int // of the next round
+	idleRounds int // since a row was relayed or added
+	failures   int // consecutive
+}
+
+// Run relays rows. It returns nil when ctx ends, or client.ErrClosed.
+func Run(ctx context.Context, conf Config) error {
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	err := conf.Client.Go(func(life context.Context) {
+		select {
+		case <-life.Done():
+			stop()
+		case <-running.Done():
+		}
+	})
+	r := &relay{conf: conf, rowsMax: roundRowsMax}
+	for err == nil && running.Err() == nil && !conf.Client.Closed() {
+		r.step(running)
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return client.ErrClosed
+}
+
+// step runs one round, and pauses if that has made no progress.
+func (r *relay) step(ctx context.Context) {
+	found, err := r.round(ctx)
+	switch {
+	case ctx.Err() != nil || r.conf.Client.Closed():
+	case errors.Is(err, client.ErrConflict): // another relay is at work
+		conflictPauses.Wait(ctx, 0)
+	case err != nil:
+		r.reportFailure(err)
+		failurePauses.Wait(ctx, r.failures)
+		r.failures++
+	case found:
+		r.failures = 0
+		r.idleRounds = 0
+	default:
+		r.failures = 0
+		r.awaitRows(ctx)
+	}
+}
+
+func (r *relay) reportFailure(err error) {
+	if r.failures == 0 && errors.Is(err, client.ErrUncertain) { // as in every change of the leader
+		r.conf.Subject.Routine(cannotRelay, err)
+		return
+	}
+	r.conf.Subject.Warn(cannotRelay, err)
+}
+
+// awaitRows pauses until the next poll.
+func (r *relay) awaitRows(ctx context.Context) {
+	select {
+	case <-r.conf.Added:
+		r.idleRounds = 0
+		idlePauses.Wait(ctx, 0)
+	case <-time.After(idlePauses.Delay(r.idleRounds)):
+		r.idleRounds++
+	case <-ctx.Done():
+	}
+}

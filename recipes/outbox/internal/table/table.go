@@ -1,0 +1,190 @@
+// Package table has the SQL of an outbox. Names and values reach the database only as parameters. Each statement other than
+// the insert is a transaction of its own, so a paused process holds no row locks.
+package table
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+)
+
+const (
+	// destinationBytesMax is what every database can index.
+	destinationBytesMax = 2048
+	reasonBytesMax      = 1000
+)
+
+// Destination returns the value of the column destination. It is ASCII, and differs for different arguments, because the
+// escaped name has no slash.
+func Destination(namespace, kind, name string) string {
+	segments := strings.Split(namespace+kind, "/")
+	segments = append(segments, name)
+	for i, segment := range segments {
+		segments[i] = url.PathEscape(segment)
+	}
+	return strings.Join(segments, "/")
+}
+
+// Table is the rows of one destination. It is safe for concurrent use.
+type Table struct {
+	db          *sql.DB
+	sql         *dialect
+	destination string
+}
+
+// Open checks the tables and the connection's settings, and finds the database's dialect.
+func Open(ctx context.Context, db *sql.DB, destination string) (*Table, error) {
+	if db == nil {
+		return nil, errors.New("the database is nil")
+	}
+	if len(destination) > destinationBytesMax {
+		return nil, fmt.Errorf("the escaped namespace and name have %d bytes; the limit is %d", len(destination), destinationBytesMax)
+	}
+	if _, err := db.ExecContext(ctx, checkTables); err != nil {
+		return nil, fmt.Errorf("%w (if the tables are missing, create them with outbox.Schema or outbox.MySQLSchema)", err)
+	}
+	d, err := findDialect(ctx, db, destination)
+	if err != nil {
+		return nil, err
+	}
+	t := &Table{db: db, sql: d, destination: destination}
+	if err := t.checkSettings(ctx); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func findDialect(ctx context.Context, db *sql.DB, destination string) (*dialect, error) {
+	refusals := errors.New("database accepts no dialect")
+	for _, d := range dialects {
+		_, err := db.ExecContext(ctx, d.probe, destination)
+		if err == nil {
+			return d, nil
+		}
+		refusals = fmt.Errorf("%w; %s: %w", refusals, d.name, err)
+	}
+	return nil, refusals
+}
+
+func (t *Table) checkSettings(ctx context.Context) error {
+	if t.sql.unsafe == "" {
+		return nil
+	}
+	var name, value string
+	err := t.db.QueryRowContext(ctx, t.sql.unsafe).Scan(&name, &value)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read the connection's settings: %w", err)
+	}
+	return fmt.Errorf("the connection's %s is %s; an outbox needs autocommit, and the isolation level READ COMMITTED or higher", name, value)
+}
+
+// Execer is an SQL transaction.
+type Execer interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+// Insert adds a row in the caller's transaction.
+func (t *Table) Insert(ctx context.Context, tx Execer, data []byte) error {
+	_, err := tx.ExecContext(ctx, t.sql.insert, rand.Text(), t.destination, data)
+	return err
+}
+
+// Source returns the database's identity, which it creates if necessary. It returns "" if no row waits.
+func (t *Table) Source(ctx context.Context) (string, error) {
+	for range 2 {
+		var id sql.NullString
+		err := t.db.QueryRowContext(ctx, t.sql.source, t.destination).Scan(&id)
+		if errors.Is(err, sql.ErrNoRows) {
+			return "", nil
+		}
+		if err != nil || id.String != "" {
+			return id.String, err
+		}
+		if _, err := t.db.ExecContext(ctx, t.sql.createSource, rand.Text()); err != nil {
+			return "", err
+		}
+	}
+	return "", errors.New("latchkey_outbox_source has no id after an insert; every statement must reach the primary")
+}
+
+// Row is a committed row.
+type Row struct {
+	ID   string
+	Data []byte
+}
+
+// Oldest returns the first waiting rows within both limits, but at least one. It returns none if the database no longer has
+// the identity source.
+func (t *Table) Oldest(ctx context.Context, source string, rowsMax, bytesMax int) ([]Row, error) {
+	result, err := t.db.QueryContext(ctx, t.sql.oldest, t.destination, source, rowsMax, bytesMax)
+	if err != nil {
+		return nil, err
+	}
+	defer result.Close()
+	var rows []Row
+	for result.Next() {
+		var row Row
+		if err := result.Scan(&row.ID, &row.Data); err != nil {
+			return nil, err
+		}
+		rows = append(rows, row)
+	}
+	return rows, result.Err()
+}
+
+// Delete deletes rows, which need not exist.
+func (t *Table) Delete(ctx context.Context, ids []string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	placeholders := make([]string, len(ids))
+	args := make([]any, len(ids))
+	for i, id := range ids {
+		placeholders[i] = t.sql.placeholder(i + 1)
+		args[i] = id
+	}
+	_, err := t.db.ExecContext(ctx, t.sql.deleteIn+"("+strings.Join(placeholders, ", ")+")", args...)
+	return err
+}
+
+// Refuse sets a row aside. The reason is stored as printable ASCII, which every encoding has.
+func (t *Table) Refuse(ctx context.Context, id, reason string) error {
+	reason = strings.Map(printable, reason)
+	reason = reason[:min(len(reason), reasonBytesMax)]
+	_, err := t.db.ExecContext(ctx, t.sql.refuse, reason, id)
+	return err
+}
+
+func printable(r rune) rune {
+	if r < ' ' || r > '~' {
+		return '?'
+	}
+	return r
+}
+
+// Stats is outbox.Stats, which documents it.
+type Stats struct {
+	Waiting   int64
+	Refused   int64
+	OldestAge time.Duration
+}
+
+// Stats counts the rows.
+func (t *Table) Stats(ctx context.Context) (Stats, error) {
+	var stats Stats
+	var seconds sql.NullFloat64
+	err := t.db.QueryRowContext(ctx, t.sql.stats, t.destination, t.destination).Scan(&stats.Refused, &stats.Waiting, &seconds)
+	if err != nil {
+		return Stats{}, err
+	}
+	stats.OldestAge = time.Duration(max(0, seconds.Float64) * float64(time.Second))
+	return stats, nil
+}
