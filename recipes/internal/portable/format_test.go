@@ -1,0 +1,38 @@
+package portable
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// The texts are stored data, and must never change.
+func TestFormat1(t *testing.T) {
+	requireFormat(t, Job{Content: NewContent(nil, nil)}, `{"payload":""}`)
+	requireFormat(t, Job{
+		Content: NewContent([]byte("p"), map[string]string{"b": "", "a": "\xff"}),
+		Due:     1, Expires: 2, Priority: 3, Group: []byte("g"), Unique: []byte("u"), UntilStart: true,
+		WindowedKey: []byte("w"), Window: 4, Attempts: 5, Timeout: 6, KeepResult: 7,
+	}, `{"payload":"cA==","headers":[["YQ==","/w=="],["Yg==",""]],"due_us":1,"expires_us":2,"priority":3,"group":"Zw==",`+
+		`"unique":"dQ==","until_start":true,"windowed":"dw==","window_ns":4,"attempts":5,"timeout_ns":6,"keep_result_ns":7}`)
+	requireFormat(t, Message{Content: NewContent([]byte("p"), nil), Key: []byte("k"), DedupID: []byte("d")},
+		`{"payload":"cA==","key":"aw==","dedup":"ZA=="}`)
+}
+
+func requireFormat[R row](t *testing.T, r R, text string) {
+	t.Helper()
+	require.Equal(t, "\x01"+text, string(Marshal(r)))
+	decoded, err := Unmarshal[R]([]byte("\x01" + text))
+	require.NoError(t, err)
+	require.Equal(t, r, decoded)
+}
+
+func TestOnlyDataOfThisFormatCanBeDamaged(t *testing.T) {
+	for _, data := range []string{"", "\x00{}", "\x01", "\x01{}", "\x01null", "\x01" + `{"payload":"cA=="`, "\x01" + `{"payload":"*"}`} {
+		_, err := Unmarshal[Job]([]byte(data))
+		require.ErrorIs(t, err, ErrDamaged, "%q", data)
+	}
+	_, err := Unmarshal[Job]([]byte("\x02"))
+	require.ErrorContains(t, err, "format 2")
+	require.NotErrorIs(t, err, ErrDamaged)
+}

@@ -1,0 +1,90 @@
+package backlog
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+type rig struct {
+	monitor  *Monitor
+	log      logtest.Recorder
+	stats    atomic.Pointer[table.Stats] // nil while the database is down
+	reported atomic.Pointer[hooks.Backlog]
+}
+
+func newRig(t *testing.T) *rig {
+	r := &rig{}
+	r.stats.Store(&table.Stats{})
+	c, _ := fixture.Start(t).ClientWith(client.Config{
+		Logger: r.log.Logger(slog.LevelWarn),
+		Hooks:  hooks.Set{Backlog: func(b hooks.Backlog) { r.reported.Store(&b) }},
+	})
+	recipe := &report.Recipe{Name: hooks.Outbox}
+	r.monitor = New(Config{Subject: recipe.For(c, "queue/mail"), Measure: r.measure, Go: c.Go})
+	return r
+}
+
+func (r *rig) measure(context.Context) (table.Stats, error) {
+	if stats := r.stats.Load(); stats != nil {
+		return *stats, nil
+	}
+	return table.Stats{}, errors.New("database is down")
+}
+
+func TestWriterReportsALateCommitUntilItIsRelayed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.monitor.RowAdded()
+		time.Sleep(2 * time.Minute)
+		require.Empty(t, r.log.String())
+
+		r.stats.Store(&table.Stats{Waiting: 1, OldestAge: time.Minute})
+		time.Sleep(2 * commitExpected)
+		require.NotEmpty(t, r.log.Lines("waited too long"))
+		require.EqualValues(t, 1, r.reported.Load().Waiting)
+
+		r.stats.Store(&table.Stats{})
+		time.Sleep(3 * pauseMin)
+		require.True(t, r.reported.Load().Ended)
+
+		r.monitor.RowAdded()
+		time.Sleep(time.Second)
+		require.False(t, r.reported.Load().Ended)
+	})
+}
+
+func TestMonitorOutlastsErrorsAndEndsWithTheLastRelay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.stats.Store(nil)
+		stopFirst := r.monitor.RelayStarted()
+		stopSecond := r.monitor.RelayStarted()
+		stopFirst()
+		time.Sleep(2 * commitExpected)
+		require.NotEmpty(t, r.log.Lines("database is down"))
+		require.Nil(t, r.reported.Load())
+
+		r.stats.Store(&table.Stats{Waiting: 1, Refused: 2})
+		time.Sleep(2 * pauseMin)
+		require.EqualValues(t, 2, r.reported.Load().Refused)
+		require.NotEmpty(t, r.log.Lines("has refused rows"))
+
+		stopSecond()
+		time.Sleep(2 * pauseMin)
+		require.True(t, r.reported.Load().Ended)
+	})
+}
