@@ -1,13 +1,14 @@
 package outbox
 
-// Schema has the statements that create the tables in PostgreSQL, unless they exist. Put them in a migration.
+// Schema has the statements that create the tables in PostgreSQL, unless they exist. Put them in a migration: each
+// repetition waits for the open transactions that have added rows, and delays new ones.
 // All queues and topics share the tables.
 const Schema = `CREATE TABLE IF NOT EXISTS latchkey_outbox (
 	id          text PRIMARY KEY,
 	seq         bigint GENERATED ALWAYS AS IDENTITY,
 	destination text NOT NULL,
 	data        bytea NOT NULL,
-	created_at  timestamptz NOT NULL DEFAULT CURRENT_TIMESTAMP,
+	created_at  timestamptz NOT NULL DEFAULT clock_timestamp(),
 	refused     text
 );
 CREATE INDEX IF NOT EXISTS latchkey_outbox_next ON latchkey_outbox (destination, seq) WHERE refused IS NULL;
@@ -28,7 +29,8 @@ var MySQLSchema = []string{
 	size        bigint AS (length(data)) STORED,
 	created_at  datetime(6) NOT NULL DEFAULT (utc_timestamp(6)),
 	refused     text CHARACTER SET utf8mb4,
-	INDEX latchkey_outbox_next (destination, seq)
+	waiting     boolean AS (refused IS NULL) STORED,
+	INDEX latchkey_outbox_next (destination, waiting, seq)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET ascii COLLATE ascii_bin`,
 	`CREATE TABLE IF NOT EXISTS latchkey_outbox_source (
 	one integer NOT NULL PRIMARY KEY CHECK (one = 1),

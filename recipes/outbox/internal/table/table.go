@@ -83,7 +83,8 @@ func (t *Table) checkSettings(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the connection's settings: %w", err)
 	}
-	return fmt.Errorf("the connection's %s is %s; an outbox needs autocommit, and the isolation level READ COMMITTED or higher", name, value)
+	return fmt.Errorf("the connection's %s is %s; "+
+		"an outbox needs autocommit, no sql_safe_updates, and the isolation level READ COMMITTED or higher", name, value)
 }
 
 // Execer is an SQL transaction.
@@ -145,13 +146,11 @@ func (t *Table) Delete(ctx context.Context, ids []string) error {
 	if len(ids) == 0 {
 		return nil
 	}
-	placeholders := make([]string, len(ids))
 	args := make([]any, len(ids))
 	for i, id := range ids {
-		placeholders[i] = t.sql.placeholder(i + 1)
 		args[i] = id
 	}
-	_, err := t.db.ExecContext(ctx, t.sql.deleteIn+"("+strings.Join(placeholders, ", ")+")", args...)
+	_, err := t.db.ExecContext(ctx, t.sql.delete(len(ids)), args...)
 	return err
 }
 
