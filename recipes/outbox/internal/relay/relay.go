@@ -35,7 +35,7 @@ var (
 
 // Table is what a relay needs of a [table.Table].
 type Table interface {
-	Source(ctx context.Context) (string, error)
+	Poll(ctx context.Context) (source string, _ error)
 	Oldest(ctx context.Context, source string, rowsMax, bytesMax int) ([]table.Row, error)
 	Delete(ctx context.Context, ids []string) error
 	Refuse(ctx context.Context, id, reason string) error

@@ -39,7 +39,7 @@ func blamesRows(err error) bool {
 func (r *relay) round(ctx context.Context) (found bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
-	source, err := r.conf.Table.Source(ctx)
+	source, err := r.conf.Table.Poll(ctx)
 	if err != nil {
 		return false, fmt.Errorf("poll the database: %w", err)
 	}

@@ -16,7 +16,7 @@ type dialect struct {
 	probe        string // destination; only this kind of database accepts it
 	unsafe       string // → name and value of each setting that an outbox cannot work with; may be empty
 	insert       string // id, destination, data
-	source       string // destination → the database's identity or NULL, if a row waits
+	poll         string // destination → the database's identity or NULL, if a row waits
 	createSource string // identity
 	oldest       string // destination, identity, most rows, most bytes → id, data
 	refuse       string // reason, id
@@ -32,7 +32,7 @@ var postgreSQL = dialect{
 
 	probe:  `SELECT id FROM latchkey_outbox WHERE destination = $1 LIMIT 0`,
 	insert: `INSERT INTO latchkey_outbox (id, destination, data) VALUES ($1, $2, $3)`,
-	source: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox
+	poll: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox
 		WHERE destination = $1 AND refused IS NULL ORDER BY seq LIMIT 1`,
 	createSource: `INSERT INTO latchkey_outbox_source (one, id) VALUES (1, $1) ON CONFLICT DO NOTHING`,
 	oldest: `SELECT id, data FROM (
@@ -58,7 +58,7 @@ var mySQL = dialect{
 		WHERE Variable_name IN ('autocommit', 'transaction_isolation', 'tx_isolation') AND Value IN ('OFF', 'READ-UNCOMMITTED')
 		OR Variable_name = 'sql_safe_updates' AND Value = 'ON'`,
 	insert: `INSERT INTO latchkey_outbox (id, destination, data) VALUES (?, ?, ?)`,
-	source: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox FORCE INDEX (latchkey_outbox_next)
+	poll: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox FORCE INDEX (latchkey_outbox_next)
 		WHERE destination = ? AND waiting = 1 LIMIT 1`,
 	createSource: `INSERT IGNORE INTO latchkey_outbox_source (one, id) VALUES (1, ?)`,
 	// MySQL copies the columns of a derived table, so data is joined last.

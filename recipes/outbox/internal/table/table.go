@@ -45,7 +45,11 @@ func Open(ctx context.Context, db *sql.DB, destination string) (*Table, error) {
 	if len(destination) > destinationBytesMax {
 		return nil, fmt.Errorf("the escaped namespace and name have %d bytes; the limit is %d", len(destination), destinationBytesMax)
 	}
-	if _, err := db.ExecContext(ctx, checkTables); err != nil {
+	err := exec(ctx, db, checkTables)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, fmt.Errorf("the database does not respond, or its pool has no free connection: %w", err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w (if the tables are missing, create them with outbox.Schema or outbox.MySQLSchema)", err)
 	}
 	d, err := findDialect(ctx, db, destination)
@@ -62,7 +66,7 @@ func Open(ctx context.Context, db *sql.DB, destination string) (*Table, error) {
 func findDialect(ctx context.Context, db *sql.DB, destination string) (*dialect, error) {
 	refusals := errors.New("database accepts no dialect")
 	for _, d := range dialects {
-		_, err := db.ExecContext(ctx, d.probe, destination)
+		err := exec(ctx, db, d.probe, destination)
 		if err == nil {
 			return d, nil
 		}
@@ -75,16 +79,17 @@ func (t *Table) checkSettings(ctx context.Context) error {
 	if t.sql.unsafe == "" {
 		return nil
 	}
-	var name, value string
-	err := t.db.QueryRowContext(ctx, t.sql.unsafe).Scan(&name, &value)
-	if errors.Is(err, sql.ErrNoRows) {
-		return nil
-	}
+	type setting struct{ name, value string }
+	scan := func(r *sql.Rows, s *setting) error { return r.Scan(&s.name, &s.value) }
+	unsafe, err := query(ctx, t.db, scan, t.sql.unsafe)
 	if err != nil {
 		return fmt.Errorf("read the connection's settings: %w", err)
 	}
+	if len(unsafe) == 0 {
+		return nil
+	}
 	return fmt.Errorf("the connection's %s is %s; "+
-		"an outbox needs autocommit, no sql_safe_updates, and the isolation level READ COMMITTED or higher", name, value)
+		"an outbox needs autocommit, no sql_safe_updates, and the isolation level READ COMMITTED or higher", unsafe[0].name, unsafe[0].value)
 }
 
 // Execer is an SQL transaction.
@@ -98,18 +103,18 @@ func (t *Table) Insert(ctx context.Context, tx Execer, data []byte) error {
 	return err
 }
 
-// Source returns the database's identity, which it creates if necessary. It returns "" if no row waits.
-func (t *Table) Source(ctx context.Context) (string, error) {
+// Poll returns "" if no row waits. Otherwise it returns the database's identity, which it creates if necessary.
+func (t *Table) Poll(ctx context.Context) (source string, _ error) {
+	scan := func(r *sql.Rows, id *sql.NullString) error { return r.Scan(id) }
 	for range 2 {
-		var id sql.NullString
-		err := t.db.QueryRowContext(ctx, t.sql.source, t.destination).Scan(&id)
-		if errors.Is(err, sql.ErrNoRows) {
-			return "", nil
+		ids, err := query(ctx, t.db, scan, t.sql.poll, t.destination)
+		if err != nil || len(ids) == 0 {
+			return "", err
 		}
-		if err != nil || id.String != "" {
-			return id.String, err
+		if ids[0].String != "" {
+			return ids[0].String, nil
 		}
-		if _, err := t.db.ExecContext(ctx, t.sql.createSource, rand.Text()); err != nil {
+		if err := exec(ctx, t.db, t.sql.createSource, rand.Text()); err != nil {
 			return "", err
 		}
 	}
@@ -125,20 +130,8 @@ type Row struct {
 // Oldest returns the first waiting rows within both limits, but at least one. It returns none if the database no longer has
 // the identity source.
 func (t *Table) Oldest(ctx context.Context, source string, rowsMax, bytesMax int) ([]Row, error) {
-	result, err := t.db.QueryContext(ctx, t.sql.oldest, t.destination, source, rowsMax, bytesMax)
-	if err != nil {
-		return nil, err
-	}
-	defer result.Close()
-	var rows []Row
-	for result.Next() {
-		var row Row
-		if err := result.Scan(&row.ID, &row.Data); err != nil {
-			return nil, err
-		}
-		rows = append(rows, row)
-	}
-	return rows, result.Err()
+	scan := func(r *sql.Rows, row *Row) error { return r.Scan(&row.ID, &row.Data) }
+	return query(ctx, t.db, scan, t.sql.oldest, t.destination, source, rowsMax, bytesMax)
 }
 
 // Delete deletes rows, which need not exist.
@@ -150,16 +143,14 @@ func (t *Table) Delete(ctx context.Context, ids []string) error {
 	for i, id := range ids {
 		args[i] = id
 	}
-	_, err := t.db.ExecContext(ctx, t.sql.delete(len(ids)), args...)
-	return err
+	return exec(ctx, t.db, t.sql.delete(len(ids)), args...)
 }
 
 // Refuse sets a row aside. The reason is stored as printable ASCII, which every encoding has.
 func (t *Table) Refuse(ctx context.Context, id, reason string) error {
 	reason = strings.Map(printable, reason)
 	reason = reason[:min(len(reason), reasonBytesMax)]
-	_, err := t.db.ExecContext(ctx, t.sql.refuse, reason, id)
-	return err
+	return exec(ctx, t.db, t.sql.refuse, reason, id)
 }
 
 func printable(r rune) rune {
@@ -178,12 +169,19 @@ type Stats struct {
 
 // Stats counts the rows.
 func (t *Table) Stats(ctx context.Context) (Stats, error) {
-	var stats Stats
-	var seconds sql.NullFloat64
-	err := t.db.QueryRowContext(ctx, t.sql.stats, t.destination, t.destination).Scan(&stats.Refused, &stats.Waiting, &seconds)
+	rows, err := query(ctx, t.db, scanStats, t.sql.stats, t.destination, t.destination)
 	if err != nil {
 		return Stats{}, err
 	}
+	if len(rows) == 0 {
+		return Stats{}, sql.ErrNoRows
+	}
+	return rows[0], nil
+}
+
+func scanStats(r *sql.Rows, stats *Stats) error {
+	var seconds sql.NullFloat64
+	err := r.Scan(&stats.Refused, &stats.Waiting, &seconds)
 	stats.OldestAge = time.Duration(max(0, seconds.Float64) * float64(time.Second))
-	return stats, nil
+	return err
 }
