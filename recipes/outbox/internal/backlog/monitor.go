@@ -4,6 +4,7 @@ package backlog
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -75,10 +76,16 @@ func (m *Monitor) RelayStarted() (stopped func()) {
 
 // start starts the goroutine, unless it runs or the client is closed. m.mu is held.
 func (m *Monitor) start() {
-	if !m.running {
-		err := m.conf.Go(m.run)
-		m.running = err == nil
+	if m.running {
+		return
 	}
+	measured := sync.OnceFunc(m.conf.Subject.Client.Cleanup()) // so that a short program warns before it exits
+	err := m.conf.Go(func(ctx context.Context) { m.run(ctx, measured) })
+	if err != nil {
+		measured()
+		return
+	}
+	m.running = true
 }
 
 // stopIfUnneeded reports whether the goroutine must return.
@@ -94,19 +101,25 @@ func (m *Monitor) stopIfUnneeded(rowsWait bool) bool {
 	return true
 }
 
-func (m *Monitor) run(ctx context.Context) {
+// run calls measured after each measurement, and when it returns.
+func (m *Monitor) run(ctx context.Context, measured func()) {
+	defer measured()
 	series := lastSeries.Add(1)
 	defer m.callHook(hooks.Backlog{Series: series, Ended: true})
 	var last table.Stats
 	for !m.stopIfUnneeded(last.Waiting > 0) {
 		began := time.Now()
 		stats, err := m.measure(ctx)
-		if err == nil {
+		switch {
+		case err == nil:
 			last = stats
 			m.report(series, stats)
-		} else if ctx.Err() == nil {
+		case errors.Is(err, table.ErrClosed):
+			last = table.Stats{}
+		case ctx.Err() == nil:
 			m.conf.Subject.Warn("outbox cannot count its rows", err)
 		}
+		measured()
 		pause := min(max(pauseFactor*time.Since(began), pauseMin), pauseMax)
 		if !backoff.Sleep(ctx, pause) {
 			return

@@ -88,3 +88,16 @@ func TestMonitorOutlastsErrorsAndEndsWithTheLastRelay(t *testing.T) {
 		require.True(t, r.reported.Load().Ended)
 	})
 }
+
+func TestShortProgramWarnsBeforeItsClientCloses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.monitor.conf.Measure = func(ctx context.Context) (table.Stats, error) {
+			time.Sleep(100 * time.Millisecond)
+			return table.Stats{Waiting: 1, OldestAge: time.Hour}, ctx.Err()
+		}
+		r.monitor.RowAdded()
+		require.NoError(t, r.monitor.conf.Subject.Client.Close())
+		require.NotEmpty(t, r.log.Lines("waited too long"))
+	})
+}
