@@ -1,6 +1,8 @@
 package relay
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,34 +13,54 @@ import (
 
 const receiptFormat = 1
 
+// receipt is the state of a receipt's key when it was read.
 type receipt struct {
+	key   string
+	value []byte // nil if the key is missing
+	rows  []string
+}
+
+type receiptValue struct {
 	Format int      `json:"outbox"`
 	Rows   []string `json:"rows"`
 }
 
-// readReceipt returns the ids in a receipt. tx then commits only if the receipt is unchanged.
-func readReceipt(tx *client.Tx, key string) ([]string, error) {
-	kv, err := tx.Get(key)
+func readReceipt(ctx context.Context, c *client.Client, key string) (receipt, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout())
+	defer cancel()
+	kv, err := c.GetOne(ctx, key)
 	if errors.Is(err, client.ErrNotFound) {
-		return nil, nil
+		return receipt{key: key}, nil
 	}
 	if err != nil {
-		return nil, err
+		return receipt{}, err
 	}
-	var r receipt
+	var r receiptValue
 	err = json.Unmarshal(kv.Value, &r)
 	if err != nil || r.Format != receiptFormat {
-		return nil, fmt.Errorf("key %q is not a receipt of format %d; upgrade this process, "+
+		return receipt{}, fmt.Errorf("key %q is not a receipt of format %d; upgrade this process, "+
 			"or delete a damaged key, which may repeat %d rows", key, receiptFormat, roundRowsMax)
 	}
-	return r.Rows, nil
+	return receipt{key: key, value: kv.Value, rows: r.Rows}, nil
 }
 
-func stageReceipt(tx *client.Tx, key string, rows []table.Row) {
-	r := receipt{Format: receiptFormat}
-	for _, row := range rows {
-		r.Rows = append(r.Rows, row.ID)
+// replace makes tx store the receipt for other rows, and conflict if r is outdated. No value recurs, because no row does.
+func (r receipt) replace(tx *client.Tx, rows []table.Row) {
+	if r.value == nil {
+		tx.If(client.Missing(r.key))
+	} else {
+		tx.If(client.Value(r.key).Equal(r.value))
 	}
-	value, _ := json.Marshal(r) // strings always encode
-	tx.Put(key, value)
+	next := receiptValue{Format: receiptFormat}
+	for _, row := range rows {
+		next.Rows = append(next.Rows, row.ID)
+	}
+	value, _ := json.Marshal(next) // strings always encode
+	tx.Put(r.key, value)
+}
+
+// wasReplaced reports whether the key is known to have another value now.
+func (r receipt) wasReplaced(ctx context.Context, c *client.Client) bool {
+	current, err := readReceipt(ctx, c, r.key)
+	return err == nil && !bytes.Equal(current.value, r.value)
 }

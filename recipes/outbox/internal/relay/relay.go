@@ -28,9 +28,9 @@ import (
 const cannotRelay = "outbox cannot relay; rows wait"
 
 var (
-	idlePauses     = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
-	conflictPauses = backoff.Policy{Min: idlePauses.Max, Max: idlePauses.Max}
-	failurePauses  = backoff.Policy{Min: 50 * time.Millisecond, Max: time.Second}
+	idlePauses    = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
+	standbyPauses = backoff.Policy{Min: idlePauses.Max, Max: idlePauses.Max}
+	failurePauses = backoff.Policy{Min: 50 * time.Millisecond, Max: time.Second}
 )
 
 // Table is what a relay needs of a [table.Table].
@@ -88,8 +88,8 @@ func (r *relay) step(ctx context.Context) {
 	found, err := r.round(ctx)
 	switch {
 	case ctx.Err() != nil || r.conf.Client.Closed():
-	case errors.Is(err, client.ErrConflict): // another relay is at work
-		conflictPauses.Wait(ctx, 0)
+	case errors.Is(err, errOtherRelay):
+		standbyPauses.Wait(ctx, 0)
 	case err != nil:
 		r.reportFailure(err)
 		failurePauses.Wait(ctx, r.failures)
@@ -104,7 +104,8 @@ func (r *relay) step(ctx context.Context) {
 }
 
 func (r *relay) reportFailure(err error) {
-	if r.failures == 0 && errors.Is(err, client.ErrUncertain) { // as in every change of the leader
+	routine := errors.Is(err, client.ErrUncertain) || errors.Is(err, client.ErrConflict)
+	if routine && r.failures == 0 {
 		r.conf.Subject.Routine(cannotRelay, err)
 		return
 	}

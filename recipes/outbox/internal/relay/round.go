@@ -25,6 +25,8 @@ const (
 	roundTimeout  = 30 * time.Second
 )
 
+var errOtherRelay = errors.New("another relay has replaced the receipt")
+
 // rowErrors are about what was sent, and not about the state of the destination or the cluster.
 var rowErrors = []error{
 	portable.ErrDamaged, queue.ErrTooLarge, queue.ErrOption, pubsub.ErrTooLarge, client.ErrTooLarge, client.ErrTooManyOps,
@@ -47,27 +49,34 @@ func (r *relay) round(ctx context.Context) (found bool, _ error) {
 		return false, nil
 	}
 	key := layout.OutboxReceipt(r.conf.Destination, names.Join(source))
-	tx := r.conf.Client.Begin(ctx)
-	relayed, err := readReceipt(tx, key)
+	last, err := readReceipt(ctx, r.conf.Client, key)
 	if err != nil {
 		return false, err
 	}
-	rows, err := r.nextRows(ctx, source, relayed)
+	rows, err := r.nextRows(ctx, source, last.rows)
 	if err != nil || len(rows) == 0 {
 		return false, err
 	}
-	tried, err := r.commit(ctx, tx, key, rows)
+	return true, r.send(ctx, last, rows)
+}
+
+// send relays rows. If one of them is in the way, it halves the next round, and finally refuses that row.
+func (r *relay) send(ctx context.Context, last receipt, rows []table.Row) error {
+	tried, err := r.commit(ctx, last, rows)
+	conflict := errors.Is(err, client.ErrConflict) // of the receipt, or of a unique key that was freed or taken
 	switch {
 	case err == nil:
 		r.rowsMax = min(2*r.rowsMax, roundRowsMax)
-	case !blamesRows(err):
-		return true, err
-	case tried > 1:
+		return nil
+	case conflict && last.wasReplaced(ctx, r.conf.Client):
+		return errOtherRelay
+	case tried > 1 && (conflict || blamesRows(err)):
 		r.rowsMax = tried / 2
-	default:
-		return true, r.refuse(ctx, rows[0].ID, err)
+		return nil
+	case blamesRows(err):
+		return r.refuse(ctx, rows[0].ID, err)
 	}
-	return true, nil
+	return err
 }
 
 // nextRows deletes the rows of the receipt, and returns the oldest of the others.
@@ -95,12 +104,13 @@ type drop struct {
 }
 
 // commit relays the rows before the first one that cannot be staged. Its error is about the first tried rows.
-func (r *relay) commit(ctx context.Context, tx *client.Tx, key string, rows []table.Row) (tried int, _ error) {
+func (r *relay) commit(ctx context.Context, last receipt, rows []table.Row) (tried int, _ error) {
+	tx := r.conf.Client.Begin(ctx)
 	staged, drops, err := r.stage(tx, rows)
 	if staged == 0 {
 		return 1, fmt.Errorf("row %q: %w", rows[0].ID, err)
 	}
-	stageReceipt(tx, key, rows[:staged])
+	last.replace(tx, rows[:staged])
 	_, err = tx.Commit(ctx)
 	for _, d := range drops {
 		r.reportDrop(d, err)
