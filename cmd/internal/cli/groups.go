@@ -8,7 +8,7 @@ var groups = []struct {
 	commands []string
 }{
 	{"Core recipes:", []string{"lock", "rwlock", "semaphore", "locks", "elect", "queue", "topic", "barrier"}},
-	{"Built on them:", []string{"batch"}},
+	{"Built on them:", []string{"batch", "rate"}},
 	{"Keys:", []string{"get", "ls", "put", "mk", "update", "del", "rm", "txn", "watch", "exec-watch"}},
 	{"Leases and services:", []string{"lease", "service"}},
 	{"Other languages:", []string{"agent"}},

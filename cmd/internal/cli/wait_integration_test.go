@@ -30,7 +30,8 @@ func (s *shell) hold(line string) (release func()) {
 	}
 }
 
-// waits has a row for each command whose --wait is a duration, but for step-down and batch wait, which have their own tests.
+// waits has a row for each command whose --wait is a duration, but for step-down, batch wait and rate wait, which have
+// their own tests.
 var waits = []struct{ line, rival, named string }{
 	{"lock l -- true", "lock l --owner=ann", `held by "ann"`},
 	{"rwlock r -- true", "rwlock r --shared --owner=ann", `held by "ann"`},
@@ -44,7 +45,7 @@ var waits = []struct{ line, rival, named string }{
 func TestWaitGetsWhatIsFreeAndNamesWhatIsNot(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	tested := map[string]bool{"latchkey elect step-down": true, "latchkey batch wait": true}
+	tested := map[string]bool{"latchkey elect step-down": true, "latchkey batch wait": true, "latchkey rate wait": true}
 	for _, tt := range waits {
 		c, _, _ := newRoot(&cmdutil.App{}).Find(strings.Fields(tt.line))
 		tested[c.CommandPath()] = true
@@ -71,6 +72,20 @@ func TestWaitGetsWhatIsFreeAndNamesWhatIsNot(t *testing.T) {
 			require.True(t, tested[c.CommandPath()], "waits has no row for %s", c.CommandPath())
 		}
 	})
+}
+
+// Permits are not held or released, so no row of waits fits. Only in real time does a request outlast the shortest wait.
+func TestRateWaitGetsWhatIsFreeAndNamesWhatIsNot(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	const line = "rate wait crm acme --rate=1/h --burst=5"
+	limits := []string{"-1s", "0", "1us", "1ms", "50ms"}
+	for _, wait := range limits {
+		sh.must("", withWait(line, wait)...)
+	}
+	for _, wait := range limits {
+		require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait(line, wait)...), "rate limit reached", wait)
+	}
 }
 
 // await repeats a command line until its output contains a text.

@@ -1,4 +1,4 @@
-// Package recipes has the commands for locks, elections, barriers, counters, services, queues, topics and batches.
+// Package recipes has the commands for locks, elections, barriers, counters, services, queues, topics, batches and rates.
 package recipes
 
 import (
@@ -16,6 +16,6 @@ func Commands(shared *cmdutil.App) []*cobra.Command {
 	return []*cobra.Command{
 		newLockCommand(a), newRWLockCommand(a), newSemaphoreCommand(a), newLocksCommand(a),
 		newElectCommand(a), newBarrierCommand(a), newCounterCommand(a), newServiceCommand(a),
-		newRenderCommand(a), newQueueCommand(a), newTopicCommand(a), newBatchCommand(a),
+		newRenderCommand(a), newQueueCommand(a), newTopicCommand(a), newBatchCommand(a), newRateCommand(a),
 	}
 }
