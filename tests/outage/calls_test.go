@@ -62,6 +62,7 @@ var calls = []call{
 	{[]string{"batch.Set.Wait"}, forEachToken(awaitBatch), removeJob},
 	{[]string{"batch.Set.WaitFollowUp"}, awaitFollowUps, removeJob},
 	{[]string{"batch.Add"}, forEachToken(addToFullQueue), removeJob},
+	{[]string{"rate.Limiter.Wait", "rate.Limiter.WaitN"}, awaitPermits, setValue},
 }
 
 // each passes every element to f, and returns the error that ends the loop.

@@ -24,7 +24,8 @@ var finite = []string{
 }
 
 // polling are the calls that have a row although their shape does not show that they run for long.
-var polling = []string{"batch.Add", "batch.Set.Wait", "batch.Set.WaitFollowUp"}
+// An outbox's Run has none, because it needs a real database: interop/outbox takes it through outages.
+var polling = []string{"batch.Add", "batch.Set.Wait", "batch.Set.WaitFollowUp", "rate.Limiter.Wait", "rate.Limiter.WaitN"}
 
 var (
 	streamResult = regexp.MustCompile(`^iter\.Seq2\[.*, error\]$`)

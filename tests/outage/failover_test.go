@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/recipes/rate"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -219,4 +220,17 @@ func TestBatchThroughFailover(t *testing.T) {
 	status, err := set.Wait(f.ctx, "id")
 	require.NoError(t, err)
 	require.Equal(t, 2, status.Succeeded)
+}
+
+// The next leader knows the permits that were taken. The burst has room for those that a lost response can cost.
+func TestRateThroughFailover(t *testing.T) {
+	const burst, key = 100, "tenant"
+	f := newFailover(t)
+	a := rate.New(f.a, name, rate.Every(time.Hour), burst)
+	b := rate.New(f.b, name, rate.Every(time.Hour), burst)
+	require.NoError(t, a.Wait(f.ctx, key))
+	f.killLeader()
+	require.NoError(t, a.Wait(f.ctx, key))
+	_, err := repeat(f.ctx, func() (struct{}, error) { return struct{}{}, b.AllowN(f.ctx, key, burst-1) })
+	require.ErrorIs(t, err, rate.ErrLimited)
 }

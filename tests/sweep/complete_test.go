@@ -71,9 +71,11 @@ func couldWrite(name string, f exported.Func) bool {
 }
 
 // exportedFuncs returns the functions of the client and the recipes by "package.Func" or "package.Type.Method".
+// It leaves out the outbox, which needs a real database: interop/outbox tests that under faults.
 func exportedFuncs(t *testing.T) map[string]exported.Func {
 	dirs, err := filepath.Glob("../../recipes/*")
 	require.NoError(t, err)
+	dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(dir) == "outbox" })
 	funcs := make(map[string]exported.Func)
 	for _, dir := range append(dirs, "../../client") {
 		for name, f := range exported.Funcs(t, dir) {

@@ -11,5 +11,6 @@ import (
 // All returns the table.
 func All() []sweep.Row {
 	return slices.Concat(keyRows(), leaseRows(), userRows(), clusterRows(), counterRows(), cacheRows(),
-		lockRows(), electionRows(), barrierRows(), discoveryRows(), membershipRows(), queueRows(), pubsubRows(), batchRows())
+		lockRows(), electionRows(), barrierRows(), discoveryRows(), membershipRows(), queueRows(), pubsubRows(), batchRows(),
+		rateRows())
 }

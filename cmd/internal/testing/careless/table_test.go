@@ -68,6 +68,8 @@ var rows = []row{
 	{"returns pubsub.Discard", buries, discards(pubsub.Discard)},
 	{"returns queue.Snooze", buries, postpones(queue.Snooze(time.Second), outcome{calls: maxAttempts + 1})},
 	{"returns pubsub.Snooze", buries, postpones(pubsub.Snooze(time.Second), outcome{calls: maxAttempts + 1})},
+	{"returns the error of Allow", buries, returnsARefusal},
+	{"wraps the error of Allow", buries, wrapsARefusal},
 	{"returns queue.Retry", buries, postpones(queue.Retry(errCareless, time.Second), outcome{calls: maxAttempts, dead: 1})},
 	{"returns pubsub.Retry", buries, postpones(pubsub.Retry(errCareless, time.Second), outcome{calls: maxAttempts, dead: 1})},
 	{"responds with 422", responds, alwaysResponds(response{status: http.StatusUnprocessableEntity}, outcome{calls: 1, dead: 1})},
