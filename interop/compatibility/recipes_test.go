@@ -38,6 +38,7 @@ var suites = []struct {
 	{"pubsub", pubsubtest.Run},
 	{"queue", queuetest.Run},
 	{"batch", runBatches},
+	{"rate", runRates},
 }
 
 // whole is all of a suite whose cases can be chosen.
