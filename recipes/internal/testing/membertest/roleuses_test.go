@@ -130,6 +130,7 @@ var roleUses = map[string]roleUse{
 		},
 	},
 	batchRow: {coversNested: true, write: useBatches, read: inspectBatches},
+	"rate":   {coversNested: true, write: useRate},
 	"topic": {
 		write: useTopic,
 		optional: func(r *roleRig, c *client.Client) {
