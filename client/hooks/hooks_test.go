@@ -30,3 +30,16 @@ func TestJoinNestsItsSets(t *testing.T) {
 	require.Equal(t, []string{"end b", "end a", "trouble a", "trouble b", "drop a", "drop b"}, calls)
 	require.Zero(t, Join(Set{}, Set{}), "hooks that are unset stay so")
 }
+
+func TestJoinReportsABacklogToEachSet(t *testing.T) {
+	measured := Backlog{Name: "queue/mail", Series: 1, Waiting: 2}
+	var calls []string
+	named := func(name string) Set {
+		return Set{Backlog: func(b Backlog) {
+			require.Equal(t, measured, b)
+			calls = append(calls, name)
+		}}
+	}
+	Join(Set{}, named("a"), Set{}, named("b"), Set{}).Backlog(measured)
+	require.Equal(t, []string{"a", "b"}, calls)
+}

@@ -1,7 +1,7 @@
 // Package metrics is a Prometheus collector for what a process does with its client:
-// waits, holds and losses of locks, leadership, sessions, and the outcomes and durations
-// of jobs and messages. [docs/observability.md] lists the series; package clustermetrics
-// has those of the whole cluster.
+// waits, holds and losses of locks, leadership, sessions, the outcomes and durations of jobs
+// and messages, rate limits, and the rows in SQL outboxes. [docs/observability.md] lists the
+// series; package clustermetrics has those of the whole cluster.
 //
 //	m := metrics.New(metrics.Config{})
 //	prometheus.MustRegister(m)
@@ -43,12 +43,13 @@ type Config struct {
 	Buckets []float64
 }
 
-// DefaultName keeps the names of elections, queues, topics, batch sets, services and groups, of which
-// a program has few. It returns "" for locks, semaphores, barriers, caches and counters,
+// DefaultName keeps the names of elections, queues, topics, batch sets, services, groups, rate limiters
+// and outboxes, of which a program has few. It returns "" for locks, semaphores, barriers, caches and counters,
 // whose names often contain an id.
 func DefaultName(recipe hooks.Recipe, name string) string {
 	switch recipe {
-	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Service, hooks.Discovery, hooks.Membership, hooks.Batch:
+	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Service, hooks.Discovery, hooks.Membership, hooks.Batch,
+		hooks.Rate, hooks.Outbox:
 		return name
 	default:
 		return ""
@@ -63,6 +64,8 @@ type Collector struct {
 	waiting, held, processing, abandoned, sessions, suspect *prometheus.GaugeVec
 	wait, hold, send, process, delay                        *prometheus.HistogramVec
 	losses, sent, processed, dropped, trouble               *prometheus.CounterVec
+
+	outboxes *backlogs
 
 	mu    sync.RWMutex // protects names and zeroed
 	names map[hooks.Recipe]map[subject]bool
@@ -103,6 +106,12 @@ func New(conf Config) *Collector {
 	c.abandoned = c.gauge("abandoned_handlers", "Handlers that still run after their attempts were given up.", "recipe", "name", "group")
 	c.dropped = c.counter("dropped_total", "Jobs and messages that were deleted unprocessed, by reason.", "recipe", "name", "group", "reason")
 	c.trouble = c.counter("retried_errors_total", "Errors that a recipe worked around by trying again.", "recipe", "name", "cause")
+	c.outboxes = &backlogs{
+		waiting:   c.gauge("outbox_waiting_rows", "Committed rows of an SQL outbox that wait for a relay.", "name"),
+		refused:   c.gauge("outbox_refused_rows", "Rows of an SQL outbox that are set aside until an operator retries them.", "name"),
+		oldestAge: c.gauge("outbox_oldest_age_seconds", "Age of the oldest waiting row of an SQL outbox.", "name"),
+		live:      make(map[string]map[uint64]hooks.Backlog),
+	}
 	return c
 }
 
@@ -142,10 +151,16 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 
 // Hooks returns the value for client.Config.Hooks.
 func (c *Collector) Hooks() hooks.Set {
-	return hooks.Set{Begin: c.begin, Drop: c.drop, Expect: c.expect, Trouble: func(recipe hooks.Recipe, name string, cause hooks.Result) {
-		s := c.subject(recipe, name, "")
-		c.trouble.WithLabelValues(s.recipe, s.name, string(cause.Outcome)).Inc()
-	}}
+	return hooks.Set{Begin: c.begin, Drop: c.drop, Expect: c.expect, Trouble: c.retried, Backlog: c.backlog}
+}
+
+func (c *Collector) retried(recipe hooks.Recipe, name string, cause hooks.Result) {
+	s := c.subject(recipe, name, "")
+	c.trouble.WithLabelValues(s.recipe, s.name, string(cause.Outcome)).Inc()
+}
+
+func (c *Collector) backlog(b hooks.Backlog) {
+	c.outboxes.record(c.subject(hooks.Outbox, b.Name, "").name, b)
 }
 
 func (c *Collector) expect(a hooks.Activity) {

@@ -24,6 +24,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/recipes/rate"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -132,6 +133,23 @@ func TestJobCountsEqualStats(t *testing.T) {
 			"processed_total mail ok queue": jobs - failing, "processed_total mail retry queue": failing,
 			"processed_total mail dead queue": failing, "process_seconds mail queue": jobs + failing, "processing mail queue": 0,
 		})
+	})
+}
+
+func TestRatesAreCountedByNameAndNeverByKey(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, m := t.Context(), New(Config{})
+		c, _ := connect(t, m)
+		crm := rate.New(c, "crm", rate.Every(time.Minute), 1)
+		require.NoError(t, crm.Allow(ctx, "tenant"))
+		require.Equal(t, map[string]int{"wait_seconds crm ok rate": 1, "wait_seconds crm busy rate": 0}, scrapeOnly(t, m, "wait_seconds"))
+
+		require.ErrorIs(t, crm.Allow(ctx, "tenant"), rate.ErrLimited)
+		require.NoError(t, crm.Wait(ctx, "tenant"))
+		values := scrape(t, m)
+		require.NotContains(t, fmt.Sprint(values), "tenant")
+		maps.DeleteFunc(values, func(_ string, value int) bool { return value == 0 })
+		require.Equal(t, map[string]int{"wait_seconds crm ok rate": 2, "wait_seconds crm busy rate": 1}, values)
 	})
 }
 

@@ -17,8 +17,9 @@ var (
 	sendOutcomes    = slices.Concat([]hooks.Outcome{hooks.OK, hooks.Staged, hooks.Duplicate, hooks.Busy}, errorOutcomes)
 	processOutcomes = []hooks.Outcome{hooks.OK, hooks.Retry, hooks.Dead, hooks.Returned, hooks.Lost, hooks.Canceled, hooks.Failed}
 	dropReasons     = map[hooks.Recipe][]hooks.Outcome{
-		hooks.Queue: {hooks.Expired, hooks.DeadTrimmed},
-		hooks.Topic: {hooks.Trimmed, hooks.DeadTrimmed},
+		hooks.Queue:  {hooks.Expired, hooks.DeadTrimmed},
+		hooks.Topic:  {hooks.Trimmed, hooks.DeadTrimmed},
+		hooks.Outbox: {hooks.Expired, hooks.Duplicate},
 	}
 )
 
@@ -40,26 +41,36 @@ func (c *Collector) startAtZero(a activity) {
 	for _, cause := range errorOutcomes {
 		c.trouble.WithLabelValues(a.recipe, a.name, string(cause))
 	}
-	switch a.kind {
-	case hooks.Hold:
+	recipe := hooks.Recipe(a.recipe)
+	switch {
+	case recipe == hooks.Rate:
+		c.wait.WithLabelValues(a.recipe, a.name, string(hooks.OK))
+		c.wait.WithLabelValues(a.recipe, a.name, string(hooks.Busy))
+	case recipe == hooks.Outbox: // its sends count for the queue or topic
+		c.trouble.WithLabelValues(a.recipe, a.name, string(hooks.Busy))
+		c.startDropsAtZero(a.subject)
+	case a.kind == hooks.Hold:
 		for _, cause := range lossCauses {
 			c.losses.WithLabelValues(a.recipe, a.name, string(cause))
 		}
-	case hooks.Send:
+	case a.kind == hooks.Send:
 		for _, outcome := range sendOutcomes {
 			c.sent.WithLabelValues(a.recipe, a.name, string(outcome))
 		}
-	case hooks.Process:
+	case a.kind == hooks.Process:
 		for _, outcome := range processOutcomes {
 			c.processed.WithLabelValues(a.recipe, a.name, a.group, string(outcome))
 		}
-		for _, reason := range dropReasons[hooks.Recipe(a.recipe)] {
-			c.dropped.WithLabelValues(a.recipe, a.name, a.group, string(reason))
-		}
+		c.startDropsAtZero(a.subject)
 		c.abandoned.WithLabelValues(a.recipe, a.name, a.group)
-	default:
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.zeroed[a] = true
+}
+
+func (c *Collector) startDropsAtZero(s subject) {
+	for _, reason := range dropReasons[hooks.Recipe(s.recipe)] {
+		c.dropped.WithLabelValues(s.recipe, s.name, s.group, string(reason))
+	}
 }
