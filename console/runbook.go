@@ -40,6 +40,13 @@ const (
 	runbookFollowUpDead  runbookEntry = "follow-up-dead"
 )
 
+// The entries on SQL outboxes. Only alerts link to them, because the console reads no SQL database.
+const (
+	runbookOutboxWaits   runbookEntry = "outbox-rows-wait"
+	runbookOutboxFails   runbookEntry = "outbox-relay-fails"
+	runbookOutboxRefused runbookEntry = "outbox-rows-refused"
+)
+
 // The entries on locks, elections and services.
 const (
 	runbookLockHeldLong       runbookEntry = "lock-held-long"

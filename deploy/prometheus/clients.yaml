@@ -60,13 +60,39 @@ groups:
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
       - alert: LatchkeyWorkDropped
         # A series begins with its first drop, which increase() does not see. The gap of a failed scrape is no beginning.
+        # A duplicate in an outbox is no lost work.
         expr: >
           sum by (recipe, name, group, reason) (
-            (latchkey_client_dropped_total unless last_over_time(latchkey_client_dropped_total[5m] offset 10m))
-            or increase(latchkey_client_dropped_total[10m])
+            (latchkey_client_dropped_total{reason!="duplicate"} unless last_over_time(latchkey_client_dropped_total[5m] offset 10m))
+            or increase(latchkey_client_dropped_total{reason!="duplicate"}[10m])
           ) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.recipe }} {{ $labels.name }} has deleted unprocessed work: {{ $labels.reason }}"
           description: "Add consumers, or raise the TTL, the retention or the limits of the dead letters."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped
+      # All processes that use a table report the same rows. A retried row keeps its age, so one high sample must not fire.
+      - alert: LatchkeyOutboxRowsWait
+        expr: max by (job, name) (latchkey_client_outbox_oldest_age_seconds) > 300
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "rows for {{ $labels.name }} have waited over five minutes in the outbox of {{ $labels.job }}"
+          description: "Start a process that calls the outbox's Run, or read the error in its log."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#outbox-rows-wait
+      # A relay that cannot reach its database cannot measure the rows. A full queue matters only when they get old.
+      - alert: LatchkeyOutboxRelayFails
+        expr: sum by (job, instance, name) (rate(latchkey_client_retried_errors_total{recipe="outbox",cause!="busy"}[3m])) > 0
+        for: 7m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps failing to relay the outbox of {{ $labels.name }}"
+          description: "Its log has the error. Check its SQL database and the cluster."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#outbox-relay-fails
+      - alert: LatchkeyOutboxRowsRefused
+        expr: max by (job, name) (latchkey_client_outbox_refused_rows) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the outbox of {{ $labels.job }} has refused rows for {{ $labels.name }}"
+          description: "The column refused of latchkey_outbox has the reason. Retry or delete the rows."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#outbox-rows-refused

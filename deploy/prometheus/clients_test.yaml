@@ -135,3 +135,44 @@ tests:
       - {eval_time: 54m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
       - {eval_time: 59m, alertname: LatchkeyElectionHasNoLeader}
       - {eval_time: 64m, alertname: LatchkeyElectionHasNoLeader, exp_alerts: *leaderless}
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_outbox_oldest_age_seconds{job="app",instance="1",name="queue/a"}', values: 0+60x20 0x10}
+      - {series: 'latchkey_client_outbox_oldest_age_seconds{job="app",instance="2",name="queue/a"}', values: 0+60x20 0x10}
+      - {series: 'latchkey_client_outbox_oldest_age_seconds{job="app",instance="1",name="queue/busy"}', values: 20x30}
+      - {series: 'latchkey_client_outbox_refused_rows{job="app",instance="1",name="queue/a"}', values: 2x20 0x10}
+      - {series: 'latchkey_client_outbox_refused_rows{job="app",instance="2",name="queue/a"}', values: 2x20 0x10}
+      - {series: 'latchkey_client_outbox_refused_rows{job="app",instance="1",name="queue/busy"}', values: 0x30}
+      - {series: 'latchkey_client_retried_errors_total{instance="1",recipe="outbox",name="queue/a",cause="error"}', values: 0+9x20 180x10}
+      - {series: 'latchkey_client_retried_errors_total{instance="1",recipe="outbox",name="queue/busy",cause="busy"}', values: 0+9x30}
+      - {series: 'latchkey_client_retried_errors_total{instance="1",recipe="queue",name="a",cause="error"}', values: 0+9x30}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: LatchkeyOutboxRowsWait}
+      - {eval_time: 5m, alertname: LatchkeyOutboxRelayFails}
+      - eval_time: 10m
+        alertname: LatchkeyOutboxRowsWait
+        exp_alerts:
+          - exp_labels: {severity: critical, job: app, name: queue/a}
+            exp_annotations:
+              summary: "rows for queue/a have waited over five minutes in the outbox of app"
+              description: "Start a process that calls the outbox's Run, or read the error in its log."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#outbox-rows-wait
+      - eval_time: 10m
+        alertname: LatchkeyOutboxRelayFails
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "1", name: queue/a}
+            exp_annotations:
+              summary: "1 keeps failing to relay the outbox of queue/a"
+              description: "Its log has the error. Check its SQL database and the cluster."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#outbox-relay-fails
+      - eval_time: 10m
+        alertname: LatchkeyOutboxRowsRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: app, name: queue/a}
+            exp_annotations:
+              summary: "the outbox of app has refused rows for queue/a"
+              description: "The column refused of latchkey_outbox has the reason. Retry or delete the rows."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#outbox-rows-refused
+      - {eval_time: 25m, alertname: LatchkeyOutboxRowsWait}
+      - {eval_time: 25m, alertname: LatchkeyOutboxRelayFails}
+      - {eval_time: 25m, alertname: LatchkeyOutboxRowsRefused}

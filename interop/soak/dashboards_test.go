@@ -24,6 +24,11 @@ var mayBeEmpty = map[string]string{
 	"Calls that failed":         "there may be none",
 	"Open batches":              "the workers start no batch",
 	"Jobs of open batches":      "the workers start no batch",
+	"Outbox rows":               "the workers have no SQL database",
+	"Oldest waiting outbox row": "the workers have no SQL database",
+
+	"Rate limits: calls by outcome":                  "the workers use no limiter",
+	"Rate limits: wait for a grant, 99th percentile": "the workers use no limiter",
 }
 
 // mostlyZero has the titles of the panels that show only trouble.

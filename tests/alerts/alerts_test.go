@@ -281,6 +281,44 @@ func TestClientAlerts(t *testing.T) {
 	})
 }
 
+func TestRateAndOutboxAlerts(t *testing.T) {
+	const (
+		age     = `latchkey_client_outbox_oldest_age_seconds{name="queue/q"}`
+		refused = `latchkey_client_outbox_refused_rows{name="queue/q"}`
+		failed  = `latchkey_client_retried_errors_total{recipe="outbox",name="queue/q",cause="error"}`
+		expired = `latchkey_client_dropped_total{recipe="outbox",name="queue/q",reason="expired"}`
+	)
+	healthy := target{
+		age:     constant(2),
+		refused: constant(0),
+		failed:  constant(0),
+		expired: constant(0),
+
+		`latchkey_client_dropped_total{recipe="outbox",name="queue/q",reason="duplicate"}`:  line(1, 1),
+		`latchkey_client_retried_errors_total{recipe="outbox",name="queue/q",cause="busy"}`: line(0, 1),
+		`latchkey_client_sent_total{recipe="queue",name="q",outcome="staged"}`:              line(0, 10),
+		`latchkey_client_processed_total{recipe="queue",name="q",outcome="ok"}`:             line(0, 10),
+		`latchkey_client_processed_total{recipe="queue",name="q",outcome="returned"}`:       line(0, 100),
+		`latchkey_client_wait_seconds_count{recipe="rate",name="crm",outcome="busy"}`:       line(0, 100),
+		`latchkey_client_waiting{recipe="rate",name="crm"}`:                                 constant(50),
+	}
+	const outage = 20 * minute
+	rises := constant(0).then(outage, line(-outage, 1))
+	run(t, "clients.yaml", healthy, []scenario{
+		{name: "refusals, snoozes, duplicates and a full queue"},
+		{name: "short outage", all: target{failed: rises.stopsAt(outage + 2*minute), age: rises.then(outage+3*minute, constant(0))}},
+		{name: "a retried row is old", all: target{age: constant(0).except(outage, outage+10, constant(86_400))}},
+		{name: "no relay", all: target{age: rises, failed: missing}, firing: []string{`alertname="LatchkeyOutboxRowsWait"`}},
+		{
+			name:   "database unreachable",
+			c:      target{failed: rises, age: missing, refused: missing},
+			firing: []string{`alertname="LatchkeyOutboxRelayFails",instance="c"`},
+		},
+		{name: "refused row", all: target{refused: constant(1)}, firing: []string{`alertname="LatchkeyOutboxRowsRefused"`}},
+		{name: "expired rows", c: target{expired: rises}, firing: []string{`alertname="LatchkeyWorkDropped",reason="expired"`}},
+	})
+}
+
 const dropped = `latchkey_client_dropped_total{name="q",reason="expired"}`
 
 func TestFailedScrapeDoesNotRepeatADrop(t *testing.T) {
