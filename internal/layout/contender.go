@@ -70,15 +70,17 @@ func ParseContender(key string) (Contender, bool) {
 	return Contender{Name: parent, Recipe: Semaphore, Lease: lease}, true
 }
 
-// Ambiguous reports whether a key that [ParseContender] accepts may also be a candidate's record, a window's deadline or a
-// barrier's member.
-func Ambiguous(key string) bool { return InDir(key, RecordsDir) || inWindows(key) || inBarrier(key) }
+// Ambiguous reports whether a key that [ParseContender] accepts may also be a candidate's record, a window's deadline, a
+// barrier's member or a token bucket.
+func Ambiguous(key string) bool {
+	return InDir(key, RecordsDir) || inWindows(key) || inBarrier(key) || RateRootOf(key) != ""
+}
 
 // ContenderOf returns the holder, waiter or candidate that a stored key stands for, if any.
 func ContenderOf(key string, value []byte, lease int64) (Contender, bool) {
 	c, ok := ParseContender(key)
 	switch {
-	case !ok || c.Lease != lease:
+	case !ok || c.Lease != lease || isBucket(key, value):
 		return Contender{}, false
 	case c.Recipe == Semaphore && inBarrier(key):
 		return c, fieldsOf(value)["permits"] != nil

@@ -23,6 +23,7 @@ func TestStoredKeysDoNotChange(t *testing.T) {
 		"topic/a: topics/a log/ log/floor": {TopicPrefix("a"), TopicSettings.Key("a"), TopicLog, TopicFloor},
 		"dedup/ window/ group/ dead/":      {TopicDedup, TopicWindows, TopicGroups, GroupDead},
 		"service/a: call/":                 {ServicePrefix("a"), ServiceCalls},
+		"rate/a/b outbox/a/b":              {RateKey("a", "b"), OutboxReceipt("a", "b")},
 	} {
 		require.Equal(t, strings.Fields(want), got)
 	}
@@ -30,6 +31,7 @@ func TestStoredKeysDoNotChange(t *testing.T) {
 
 func TestContenderOf(t *testing.T) {
 	const deadline = `{"until":1,"term":2}`
+	const bucket = `{"tokens":1.5,"at":2,"id":3}`
 	for _, c := range []struct{ key, value, name, recipe string }{
 		{"a/694d", "", "a", Exclusive},
 		{"a/read/694d.1", "", "a", RWLock},
@@ -62,6 +64,13 @@ func TestContenderOf(t *testing.T) {
 		{key: "a/g/m/694d.1", value: `{"name":"x"}`},
 		{key: "a/g/a/694d.1", value: `{"name":"x"}`},
 		{"a/g/m/694d.1", `{"permits":1}`, "a/g/m", Semaphore},
+
+		{key: "rate/a/694d", value: bucket},
+		{key: "shoprate/a/694d", value: bucket},
+		{"rate/a/694d", "", "rate/a", Exclusive},
+		{"migrate/a/694d", `{"tokens":1}`, "migrate/a", Exclusive},
+		{"rate/694d", bucket, "rate", Exclusive},
+		{"rate/a/b/694d", bucket, "rate/a/b", Exclusive},
 	} {
 		got, ok := ContenderOf(c.key, []byte(c.value), 0x694d)
 		require.Equal(t, c.name != "", ok, "%+v", c)

@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -12,13 +13,16 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/membership"
+	"github.com/latchkey-go/latchkey/recipes/rate"
 )
 
 // lookalikes returns names that a user may choose, although they resemble the recipes' own keys.
+// The locks of both namespaces must fit on one page of the console.
 func lookalikes(x string) []string {
 	return []string{
 		x + "/window", x + "/p/window", x + ":window", "q/" + x + "/p/window", "topic/" + x + ":window", "topic/" + x + ":log",
 		"topics/" + x, x + ".prio", x + ".req", x + ".unhealthy", x + "/g/m", "batch/" + x, "batch/" + x + "s/collector",
+		"migrate/" + x, "rate/crm/" + x,
 	}
 }
 
@@ -89,7 +93,7 @@ func (p *program) useBarriers() {
 }
 
 func (p *program) useDiscovery() {
-	for _, name := range []string{"app/web", "service/web:call"} {
+	for _, name := range []string{"app/web", "service/web:call", "rate/web"} {
 		in := discovery.Instance[string]{Service: p.made.add(services, name), Addr: "web.invalid:80"}
 		p.must(errorOf(discovery.Register(p.ctx, p.client, in, discovery.WithSession(p.session), discovery.WithWait(),
 			discovery.WithHealth(discovery.Health{Check: healthy, Rise: 1}), discovery.WithDrainTimeout(time.Second))))
@@ -111,6 +115,24 @@ func (p *program) useMembership() {
 		})
 	})
 	p.awaitKeys(p.made.add(locks, "app/team.shares/eu")) // a share is a lock
+}
+
+// useRates leaves many token buckets, and some whose names and keys resemble those of other recipes.
+func (p *program) useRates() {
+	take := func(name, key string) { p.must(rate.New(p.client, name, rate.Every(time.Hour), 1).Allow(p.ctx, key)) }
+	for tenant := range 50 {
+		take("crm", strconv.Itoa(1_700_000_000+tenant))
+	}
+	for _, name := range []string{"hot-topics", "faq", "batch", "read", "e.prio"} {
+		for _, key := range []string{"set", "a/m/config", "word.count", "step.gen", "1700000000.1"} {
+			take(name, key)
+		}
+	}
+	// Buckets share leases, so a key can equal its lease. A copy does not depend on which lease the limiter picks next.
+	res, err := p.client.Get(p.ctx, "rate/faq/set")
+	p.must(err)
+	bucket := res.KVs[0]
+	p.must(errorOf(p.client.Put(p.ctx, "rate/faq/"+bucket.Lease.String(), bucket.Value, client.WithLease(bucket.Lease))))
 }
 
 func (p *program) useValues() {

@@ -39,6 +39,8 @@ func Run(t *testing.T, c *client.Client, command Command) {
 		p.useBatches()
 		p.useTopic()
 		p.useRequests()
+		p.useRates()
+		p.useOutboxes()
 	}
 	ui := console.New(c, console.Config{LockMetrics: []string{""}})
 	defer ui.Close()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -119,6 +120,14 @@ func (p *program) useTopic() {
 	p.must(errorOf(publisher.Publish(p.ctx, "order")))
 	p.must(publisher.Close(p.ctx))
 	p.awaitKeys("topic/orders:log/floor topic/orders:dedup/")
+}
+
+// useOutboxes writes receipts as relays do, because this module has no SQL driver.
+func (p *program) useOutboxes() {
+	for _, destination := range []string{"queue+mail", "queue+faq", "queue+batch", "topic+orders", "topic+topics"} {
+		key := layout.OutboxReceipt(destination, "123456789abcdef0")
+		p.must(errorOf(p.client.Put(p.ctx, key, []byte(`{"outbox":1,"rows":["a","b"]}`))))
+	}
 }
 
 // useRequests leaves calls unanswered whose values resemble a service instance and a group member.
