@@ -28,6 +28,10 @@ func readRecords(ctx context.Context, c *client.Client, kvs []client.KV) ([]clie
 	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool {
 		return layout.BacklogOf(kv.Key) != "" && !layout.IsBatchJob(kv.Key) // only its lease tells what that is
 	})
+	kvs, err := withoutBuckets(ctx, c, kvs)
+	if err != nil {
+		return nil, err
+	}
 	hidden, err := leasesHidden(ctx, c, kvs)
 	if err != nil {
 		return nil, err
@@ -92,23 +96,26 @@ func guardedRead(key string, leased bool) (read []client.Op) {
 	or := func(conditions ...client.Compare) {
 		read = []client.Op{client.OpTxn(conditions, []client.Op{client.OpGet(key)}, read)}
 	}
-	startsWith := func(start string) []client.Compare {
-		return []client.Compare{client.Value(key).Greater([]byte(start)), client.Value(key).Less([]byte(readable.Prefix(start).End))}
-	}
+	value := client.Value(key)
 	for _, form := range settingsForms(key) {
-		or(startsWith(form.ValueStart)...)
+		or(startsWith(value, form.ValueStart)...)
 	}
 	if leased && strings.HasSuffix(key, layout.NextSuffix) {
-		or(append(startsWith(successionStart), client.Lease(key).NotEqual(0))...)
+		or(append(startsWith(value, successionStart), client.Lease(key).NotEqual(0))...)
 	}
 	if parent, _ := layout.Split(key); !leased || parent == "" {
 		return read
 	}
 	for _, start := range registrationStarts {
-		or(append(startsWith(start), client.Lease(key).NotEqual(0))...)
+		or(append(startsWith(value, start), client.Lease(key).NotEqual(0))...)
 	}
 	if named, ok := layout.ParseContender(key); ok {
 		or(client.Lease(key).Equal(client.LeaseID(named.Lease)))
 	}
 	return read
+}
+
+// startsWith returns the conditions that a value begins with start, and is longer.
+func startsWith(value client.Field[[]byte], start string) []client.Compare {
+	return []client.Compare{value.Greater([]byte(start)), value.Less([]byte(readable.Prefix(start).End))}
 }
