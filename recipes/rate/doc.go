@@ -23,8 +23,8 @@
 //   - Turns: waiting clients take turns, however many callers each has. They take precedence over Allow.
 //   - Wrong clocks: a wrong clock blocks no client. Each jump forward gains at most one burst and the reserved permits, for
 //     each key.
-//   - Idle keys: a key is deleted when its bucket is full again, plus a tenth of that time and a few seconds. After a
-//     reservation it can last twice as long.
+//   - Idle keys: a key is deleted burst ÷ rate after its last grant, plus a tenth of that time and a few seconds.
+//     Reservations, and callers with other settings, can extend that.
 //
 // # Failure handling
 //

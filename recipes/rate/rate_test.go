@@ -30,7 +30,7 @@ func TestAllowSucceedsAfterRetryAfter(t *testing.T) {
 		require.NoError(t, limiter.AllowN(r.ctx, tenant, 3))
 		before := r.keys()
 		require.Equal(t, stored, before[0].Key)
-		require.Regexp(t, `^\{"tokens":1,"at":9466\d{11},"id":\d+\}$`, string(before[0].Value))
+		require.Regexp(t, `^\{"tokens":1,"at":9466\d{11},"id":\d+,"ttl":4\}$`, string(before[0].Value))
 
 		var limited *rate.LimitedError
 		require.ErrorAs(t, limiter.AllowN(r.ctx, tenant, 2), &limited)
@@ -87,6 +87,16 @@ func TestChangedRateAppliesAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		require.NoError(t, rate.New(r.c, name, hourly, 1).Wait(r.ctx, tenant))
 		require.NoError(t, rate.New(r.c, name, 10, 1).Wait(r.within(200*time.Millisecond), tenant))
+	})
+}
+
+func TestSmallBurstDoesNotRefillALargeOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		large := rate.New(r.c, name, 1, 100)
+		require.NoError(t, large.AllowN(r.ctx, tenant, 100))
+		require.NoError(t, rate.New(r.c, name, 1, 1).Wait(r.ctx, tenant))
+		time.Sleep(30 * time.Second)
+		require.ErrorIs(t, large.AllowN(r.ctx, tenant, 50), rate.ErrLimited)
 	})
 }
 

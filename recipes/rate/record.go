@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -23,6 +24,9 @@ type record struct {
 	Tokens float64 `json:"tokens"` // negative while permits are reserved
 	At     int64   `json:"at"`     // see clock
 	ID     uint32  `json:"id"`     // random, so that a client recognizes its write after a lost response
+	// TTL is the longest time, in seconds, for which any writer has needed the key. Otherwise a caller with a small burst
+	// would let the key expire, and so fill the bucket of a caller with a large one.
+	TTL uint32 `json:"ttl"`
 }
 
 // fullBucket is what a missing key means, for any burst.
@@ -60,6 +64,8 @@ func (k *cachedKey) swap(ctx context.Context, r record, ttl time.Duration) (swap
 	ctx, cancel := retry.Bounded(ctx, k.client)
 	defer cancel()
 	r.ID = k.nextID
+	r.TTL = max(k.record.TTL, uint32(math.Ceil(forever.Cap(ttl).Seconds())))
+	ttl = time.Duration(r.TTL) * time.Second
 	value, err := json.Marshal(r)
 	if err != nil {
 		return false, err
