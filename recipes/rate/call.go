@@ -34,3 +34,10 @@ func (c *call) canWaitUntil(due time.Time) bool {
 	deadline, limited := c.ctx.Deadline()
 	return c.waits && (!limited || due.Before(deadline))
 }
+
+func permitsOf(calls []*call) (permits float64) {
+	for _, c := range calls {
+		permits += c.permits
+	}
+	return permits
+}

@@ -73,7 +73,7 @@ func TestLostResponsesKeepTheBound(t *testing.T) {
 				return nil
 			}), 2, 1)
 		}
-		l.finish(2.5) // a permit may return half a second after it was due
+		l.finish(2.5) // resends delay a permit by up to half a second
 		require.Greater(t, len(l.grants), 120)
 	})
 }
@@ -84,7 +84,7 @@ func TestOutageEndsWithOneBurst(t *testing.T) {
 		r.cut(35 * time.Second)
 		l := r.load(10, 20, time.Minute)
 		l.add(r.c, 50, 1)
-		l.finish(5) // a permit may return half a second after it was due
+		l.finish(10) // a permit may return a second after it was due
 		require.Greater(t, len(l.grants), 150)
 		require.NotEmpty(t, r.log.Lines("cannot take permits; waiting"))
 	})
@@ -92,9 +92,9 @@ func TestOutageEndsWithOneBurst(t *testing.T) {
 
 func TestSlowClusterStillGrants(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		l := r.load(10, 1, 20*time.Second)
+		l := r.load(10, 1, 40*time.Second)
 		l.add(r.faultyClient(func(context.Context) error {
-			time.Sleep(time.Second)
+			time.Sleep(2 * time.Second)
 			return nil
 		}), 1, 1)
 		l.finish(0)

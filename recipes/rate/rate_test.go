@@ -144,6 +144,27 @@ func TestCanceledWaitsLoseNoPermits(t *testing.T) {
 	})
 }
 
+func TestCanceledLargeWaitDelaysNoSmallCall(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limiter := rate.New(r.c, name, 1, 100)
+		require.NoError(t, limiter.WaitN(r.ctx, tenant, 100))
+		require.ErrorIs(t, limiter.WaitN(r.canceledAfter(time.Minute), tenant, 100), context.Canceled)
+		require.NoError(t, limiter.AllowN(r.ctx, tenant, 59))
+		require.ErrorIs(t, limiter.AllowN(r.ctx, tenant, 2), rate.ErrLimited)
+	})
+}
+
+func TestCallWithoutTimeForASecondWriteKeepsLatePermits(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limiter := rate.New(r.faultyClient(func(context.Context) error {
+			time.Sleep(2 * time.Second)
+			return nil
+		}), name, 10, 10)
+		require.NoError(t, limiter.Allow(r.within(3*time.Second), "a"))
+		require.NoError(t, limiter.Wait(r.within(3*time.Second), "b"))
+	})
+}
+
 func TestOnlyPermitSurvivesAFaultOfItsResponse(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		faults := make(chan func(context.Context) error, 1)
