@@ -20,7 +20,8 @@
 //
 //   - Bounded: the calls for one key that begin and end within a time t get at most burst + rate × t permits.
 //   - Stored first: only a nil error grants permits, and only after the cluster has stored that they were taken.
-//   - Turns: waiting clients take turns, however many callers each has. They take precedence over Allow.
+//   - Turns: waiting clients take turns, however many callers each has. They take precedence over Allow. The limits
+//     below have an exception for distant clients.
 //   - Wrong clocks: a wrong clock blocks no client. Each jump forward gains at most one burst and the reserved permits, for
 //     each key.
 //   - Idle keys: a key is deleted burst ÷ rate after its last grant, plus a tenth of that time and a few seconds.
@@ -29,7 +30,8 @@
 // # Failure handling
 //
 //   - A response is lost: the write is sent again. If another client has written meanwhile, the first write's permits are lost.
-//   - An outage: Allow returns [client.ErrUnavailable]. Wait logs a warning and continues.
+//   - An outage: Allow returns [client.ErrUnavailable] when a request has timed out, even if its own deadline is later.
+//     Wait logs a warning and continues.
 //   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and continues. A call uses the store's
 //     reserve, which locks need too, only if its context has [client.WithReserve].
 //   - A Wait is canceled: that costs nothing before it has reserved its permits, which it does one second and a tenth of
@@ -40,12 +42,13 @@
 // # Limits and keys
 //
 // A grant takes a write, which concurrent calls of one client for one key share. So the limiter suits outgoing calls, not
-// incoming traffic, and etcd needs auto-compaction. A refusal writes nothing, and may rest on a read that is a second old.
+// incoming traffic, and etcd needs auto-compaction. A refusal changes no key, and may rest on a read that is a second old.
 //
 // The write is a compare-and-swap. A client gets no turn while clients that are closer to the cluster write the key during
 // each of its round trips, and logs a warning then.
 //
-// After a fast clock has written a key, a new process cannot credit the time for which the key was idle before.
+// After a fast clock has written a key, a new process cannot credit the time for which the key was idle before. So
+// short-lived processes get too few permits until the key is deleted. A clock that is a minute ahead is logged.
 //
 // All keys are under "rate/<name>/"; [docs/internals/keys.md] describes them.
 //

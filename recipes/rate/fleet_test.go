@@ -56,6 +56,7 @@ func TestWrongClockBlocksNoClient(t *testing.T) {
 				rate.SetClockAhead(r.c, name, ahead)
 				l.finish(5 + 4) // a burst, and a reservation of each client
 				require.GreaterOrEqual(t, slices.Min(l.shares), 45, "%v", l.shares)
+				require.Equal(t, ahead > time.Minute, len(r.log.Lines("time is ahead")) == 1)
 			})
 		})
 	}

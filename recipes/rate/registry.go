@@ -18,6 +18,8 @@ const (
 	idleMax = 10_000
 	// losingMax is how long a bucket may lose every swap before that is logged.
 	losingMax = 3 * time.Second
+	// skewMax is how far a stored time may be ahead of the wall clock before that is logged.
+	skewMax = time.Minute
 )
 
 var failurePauses = backoff.Policy{Min: 50 * time.Millisecond, Max: time.Second}
@@ -141,7 +143,6 @@ func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Contex
 // deactivate makes a bucket idle. r.mu is held.
 func (r *registry) deactivate(e *entry) {
 	e.bucket.calls = nil
-	e.bucket.losingSince = time.Time{}
 	e.inbox = nil
 	e.idle = r.idle.PushBack(e)
 	if r.idle.Len() > idleMax {
@@ -170,6 +171,7 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 		case err == nil:
 			failures = 0
 			r.reportLosing(e)
+			r.reportSkew(e)
 		case ctx.Err() == nil:
 			r.fail(e, retry.NotApplied(timeoutAsUnavailable(err)))
 			pause = failurePauses.Delay(failures)
@@ -200,9 +202,17 @@ func (r *registry) fail(e *entry, err error) {
 }
 
 func (r *registry) reportLosing(e *entry) {
-	since := e.bucket.losingSince
-	if !since.IsZero() && time.Since(since) > losingMax {
+	if e.bucket.losingFor > losingMax {
 		const message = "cannot take permits, because other clients always write the key first; divide the rate among several keys"
 		reporter.For(r.client, e.id.name).Blocked(message, client.ErrConflict, "key", e.id.key)
+	}
+}
+
+// reportSkew warns once, because a limiter's time stays ahead for as long as it is used, also after the clock is corrected.
+func (r *registry) reportSkew(e *entry) {
+	const message = "limiter's time is ahead of this host's; check all clocks, or short-lived processes get too few permits"
+	ahead := time.Until(time.UnixMicro(e.bucket.stored.record.At))
+	if ahead > skewMax && shared.First(r.client, message+e.id.name) {
+		reporter.For(r.client, e.id.name).Log.Warn(message, "ahead", ahead.Round(time.Second))
 	}
 }
