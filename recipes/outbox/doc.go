@@ -32,7 +32,7 @@
 //   - A [queue.Unique] key or a [pubsub.DedupID] is taken, or a [queue.TTL] has passed: the row is logged and deleted.
 //   - A row is damaged, or the destination refuses its size or options: the column "refused" gets the reason, and later
 //     rows pass. Set the column to NULL to try again.
-//   - A row has the format of a later release: it and the later rows wait for a relay of that release.
+//   - A row's first byte is that of a later format: it and the later rows wait for a relay of a later release.
 //   - No process calls Run: each process that has added rows warns once the oldest has waited for 30 seconds.
 //   - The database is restored, or fails over to a replica that lags: rows whose deletion is lost are relayed again.
 //   - The cluster is restored: what was relayed after the snapshot is lost.
@@ -44,6 +44,9 @@
 //
 // An idle relay queries the database at least every 250 ms, and sooner after its own client has added a row. It holds no
 // SQL transaction open. Relays and writers count the rows every five seconds, or less often if that is slow.
+//
+// A sudden backlog drains slowly on PostgreSQL until autovacuum has analyzed the table, by default within a minute. Each
+// row with a unique key or a dedup id costs the relay a read.
 //
 // Each destination and database have one key under "outbox/"; [docs/internals/keys.md] describes it and the rows.
 //

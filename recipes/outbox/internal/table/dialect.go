@@ -35,11 +35,12 @@ var postgreSQL = dialect{
 	poll: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox
 		WHERE destination = $1 AND refused IS NULL ORDER BY seq LIMIT 1`,
 	createSource: `INSERT INTO latchkey_outbox_source (one, id) VALUES (1, $1) ON CONFLICT DO NOTHING`,
+	// Without statistics, the planner expects fewer rows than a plain LIMIT, and sorts the whole backlog in each round.
 	oldest: `SELECT id, data FROM (
 			SELECT id, seq, data, sum(length(data)) OVER (ORDER BY seq) AS total FROM (
 				SELECT id, seq, data FROM latchkey_outbox
 				WHERE destination = $1 AND refused IS NULL AND $2 = (SELECT id FROM latchkey_outbox_source)
-				ORDER BY seq LIMIT $3
+				ORDER BY seq LIMIT (SELECT CAST($3 AS integer))
 			) oldest
 		) summed
 		WHERE total <= $4 OR total = length(data) ORDER BY seq`,
