@@ -25,7 +25,7 @@
 //   - Wrong clocks: a wrong clock blocks no client. Each jump forward gains at most one burst and the reserved permits, for
 //     each key.
 //   - Idle keys: a key is deleted burst ÷ rate after its last grant, plus a tenth of that time and a few seconds.
-//     Reservations, and callers with other settings, can extend that.
+//     Reservations can extend that. A key keeps the longest such time of all settings that it was used with.
 //
 // # Failure handling
 //

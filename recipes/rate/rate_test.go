@@ -154,6 +154,17 @@ func TestCanceledLargeWaitDelaysNoSmallCall(t *testing.T) {
 	})
 }
 
+func TestSmallerCallKeepsTheTurnOfACanceledOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limiter := rate.New(r.c, name, 10, 5)
+		require.NoError(t, limiter.WaitN(r.ctx, tenant, 5))
+		for _, c := range []*client.Client{r.c, r.member.Client()} {
+			require.ErrorIs(t, rate.New(c, name, 10, 5).WaitN(r.canceledAfter(10*time.Millisecond), tenant, 5), context.Canceled)
+		}
+		require.NoError(t, limiter.Wait(r.within(200*time.Millisecond), tenant))
+	})
+}
+
 func TestCallWithoutTimeForASecondWriteKeepsLatePermits(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limiter := rate.New(r.faultyClient(func(context.Context) error {
