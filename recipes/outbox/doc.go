@@ -45,6 +45,8 @@
 // An idle relay queries the database at least every 250 ms, and sooner after its own client has added a row. It holds no
 // SQL transaction open. Relays and writers count the rows every five seconds, or less often if that is slow.
 //
+// If PostgreSQL's default isolation level is SERIALIZABLE, a relay can cause serialization failures, which writers must retry.
+//
 // A sudden backlog drains slowly on PostgreSQL until autovacuum has analyzed the table, by default within a minute. Each
 // row with a unique key or a dedup id costs the relay a read.
 //

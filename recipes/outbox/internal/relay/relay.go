@@ -27,6 +27,9 @@ import (
 
 const cannotRelay = "outbox cannot relay; rows wait"
 
+// routineConflicts is how often in a row workers and producers may change a row's unique key before that is reported.
+const routineConflicts = 4
+
 var (
 	idlePauses    = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
 	standbyPauses = backoff.Policy{Min: idlePauses.Max, Max: idlePauses.Max}
@@ -104,12 +107,13 @@ func (r *relay) step(ctx context.Context) {
 }
 
 func (r *relay) reportFailure(err error) {
-	routine := errors.Is(err, client.ErrUncertain) || errors.Is(err, client.ErrConflict)
-	if routine && r.failures == 0 {
+	switch {
+	case errors.Is(err, client.ErrConflict) && r.failures < routineConflicts:
+	case errors.Is(err, client.ErrUncertain) && r.failures == 0: // as in every change of the leader
 		r.conf.Subject.Routine(cannotRelay, err)
-		return
+	default:
+		r.conf.Subject.Warn(cannotRelay, err)
 	}
-	r.conf.Subject.Warn(cannotRelay, err)
 }
 
 // awaitRows pauses until the next poll.
