@@ -22,8 +22,6 @@ const (
 	pauseMax    = time.Minute
 
 	measureTimeout = 30 * time.Second
-	// tooOld is the age at which waiting rows are logged.
-	tooOld = 30 * time.Second
 	// commitExpected is how long after an insert the monitor waits for the row to appear.
 	commitExpected = 5 * time.Minute
 )
@@ -106,6 +104,7 @@ func (m *Monitor) run(ctx context.Context, measured func()) {
 	defer measured()
 	series := lastSeries.Add(1)
 	defer m.callHook(hooks.Backlog{Series: series, Ended: true})
+	log := newStatsLog(m.conf.Subject.Log)
 	var last table.Stats
 	for !m.stopIfUnneeded(last.Waiting > 0) {
 		began := time.Now()
@@ -113,7 +112,8 @@ func (m *Monitor) run(ctx context.Context, measured func()) {
 		switch {
 		case err == nil:
 			last = stats
-			m.report(series, stats)
+			m.callHook(hooks.Backlog{Series: series, Waiting: stats.Waiting, Refused: stats.Refused, OldestAge: stats.OldestAge})
+			log.record(stats)
 		case errors.Is(err, table.ErrClosed):
 			last = table.Stats{}
 		case ctx.Err() == nil:
@@ -131,18 +131,6 @@ func (m *Monitor) measure(ctx context.Context) (table.Stats, error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	return m.conf.Measure(ctx)
-}
-
-func (m *Monitor) report(series uint64, stats table.Stats) {
-	m.callHook(hooks.Backlog{Series: series, Waiting: stats.Waiting, Refused: stats.Refused, OldestAge: stats.OldestAge})
-	log := m.conf.Subject.Log
-	if stats.OldestAge >= tooOld {
-		log.Warn("outbox rows have waited too long; check that a process calls Run for this outbox, and read its log",
-			"rows", stats.Waiting, "oldest", stats.OldestAge.Round(time.Second))
-	}
-	if stats.Refused > 0 {
-		log.Warn("outbox has refused rows; read latchkey_outbox.refused, then set it to NULL or delete the rows", "rows", stats.Refused)
-	}
 }
 
 func (m *Monitor) callHook(b hooks.Backlog) {

@@ -58,7 +58,10 @@ func TestWriterReportsALateCommitUntilItIsRelayed(t *testing.T) {
 		require.EqualValues(t, 1, r.reported.Load().Waiting)
 
 		r.stats.Store(&table.Stats{})
-		time.Sleep(3 * pauseMin)
+		time.Sleep(time.Second)
+		require.Contains(t, r.log.Take(), "outbox=queue/mail")
+		time.Sleep(2 * time.Minute)
+		require.Empty(t, r.log.String(), "no warning follows the recovery")
 		require.True(t, r.reported.Load().Ended)
 
 		r.monitor.RowAdded()
