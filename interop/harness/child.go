@@ -9,12 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// StartChild starts cmd, which receives the signal when this process ends, even by a crash. It sets cmd.SysProcAttr.
+// StartChild starts cmd, which receives the signal when this process ends, even by a crash. It changes cmd.SysProcAttr.
 //
 // Use it instead of setting Pdeathsig. Linux sends that signal when the thread that started the child ends, and each
 // member ends an arbitrary thread when it stops. So the thread is reserved until the child has exited.
 func StartChild(cmd *exec.Cmd, signal syscall.Signal) error {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: signal}
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = &syscall.SysProcAttr{}
+	}
+	cmd.SysProcAttr.Pdeathsig = signal
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread()
