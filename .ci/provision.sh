@@ -33,6 +33,7 @@ unpack() {
 	if [[ -z ${unpacked:-} ]]; then
 		unpacked=$(mktemp -d)
 		trap 'rm -rf "$unpacked"' EXIT
+		chmod 755 "$unpacked" # root runs the databases as another user
 	fi
 	local file
 	(cd "$unpacked" && apt-get download -q "$@")
@@ -52,6 +53,14 @@ unpack_server() {
 	unpack $packages
 }
 
+# wrap_unpacked PROGRAM writes a script of the same name into $unpacked, which runs the program with the unpacked libraries.
+wrap_unpacked() {
+	local script=$unpacked/${1##*/} libraries
+	libraries=lib/$(uname -m)-linux-gnu
+	printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$unpacked/usr/$libraries:$unpacked/$libraries" "$1" >"$script"
+	chmod 755 "$script"
+}
+
 need_nginx() {
 	[[ -n ${NGINX:-} ]] || command -v nginx >/dev/null && return
 	unpack_server 'this stage needs nginx: set NGINX to its program' nginx
@@ -68,10 +77,26 @@ need_prometheus() {
 need_haproxy() {
 	[[ -n ${HAPROXY:-} ]] || command -v haproxy >/dev/null && return
 	unpack_server 'this stage needs HAProxy: set HAPROXY to its program' haproxy
+	wrap_unpacked "$unpacked/usr/sbin/haproxy"
 	export HAPROXY=$unpacked/haproxy
-	printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$(echo "$unpacked"/usr/lib/*-linux-gnu)" "$unpacked/usr/sbin/haproxy" >"$HAPROXY"
-	chmod +x "$HAPROXY"
 	"$HAPROXY" -v
+}
+
+need_postgresql() {
+	[[ -n ${POSTGRES:-} ]] || command -v postgres /usr/lib/postgresql/*/bin/postgres >/dev/null && return
+	unpack_server 'this stage needs PostgreSQL: set POSTGRES to its server program, beside which is initdb' postgresql
+	wrap_unpacked "$unpacked"/usr/lib/postgresql/*/bin/initdb
+	wrap_unpacked "$unpacked"/usr/lib/postgresql/*/bin/postgres
+	export POSTGRES=$unpacked/postgres
+	"$POSTGRES" --version
+}
+
+need_mariadb() {
+	[[ -n ${MARIADBD:-} ]] || command -v mariadbd /usr/sbin/mariadbd >/dev/null && return
+	unpack_server 'this stage needs MariaDB: set MARIADBD to its server program' mariadb-server-core
+	wrap_unpacked "$unpacked/usr/sbin/mariadbd"
+	export MARIADBD=$unpacked/mariadbd
+	"$MARIADBD" --no-defaults --version
 }
 
 # For examples/polyglot and the agent's manual.
