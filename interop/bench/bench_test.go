@@ -52,7 +52,7 @@ func TestRatiosPairRuns(t *testing.T) {
 	add(harness.Etcd, 1, 10)
 	add(harness.Latchkey, 1, 30)
 	add(harness.Latchkey, 2, 1)
-	require.Equal(t, []float64{2, 3}, ratios(r.sideOf("put1", harness.Latchkey), r.sideOf("put1", harness.Etcd), rate))
+	require.Equal(t, []float64{2, 3}, ratios(r.sideOf("put1", harness.Latchkey), r.sideOf("put1", harness.Etcd), (*Run).Rate))
 }
 
 // The longest gap counts from the last success before the kill.

@@ -34,6 +34,10 @@
 // tenth of the numbers. Those of "stress" and "batch", jobs400k, sessions10k, h2load and soak have
 // fresh clusters too, and heed -scale.
 //
+// Those of "rate" count the grants of a limiter whose limit is never reached. Those of
+// "ratekeys" and "outbox" have fresh clusters and heed -scale, except that each load of
+// outboxlatency lasts for -duration. Only "outbox" needs PostgreSQL, and starts its own server.
+//
 // A fault is seen by a client that writes 1,000 times a second, watches what it
 // writes, and holds a lock.
 //

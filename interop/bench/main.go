@@ -114,7 +114,7 @@ func scenarioNames() []string {
 	for _, f := range faults {
 		names = append(names, f.name)
 	}
-	names = append(names, scaleGroup, stressGroup, largeName)
+	names = append(names, scaleGroup, stressGroup, batchGroup, rateKeysGroup, outboxGroup, largeName)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}

@@ -79,7 +79,6 @@ func (s side) latency() *histogram {
 	return all
 }
 
-func rate(r *Run) float64        { return r.Rate() }
 func microsPerOp(r *Run) float64 { return float64(r.CPUPerOp()) / float64(time.Microsecond) }
 func cpuPercent(r *Run) float64 {
 	return 100 * r.ServerCPU.Seconds() / r.Window.Seconds()
@@ -137,7 +136,7 @@ func (r *Report) writeRow(w io.Writer, s scenario) {
 		return
 	}
 	cells := []string{s.name, countText(etcd), countText(latchkey)}
-	ratio := ratios(latchkey, etcd, rate)
+	ratio := ratios(latchkey, etcd, (*Run).Rate)
 	if len(ratio) > 0 {
 		low, high := spread(ratio)
 		cells = append(cells, fmt.Sprintf("%.2fx", median(ratio)), fmt.Sprintf("[%.2f-%.2f]", low, high))
@@ -166,7 +165,7 @@ func countText(s side) string {
 	if len(s) == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.0f", median(s.values(rate)))
+	return fmt.Sprintf("%.0f", median(s.values((*Run).Rate)))
 }
 
 func cpuText(s side) string {

@@ -15,9 +15,11 @@ import (
 
 // Names for several scenarios of scale together.
 const (
-	scaleGroup  = "scale"
-	stressGroup = "stress"
-	batchGroup  = "batch"
+	scaleGroup    = "scale"
+	stressGroup   = "stress"
+	batchGroup    = "batch"
+	rateKeysGroup = "ratekeys"
+	outboxGroup   = "outbox"
 )
 
 // settleTime is between the end of the work and the look at the memory: what a
@@ -44,6 +46,11 @@ var scaleScenarios = []scaleScenario{
 	{"jobs400k", "jobs400k", "400,000 waiting jobs of 256 bytes: resident memory", fillJobs},
 	{batchGroup, "batch20k", "a batch of 20,000 empty jobs beside as many plain ones: time and memory", measureBatch(20_000)},
 	{batchGroup, "batch200k", "the same with 200,000", measureBatch(200_000)},
+	{rateKeysGroup, "ratekeys10k", "a permit of each of 10,000 keys: memory", fillRateKeys(10_000)},
+	{rateKeysGroup, "ratekeys100k", "the same with 100,000", fillRateKeys(100_000)},
+	{outboxGroup, "outbox10k", "one relay moves 10,000 rows of PostgreSQL: time and memory", withOutbox(relayBacklog(10_000))},
+	{outboxGroup, "outbox100k", "the same with 100,000", withOutbox(relayBacklog(100_000))},
+	{outboxGroup, "outboxlatency", "from an SQL commit to the handler", withOutbox(measureCommitLatency)},
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},

@@ -108,6 +108,12 @@ var groups = []group{
 		{name: "pubpacked", what: "recipes/pubsub, 4 background publishers on 4 clients: messages committed", workers: 4, conns: 4, ours: runPublishPacked},
 		{name: "pubfan100", what: "recipes/pubsub to 100 subscribers on 8 clients beside put and watch: events delivered", workers: 100, conns: 8, run: runFanOut, ours: runPublishFanOut},
 	}},
+	{"rate", []scenario{
+		{name: "rate64", what: "recipes/rate, 64 callers of one client on 10,000 keys: grants", workers: rateCallers, ours: runGrants(manyRateKeys), shared: true},
+		{name: "ratefleet64", what: "the same on 8 clients", workers: rateCallers, conns: 8, ours: runGrants(manyRateKeys)},
+		{name: "hotrate1", what: "one key, 1 caller", workers: 1, ours: runGrants(1)},
+		{name: "hotrate64", what: "one key, 64 callers on 8 clients", workers: rateCallers, conns: 8, ours: runGrants(1)},
+	}},
 }
 
 // allScenarios is the table in its order.
