@@ -1,7 +1,7 @@
 # Everything here is a short name for a command that works without make.
 
 .DEFAULT_GOAL := help
-.PHONY: help build packages dist publish tags image test race sim fuzz lint fmt bench bench-scale interop regressions chaos fleet stall nats etcd-common tour generate ci nightly
+.PHONY: help build packages dist publish tags image test race sim fuzz lint fmt bench bench-scale interop regressions chaos fleet stall nats river etcd-common tour generate ci nightly
 
 SEEDS ?= 200
 FIRST ?= 1
@@ -81,6 +81,9 @@ stall: ## ten minutes of load beside a subscriber that stands still, with the me
 
 nats: ## measure NATS JetStream as interop/bench measures queues and topics
 	cd interop/nats && go run .
+
+river: ## measure River on PostgreSQL beside the queue and the outbox
+	cd interop/river && go run .
 
 etcd-common: ## run etcd's own suite tests/common against latchkey and etcd
 	cd interop/common && go run .

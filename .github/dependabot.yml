@@ -3,7 +3,7 @@ updates:
   # One pull request for all modules, because interop and interop/browser must require at least what the main module does.
   # interop/kubernetes/components is updated by hand: its replace directives must name one release of Kubernetes.
   - package-ecosystem: gomod
-    directories: [/, /interop, /interop/browser, /interop/common, /interop/nats]
+    directories: [/, /interop, /interop/browser, /interop/common, /interop/nats, /interop/river]
     schedule: {interval: weekly}
     commit-message: {prefix: deps}
     groups:
