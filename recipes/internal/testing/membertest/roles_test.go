@@ -164,7 +164,7 @@ func (r *roleRig) writtenKeys() map[string]bool {
 
 func TestNarrowRolesOfTheManual(t *testing.T) {
 	rows := manualRoles(t)
-	delete(rows, "outbox relay") // it needs a real database, and this module has no driver
+	delete(rows, "outbox relay") // interop/outbox tests it, since it needs a database
 	require.ElementsMatch(t, slices.Collect(maps.Keys(roleUses)), slices.Collect(maps.Keys(rows)))
 	for recipe, row := range rows {
 		t.Run(recipe, func(t *testing.T) {
