@@ -36,7 +36,7 @@ func query[R any](ctx context.Context, db *sql.DB, scan func(*sql.Rows, *R) erro
 		if err != nil {
 			return err
 		}
-		defer result.Close()
+		defer func() { _ = result.Close() }() // Err has its error
 		for result.Next() {
 			var row R
 			if err := scan(result, &row); err != nil {
