@@ -33,15 +33,11 @@ const (
 	runbookCronMissed   runbookEntry = "cron-missed"
 )
 
-// The entries on batches.
+// The entries on batches and SQL outboxes. Only alerts link to the latter, because the console reads no SQL database.
 const (
 	runbookBatchUnswept  runbookEntry = "batch-not-swept"
 	runbookBatchUnsealed runbookEntry = "batch-not-sealed"
 	runbookFollowUpDead  runbookEntry = "follow-up-dead"
-)
-
-// The entries on SQL outboxes. Only alerts link to them, because the console reads no SQL database.
-const (
 	runbookOutboxWaits   runbookEntry = "outbox-rows-wait"
 	runbookOutboxFails   runbookEntry = "outbox-relay-fails"
 	runbookOutboxRefused runbookEntry = "outbox-rows-refused"
