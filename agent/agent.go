@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -33,6 +34,9 @@ const waitMin = 500 * time.Millisecond
 // waitTail is the end of a wait, which begins only when the cluster has responded. After a short outage, it lets the
 // requests that were held up get what is free.
 const waitTail = waitMin / 2
+
+// timeHeader has the agent's clock in Unix milliseconds. With it, a caller on another machine can compute the age of a line.
+const timeHeader = "Latchkey-Time"
 
 //go:embed openapi.json
 var openAPI []byte
@@ -153,6 +157,7 @@ func (a *Agent) serve(r *request) error {
 		return pathErr
 	}
 	if r.URL.Path == "/v1/openapi.json" && r.Method == http.MethodGet {
+		r.w.Header().Set(timeHeader, strconv.FormatInt(time.Now().UnixMilli(), 10))
 		return r.write(http.StatusOK, "application/json", openAPI)
 	}
 	path, versioned := strings.CutPrefix(r.URL.Path, "/v1/")

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -143,6 +144,17 @@ func TestGuard(t *testing.T) {
 		New(nil, Config{Token: test.token}).ServeHTTP(w, r)
 		require.Equal(t, test.want, w.Code, name)
 	}
+}
+
+func TestDocumentComesWithTheAgentsTime(t *testing.T) {
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/openapi.json", nil)
+	r.RemoteAddr = "127.0.0.1:1"
+	w := httptest.NewRecorder()
+	before := time.Now().Truncate(time.Millisecond)
+	New(nil, Config{}).ServeHTTP(w, r)
+	milliseconds, err := strconv.ParseInt(w.Header().Get("Latchkey-Time"), 10, 64)
+	require.NoError(t, err)
+	require.WithinRange(t, time.UnixMilli(milliseconds), before, time.Now())
 }
 
 func TestProbesNeedNoToken(t *testing.T) {
