@@ -155,16 +155,12 @@ class Agent:
         request = request._replace(headers={"Latchkey-May-Block": "true"})  # a handler may keep the GIL
 
         def take(stopped: Callable[[], bool]) -> Delivery | None:
-            began = time.monotonic()
             response = self._transport.open(request, TAKE_WAIT + SILENCE, stopped)
             if response.raw.status == 204:
                 response.rest()
                 return None
             first = json.loads(response.line(SILENCE))
-            delivery = Delivery(self._transport, response, first, what, self._timeout)
-            if time.monotonic() - began > first["valid_ms"] / 1000 and time.time() > first["until"] / 1000:
-                delivery.lost.wait(0.1)  # the line is old, or the clocks differ; the next ones say whether it still holds
-            return delivery
+            return Delivery(self._transport, response, first, what, self._timeout)
 
         mark_children()
         work(lambda stopped: persist(what, lambda: take(stopped), stopped=stopped), handler, concurrency, stop)

@@ -7,7 +7,6 @@ import contextlib
 import datetime
 import functools
 import json
-import math
 import threading
 import time
 import weakref
@@ -47,7 +46,7 @@ class Holding:
         self._finished = False
         self._closed = threading.Event()  # set when the response has ended
         self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
-        self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
+        self._skew = transport.skew(response, _written(first))  # this clock minus the agent's
         self._extend(first)
         _held.add(self)
         threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
@@ -70,7 +69,7 @@ class Holding:
     def _extend(self, line: dict[str, Any]) -> None:
         """Takes a promise. It counts from when the line was written, which may be long before it is read."""
         began, now = time.monotonic(), time.time()
-        self._skew = min(self._skew, now - (line["until"] - line["valid_ms"]) / 1000)
+        self._skew = min(self._skew, now - _written(line))
         self._deadline: float = began + line["until"] / 1000 + self._skew - now - MARGIN
         self._next_line: float = max(self._deadline, began + GRACE) if "paused" in line else self._deadline  # when it is due
         self._stop_cause: str = line.get("stopping", "")  # why the promises will end
@@ -194,6 +193,11 @@ class Hold:
                 raise
             if not isinstance(error, Lost):  # the block's own exception wins
                 log.warning("latchkey: %s", failure)
+
+
+def _written(line: dict[str, Any]) -> float:
+    """Returns the Unix time at which the agent wrote a line, by the agent's clock."""
+    return float(line["until"] - line["valid_ms"]) / 1000
 
 
 def holds_anything() -> bool:

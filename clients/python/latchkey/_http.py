@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import email.utils
 import http.client
 import json
 import logging
@@ -16,6 +17,7 @@ import urllib.parse
 import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
+from ._clock import Clock, RoundTrip
 from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
 from ._process import current_process
 from ._sockets import connect_tcp, connect_unix
@@ -25,6 +27,7 @@ log = logging.getLogger("latchkey")
 
 POLL = 0.1  # seconds between two looks at a stop condition
 GRACE = 2.0  # seconds for the response to a request that was given up
+DOCUMENT = "openapi.json"  # the route that every agent serves without the cluster
 
 
 class Stopped(Exception):
@@ -46,7 +49,12 @@ class Request(NamedTuple):
     body: bytes = b""
     headers: Mapping[str, str] = {}
 
+    def method(self) -> str:
+        return "GET" if self.route in ("subscribe", DOCUMENT) else "POST"
+
     def path(self) -> str:
+        if self.route == DOCUMENT:
+            return "/v1/" + DOCUMENT
         query = urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
         return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}?{query}"
 
@@ -54,7 +62,8 @@ class Request(NamedTuple):
 class Response:
     """A response that owns its connection. One thread at a time may use it."""
 
-    def __init__(self, connection: http.client.HTTPConnection, idle: Idle) -> None:
+    def __init__(self, connection: http.client.HTTPConnection, idle: Idle, sent: float) -> None:
+        self.sent = sent  # the Unix time just before the request
         self._connection = connection
         self._socket: socket.socket = connection.sock
         self._idle = idle
@@ -100,7 +109,7 @@ class Transport:
         self._prefix = "" if self._path else self._url.path.rstrip("/")
         self._headers = {"Authorization": "Bearer " + token} if token else {}
         self._idle = Idle()
-        self.local = self._address[0] in ("localhost", "127.0.0.1", "::1")  # so it has the same clock
+        self._clock = Clock()
         weakref.finalize(self, _close_all, self._idle)
 
     def __reduce__(self) -> tuple[type[Transport], tuple[str, str]]:
@@ -112,15 +121,15 @@ class Transport:
         """Returns a successful response, which the caller reads to its end or closes."""
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
-            method = "GET" if request.route == "subscribe" else "POST"
             path = request.path()
             headers = {**self._headers, **request.headers, "Latchkey-Path": _repeated(path)}
             connection.sock.settimeout(timeout)
+            sent = time.time()
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
-                connection.request(method, self._prefix + path, request.body, headers)
+                connection.request(request.method(), self._prefix + path, request.body, headers)
             if stopped is not never:
                 _await_response(connection.sock, stopped)
-            response = Response(connection, self._idle)
+            response = Response(connection, self._idle, sent)
         if response.raw.status < 300:
             return response
         body = response.rest()
@@ -128,6 +137,22 @@ class Transport:
             raise from_problem(json.loads(body))
         detail = f"status {response.raw.status} is not from the agent: {body[:200]!r}"
         raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
+
+    def skew(self, response: Response, written: float) -> float:
+        """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
+        return self._clock.skew(RoundTrip(response.sent, written, time.time()), self._request_time)
+
+    def _request_time(self) -> RoundTrip:
+        response = self.open(Request(DOCUMENT, ""), GRACE)
+        received = time.time()
+        response.rest()
+        milliseconds = response.raw.getheader("Latchkey-Time", "")
+        if milliseconds.isdecimal():
+            return RoundTrip(response.sent, int(milliseconds) / 1000, received)
+        date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))  # an older agent sends only that
+        if date is None:
+            raise Unavailable("the agent's response has no time")
+        return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
 
     def _reuse(self) -> http.client.HTTPConnection | None:
         current_process()  # closes inherited sockets
