@@ -25,16 +25,24 @@ TAKE_WAIT = 30.0  # seconds after which an idle worker asks again, and so learns
 class Agent:
     """A client of "latchkey agent". Threads may share it, and it may be forked or pickled. All durations are in seconds.
 
-    url is http://HOST:PORT or unix://PATH; the default is $LATCHKEY_AGENT_URL, or else http://127.0.0.1:2391. The default
-    token is $LATCHKEY_AGENT_TOKEN. timeout limits an enqueue, a publish and a release, with their repetitions.
+    url is http://HOST:PORT, https://HOST:PORT or unix://PATH; the default is $LATCHKEY_AGENT_URL, or else
+    http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. timeout limits an enqueue, a publish and a release,
+    with their repetitions. cacert is a PEM file with the CA of the agent's certificate; the default is
+    $LATCHKEY_AGENT_CACERT, or else the system's roots.
     """
 
-    def __init__(self, url: str | None = None, token: str | None = None, *, timeout: float = 30) -> None:
+    def __init__(
+        self, url: str | None = None, token: str | None = None, *, timeout: float = 30,
+        cacert: str | os.PathLike[str] | None = None,
+    ) -> None:
         if not 0 < timeout <= TIMEOUT_MAX:
             raise ValueError(f"timeout={timeout!r} must be above 0 and at most {TIMEOUT_MAX:.0f} seconds")
         url = url or os.environ.get("LATCHKEY_AGENT_URL") or "http://127.0.0.1:2391"
         token = token or os.environ.get("LATCHKEY_AGENT_TOKEN") or ""
-        self._transport = Transport(url.strip(), token.lstrip("\ufeff").strip())
+        if not cacert and url.strip().lower().startswith("https://"):
+            cacert = os.environ.get("LATCHKEY_AGENT_CACERT", "").strip()
+        cacert = os.path.abspath(cacert) if cacert else ""  # the file is read again, maybe after a change of directory
+        self._transport = Transport(url.strip(), token.lstrip("\ufeff").strip(), cacert)
         self._timeout = timeout
 
     def lock(self, name: str, *, wait: float | None = None) -> Hold:

@@ -27,6 +27,7 @@ log = logging.getLogger("latchkey")
 
 POLL = 0.1  # seconds between two looks at a stop condition
 GRACE = 2.0  # seconds for the response to a request that was given up
+PORTS = {"http": 80, "https": 443}
 DOCUMENT = "openapi.json"  # the route that every agent serves without the cluster
 
 
@@ -97,25 +98,32 @@ Idle = collections.deque[http.client.HTTPConnection]
 class Transport:
     """Makes requests on kept-alive connections. Threads may share it."""
 
-    def __init__(self, url: str, token: str) -> None:
+    def __init__(self, url: str, token: str, cacert: str = "") -> None:
         self.url = url
         self._url = urllib.parse.urlsplit(url if "://" in url else "http://" + url)
         self._path = url.removeprefix("unix://") if self._url.scheme == "unix" else ""
-        if not self._path and not (self._url.scheme == "http" and self._url.hostname):
-            raise ValueError(f"the agent's URL {url!r} must be http://HOST:PORT or unix://PATH")
+        if not self._path and not (self._url.scheme in PORTS and self._url.hostname):
+            raise ValueError(f"the agent's URL {url!r} must be http://HOST:PORT, https://HOST:PORT or unix://PATH")
         if not re.fullmatch("[!-~]*", token):
             raise ValueError("the agent's token must have only printable ASCII characters, and no spaces")
-        self._address = ("localhost", 80) if self._path else (self._url.hostname or "", self._url.port or 80)
+        self._address = ("localhost", 80) if self._path else (self._url.hostname or "", self._url.port or PORTS[self._url.scheme])
+        self._cacert = cacert
+        self._tls = None
+        if self._url.scheme == "https":
+            from ._tls import TLS  # Python can be built without ssl
+            self._tls = TLS(self._address[0], cacert)
+        elif cacert:
+            raise ValueError(f"cacert={cacert!r} needs a URL with https://, not {url!r}")
         self._prefix = "" if self._path else self._url.path.rstrip("/")
         self._headers = {"Authorization": "Bearer " + token} if token else {}
         self._idle = Idle()
         self._clock = Clock()
         weakref.finalize(self, _close_all, self._idle)
 
-    def __reduce__(self) -> tuple[type[Transport], tuple[str, str]]:
+    def __reduce__(self) -> tuple[type[Transport], tuple[str, str, str]]:
         """A copy has no connections. multiprocessing would pass their sockets to the other process."""
         token = self._headers.get("Authorization", "").removeprefix("Bearer ")
-        return Transport, (self.url, token)
+        return Transport, (self.url, token, self._cacert)
 
     def open(self, request: Request, timeout: float | None, stopped: Callable[[], bool] = never) -> Response:
         """Returns a successful response, which the caller reads to its end or closes."""
@@ -176,6 +184,8 @@ class Transport:
                 connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # a wait has no other traffic
                 if hasattr(socket, "TCP_KEEPIDLE"):
                     connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 15)
+            if self._tls:
+                connection.sock = self._tls.secure(connection.sock)
         except OSError as error:
             connection.close()
             raise Unavailable(f"connect to the agent at {self._path or '%s:%d' % self._address}: {error}") from error

@@ -37,8 +37,12 @@ class Process:
     def new_socket(self, family: int) -> socket.socket:
         with self.mutex:
             sock = socket.socket(family)
-            self._sockets[sock] = _inode(sock.fileno())
+            self.add_socket(sock)
         return sock
+
+    def add_socket(self, sock: socket.socket) -> None:
+        """The caller has held the mutex since it made the socket."""
+        self._sockets[sock] = _inode(sock.fileno())
 
     def _is_ancestor(self) -> bool:
         return self.pid != os.getpid() or not self._mark[0]
