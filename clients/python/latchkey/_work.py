@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import inspect
 import threading
@@ -16,6 +17,10 @@ Take = Callable[[Callable[[], bool]], "Delivery | None"]
 
 REASON_BYTES_MAX = 4096
 NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or a generator"
+RETURNED_FUTURE = ("a handler returned a concurrent.futures.Future, so its job or message is completed without waiting for the "
+                   "work, even if that fails; call .result() in the handler, or use AsyncAgent")
+
+_future_warning = threading.Lock()  # taken by the only warning, and never released
 
 
 def work(take: Take, handler: Handler, concurrency: int, stop: threading.Event | None) -> None:
@@ -80,7 +85,15 @@ def _run(delivery: Delivery, handler: Handler) -> None:
                 _fail(delivery, error)
         raise
     else:
+        if isinstance(result, concurrent.futures.Future):
+            warn_once(_future_warning, delivery, RETURNED_FUTURE)
         delivery._finish("complete")
+
+
+def warn_once(once: threading.Lock, delivery: Delivery, text: str) -> None:
+    is_first = once.acquire(blocking=False)
+    if is_first:
+        log.warning("latchkey: %s: %s", delivery._what, text)
 
 
 def _fail(delivery: Delivery, error: BaseException) -> None:
