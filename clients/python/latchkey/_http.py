@@ -21,22 +21,16 @@ from ._clock import Clock, RoundTrip
 from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
 from ._process import current_process
 from ._sockets import connect_tcp, connect_unix
+from ._stop import NEVER, Stop, Stopped, withdraw
 
 T = TypeVar("T")
 log = logging.getLogger("latchkey")
 
-POLL = 0.1  # seconds between two looks at a stop condition
+FIRST_PAUSE = 0.1  # seconds before the first repetition of a request
+SILENCE = 15.0  # seconds that the agent may take beyond a wait, or between two lines of a subscription
 GRACE = 2.0  # seconds for the response to a request that was given up
 PORTS = {"http": 80, "https": 443}
 DOCUMENT = "openapi.json"  # the route that every agent serves without the cluster
-
-
-class Stopped(Exception):
-    """A stop condition has ended a wait."""
-
-
-def never() -> bool:
-    return False
 
 
 def duration(seconds: float | None) -> str | None:
@@ -63,17 +57,18 @@ class Request(NamedTuple):
 class Response:
     """A response that owns its connection. One thread at a time may use it."""
 
-    def __init__(self, connection: http.client.HTTPConnection, idle: Idle, sent: float) -> None:
+    def __init__(self, connection: http.client.HTTPConnection, idle: Idle, sent: float, is_withdrawn: bool) -> None:
         self.sent = sent  # the Unix time just before the request
+        self.is_withdrawn = is_withdrawn
+        self.socket: socket.socket = connection.sock
         self._connection = connection
-        self._socket: socket.socket = connection.sock
         self._idle = idle
         self.raw = connection.getresponse()
 
     def line(self, timeout: float) -> bytes:
         """Returns the next whole line, or raises Uncertain."""
         with _exchanging(self.close):
-            self._socket.settimeout(max(timeout, 0.001))
+            self.socket.settimeout(max(timeout, 0.001))
             line = self.raw.readline()
             if not line.endswith(b"\n"):
                 raise ConnectionError("the response has ended")
@@ -83,7 +78,9 @@ class Response:
         """Reads to the end, and keeps the connection for another request."""
         with _exchanging(self.close):
             body = self.raw.read()
-        if not self.raw.will_close:
+        if self.is_withdrawn:
+            self.close()
+        elif not self.raw.will_close:
             self._idle.append(self._connection)
         return body
 
@@ -125,7 +122,7 @@ class Transport:
         token = self._headers.get("Authorization", "").removeprefix("Bearer ")
         return Transport, (self.url, token, self._cacert)
 
-    def open(self, request: Request, timeout: float | None, stopped: Callable[[], bool] = never) -> Response:
+    def open(self, request: Request, timeout: float | None, stop: Stop = NEVER) -> Response:
         """Returns a successful response, which the caller reads to its end or closes."""
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
@@ -135,9 +132,11 @@ class Transport:
             sent = time.time()
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
                 connection.request(request.method(), self._prefix + path, request.body, headers)
-            if stopped is not never:
-                _await_response(connection.sock, stopped)
-            response = Response(connection, self._idle, sent)
+            is_withdrawn = stop is not NEVER and not _await_response(connection.sock, stop)
+            if is_withdrawn:
+                withdraw(connection.sock)
+                connection.sock.settimeout(GRACE)
+            response = Response(connection, self._idle, sent, is_withdrawn)
         if response.raw.status < 300:
             return response
         body = response.rest()
@@ -220,20 +219,21 @@ def _is_open(sock: socket.socket) -> bool:
     return False
 
 
-def _await_response(sock: socket.socket, stopped: Callable[[], bool]) -> None:
-    """Waits for the first byte. A stop closes only the sending half, so that a job on its way can be given back."""
+def _await_response(sock: socket.socket, stop: Stop) -> bool:
+    """Returns whether the first byte has arrived before a stop and within the socket's timeout."""
     timeout = sock.gettimeout()
     deadline = time.monotonic() + (timeout or math.inf)
-    sock.settimeout(POLL)
+    sock.settimeout(stop.poll)
+    arrived = False
     expired = False
-    while not stopped() and not expired:
-        expired = time.monotonic() >= deadline  # looks once more, because another thread may have kept the GIL
-        with contextlib.suppress(socket.timeout):
-            sock.recv(1, socket.MSG_PEEK)
-            sock.settimeout(timeout)
-            return
-    sock.shutdown(socket.SHUT_WR)
-    sock.settimeout(GRACE)
+    with stop.interrupting(sock):
+        while not arrived and not expired and not stop.is_set():
+            expired = time.monotonic() >= deadline  # looks once more, because another thread may have kept the GIL
+            with contextlib.suppress(socket.timeout):
+                sock.recv(1, socket.MSG_PEEK)
+                arrived = True
+    sock.settimeout(timeout)
+    return arrived and not stop.is_set()
 
 
 def _close_all(idle: Idle) -> None:
@@ -242,21 +242,19 @@ def _close_all(idle: Idle) -> None:
 
 
 def persist(
-    what: str, attempt: Callable[[], T], *, deadline: float = math.inf, stopped: Callable[[], bool] = never,
+    what: str, attempt: Callable[[], T], *, deadline: float = math.inf, stop: Stop = NEVER,
     despite: tuple[type[LatchkeyError], ...] = (Unavailable, Uncertain, Full),
 ) -> T:
     """Repeats attempt with a backoff. It raises the last error at the deadline, and Stopped after a stop."""
     pause = 0.0
-    while not stopped():
+    while not stop.is_set():
         try:
             return attempt()
         except despite as error:
             if time.monotonic() >= deadline:
                 raise
-            if not pause and not stopped():
+            if not pause and not stop.is_set():
                 log.warning("latchkey: %s: %s; retrying", what, error)
-        pause = min(2 * pause or POLL, 1.0)
-        resume = min(time.monotonic() + random.uniform(pause / 2, pause), deadline)
-        while time.monotonic() < resume and not stopped():
-            time.sleep(POLL / 4)
+        pause = min(2 * pause or FIRST_PAUSE, 1.0)
+        stop.sleep(min(random.uniform(pause / 2, pause), deadline - time.monotonic()))
     raise Stopped

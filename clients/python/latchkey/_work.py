@@ -10,10 +10,11 @@ from typing import Callable
 
 from ._errors import Discard, Lost, Retry, Uncertain
 from ._hold import Delivery
-from ._http import Stopped, duration, log
+from ._http import duration, log
+from ._stop import Stop, Stopped
 
 Handler = Callable[[Delivery], object]
-Take = Callable[[Callable[[], bool]], "Delivery | None"]
+Take = Callable[[], "Delivery | None"]
 
 REASON_BYTES_MAX = 4096
 NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or a generator"
@@ -23,7 +24,7 @@ RETURNED_FUTURE = ("a handler returned a concurrent.futures.Future, so its job o
 _future_warning = threading.Lock()  # taken by the only warning, and never released
 
 
-def work(take: Take, handler: Handler, concurrency: int, stop: threading.Event | None) -> None:
+def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
     """Runs one loop in the calling thread, and the others in threads. An error in any of them stops all."""
     is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
     if not callable(handler) or is_async or inspect.isgeneratorfunction(handler):
@@ -32,17 +33,16 @@ def work(take: Take, handler: Handler, concurrency: int, stop: threading.Event |
         raise ValueError(f"concurrency={concurrency!r} must be at least 1")
     errors: list[BaseException] = []
 
-    def stopped() -> bool:
-        return bool(errors) or stop is not None and stop.is_set()
-
     def loop() -> None:
         try:
             with contextlib.suppress(Stopped):
                 while True:
-                    if delivery := take(stopped):
-                        _deliver(delivery, handler, stopped())
+                    delivery = take()
+                    if delivery:
+                        _deliver(delivery, handler, stop.is_set())
         except BaseException as error:
             errors.append(error)
+            stop.set()
 
     threads = [threading.Thread(target=loop, name="latchkey worker", daemon=True) for _ in range(concurrency - 1)]
     for thread in threads:
