@@ -1,4 +1,7 @@
-"""Locks, elections, queues and topics through "latchkey agent". Start with Agent."""
+"""Locks, elections, queues and topics through "latchkey agent". Start with Agent, or with AsyncAgent for asyncio."""
+
+import importlib
+from typing import TYPE_CHECKING
 
 from ._agent import Agent
 from ._errors import Discard, Full, Gap, Held, LatchkeyError, Lost, Refused, Retry, Unavailable, Uncertain
@@ -6,6 +9,29 @@ from ._hold import Delivery, Hold, Message
 
 __all__ = [
     "Agent", "Delivery", "Hold", "Message",
+    "AsyncAgent", "AsyncDelivery", "AsyncHold", "AsyncSubscription",
     "LatchkeyError", "Full", "Gap", "Held", "Lost", "Refused", "Unavailable", "Uncertain",
     "Discard", "Retry",
 ]
+
+if TYPE_CHECKING:
+    from ._async_agent import AsyncAgent
+    from ._async_hold import AsyncHold
+    from ._async_subscription import AsyncSubscription
+    from ._async_work import AsyncDelivery
+else:
+    _ASYNC_MODULES = {
+        "AsyncAgent": "._async_agent",
+        "AsyncDelivery": "._async_work",
+        "AsyncHold": "._async_hold",
+        "AsyncSubscription": "._async_subscription",
+    }
+
+    def __getattr__(name: str) -> type:
+        """Loads asyncio only for programs that use it, because that is slow."""
+        if name not in _ASYNC_MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(importlib.import_module(_ASYNC_MODULES[name], __name__), name)
+
+    def __dir__() -> list[str]:
+        return [*globals(), *_ASYNC_MODULES]

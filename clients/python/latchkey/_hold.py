@@ -11,7 +11,7 @@ import threading
 import time
 import weakref
 from types import TracebackType
-from typing import Any
+from typing import Any, Callable
 
 from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
@@ -41,7 +41,8 @@ class Holding:
         self._receipt: str = first["receipt"]
         self._what = what
         self._timeout = timeout
-        self._mutex = threading.Lock()  # protects _end, and lost with it
+        self._mutex = threading.Lock()  # protects _end, the events and their observers
+        self._observers: dict[threading.Event, Callable[[], None]] = {}
         self._end = ""  # why it is no longer held
         self._finished = False
         self._closed = threading.Event()  # set when the response has ended
@@ -57,7 +58,32 @@ class Holding:
             raise Lost(f"{self._what} is held by process {self._process.pid}, not by its forked child")
         self._catch_up()
         if self._end:
-            raise Lost(f"{self._what} is no longer held: {self._end}")
+            raise self._loss()
+
+    def _loss(self) -> Lost:
+        return Lost(f"{self._what} is no longer held: {self._end}")
+
+    def _is_held(self) -> bool:
+        try:
+            self.check()
+        except Lost:
+            return False
+        return True
+
+    def _observe(self, on_stopping: Callable[[], None], on_lost: Callable[[], None]) -> None:
+        """Calls each function once, in any thread, when its event is or has been set. The functions must not block."""
+        with self._mutex:
+            self._observers = {self.stopping: on_stopping, self.lost: on_lost}
+            for event in (self.stopping, self.lost):
+                if event.is_set():
+                    self._set(event)
+
+    def _set(self, event: threading.Event) -> None:
+        """The caller holds the mutex."""
+        event.set()
+        observer = self._observers.pop(event, None)
+        if observer:
+            observer()
 
     def _catch_up(self) -> None:
         """Returns when the hold is promised or lost. After a call that kept the GIL, unread lines may extend the promise."""
@@ -74,7 +100,8 @@ class Holding:
         self._next_line: float = max(self._deadline, began + GRACE) if "paused" in line else self._deadline  # when it is due
         self._stop_cause: str = line.get("stopping", "")  # why the promises will end
         if self._stop_cause:
-            self.stopping.set()
+            with self._mutex:
+                self._set(self.stopping)
 
     def _lose(self, cause: str) -> bool:
         """Returns whether it was held until now."""
@@ -82,7 +109,7 @@ class Holding:
             held = not self._end
             self._end = self._end or cause
             _held.discard(self)
-            self.lost.set()
+            self._set(self.lost)
         return held
 
     def _report_loss(self, cause: str) -> None:
@@ -182,7 +209,7 @@ class Hold:
         except Lost:
             self.release()
             raise
-        _entered[self._holding] = threading.get_ident()
+        note_entry(self._holding)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
@@ -205,6 +232,11 @@ def holds_anything() -> bool:
     return bool(_held)
 
 
+def note_entry(holding: Holding) -> None:
+    """Records for check_reentry that this thread has entered a block. Hold.release removes the record."""
+    _entered[holding] = threading.get_ident()
+
+
 def check_reentry(transport: Transport, what: str) -> None:
     """Reports a wait for a hold whose with block this thread has entered, and raises Refused if the wait cannot succeed."""
     caller = (current_process(), threading.get_ident(), transport.url, what)
@@ -216,14 +248,14 @@ def check_reentry(transport: Transport, what: str) -> None:
     except RuntimeError:  # a thread pool may enter a block in one thread, and leave it in another
         log.warning("latchkey: this thread waits for %s inside its own with block; it is not reentrant", what)
     else:
-        raise Refused(f"{what} is held in this event loop, which a wait would block; run the with block in asyncio.to_thread")
+        raise Refused(f"{what} is held in this event loop, which a wait would block; use AsyncAgent")
 
 
 def _report_dropped(holding: Holding) -> None:
     """Does not release the hold, because a program may rely on it without a reference."""
     if holding._process is current_process() and not holding.lost.is_set():
         log.warning("latchkey: %s was dropped without a release, and stays held until this process exits; "
-                    "use a with block, and with asyncio run the whole block in asyncio.to_thread", holding._what)
+                    "use a with block, and with asyncio use AsyncAgent", holding._what)
 
 
 class Item:

@@ -20,15 +20,17 @@ from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 from ._clock import Clock, RoundTrip
 from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
 from ._process import current_process
-from ._sockets import connect_tcp, connect_unix
+from ._sockets import connect_tcp, connect_unix, is_reserved
 from ._stop import NEVER, Stop, Stopped, withdraw
 
 T = TypeVar("T")
+Connection = http.client.HTTPConnection
 log = logging.getLogger("latchkey")
 
 FIRST_PAUSE = 0.1  # seconds before the first repetition of a request
 SILENCE = 15.0  # seconds that the agent may take beyond a wait, or between two lines of a subscription
 GRACE = 2.0  # seconds for the response to a request that was given up
+IDLE_MAX = 128  # connections that a transport keeps if it saves descriptors
 PORTS = {"http": 80, "https": 443}
 DOCUMENT = "openapi.json"  # the route that every agent serves without the cluster
 
@@ -57,12 +59,12 @@ class Request(NamedTuple):
 class Response:
     """A response that owns its connection. One thread at a time may use it."""
 
-    def __init__(self, connection: http.client.HTTPConnection, idle: Idle, sent: float, is_withdrawn: bool) -> None:
+    def __init__(self, connection: Connection, keep: Callable[[Connection], None], sent: float, is_withdrawn: bool) -> None:
         self.sent = sent  # the Unix time just before the request
         self.is_withdrawn = is_withdrawn
         self.socket: socket.socket = connection.sock
         self._connection = connection
-        self._idle = idle
+        self._keep = keep
         self.raw = connection.getresponse()
 
     def line(self, timeout: float) -> bytes:
@@ -81,7 +83,7 @@ class Response:
         if self.is_withdrawn:
             self.close()
         elif not self.raw.will_close:
-            self._idle.append(self._connection)
+            self._keep(self._connection)
         return body
 
     def close(self) -> None:
@@ -89,7 +91,7 @@ class Response:
         self._connection.close()
 
 
-Idle = collections.deque[http.client.HTTPConnection]
+Idle = collections.deque[Connection]
 
 
 class Transport:
@@ -97,6 +99,7 @@ class Transport:
 
     def __init__(self, url: str, token: str, cacert: str = "") -> None:
         self.url = url
+        self.saves_descriptors = False  # for callers that make any number of requests at once
         self._url = urllib.parse.urlsplit(url if "://" in url else "http://" + url)
         self._path = url.removeprefix("unix://") if self._url.scheme == "unix" else ""
         if not self._path and not (self._url.scheme in PORTS and self._url.hostname):
@@ -117,15 +120,17 @@ class Transport:
         self._clock = Clock()
         weakref.finalize(self, _close_all, self._idle)
 
-    def __reduce__(self) -> tuple[type[Transport], tuple[str, str, str]]:
+    def __reduce__(self) -> tuple[type[Transport], tuple[str, str, str], dict[str, bool]]:
         """A copy has no connections. multiprocessing would pass their sockets to the other process."""
         token = self._headers.get("Authorization", "").removeprefix("Bearer ")
-        return Transport, (self.url, token, self._cacert)
+        return Transport, (self.url, token, self._cacert), {"saves_descriptors": self.saves_descriptors}
 
     def open(self, request: Request, timeout: float | None, stop: Stop = NEVER) -> Response:
         """Returns a successful response, which the caller reads to its end or closes."""
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
+            if self.saves_descriptors and request.route in ("lock", "campaign") and is_reserved(connection.sock):
+                raise Unavailable("too many open files, and the rest are kept for holders; raise the limit with ulimit -n")
             path = request.path()
             headers = {**self._headers, **request.headers, "Latchkey-Path": _repeated(path)}
             connection.sock.settimeout(timeout)
@@ -136,7 +141,7 @@ class Transport:
             if is_withdrawn:
                 withdraw(connection.sock)
                 connection.sock.settimeout(GRACE)
-            response = Response(connection, self._idle, sent, is_withdrawn)
+            response = Response(connection, self._keep, sent, is_withdrawn)
         if response.raw.status < 300:
             return response
         body = response.rest()
@@ -161,7 +166,13 @@ class Transport:
             raise Unavailable("the agent's response has no time")
         return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
 
-    def _reuse(self) -> http.client.HTTPConnection | None:
+    def _keep(self, connection: Connection) -> None:
+        if self.saves_descriptors and len(self._idle) >= IDLE_MAX:
+            connection.close()
+        else:
+            self._idle.append(connection)
+
+    def _reuse(self) -> Connection | None:
         current_process()  # closes inherited sockets
         while True:
             try:
@@ -172,8 +183,8 @@ class Transport:
                 return connection
             connection.close()
 
-    def _connect(self, timeout: float) -> http.client.HTTPConnection:
-        connection = http.client.HTTPConnection(*self._address, timeout=timeout)
+    def _connect(self, timeout: float) -> Connection:
+        connection = Connection(*self._address, timeout=timeout)
         try:
             if self._path:
                 connection.sock = connect_unix(self._path)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
+import sys
 
 from ._process import current_process
 
@@ -19,6 +21,14 @@ def connect_tcp(host: str, port: int, timeout: float) -> socket.socket:
         with contextlib.suppress(OSError):
             return _connect(family, address, timeout)
     return _connect(*last, timeout)
+
+
+def is_reserved(sock: socket.socket) -> bool:
+    """Returns whether a socket has one of the last sixteenth of this process's descriptors. The lowest are given out first."""
+    if sys.platform == "win32":
+        return False
+    limit = os.sysconf("SC_OPEN_MAX")
+    return limit > 0 and sock.fileno() >= limit - limit // 16
 
 
 def _connect(family: int, address: str | tuple[object, ...], timeout: float | None) -> socket.socket:

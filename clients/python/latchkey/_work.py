@@ -17,11 +17,15 @@ Handler = Callable[[Delivery], object]
 Take = Callable[[], "Delivery | None"]
 
 REASON_BYTES_MAX = 4096
-NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or a generator"
+NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or a generator (AsyncAgent runs async handlers)"
 RETURNED_FUTURE = ("a handler returned a concurrent.futures.Future, so its job or message is completed without waiting for the "
                    "work, even if that fails; call .result() in the handler, or use AsyncAgent")
 
 _future_warning = threading.Lock()  # taken by the only warning, and never released
+
+
+class GiveBack(Exception):
+    """Raised for an async handler whose worker has stopped: the work goes back without counting an attempt."""
 
 
 def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
@@ -56,11 +60,7 @@ def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
 
 def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
     try:
-        delivery.check()
-    except Lost:
-        stopped = True
-    try:
-        if stopped:
+        if stopped or not delivery._is_held():
             delivery._finish("release")
         else:
             _run(delivery, handler)
@@ -73,6 +73,8 @@ def _run(delivery: Delivery, handler: Handler) -> None:
         result = handler(delivery)
         if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError(NOT_PLAIN)
+    except GiveBack:
+        delivery._finish("release")
     except Exception as error:
         expected = isinstance(error, (Discard, Lost, Retry))
         log.warning("latchkey: attempt %d at %s failed: %r", delivery.attempt, delivery._what, error, exc_info=not expected)

@@ -1,0 +1,121 @@
+"""The client for asyncio. It runs the blocking calls of BaseAgent in threads of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import time
+from typing import Mapping
+
+from . import _requests
+from ._async_call import Call, check_stop
+from ._async_hold import AsyncBlock
+from ._async_subscription import AsyncSubscription
+from ._async_work import AsyncHandler, AsyncWorker
+from ._base import BaseAgent
+from ._errors import Unavailable
+from ._hold import Hold
+from ._http import Request
+from ._stop import Cancellation, Stop
+from ._threads import Threads
+from ._work import Handler
+
+ADDS_MAX = 64  # enqueues and publishes that are sent at once
+
+
+class AsyncAgent(BaseAgent):
+    """Agent for asyncio, with the same arguments and errors. Any call may be canceled.
+
+    Tasks and event loops may share it, and it may be forked or pickled. It needs no closing.
+    """
+
+    def __init__(
+        self, url: str | None = None, token: str | None = None, *, timeout: float = 30,
+        cacert: str | os.PathLike[str] | None = None,
+    ) -> None:
+        super().__init__(url, token, timeout=timeout, cacert=cacert)
+        self._transport.saves_descriptors = True
+        self._waits = Threads(math.inf)  # under a limit, a holder could wait for a thread behind its own waiters
+        self._adds = Threads(ADDS_MAX)
+
+    def lock(self, name: str, *, wait: float | None = None) -> AsyncBlock:
+        """Holds the lock during an async with block. A loss cancels the body, and the statement raises Lost.
+
+        After wait it raises Held, or Unavailable in an outage; 0 tries once.
+        """
+        return self._block(_requests.lock(name), wait)
+
+    def lead(self, name: str, value: object = "", *, wait: float | None = None) -> AsyncBlock:
+        """Is lock for a leadership. A value that is str or bytes is stored unchanged, and others as JSON."""
+        return self._block(_requests.lead(name, value), wait)
+
+    async def enqueue(
+        self, queue: str, value: object, *, delay: float = 0, group: str | None = None, priority: int | None = None,
+        max_length: int | None = None, headers: Mapping[str, str] | None = None, idempotency_key: str | None = None,
+    ) -> str:
+        """Adds a job once like Agent.enqueue, and returns its id.
+
+        A canceled call may have added the job. To repeat it safely, give both calls the same idempotency_key.
+        """
+        request = _requests.enqueue(queue, value, delay, group, priority, max_length, headers)
+        return await self._await_add(request, idempotency_key)
+
+    async def publish(
+        self, topic: str, value: object, *, key: str | None = None, max_age: float | None = None,
+        headers: Mapping[str, str] | None = None, idempotency_key: str | None = None,
+    ) -> str:
+        """Publishes a message like Agent.publish, and returns its offset. A canceled call may have published it."""
+        request = _requests.publish(topic, value, key, max_age, headers)
+        return await self._await_add(request, idempotency_key)
+
+    async def work(self, queue: str, handler: AsyncHandler, *, concurrency: int = 1, stop: asyncio.Event | None = None) -> None:
+        """Runs handler as a task for each job, through any outage, until stop is set and the running handlers have returned.
+
+        A return completes the job. An exception fails the attempt; see also Discard and Retry. A loss cancels the handler.
+        Canceling this call cancels the handlers, waits for them, and gives their jobs back without counting an attempt.
+        """
+        await self._await_work(_requests.work(queue), handler, concurrency, stop)
+
+    async def consume(
+        self, topic: str, group: str, handler: AsyncHandler, *, concurrency: int = 1, stop: asyncio.Event | None = None,
+        max_age: float | None = None,
+    ) -> None:
+        """Is work for the messages of a consumer group. A new group starts at the oldest message."""
+        await self._await_work(_requests.consume(topic, group, max_age), handler, concurrency, stop)
+
+    def subscribe(
+        self, topic: str, *, after: str | None = None, earliest: bool = False, stop: asyncio.Event | None = None,
+        max_age: float | None = None,
+    ) -> AsyncSubscription:
+        """Is Agent.subscribe for async for, and starts with the first iteration.
+
+        "messages = await agent.subscribe(...)" starts at once, and gets every message that is published afterwards.
+        """
+        check_stop(stop)
+        return AsyncSubscription(self._waits, self._transport, _requests.subscribe(topic, earliest, max_age), after, stop)
+
+    def _block(self, request: Request, wait: float | None) -> AsyncBlock:
+        def acquire(stop: Stop) -> Hold:
+            return self._acquire(request, wait, stop)
+
+        return AsyncBlock(self._waits, acquire, self._transport.url, _requests.subject(request), waits=wait != 0)
+
+    async def _await_add(self, request: Request, key: str | None) -> str:
+        deadline = time.monotonic() + self._timeout
+        stop = Cancellation()
+
+        def add() -> str:
+            if time.monotonic() >= deadline:
+                raise Unavailable(f"{request.route} to {request.name!r} was not sent within timeout={self._timeout}, "
+                                  f"because {ADDS_MAX} earlier calls were waiting for the agent")
+            return self._add(request, key, deadline, stop)
+
+        return await Call(self._adds, add, stop).result()
+
+    async def _await_work(self, request: Request, handler: AsyncHandler, concurrency: int, stop: asyncio.Event | None) -> None:
+        def work(blocking_handler: Handler, cancellation: Stop) -> None:
+            self._work(request, blocking_handler, concurrency, cancellation)
+
+        check_stop(stop)
+        await AsyncWorker(handler, stop).run(self._waits, work)

@@ -1,0 +1,127 @@
+"""Running async handlers.
+
+The worker is that of Agent. Its threads take jobs and send verdicts; their handler starts a task, and blocks until the
+task has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import contextvars
+import inspect
+import threading
+from typing import Awaitable, Callable
+
+from ._async_call import Call, forwarding
+from ._async_hold import AsyncHolding
+from ._hold import Delivery, Item
+from ._stop import Cancellation, Stop
+from ._threads import Threads
+from ._work import GiveBack, Handler, warn_once
+
+NOT_ASYNC = "the handler returned nothing to await, so it has blocked the event loop; define it with async def, or use Agent"
+
+_not_async_warning = threading.Lock()  # taken by the only warning, and never released
+
+
+class AsyncDelivery(Item, AsyncHolding):
+    """A job or a group's message, which is held while its async handler runs."""
+
+    def __init__(self, delivery: Delivery, on_lost: Callable[[], object]) -> None:
+        self.id = delivery.id
+        self.uid = delivery.uid
+        self.key = delivery.key
+        self.headers = delivery.headers
+        self.data = delivery.data
+        self._time = delivery._time
+        self.attempt: int = delivery.attempt
+        """Counts from 1."""
+        self.last_error: str | None = delivery.last_error
+        AsyncHolding.__init__(self, delivery, on_lost)
+
+
+AsyncHandler = Callable[[AsyncDelivery], Awaitable[object]]
+
+
+class AsyncWorker:
+    """One call of work or consume. _handle runs in the worker's threads, and everything else in the loop."""
+
+    def __init__(self, handler: AsyncHandler, stop: asyncio.Event | None) -> None:
+        if not callable(handler) or inspect.isasyncgenfunction(handler) or inspect.isgeneratorfunction(handler):
+            raise TypeError(f"{handler!r}: a handler must be an async function, and cannot be a generator")
+        self._handler = handler
+        self._event = stop
+        self._stop = Cancellation(stop)
+        self._loop = asyncio.get_running_loop()
+        self._context = contextvars.copy_context()
+        self._tasks: dict[Delivery, asyncio.Task[object]] = {}
+        self._is_canceled = False
+
+    async def run(self, threads: Threads, work: Callable[[Handler, Stop], None]) -> None:
+        call = Call(threads, lambda: work(self._handle, self._stop), self._stop)
+        try:
+            with forwarding(self._event, self._stop):
+                await call.ended.wait()
+        except asyncio.CancelledError:
+            call.stop()
+            await self._cancel_handlers()
+            await call.cancel()
+            raise
+        await call.result()
+
+    async def _cancel_handlers(self) -> None:
+        """Returns when they have ended. Like a TaskGroup, it keeps waiting after another cancellation."""
+        self._is_canceled = True
+        for task in self._tasks.values():
+            task.cancel()
+        while self._tasks:
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait(list(self._tasks.values()))
+
+    def _handle(self, delivery: Delivery) -> object:
+        outcome: concurrent.futures.Future[object] = concurrent.futures.Future()
+        try:
+            self._loop.call_soon_threadsafe(self._start, delivery, outcome, context=self._context)
+        except RuntimeError:  # the loop is closed
+            self._stop.set()
+            raise GiveBack from None
+        result = outcome.result()
+        if isinstance(result, concurrent.futures.Future):  # a cancellation would not end its work, so the job must stay held
+            return result.result()
+        return result
+
+    def _start(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
+        task = asyncio.create_task(self._call_handler(delivery), name="latchkey " + delivery._what)
+        self._tasks[delivery] = task
+        task.add_done_callback(lambda _: self._report(delivery, outcome))
+
+    async def _call_handler(self, delivery: Delivery) -> object:
+        if self._stop.is_set() or not delivery._is_held():  # the loop may have been blocked since the job was taken
+            raise GiveBack
+        result: object = self._handler(AsyncDelivery(delivery, self._tasks[delivery].cancel))
+        if not inspect.isawaitable(result) and not isinstance(result, concurrent.futures.Future):
+            warn_once(_not_async_warning, delivery, NOT_ASYNC)
+        while inspect.isawaitable(result):  # "return send(job)" has not done the work yet
+            result = await result
+        return result
+
+    def _report(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
+        task = self._tasks.pop(delivery)
+        try:
+            outcome.set_result(task.result())
+        except asyncio.CancelledError as cancellation:
+            outcome.set_exception(self._explain(delivery, cancellation))
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    def _explain(self, delivery: Delivery, cancellation: asyncio.CancelledError) -> Exception:
+        """Returns the exception that stands for a canceled handler."""
+        if self._is_canceled:
+            return GiveBack()
+        if delivery.lost.is_set():
+            return delivery._loss()
+        failure = RuntimeError("the handler raised CancelledError, but its worker was not canceled")
+        failure.__cause__ = cancellation
+        return failure
