@@ -39,7 +39,10 @@ class Threads:
 
 
 class _Pool:
-    """Invariant: while a call is queued, a thread is idle or the limit is reached. The last idle thread starts the next."""
+    """Invariant: while a call is queued, a thread is idle or the limit is reached.
+
+    The last idle thread starts another before it runs a call. So in a burst, the caller of submit starts only the first.
+    """
 
     def __init__(self, limit: float) -> None:
         self.limit = limit
@@ -54,7 +57,7 @@ class _Pool:
         self._grow()
 
     def _needs_thread(self) -> bool:
-        return not self._calls.empty() and not self._idle and self._count < self.limit
+        return not self._idle and self._count < self.limit
 
     def _grow(self) -> None:
         """Restores the invariant. It follows each change that can break it."""
@@ -76,7 +79,8 @@ class _Pool:
             while True:
                 self._run(self._calls.get(timeout=IDLE_MAX))
         self._remove_idle_thread()
-        self._grow()
+        if not self._calls.empty():  # submit has still counted this thread as idle
+            self._grow()
 
     def _run(self, call: Runnable) -> None:
         with self._mutex:
