@@ -22,8 +22,9 @@ var languages = map[string]struct {
 	program, script string
 	flags           []string
 }{
-	"python": {"python3", "python/tests/caller.py", []string{"-B"}},
-	"node":   {"node", "node/tests/caller.mjs", []string{"--expose-gc"}},
+	"python":  {"python3", "python/tests/caller.py", []string{"-B"}},
+	"asyncio": {"python3", "python/tests/async_caller.py", []string{"-B"}},
+	"node":    {"node", "node/tests/caller.mjs", []string{"--expose-gc"}},
 }
 
 // eachLanguage runs a subtest for each client. They run at the same time whatever -parallel is, because they mostly wait.

@@ -41,7 +41,7 @@ func TestClientsKeepValuesAndReportErrors(t *testing.T) {
 	url, token := "unix://"+filepath.Join(dir, "s"), filepath.Join(dir, "token")
 	require.NoError(t, os.WriteFile(token, []byte("secret"), 0o600))
 	s.agent(longTTL, "--listen="+url, "--token-file="+token)
-	only := map[string]string{"python": "forking", "node": "early"}
+	only := map[string]string{"python": "forking", "asyncio": "forking", "node": "early"}
 	eachLanguage(s, func(p *programs) {
 		p.env = []string{"LATCHKEY_AGENT_TOKEN=secret\r\n"}
 		for _, scenario := range []string{"values", "failures", "raising", "nested", "slashed", only[p.language]} {
@@ -344,7 +344,7 @@ type goCaller struct {
 	client *client.Client
 }
 
-// threeLanguages returns callers that share a name and a directory.
+// threeLanguages returns a caller in Go and one for each client. They share a name and a directory.
 func threeLanguages(s *site) (goCaller, []*programs) {
 	c, err := client.New(client.Config{Endpoints: s.Endpoints(), SessionTTL: time.Minute})
 	require.NoError(s.t, err)
@@ -372,6 +372,7 @@ func TestThreeLanguagesContendForOneLock(t *testing.T) {
 	const rounds = 30
 	s := newParallelSite(t, 1)
 	g, others := threeLanguages(s)
+	contenders := 1 + len(others)
 	require.NoError(t, os.WriteFile(g.path("count"), []byte("0"), 0o600))
 	var callers []*caller
 	for i := range rounds {
@@ -383,7 +384,7 @@ func TestThreeLanguagesContendForOneLock(t *testing.T) {
 			}
 			g.await("the others do not wait", func() bool {
 				keys, err := g.client.Get(s.ctx, g.name+"/", client.Prefix())
-				return err == nil && len(keys.KVs) == 3
+				return err == nil && len(keys.KVs) == contenders
 			})
 		}
 		count, err := os.ReadFile(g.path("count"))
@@ -397,8 +398,8 @@ func TestThreeLanguagesContendForOneLock(t *testing.T) {
 	}
 	count, err := os.ReadFile(g.path("count"))
 	require.NoError(t, err)
-	require.Equal(t, 3*rounds, g.number(string(count)))
-	g.expectFenced(3*rounds, 0)
+	require.Equal(t, contenders*rounds, g.number(string(count)))
+	g.expectFenced(contenders*rounds, 0)
 }
 
 // step is the value of the scenarios' jobs and messages.
@@ -435,12 +436,12 @@ func TestThreeLanguagesShareAQueueAndAGroup(t *testing.T) {
 		producers = append(producers, p.start(a.URL, "produce"))
 	}
 
-	languagesIn := func(file string) int {
+	allAreIn := func(file string) bool {
 		seen := make(map[string]bool)
 		for _, line := range g.read(file) {
 			seen[line[0]] = true
 		}
-		return len(seen)
+		return len(seen) == 1+len(others)
 	}
 	n := 0
 	g.await("a language gets no work", func() bool {
@@ -451,7 +452,7 @@ func TestThreeLanguagesShareAQueueAndAGroup(t *testing.T) {
 		_, err = topic.Publish(s.ctx, v, pubsub.Key(v.Key))
 		require.NoError(t, err)
 		require.NoError(t, g.append("added", "go", v.Key, v.N))
-		return n > 40 && languagesIn("added") == 3 && languagesIn("jobs") == 3 && languagesIn("messages") == 3
+		return n > 40 && allAreIn("added") && allAreIn("jobs") && allAreIn("messages")
 	})
 	for _, p := range producers {
 		p.terminate()

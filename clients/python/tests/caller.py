@@ -9,7 +9,6 @@ import itertools
 import logging
 import multiprocessing
 import os
-import pathlib
 import signal
 import socket
 import subprocess
@@ -19,21 +18,11 @@ import time
 import unittest
 
 import latchkey
+from common import append, expect, name, open_sockets, say, scenario
 
-scenario, name = sys.argv[1:]
 agent = latchkey.Agent(timeout=300)
-expect = unittest.TestCase()
 stop = threading.Event()
 signal.signal(signal.SIGTERM, lambda *_: stop.set())
-
-
-def say(*words):
-    print(*words, flush=True)
-
-
-def append(file, *words):
-    with open(f"{name}.{file}", "a") as f:
-        f.write(" ".join(map(str, words)) + "\n")
 
 
 def together(*calls):
@@ -122,10 +111,6 @@ def hanging():
     logging.getLogger("latchkey").addFilter(lambda record: "still running" in record.getMessage() and stop.set())
     agent.enqueue(name, 1)
     agent.work(name, lambda job: (say("held"), stop.wait()), stop=stop)
-
-
-def open_sockets():
-    return [fd for fd in range(100) if pathlib.Path(f"/dev/fd/{fd}").is_socket()]
 
 
 def forking():
