@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -27,11 +29,17 @@ var languages = map[string]struct {
 	"node":    {"node", "node/tests/caller.mjs", []string{"--expose-gc"}},
 }
 
-// eachLanguage runs a subtest for each client. They run at the same time whatever -parallel is, because they mostly wait.
-func eachLanguage(s *site, f func(p *programs)) {
+// eachLanguage runs a subtest for each client.
+func eachLanguage(s *site, f func(p *programs)) { eachOf(s, slices.Collect(maps.Keys(languages)), f) }
+
+// eachPython runs a subtest for Agent and one for AsyncAgent.
+func eachPython(s *site, f func(p *programs)) { eachOf(s, []string{"python", "asyncio"}, f) }
+
+// eachOf runs a subtest for each named client. They run at the same time whatever -parallel is, because they mostly wait.
+func eachOf(s *site, names []string, f func(p *programs)) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for language := range languages {
+	for _, language := range names {
 		running.Go(func() {
 			s.t.Run(language, func(t *testing.T) { f(newPrograms(s.ctx, t, language)) })
 		})

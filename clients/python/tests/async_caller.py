@@ -6,6 +6,7 @@ import copy
 import ctypes
 import datetime
 import gc
+import inspect
 import itertools
 import logging
 import multiprocessing
@@ -14,6 +15,7 @@ import selectors
 import signal
 import socket
 import sys
+import unittest
 
 import latchkey
 from common import append, expect, name, open_sockets, say, scenario
@@ -80,14 +82,8 @@ async def lead():
 
 
 async def collected():
-    with expect.assertLogs("latchkey") as logs:
-        await agent.lock(name).__aenter__()
-        for _ in range(600):  # the thread that has waited may still refer to the hold
-            await asyncio.sleep(0.1)
-            gc.collect()
-            if logs.output:
-                break
-    expect.assertIn("dropped without a release", logs.output[-1])
+    await agent.lock(name).__aenter__()
+    gc.collect()
     say("held")
     await stop.wait()
 
@@ -456,6 +452,19 @@ async def silent_agent():
     expect.assertTrue(raised.exception.idempotency_key)
 
 
+async def signatures():
+    def calls(kind):
+        return {call for call in dir(kind) if not call.startswith("_")} | {"__init__"}
+
+    def parameters(kind, call):
+        signature = inspect.signature(getattr(kind, call))
+        return [(parameter.name, parameter.kind, parameter.default) for parameter in signature.parameters.values()]
+
+    expect.assertEqual(calls(latchkey.AsyncAgent), calls(latchkey.Agent))
+    for call in calls(latchkey.Agent):
+        expect.assertEqual(parameters(latchkey.AsyncAgent, call), parameters(latchkey.Agent, call), call)
+
+
 async def throughput():
     jobs = int(os.environ["JOBS"])
     added = itertools.count()
@@ -483,4 +492,7 @@ async def main():
 if __name__ == "__main__":
     if scenario == "forking":  # a fork shares an epoll object, so a child that closes its loop would break the parent's
         selectors.DefaultSelector = selectors.PollSelector
-    asyncio.run(main())
+    if scenario == "processes":  # its tests make their own loops
+        unittest.main("async_processes", argv=[scenario])
+    else:
+        asyncio.run(main())

@@ -7,6 +7,7 @@ import importlib
 import multiprocessing.reduction
 import os
 import pickle
+import re
 import signal
 import socket
 import stat
@@ -35,7 +36,9 @@ def import_without_hooks():
     with mock.patch.dict(sys.modules), mock.patch("os.register_at_fork"):
         for module in [module for module in sys.modules if module.startswith("latchkey")]:
             del sys.modules[module]
-        return importlib.import_module("latchkey")
+        client = importlib.import_module("latchkey")
+        client.AsyncAgent = client.AsyncAgent  # it is loaded on demand, which would later find the modules with hooks
+        return client
 
 
 class Case(unittest.TestCase):
@@ -43,14 +46,20 @@ class Case(unittest.TestCase):
 
     def setUp(self):
         self.name = self.id()
-        self.agent = self.client.Agent(timeout=300)
+        self.agent = self.new_agent()
         self.unrelated = open_sockets()
-        self.agent.enqueue(self.name, 0)  # leaves an idle connection
-        self.addCleanup(self.join_readers)
+        self.enqueue(self.agent, 0)  # leaves an idle connection
+        self.addCleanup(self.join_threads, "latchkey (?!call)")  # the readers, which may still use a connection
 
-    def join_readers(self):
+    def new_agent(self):
+        return self.client.Agent(timeout=300)
+
+    def enqueue(self, agent, value):
+        agent.enqueue(self.name, value)
+
+    def join_threads(self, pattern):
         for thread in threading.enumerate():
-            if thread.name.startswith("latchkey"):
+            if re.match(pattern, thread.name):
                 thread.join(60)
 
     def connections(self):
@@ -70,20 +79,21 @@ class Case(unittest.TestCase):
 
     def use_own_connection(self):
         inherited = self.connections()
-        self.agent.enqueue(self.name, 1)
+        self.enqueue(self.agent, 1)
         self.assertFalse(self.connections() & inherited)
 
 
 class Copies(Case):
     def test_fork_in_c(self):
+        self.join_threads("latchkey")
         before = self.connections()
         self.in_child(self.use_own_connection, ctypes.PyDLL(None).fork)
-        self.agent.enqueue(self.name, 2)
+        self.enqueue(self.agent, 2)
         self.assertEqual(self.connections(), before)
 
     def expect_own_connection(self, other):
         before = self.connections()
-        other.enqueue(self.name, 1)
+        self.enqueue(other, 1)
         self.assertEqual(len(self.connections() - before), 1)
 
     def test_deepcopy(self):
@@ -159,7 +169,7 @@ class ForksWithoutHooks(Case):
         def child():
             [inode] = self.connections()
             descriptor = os.dup2(os.open(os.devnull, os.O_WRONLY), open_sockets()[inode])
-            self.agent.enqueue(self.name, 1)
+            self.enqueue(self.agent, 1)
             self.assertTrue(os.path.samestat(os.fstat(descriptor), os.stat(os.devnull)))
 
         self.in_child(child)
@@ -169,16 +179,17 @@ class ForksWithoutHooks(Case):
         forked = threading.Event()
         new_socket = socket.socket
 
-        def stall(family):
-            connecting.set()
-            forked.wait()
-            return new_socket(family)
+        def stall(family, *args):
+            if family == socket.AF_INET:  # an event loop makes Unix sockets
+                connecting.set()
+                forked.wait()
+            return new_socket(family, *args)
 
-        other = self.client.Agent()
-        thread = threading.Thread(target=other.enqueue, args=(self.name, 1))
+        other = self.new_agent()
+        thread = threading.Thread(target=self.enqueue, args=(other, 1))
         with mock.patch("socket.socket", stall):
             thread.start()
             connecting.wait()
         self.addCleanup(thread.join)
         self.addCleanup(forked.set)
-        self.in_child(lambda: other.enqueue(self.name, 2))
+        self.in_child(lambda: self.enqueue(other, 2))
