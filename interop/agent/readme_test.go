@@ -17,10 +17,10 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// ticks defines tick for the scheduler of each README. It appends to the file "ticks", and throws the error that the
-// scenario names, if any.
-var ticks = map[string]struct{ fence, extension, source string }{
-	"python": {"python", "example.py", `
+// readmes describes each client's README. Only the client's scheduler contains the text campaign. The source in tick
+// defines that function: it appends to the file "ticks", and throws the error that the scenario names, if any.
+var readmes = map[string]struct{ path, fence, extension, campaign, tick string }{
+	"python": {"python/README.md", "python", "example.py", `  with agent.lead("scheduler"`, `
 import sys, latchkey
 agent = latchkey.Agent()
 def tick():
@@ -29,7 +29,16 @@ def tick():
     if sys.argv[1]:
         raise getattr(latchkey, sys.argv[1])("from tick")
 `},
-	"node": {"js", "example.mjs", `
+	"asyncio": {"python/README.md", "python", "example.py", `async with agent.lead("scheduler"`, `
+import sys, latchkey
+agent = latchkey.AsyncAgent()
+async def tick():
+    with open(sys.argv[2] + ".ticks", "a") as f:
+        print("tick", file=f)
+    if sys.argv[1]:
+        raise getattr(latchkey, sys.argv[1])("from tick")
+`},
+	"node": {"node/README.md", "js", "example.mjs", `"scheduler"`, `
 import { appendFileSync } from "node:fs";
 import * as latchkey from "latchkey";
 function tick() {
@@ -39,19 +48,28 @@ function tick() {
 `},
 }
 
-// startScheduler runs the first example of the client's README, without its paragraph about a lock.
-func (p *programs) startScheduler(url, failure string) *caller {
-	tick := ticks[p.language]
-	readme, err := os.ReadFile(p.inClients(p.language + "/README.md"))
+// readmeExamples returns the examples of the client's README, in their order.
+func (p *programs) readmeExamples() (examples []string) {
+	readme := readmes[p.language]
+	text, err := os.ReadFile(p.inClients(readme.path))
 	require.NoError(p.t, err)
-	_, example, _ := strings.Cut(string(readme), "```"+tick.fence+"\n")
-	example, _, _ = strings.Cut(example, "```")
-	require.Contains(p.t, example, `"scheduler"`)
-	paragraphs := slices.DeleteFunc(strings.Split(example, "\n\n"), func(s string) bool { return strings.Contains(s, `"nightly"`) })
+	for _, rest := range strings.Split(string(text), "```"+readme.fence+"\n")[1:] {
+		example, _, _ := strings.Cut(rest, "```")
+		examples = append(examples, example)
+	}
+	return examples
+}
+
+// startScheduler runs the scheduler of the client's README, without any paragraph about a lock.
+func (p *programs) startScheduler(url, failure string) *caller {
+	readme := readmes[p.language]
+	schedulers := slices.DeleteFunc(p.readmeExamples(), func(s string) bool { return !strings.Contains(s, readme.campaign) })
+	require.Len(p.t, schedulers, 1)
+	paragraphs := slices.DeleteFunc(strings.Split(schedulers[0], "\n\n"), func(s string) bool { return strings.Contains(s, `"nightly"`) })
 	names := strings.NewReplacer(`"scheduler"`, strconv.Quote(p.name), `"latchkey"`, strconv.Quote(p.inClients("node/src/index.js")))
-	source := names.Replace(tick.source + strings.Join(paragraphs, "\n\n"))
-	require.NoError(p.t, os.WriteFile(p.path(tick.extension), []byte(source), 0o600))
-	return p.startScript(url, p.path(tick.extension), failure)
+	source := names.Replace(readme.tick + strings.Join(paragraphs, "\n\n"))
+	require.NoError(p.t, os.WriteFile(p.path(readme.extension), []byte(source), 0o600))
+	return p.startScript(url, p.path(readme.extension), failure)
 }
 
 // awaitTicks waits for two more ticks, because one may be left from a term that has ended.
