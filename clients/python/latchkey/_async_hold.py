@@ -13,12 +13,12 @@ One thread waits for a hold, passes it to the task, and releases it when the blo
 from __future__ import annotations
 
 import asyncio
-import sys
 import threading
 from types import TracebackType
 from typing import Callable
 
 from ._async_call import Call, call_soon
+from ._async_cancel import cancel, cancelling, uncancel
 from ._errors import LatchkeyError, Lost, Refused
 from ._hold import Hold, Holding, note_entry
 from ._http import log
@@ -73,9 +73,7 @@ class AsyncHold(AsyncHolding):
         self._task = task
         self._is_released = False
         self._has_canceled = False
-        self._earlier_cancellations = 0
-        if sys.version_info >= (3, 11):
-            self._earlier_cancellations = task.cancelling()
+        self._earlier_cancellations = cancelling(task)
         super().__init__(hold._holding, self._cancel_body)
 
     async def release(self) -> None:
@@ -91,15 +89,13 @@ class AsyncHold(AsyncHolding):
 
     def _cancel_body(self) -> None:
         if not self._is_released:
-            self._has_canceled = self._task.cancel()
+            self._has_canceled = cancel(self._task)
 
     def _uncancel(self) -> bool:
         """Takes back the cancellation that a loss has caused, and returns whether it was the only one."""
         if not self._has_canceled:
             return False
-        if sys.version_info >= (3, 11):
-            return self._task.uncancel() <= self._earlier_cancellations
-        return True
+        return uncancel(self._task) <= self._earlier_cancellations
 
     async def _exit(self, error: BaseException | None) -> None:
         is_canceled_by_loss = self._uncancel()

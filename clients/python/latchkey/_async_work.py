@@ -15,6 +15,7 @@ import threading
 from typing import Awaitable, Callable
 
 from ._async_call import Call, forwarding
+from ._async_cancel import cancel
 from ._async_hold import AsyncHolding
 from ._hold import Delivery, Item
 from ._stop import Cancellation, Stop
@@ -75,7 +76,7 @@ class AsyncWorker:
         """Returns when they have ended. Like a TaskGroup, it keeps waiting after another cancellation."""
         self._is_canceled = True
         for task in self._tasks.values():
-            task.cancel()
+            cancel(task)
         while self._tasks:
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.wait(list(self._tasks.values()))
@@ -100,7 +101,8 @@ class AsyncWorker:
     async def _call_handler(self, delivery: Delivery) -> object:
         if self._stop.is_set() or not delivery._is_held():  # the loop may have been blocked since the job was taken
             raise GiveBack
-        result: object = self._handler(AsyncDelivery(delivery, self._tasks[delivery].cancel))
+        task = self._tasks[delivery]
+        result: object = self._handler(AsyncDelivery(delivery, lambda: cancel(task)))
         if not inspect.isawaitable(result) and not isinstance(result, concurrent.futures.Future):
             warn_once(_not_async_warning, delivery, NOT_ASYNC)
         while inspect.isawaitable(result):  # "return send(job)" has not done the work yet
