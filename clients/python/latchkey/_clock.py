@@ -4,14 +4,14 @@ A line that looks old was either read late or dated by another clock. Only a rou
 its clock between the request and the response.
 
 1. The estimate starts at 0, and stays until a round trip contradicts it. So one shared clock is compared exactly.
-2. It then becomes the least that the round trip allows, which can only shorten a promise.
+2. It then becomes the least that the round trip allows, which can only shorten a promise. An agent that gives its time
+   only in seconds can lengthen the promise of a late line by up to a second.
 3. A request that has waited is too long a round trip. If its first line does not fit a verified estimate, the client
    requests the agent's time.
 """
 
 from __future__ import annotations
 
-import contextlib
 from typing import Callable, NamedTuple
 
 from ._errors import LatchkeyError
@@ -55,8 +55,7 @@ class Clock:
         if first_line.is_prompt():
             self._verify(first_line)
         elif not self._fits(first_line):
-            with contextlib.suppress(LatchkeyError):
-                self._measure(measure)
+            self._measure(measure)
         if not self._is_verified:
             return first_line.least_skew()  # the promise counts from the request
         self._skew = min(self._skew, first_line.greatest_skew() + ROUNDING)
@@ -67,9 +66,14 @@ class Clock:
         return self._is_verified and -PROMPT <= age <= AGE_MAX
 
     def _measure(self, measure: Callable[[], RoundTrip]) -> None:
-        """Repeats a slow round trip that has changed the estimate, because its delay would shorten every promise."""
+        """Repeats a failed first round trip, or a slow one that has changed the estimate. Either would shorten promises."""
         for _ in range(MEASUREMENTS_MAX):
-            trip = measure()
+            try:
+                trip = measure()
+            except LatchkeyError:
+                if self._is_verified:
+                    return
+                continue
             is_final = trip.is_prompt() or trip.allows(self._skew)
             self._verify(trip)
             if is_final:

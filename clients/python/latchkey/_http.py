@@ -127,6 +127,20 @@ class Transport:
 
     def open(self, request: Request, timeout: float | None, stop: Stop = NEVER) -> Response:
         """Returns a successful response, which the caller reads to its end or closes."""
+        response = self._exchange(request, timeout, stop)
+        if response.raw.status < 300:
+            return response
+        body = response.rest()
+        if response.raw.getheader("Content-Type") == "application/problem+json":
+            raise from_problem(json.loads(body))
+        detail = f"status {response.raw.status} is not from the agent: {body[:200]!r}"
+        raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
+
+    def skew(self, response: Response, written: float) -> float:
+        """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
+        return self._clock.skew(RoundTrip(response.sent, written, time.time()), self._request_time)
+
+    def _exchange(self, request: Request, timeout: float | None, stop: Stop) -> Response:
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
             if self.saves_descriptors and request.route in ("lock", "campaign") and is_reserved(connection.sock):
@@ -141,28 +155,18 @@ class Transport:
             if is_withdrawn:
                 withdraw(connection.sock)
                 connection.sock.settimeout(GRACE)
-            response = Response(connection, self._keep, sent, is_withdrawn)
-        if response.raw.status < 300:
-            return response
-        body = response.rest()
-        if response.raw.getheader("Content-Type") == "application/problem+json":
-            raise from_problem(json.loads(body))
-        detail = f"status {response.raw.status} is not from the agent: {body[:200]!r}"
-        raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
-
-    def skew(self, response: Response, written: float) -> float:
-        """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
-        return self._clock.skew(RoundTrip(response.sent, written, time.time()), self._request_time)
+            return Response(connection, self._keep, sent, is_withdrawn)
 
     def _request_time(self) -> RoundTrip:
-        response = self.open(Request(DOCUMENT, ""), GRACE)
+        """An older agent sends only Date, as does a proxy that refuses this route."""
+        response = self._exchange(Request(DOCUMENT, ""), GRACE, NEVER)
         received = time.time()
         response.rest()
         milliseconds = response.raw.getheader("Latchkey-Time", "")
         if milliseconds.isdecimal():
             return RoundTrip(response.sent, int(milliseconds) / 1000, received)
-        date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))  # an older agent sends only that
-        if date is None:
+        date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))
+        if date is None or response.raw.status >= 500:
             raise Unavailable("the agent's response has no time")
         return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
 
