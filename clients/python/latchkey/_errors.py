@@ -28,6 +28,10 @@ class Unavailable(LatchkeyError):
     """The agent or the cluster was not reached in time, and nothing was changed. Try again."""
 
 
+class Untrusted(Unavailable):
+    """An agent that was reached with TLS before now has no trusted certificate."""
+
+
 class Refused(LatchkeyError):
     """The request is wrong, and repeating it does not help. Correct what the message names."""
 

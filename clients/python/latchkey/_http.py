@@ -18,7 +18,7 @@ import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
 from ._clock import Clock, RoundTrip
-from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
+from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, Untrusted, from_problem
 from ._process import current_process
 from ._sockets import connect_tcp, connect_unix, is_reserved
 from ._stop import NEVER, Stop, Stopped, withdraw
@@ -262,14 +262,18 @@ def persist(
 ) -> T:
     """Repeats attempt with a backoff. It raises the last error at the deadline, and Stopped after a stop."""
     pause = 0.0
+    was_untrusted = False
     while not stop.is_set():
         try:
             return attempt()
         except despite as error:
             if time.monotonic() >= deadline:
                 raise
-            if not pause and not stop.is_set():
+            is_untrusted = isinstance(error, Untrusted)  # it needs an operator, so an earlier error must not hide it
+            is_news = not pause or is_untrusted and not was_untrusted
+            if is_news and not stop.is_set():
                 log.warning("latchkey: %s: %s; retrying", what, error)
+            was_untrusted = was_untrusted or is_untrusted
         pause = min(2 * pause or FIRST_PAUSE, 1.0)
         stop.sleep(min(random.uniform(pause / 2, pause), deadline - time.monotonic()))
     raise Stopped
