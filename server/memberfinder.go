@@ -6,10 +6,10 @@ import (
 	"net"
 	"slices"
 
+	"github.com/latchkey-go/latchkey/internal/secure"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
-	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
 
 // MemberFinder asks a cluster, at its peer URLs, where its members serve clients. It is for a proxy that is configured

@@ -8,12 +8,12 @@ import (
 	"net"
 	"slices"
 
+	"github.com/latchkey-go/latchkey/internal/secure"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
-	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
 
 const (

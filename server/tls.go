@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/latchkey-go/latchkey/internal/secure"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
-	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
 
 // TLS says how connections of one kind, of clients or of members, are secured.
