@@ -214,7 +214,7 @@ func (f *files) unreadable(flag, name string, err error) error {
 	if path, ok := errors.AsType[*os.PathError](err); ok {
 		err = path.Err
 	}
-	return fmt.Errorf("%s%s: %s: %w", f.settings.Flag, flag, name, err)
+	return fmt.Errorf("%s: %s: %w", f.settings.name(flag), name, err)
 }
 
 func (f *files) content(name string) []byte { return f.read[name].content }
@@ -248,16 +248,37 @@ func (f *files) parse() (*material, error) {
 }
 
 func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
-	c, err := tls.X509KeyPair(f.content(cert), f.content(key))
+	certPEM := withoutByteOrderMarks(f.content(cert))
+	keyPEM := withoutByteOrderMarks(f.content(key))
+	c, err := tls.X509KeyPair(certPEM, keyPEM)
 	switch {
+	case f.now != nil && endsInsideBlock(certPEM): // X509KeyPair accepts a chain whose last issuer is half written
+		return c, f.unreadable(which+"cert-file", cert, errors.New("its last PEM block is incomplete"))
 	case err == nil:
 		return c, nil
-	case len(pemBlocks(f.content(cert), "CERTIFICATE")) == 0:
+	case len(pemBlocks(certPEM, "CERTIFICATE")) == 0:
 		return c, f.unreadable(which+"cert-file", cert, errors.New("it holds no certificate in PEM"))
-	case len(pemBlocks(f.content(key), "PRIVATE KEY")) == 0:
+	case len(pemBlocks(keyPEM, "PRIVATE KEY")) == 0:
 		return c, f.unreadable(which+"key-file", key, errors.New("it holds no private key in PEM"))
+	case bytes.Contains(keyPEM, []byte("ENCRYPTED")):
+		return c, f.unreadable(which+"key-file", key, errors.New("the key is encrypted (openssl pkey removes the passphrase)"))
 	}
 	return c, f.unreadable(which+"key-file", key, fmt.Errorf("it does not match the certificate %s: %w", cert, err))
+}
+
+// withoutByteOrderMarks removes every mark, because files are concatenated and pem.Decode skips a block that follows one.
+func withoutByteOrderMarks(content []byte) []byte {
+	return bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
+}
+
+// endsInsideBlock reports whether the last of several PEM blocks has begun but cannot be decoded.
+func endsInsideBlock(content []byte) bool {
+	last := bytes.LastIndex(content, []byte("\n-----BEGIN"))
+	if last < 0 {
+		return false
+	}
+	block, _ := pem.Decode(content[last:])
+	return block == nil
 }
 
 // pemBlocks returns the content of the PEM blocks of a kind; a private key may be of any algorithm.

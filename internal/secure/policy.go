@@ -1,9 +1,9 @@
 // Package secure turns the settings of TLS into what both ends of a handshake need.
 //
-// A [Policy] is for connections of one kind, of clients or of members. Its files are looked at whenever a handshake
-// begins and read again when they have changed; what can not be used is said once, and what was read before stays in
-// force. All checks of the other side are made in VerifyConnection, and sessions are never resumed, so no connection
-// begins on the word of an earlier one.
+// A [Policy] is for connections of one kind, of clients, of members or of an agent's callers. Its files are looked at
+// whenever a handshake begins and read again when they have changed; what cannot be used is logged once, and what was read
+// before stays in force. All checks of the other side are made in VerifyConnection, and sessions are never resumed, so no
+// connection begins on the word of an earlier one.
 package secure
 
 import (
@@ -20,7 +20,9 @@ import (
 // Settings are those of connections of one kind. They are server.TLS, in the words of this package.
 type Settings struct {
 	// Flag is the beginning of the names of the settings, for errors: "" for clients, "peer-" for members.
-	Flag                          string
+	Flag string
+	// Names replaces the names of settings, such as "cert-file", in errors.
+	Names                         map[string]string
 	CertFile, KeyFile             string
 	ClientCertFile, ClientKeyFile string
 	TrustedCAFile, CRLFile        string
@@ -89,8 +91,11 @@ func (s Settings) apply(c *tls.Config) (err error) {
 	return nil
 }
 
+// name returns what errors call a setting.
+func (s Settings) name(setting string) string { return cmp.Or(s.Names[setting], s.Flag+setting) }
+
 func (s Settings) check() error {
-	flag := func(name string) string { return s.Flag + name }
+	flag := s.name
 	switch {
 	case s.CertFile == "" && s.KeyFile != "":
 		return fmt.Errorf("%s is set without %s", flag("key-file"), flag("cert-file"))

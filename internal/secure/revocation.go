@@ -79,7 +79,7 @@ func splitLists(content []byte) ([][]byte, error) {
 		return lists, nil
 	}
 	// pem.Decode skips a block that is damaged or follows a byte order mark, which would drop its revocations.
-	content = bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
+	content = withoutByteOrderMarks(content)
 	lists := pemBlocks(content, "X509 CRL")
 	switch {
 	case bytes.IndexByte(content, asn1.TagOID) >= 0: // a control character, which every list in DER has
