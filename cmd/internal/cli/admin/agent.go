@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,6 +21,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/unread"
 )
 
@@ -32,6 +34,7 @@ type agentFlags struct {
 	listen, tokenFile string
 	ttl, drain        time.Duration
 	conf              agent.Config
+	certFile, keyFile string
 }
 
 func newAgentCommand(a *app) *cobra.Command {
@@ -43,7 +46,10 @@ func newAgentCommand(a *app) *cobra.Command {
 held as long as the request that asked for it stays open. GET /v1/openapi.json describes the routes.
 
 Only this machine can connect unless --listen says otherwise. Any other address needs a token, which every caller then
-sends as "Authorization: Bearer TOKEN". The agent speaks plain HTTP, and all callers act as its --user.
+sends as "Authorization: Bearer TOKEN". All callers act as the agent's --user.
+
+With --listen-cert and --listen-key the agent serves HTTPS instead of plain HTTP, and reads both files again when they
+change. --cacert, --cert and --key are for its own connection to the cluster.
 
 After a signal the agent hands out nothing new, except locks that its holders may need to finish. It exits when it holds
 nothing and has had nothing to enqueue or publish for two seconds, or after --drain. A caller that still holds something
@@ -52,20 +58,26 @@ then is told to stop, and the agent waits for it: at most for the time that it h
 		Example: `  latchkey agent
   curl -d '{"to":"ada@example.org"}' 127.0.0.1:2391/v1/enqueue/mail
   latchkey agent --listen=unix:///run/latchkey/agent.sock
-  latchkey agent --listen=:2391 --token-file=/etc/latchkey/agent-token`,
+  latchkey agent --listen=:2391 --token-file=/etc/latchkey/agent-token --listen-cert=agent.pem --listen-key=agent.key`,
 		Args: cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if flags.conf.Token, err = a.agentToken(flags.tokenFile); err != nil {
 				return err
 			}
 			log := slog.New(slog.NewTextHandler(a.ErrOut, nil))
+			serverTLS, err := agentTLS(flags, c.Flags(), log)
+			if err != nil {
+				return err
+			}
 			return a.WithClientAs(client.Config{Logger: log, SessionTTL: flags.ttl}, func(cluster *client.Client) error {
-				return a.serveAgent(c.Context(), cluster, flags)
+				return a.serveAgent(c.Context(), cluster, flags, serverTLS)
 			})
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&flags.listen, "listen", "127.0.0.1:2391", "where to serve, `HOST:PORT` or unix://PATH")
+	f.StringVar(&flags.certFile, "listen-cert", "", "serve HTTPS with the certificate chain in this PEM `FILE`")
+	f.StringVar(&flags.keyFile, "listen-key", "", "key `FILE` of --listen-cert")
 	f.StringVar(&flags.tokenFile, "token-file", "", "require the token in this `FILE` of every caller (or "+agentTokenVariable+")")
 	cmdutil.TTLVar(f, &flags.ttl, 10*time.Second, "how long others wait for its locks and jobs after this agent was cut off")
 	f.DurationVar(&flags.drain, "drain", 20*time.Second, "how long callers may keep their jobs and locks, enqueue and publish after a signal")
@@ -103,18 +115,23 @@ func (a *app) agentToken(file string) (string, error) {
 	return token, nil
 }
 
-// serveAgent serves until ctx ends, and drains.
-func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags) error {
+// serveAgent serves until ctx ends, and drains. serverTLS is nil for plain HTTP.
+func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags, serverTLS *tls.Config) error {
 	socket, url, err := listenAgent(ctx, flags.listen, flags.conf.Token != "")
 	if err != nil {
 		return err
 	}
+	if serverTLS != nil {
+		socket = tlsListener{Listener: socket, conf: serverTLS}
+		url = "https://" + socket.Addr().String()
+	}
 	handler := agent.New(c, flags.conf)
 	requests := &activity{handler: handler}
+	limitedLog := client.Local[loglimit.Table](c).Limit(c.Logger())
 	web := &http.Server{
 		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		MaxHeaderBytes: 128 << 10, // the clients repeat the path in a header
-		ErrorLog:       httpguard.ErrorLog(c.Logger(), slog.LevelWarn), ConnContext: unread.ConnContext,
+		ErrorLog:       httpguard.ErrorLog(limitedLog, slog.LevelWarn), ConnContext: unread.ConnContext,
 	}
 	failed := make(chan error, 1)
 	var serving sync.WaitGroup
