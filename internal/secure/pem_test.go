@@ -1,0 +1,63 @@
+package secure
+
+import (
+	"encoding/pem"
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
+)
+
+func readText(t *testing.T, path string) string {
+	content, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return string(content)
+}
+
+func writeText(t *testing.T, path, text string) {
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+func servedChain(p *Policy) [][]byte { return p.server().Certificates[0].Certificate }
+
+func TestFilesSavedOnWindows(t *testing.T) {
+	saved := func(path string) string { return "\ufeff" + strings.ReplaceAll(readText(t, path), "\n", "\r\n") }
+	a := certtest.New(t)
+	pair := a.Issue("one")
+	writeText(t, pair.Cert, saved(pair.Cert)+saved(a.File()))
+	writeText(t, pair.Key, saved(pair.Key))
+	require.Len(t, servedChain(policy(t, Settings{CertFile: pair.Cert, KeyFile: pair.Key})), 2)
+}
+
+func TestHalfWrittenRenewalKeepsTheOldPair(t *testing.T) {
+	a := certtest.New(t)
+	renewed := a.Issue("renewed")
+	chain := readText(t, renewed.Cert) + readText(t, a.File())
+	key := readText(t, renewed.Key)
+	for cause, files := range map[string]struct{ chain, key string }{
+		"no certificate": {chain[:100], key},
+		"is incomplete":  {chain[:len(chain)-100], key},
+		"no private key": {chain, key[:100]},
+		"does not match": {chain, readText(t, a.Issue("other").Key)},
+		"is encrypted":   {chain, string(pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))},
+	} {
+		var log logtest.Recorder
+		old := a.Issue("old")
+		p := policy(t, Settings{CertFile: old.Cert, KeyFile: old.Key, Logger: log.Logger(slog.LevelError)})
+		writeText(t, old.Cert, files.chain)
+		writeText(t, old.Key, files.key)
+		for range 2 {
+			require.Equal(t, old.Certificate.Certificate, servedChain(p), cause)
+		}
+		require.Len(t, log.Lines(cause), 1, cause)
+
+		writeText(t, old.Cert, chain)
+		writeText(t, old.Key, key)
+		require.Equal(t, renewed.Certificate.Leaf.Raw, servedChain(p)[0], cause)
+	}
+}
