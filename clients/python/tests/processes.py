@@ -38,6 +38,7 @@ def import_without_hooks():
             del sys.modules[module]
         client = importlib.import_module("latchkey")
         client.AsyncAgent = client.AsyncAgent  # it is loaded on demand, which would later find the modules with hooks
+        importlib.import_module("latchkey._tls")  # so is this; see ForksWithoutHooks.setUp
         return client
 
 
@@ -126,6 +127,12 @@ class Copies(Case):
 
 class ForksWithoutHooks(Case):
     client = import_without_hooks()
+
+    def setUp(self):
+        modules = mock.patch.dict(sys.modules, {"latchkey._tls": self.client._tls})  # each Agent with https:// imports it
+        modules.start()
+        self.addCleanup(modules.stop)
+        super().setUp()
 
     def test_grandchild(self):
         def child():
