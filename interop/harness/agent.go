@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -33,7 +34,11 @@ func (c *Cluster) StartAgent(ctx context.Context, log io.Writer, flags ...string
 		return nil, err
 	}
 	args := append([]string{"agent", "--listen=" + addrs[0], "--endpoints=" + strings.Join(c.Endpoints(), ",")}, flags...)
-	a := &Agent{URL: "http://" + addrs[0], program: program, args: args, log: log}
+	scheme := "http://"
+	if slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--listen-cert") }) {
+		scheme = "https://"
+	}
+	a := &Agent{URL: scheme + addrs[0], program: program, args: args, log: log}
 	return a, a.Start(ctx)
 }
 
