@@ -37,14 +37,20 @@ func newTerminal(t *testing.T) *terminal {
 	s := newSite(t, harness.Config{Kind: harness.Latchkey})
 	program, err := harness.Build(s.ctx, harness.ToolLatchkey)
 	require.NoError(t, err)
-	addrs, err := harness.ReservePorts(2)
+	addrs, err := harness.ReservePorts(3)
 	require.NoError(t, err)
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink(program, filepath.Join(dir, "latchkey")))
 	return &terminal{
 		site: s, dir: dir,
-		env:       append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "LATCHKEY_ENDPOINTS="+s.Endpoints()[0], "no_proxy=*"),
-		addresses: strings.NewReplacer("latchkey agent\n", "latchkey agent --listen="+addrs[0]+"\n", "127.0.0.1:2391", addrs[0], "10.0.0.5:2392", addrs[1]),
+		env: append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "LATCHKEY_ENDPOINTS="+s.Endpoints()[0], "no_proxy=*"),
+		addresses: strings.NewReplacer(
+			"latchkey agent\n", "latchkey agent --listen="+addrs[0]+"\n",
+			"127.0.0.1:2391", addrs[0],
+			"10.0.0.5:2392", addrs[1],
+			"10.0.0.5:2393", addrs[2],
+			"IP:10.0.0.5", "IP:127.0.0.1",
+		),
 	}
 }
 
@@ -86,12 +92,12 @@ func (m *terminal) run(commands, expected string) {
 	})
 }
 
-// examples returns those of a page that start or call the agent.
+// examples returns those of a page that start or call the agent, or make its certificate.
 func examples(t *testing.T, page string) (found [][]string) {
 	text, err := os.ReadFile(filepath.Join("..", "..", page))
 	require.NoError(t, err)
 	for _, e := range example.FindAllStringSubmatch(string(text), -1) {
-		if strings.Contains(e[1], "latchkey agent") || strings.Contains(e[1], "/v1/") {
+		if strings.Contains(e[1], "latchkey agent") || strings.Contains(e[1], "/v1/") || strings.HasPrefix(e[1], "openssl") {
 			found = append(found, e[1:])
 		}
 	}
@@ -104,6 +110,14 @@ func TestManual(t *testing.T) {
 	for _, e := range examples(t, "docs/agent.md") {
 		m.run(e[0], e[1])
 	}
+
+	// The clients accept the manual's certificate.
+	token, err := os.ReadFile(filepath.Join(m.dir, "token"))
+	require.NoError(t, err)
+	eachLanguage(m.site, func(p *programs) {
+		p.env = []string{"LATCHKEY_AGENT_TOKEN=" + string(token), caVariable + filepath.Join(m.dir, "agent-ca.pem")}
+		p.start(m.addresses.Replace("https://10.0.0.5:2393"), "lock").expect("held")
+	})
 }
 
 func TestReadme(t *testing.T) {
