@@ -152,6 +152,19 @@ func TestAgentTLSCancelsAWaitWithoutCloseNotify(t *testing.T) {
 	}
 }
 
+func TestAgentTLSExplainsAPlainRequest(t *testing.T) {
+	t.Parallel()
+	conn := startTLSAgent(t).dialTCP()
+	defer conn.Close()
+	require.NoError(t, conn.SetWriteBuffer(64<<10)) // so that the agent has to read the body
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost/v1/enqueue/mail", strings.NewReader(strings.Repeat("x", 900_000)))
+	require.NoError(t, err)
+	require.NoError(t, req.Write(conn))
+	response, err := io.ReadAll(conn)
+	require.NoError(t, err)
+	require.Contains(t, string(response), "HTTPS server")
+}
+
 func TestAgentTLSLogsFewFailedHandshakes(t *testing.T) {
 	t.Parallel()
 	a := startTLSAgent(t)

@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"bytes"
 	"crypto/tls"
+	"io"
 	"log/slog"
 	"net"
 	"strings"
@@ -36,7 +38,7 @@ func agentTLS(flags agentFlags, given *pflag.FlagSet, log *slog.Logger) (*tls.Co
 	return policy.Server(), nil
 }
 
-// tlsListener is tls.NewListener over a failFastConn.
+// tlsListener is tls.NewListener over a failFastConn and a lingeringConn.
 type tlsListener struct {
 	net.Listener
 	conf *tls.Config
@@ -47,7 +49,7 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tls.Server(&failFastConn{Conn: conn}, l.conf), nil
+	return tls.Server(&failFastConn{Conn: lingeringConn{conn.(*net.TCPConn)}}, l.conf), nil
 }
 
 // failFastConn refuses writes after one has failed. net/http closes a connection inside the failed write, and tls.Conn.Close
@@ -63,5 +65,18 @@ func (c *failFastConn) Write(p []byte) (int, error) {
 	}
 	n, err := c.Conn.Write(p)
 	c.failed = err
+	return n, err
+}
+
+// lingeringConn lets a caller that uses http:// by mistake read the 400 of net/http. Closing with an unread request would reset
+// the connection, and the caller would take the outcome for uncertain.
+type lingeringConn struct{ *net.TCPConn }
+
+func (c lingeringConn) Write(p []byte) (int, error) {
+	n, err := c.TCPConn.Write(p)
+	if bytes.HasPrefix(p, []byte("HTTP/")) { // no TLS record begins like this
+		_ = c.CloseWrite()
+		_, _ = io.Copy(io.Discard, c.TCPConn) // the deadline of the handshake limits it
+	}
 	return n, err
 }
