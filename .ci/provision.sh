@@ -105,6 +105,17 @@ need_languages() {
 	install_packages 'the examples in other languages need curl, python3 and node' curl python3 nodejs
 }
 
+# For interop/agent. PyPy is Debian's only Python 3.9, the oldest that the client supports.
+need_agent_test_programs() {
+	local missing=()
+	/usr/bin/python3 -c 'import aiohttp' 2>/dev/null || missing+=(python3-aiohttp)
+	command -v pypy3 >/dev/null || missing+=(pypy3)
+	command -v ip >/dev/null || missing+=(iproute2)
+	command -v openssl >/dev/null || missing+=(openssl)
+	((${#missing[@]} > 0)) || return 0
+	install_packages "the tests of the agent need Debian's packages: install ${missing[*]}" "${missing[@]}"
+}
+
 # For the tests of the main module.
 need_test_programs() {
 	need_languages
@@ -124,7 +135,7 @@ need_shellcheck() {
 
 need_client_tools() {
 	local module missing=()
-	for module in build flake8 mypy pip setuptools wheel; do
+	for module in aiohttp build flake8 mypy pip setuptools wheel; do
 		/usr/bin/python3 -c "import $module" 2>/dev/null || missing+=("python3-$module")
 	done
 	[[ -x /usr/bin/eslint ]] || missing+=(eslint)
