@@ -9,11 +9,20 @@ import latchkey
 from case import PATIENCE, Case, main, until_clean
 
 PROGRAM = """
-import asyncio, signal, sys, latchkey
+import asyncio, signal, socket, sys, time, latchkey
 
 name = sys.argv[1]
 agent = latchkey.AsyncAgent()
 tasks = []
+
+def delay_requests(seconds):
+    send = socket.socket.sendall
+
+    def send_later(*args):
+        time.sleep(seconds)
+        send(*args)
+
+    socket.socket.sendall = send_later
 
 async def main():
     holds = asyncio.Queue()
@@ -57,6 +66,9 @@ class OfTheProcess(Case):
 
     async def test_return(self):
         await self.assert_clean_exit("return", 0)
+
+    async def test_releases_that_outlast_the_loop(self):
+        await self.assert_clean_exit("delay_requests(0.8)", 0)
 
     async def test_sys_exit(self):
         await self.assert_clean_exit("sys.exit(3)", 3)
