@@ -1,10 +1,15 @@
 // Locks, elections, queues and topics through "latchkey agent". All durations are in milliseconds.
 
 export interface AgentOptions {
-  /** http://HOST:PORT or unix://PATH. Default: $LATCHKEY_AGENT_URL, or else http://127.0.0.1:2391. */
+  /** http://HOST:PORT, https://HOST:PORT or unix://PATH. Default: $LATCHKEY_AGENT_URL, or else http://127.0.0.1:2391. */
   url?: string;
   /** Default: $LATCHKEY_AGENT_TOKEN. */
   token?: string;
+  /**
+   * The path of a PEM file with the only CAs to trust, for an https URL. It is read again for each new connection.
+   * Default: $LATCHKEY_AGENT_CACERT, or else the system's roots, $SSL_CERT_FILE and $NODE_EXTRA_CA_CERTS.
+   */
+  cacert?: string;
   /** Limits an enqueue, a publish and a release, with their repetitions. Default: 30 s. */
   timeout?: number;
   /** Gets the errors that no call throws: outages, failed attempts and lost holds. Default: console.error. */

@@ -40,12 +40,12 @@ export class Agent {
   /** @param {import("../index.js").AgentOptions} options */
   constructor(options = {}) {
     if (typeof options !== "object") throw new TypeError("the argument must be options, such as { url }");
-    const { url, token, timeout = 30_000, onError = report, ...rest } = options;
+    const { url, token, cacert, timeout = 30_000, onError = report, ...rest } = options;
     refuseUnknown(rest);
     if (!(timeout > 0 && timeout <= TIMEOUT_MAX)) throw new RangeError(`timeout: ${timeout} must be above 0 and at most ${TIMEOUT_MAX} ms`);
     const { LATCHKEY_AGENT_URL, LATCHKEY_AGENT_TOKEN = "" } = process.env;
     const address = url || LATCHKEY_AGENT_URL || "http://127.0.0.1:2391";
-    this.#transport = new Transport(address.trim(), (token || LATCHKEY_AGENT_TOKEN).trim(), timeout, onError);
+    this.#transport = new Transport(address.trim(), (token || LATCHKEY_AGENT_TOKEN).trim(), cacert, timeout, onError);
   }
 
   /** @template R @param {string} name @param {WithOptions<HoldOptions, Holder<R>>} args */

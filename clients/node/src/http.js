@@ -1,8 +1,10 @@
-// Connections to the agent, single requests, and their repetition.
+// Single requests to the agent, and their repetition.
 import http from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Full, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
+import { Pool, TLSPool } from "./pool.js";
+import { selectRoots } from "./roots.js";
 
 /** The milliseconds for the response to a request that was given up. */
 export const GRACE = 2000;
@@ -108,23 +110,33 @@ export class Response {
 /** Makes requests on kept-alive connections, which do not keep the process alive while they are idle. */
 export class Transport {
   /** @type {http.RequestOptions} */
-  #options = { agent: new http.Agent({ keepAlive: true, keepAliveMsecs: SILENCE }) };
+  #options = {};
+  /** @type {Pool} */
+  #pool;
   #prefix = "";
   /** Whether the agent has the same clock. */
   local = true;
 
-  /** @param {string} url @param {string} token @param {number} timeout @param {(error: Error) => void} onError */
-  constructor(url, token, timeout, onError) {
+  /**
+   * @param {string} url @param {string} token @param {string | undefined} cacert
+   * @param {number} timeout @param {(error: Error) => void} onError
+   */
+  constructor(url, token, cacert, timeout, onError) {
     if (!/^[!-~]*$/.test(token)) throw new TypeError("the agent's token must have only printable ASCII characters, and no spaces");
     this.#options.headers = token ? { authorization: `Bearer ${token}` } : {};
     this.timeout = timeout;
     this.onError = guard(onError);
+    const secure = /^https:\/\//i.test(url);
+    if (cacert && !secure) throw new TypeError(`cacert is set, so the agent's URL ${JSON.stringify(url)} must be https://HOST:PORT`);
+    this.#pool = secure ? new TLSPool(SILENCE, selectRoots(cacert)) : new Pool(SILENCE);
     if (/^unix:\/\/./.test(url)) {
       this.#options.socketPath = url.slice("unix://".length);
       return;
     }
     const { protocol, hostname, port, pathname } = new URL(url.includes("://") ? url : `http://${url}`);
-    if (protocol !== "http:") throw new TypeError(`the agent's URL ${JSON.stringify(url)} must be http://HOST:PORT or unix://PATH`);
+    if (protocol !== "http:" && !secure) {
+      throw new TypeError(`the agent's URL ${JSON.stringify(url)} must be http://HOST:PORT, https://HOST:PORT or unix://PATH`);
+    }
     this.#options.host = hostname.replace(/^\[|\]$/g, "");
     this.#options.port = port;
     this.#prefix = pathname.replace(/\/$/, "");
@@ -178,12 +190,13 @@ export class Transport {
     const repeated = path.length <= 2048 ? path : path.split("?")[0];
     const request = http.request({
       ...this.#options,
+      agent: this.#pool,
       method: route === "subscribe" ? "GET" : "POST",
       path: this.#prefix + path,
       headers: { ...this.#options.headers, ...headers, "latchkey-path": repeated },
     });
     let connected = false;
-    request.on("socket", (socket) => (socket.connecting ? socket.once("connect", () => (connected = true)) : (connected = true)));
+    request.on("socket", (socket) => this.#pool.whenReady(socket, () => (connected = true)));
     request.setSocketKeepAlive(true, SILENCE); // a wait has no other traffic
     const expire = () => request.destroy(new Error("timed out"));
     let cancel = limit(timeout, expire);
@@ -198,7 +211,7 @@ export class Transport {
       return await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(Buffer.from(body ?? "")));
     } catch (cause) {
       if (connected) throw new Uncertain(`no response from the agent: ${describe(cause)}`, { cause });
-      throw new Unavailable(`connect to the agent: ${describe(cause)}`, { cause });
+      throw this.#pool.connectError(request.socket, cause);
     } finally {
       cancel();
       signal?.removeEventListener("abort", abort);
