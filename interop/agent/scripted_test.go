@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,10 +13,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// scriptedAgent responds to a request for a job or lock with one line, and passes other requests to finish. It returns its URL.
+// A client requests the agent's time at this path, and finds it in this header.
+const (
+	timePath   = "/v1/openapi.json"
+	timeHeader = "Latchkey-Time"
+)
+
+// scriptedAgent responds to a request for a job or lock with one line, serves its time, and passes other requests to finish.
+// It returns its URL.
 func (p *programs) scriptedAgent(valid time.Duration, stopping string, finish http.HandlerFunc) string {
 	var finished atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == timePath {
+			w.Header().Set(timeHeader, strconv.FormatInt(time.Now().UnixMilli(), 10))
+			return
+		}
 		if strings.HasSuffix(r.URL.Path, "/receipt") {
 			finish(w, r)
 			finished.Store(true)

@@ -39,7 +39,7 @@ export class Holding {
   #response;
   #aborter = new AbortController();
   #stopper = new AbortController();
-  /** This clock minus the agent's, at most. */
+  /** This clock minus the agent's. */
   #skew;
   #deadline = 0;
   /** When the next line is due. */
@@ -60,17 +60,19 @@ export class Holding {
 
   /** @param {Transport} transport @param {Response} response @param {string} what */
   static async start(transport, response, what) {
-    const holding = new Holding(transport, response, JSON.parse(await response.line(SILENCE)), what);
+    const first = JSON.parse(await response.line(SILENCE));
+    const skew = await transport.skew(response, written(first));
+    const holding = new Holding(transport, response, first, skew, what);
     await readInput(); // if the first line was read late, the next ones say whether it still holds
     await holding.#catchUp();
     return holding;
   }
 
-  /** @param {Transport} transport @param {Response} response @param {Line} first @param {string} what */
-  constructor(transport, response, first, what) {
+  /** @param {Transport} transport @param {Response} response @param {Line} first @param {number} skew @param {string} what */
+  constructor(transport, response, first, skew, what) {
     this.#transport = transport;
     this.#response = response;
-    this.#skew = transport.local ? 0 : Infinity;
+    this.#skew = skew;
     this.first = first;
     this.what = first.id ? `${first.id} of ${what}` : what;
     this.#extend(first);
@@ -192,7 +194,7 @@ export class Holding {
   #extend(line) {
     const began = performance.now();
     const now = Date.now();
-    this.#skew = Math.min(this.#skew, now - (line.until - line.valid_ms));
+    this.#skew = Math.min(this.#skew, now - written(line));
     this.#deadline = began + line.until + this.#skew - now - MARGIN;
     this.#nextLine = line.paused ? Math.max(this.#deadline, began + GRACE) : this.#deadline;
     this.#stopCause = line.stopping;
@@ -237,6 +239,14 @@ export class Holding {
       this.#open = false;
     }
   }
+}
+
+/**
+ * Returns the Unix time at which the agent wrote a line, by the agent's clock.
+ * @param {Line} line
+ */
+function written(line) {
+  return line.until - line.valid_ms;
 }
 
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */

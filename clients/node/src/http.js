@@ -2,6 +2,7 @@
 import http from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { Clock, RoundTrip } from "./clock.js";
 import { Full, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
 import { Pool, TLSPool } from "./pool.js";
 import { selectRoots } from "./roots.js";
@@ -11,6 +12,8 @@ export const GRACE = 2000;
 /** The milliseconds that the agent may take beyond a wait, or between two lines of a subscription. */
 export const SILENCE = 15_000;
 const TIMER_MAX = 2 ** 31 - 1;
+/** The route that every agent serves without the cluster. */
+const DOCUMENT = "openapi.json";
 
 /**
  * @typedef {object} Request
@@ -61,12 +64,13 @@ export class Response {
   #chunks;
   #buffer = "";
 
-  /** @param {http.IncomingMessage} message */
-  constructor(message) {
+  /** @param {http.IncomingMessage} message @param {number} sent the Unix time just before the request */
+  constructor(message, sent) {
     this.#message = message;
     this.#chunks = message.setEncoding("utf8")[Symbol.asyncIterator]();
     this.status = message.statusCode ?? 0;
-    this.type = message.headers["content-type"];
+    this.headers = message.headers;
+    this.sent = sent;
   }
 
   /**
@@ -83,8 +87,8 @@ export class Response {
   }
 
   /** Reads to the end, which keeps the connection for another request. */
-  async rest() {
-    while (await this.#read(SILENCE));
+  async rest(timeout = SILENCE) {
+    while (await this.#read(timeout));
     return this.#buffer;
   }
 
@@ -114,8 +118,7 @@ export class Transport {
   /** @type {Pool} */
   #pool;
   #prefix = "";
-  /** Whether the agent has the same clock. */
-  local = true;
+  #clock = new Clock(() => this.#requestTime());
 
   /**
    * @param {string} url @param {string} token @param {string | undefined} cacert
@@ -140,7 +143,6 @@ export class Transport {
     this.#options.host = hostname.replace(/^\[|\]$/g, "");
     this.#options.port = port;
     this.#prefix = pathname.replace(/\/$/, "");
-    this.local = ["localhost", "127.0.0.1", "[::1]"].includes(hostname);
   }
 
   /**
@@ -149,10 +151,10 @@ export class Transport {
    * @param {Request} request @param {number} timeout @param {AbortSignal} [signal]
    */
   async open(request, timeout, signal) {
-    const response = new Response(await this.#send(request, timeout, signal));
+    const response = await this.#send(request, timeout, signal);
     if (response.status < 300) return response;
     const body = await response.rest();
-    if (response.type === "application/problem+json") throw fromProblem(JSON.parse(body));
+    if (response.headers["content-type"] === "application/problem+json") throw fromProblem(JSON.parse(body));
     const detail = `status ${response.status} is not from the agent: ${JSON.stringify(body.slice(0, 200))}`;
     throw fromProblem({ type: "", status: response.status, detail });
   }
@@ -178,25 +180,49 @@ export class Transport {
     throw signal?.reason;
   }
 
-  /** @param {Request} request @param {number} timeout @param {AbortSignal} [signal] @returns {Promise<http.IncomingMessage>} */
+  /**
+   * Returns this clock minus the agent's, given the agent's time in the first line of a response.
+   * @param {Response} response @param {number} written
+   */
+  skew(response, written) {
+    return this.#clock.skew(new RoundTrip(response.sent, written, Date.now()));
+  }
+
+  async #requestTime() {
+    const response = await this.open({ route: DOCUMENT, name: "" }, GRACE);
+    const received = Date.now();
+    await response.rest(GRACE);
+    const time = Number(response.headers["latchkey-time"]);
+    if (time > 0) return new RoundTrip(response.sent, time, received);
+    const date = Date.parse(response.headers.date ?? ""); // an older agent sends only that
+    if (Number.isNaN(date)) throw new Unavailable("the agent's response has no time");
+    return new RoundTrip(response.sent, date, received, 1000);
+  }
+
+  /** @param {Request} request @param {number} timeout @param {AbortSignal} [signal] */
   async #send({ route, name, params = {}, body, headers }, timeout, signal) {
     if (typeof name !== "string") throw new TypeError(`${route}: the name ${name} must be a string`);
     const query = new URLSearchParams();
     for (const [param, values] of Object.entries(params)) {
       for (const value of [values ?? []].flat()) query.append(param, String(value));
     }
-    const path = `/v1/${route}/${encodeURIComponent(name)}?${query}`;
+    const path = route === DOCUMENT ? `/v1/${DOCUMENT}` : `/v1/${route}/${encodeURIComponent(name)}?${query}`;
     // The agent compares this with the path that arrives. A long query could exceed a limit on headers if it were sent twice.
     const repeated = path.length <= 2048 ? path : path.split("?")[0];
     const request = http.request({
       ...this.#options,
       agent: this.#pool,
-      method: route === "subscribe" ? "GET" : "POST",
+      method: ["subscribe", DOCUMENT].includes(route) ? "GET" : "POST",
       path: this.#prefix + path,
       headers: { ...this.#options.headers, ...headers, "latchkey-path": repeated },
     });
     let connected = false;
-    request.on("socket", (socket) => this.#pool.whenReady(socket, () => (connected = true)));
+    let sent = 0;
+    const ready = () => {
+      connected = true;
+      sent = Date.now();
+    };
+    request.on("socket", (socket) => this.#pool.whenReady(socket, ready));
     request.setSocketKeepAlive(true, SILENCE); // a wait has no other traffic
     const expire = () => request.destroy(new Error("timed out"));
     let cancel = limit(timeout, expire);
@@ -208,7 +234,9 @@ export class Transport {
     signal?.addEventListener("abort", abort);
     try {
       // With a string as the body, Node would write the headers as UTF-8 too.
-      return await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(Buffer.from(body ?? "")));
+      const bytes = Buffer.from(body ?? "");
+      const message = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(bytes));
+      return new Response(message, sent);
     } catch (cause) {
       if (connected) throw new Uncertain(`no response from the agent: ${describe(cause)}`, { cause });
       throw this.#pool.connectError(request.socket, cause);

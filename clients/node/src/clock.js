@@ -1,0 +1,93 @@
+// The difference between this machine's clock and the agent's. The Python client has the same rule.
+//
+// A line that looks old was either read late or dated by another clock. Only a round trip shows which: the agent has read
+// its clock between the request and the response.
+//
+// 1. The estimate starts at 0, and stays until a round trip contradicts it. So one shared clock is compared exactly.
+// 2. It then becomes the least that the round trip allows, which can only shorten a promise. If the agent's time is in whole
+//    seconds, the estimate can be up to a second more, until a line is read in time.
+// 3. A request that has waited is too long a round trip. If its first line does not fit a verified estimate, the client
+//    requests the agent's time.
+
+/** The milliseconds by which a time that the agent gives in milliseconds can be wrong. */
+const ROUNDING = 2;
+/** The milliseconds within which a round trip verifies the estimate. */
+const PROMPT = 200;
+/** The milliseconds that a first line may look old and still fit the estimate. */
+const AGE_MAX = 500;
+const MEASUREMENTS_MAX = 3;
+
+export class RoundTrip {
+  #resolution;
+
+  /**
+   * Takes three Unix times. sent and received are from this machine's clock, and agentTime is rounded down to the resolution.
+   * @param {number} sent @param {number} agentTime @param {number} received
+   */
+  constructor(sent, agentTime, received, resolution = ROUNDING) {
+    this.#resolution = resolution;
+    this.isPrompt = sent <= received && received <= sent + PROMPT;
+    this.leastSkew = sent - agentTime;
+    this.greatestSkew = received - agentTime;
+  }
+
+  /** @param {number} skew */
+  allows(skew) {
+    return this.leastSkew - this.#resolution <= skew && skew <= this.greatestSkew + ROUNDING;
+  }
+}
+
+/** Estimates the skew: this clock minus the agent's. */
+export class Clock {
+  #requestTime;
+  #skew = 0;
+  #isVerified = false;
+
+  /** @param {() => Promise<RoundTrip>} requestTime */
+  constructor(requestTime) {
+    this.#requestTime = requestTime;
+  }
+
+  /**
+   * Returns the skew for a new hold.
+   * @param {RoundTrip} firstLine
+   */
+  async skew(firstLine) {
+    if (firstLine.isPrompt) this.#verify(firstLine);
+    else if (!this.#fits(firstLine)) await this.#measure();
+    if (!this.#isVerified) return firstLine.leastSkew; // the promise counts from the request
+    this.#skew = Math.min(this.#skew, firstLine.greatestSkew + ROUNDING);
+    return this.#skew;
+  }
+
+  /** @param {RoundTrip} firstLine */
+  #fits(firstLine) {
+    const age = firstLine.greatestSkew - this.#skew;
+    return this.#isVerified && -PROMPT <= age && age <= AGE_MAX;
+  }
+
+  async #measure() {
+    for (let i = 0; i < MEASUREMENTS_MAX; i++) {
+      const isFinal = await this.#measureOnce();
+      if (isFinal) return;
+    }
+  }
+
+  /**
+   * Reports whether the estimate is final. It is not after a failure that leaves it unverified, or after a slow round trip
+   * that has changed it. Either would shorten every promise.
+   */
+  async #measureOnce() {
+    const trip = await this.#requestTime().catch(() => undefined);
+    if (!trip) return this.#isVerified;
+    const isFinal = trip.isPrompt || trip.allows(this.#skew);
+    this.#verify(trip);
+    return isFinal;
+  }
+
+  /** @param {RoundTrip} trip */
+  #verify(trip) {
+    if (!trip.allows(this.#skew)) this.#skew = trip.leastSkew;
+    this.#isVerified = true;
+  }
+}
