@@ -1,0 +1,101 @@
+package agent
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/interop/harness"
+)
+
+var lastRelease = release.Earlier[len(release.Earlier)-1]
+
+func TestClientsWorkWithTheReleasedAgent(t *testing.T) {
+	// The build comes before t.Parallel, so that it takes no CPU time from tests that hold leases. Package upgrade shares it.
+	program, err := harness.BuildRelease(t.Context(), lastRelease.Commit)
+	if errors.Is(err, harness.ErrNoHistory) {
+		testrun.Missing(t, err)
+	}
+	require.NoError(t, err)
+	s := newParallelSite(t, 1)
+	url := s.releasedAgent(program)
+	eachLanguage(s, func(p *programs) {
+		p.useEveryCall(url, p.inClients(languages[p.language].script))
+	})
+}
+
+func TestReleasedClientsWorkWithTheAgent(t *testing.T) {
+	s := newParallelSite(t, 1)
+	clients := s.releasedClients()
+	a := s.agentWithToken("secret")
+	eachLanguage(s, func(p *programs) {
+		script := filepath.Join(clients, languages[p.language].script)
+		if _, err := os.Stat(script); os.IsNotExist(err) && p.language == "asyncio" {
+			return // the release has no AsyncAgent
+		}
+		p.env = []string{"PYTHONPATH=" + filepath.Join(clients, "python")}
+		p.useEveryCall(a.URL, script)
+	})
+}
+
+// useEveryCall runs short scenarios of a script, which together make each call of its client.
+func (p *programs) useEveryCall(url, script string) {
+	p.env = append(p.env, "LATCHKEY_AGENT_TOKEN=secret")
+	start := func(scenario string) *caller { return p.startScript(url, script, scenario) }
+	for _, scenario := range []string{"values", "failures", "raising"} {
+		start(scenario).succeed()
+	}
+
+	p.name = p.language + "-leader"
+	start("lead").expect("held").kill()
+
+	p.name = p.language + "-work"
+	worker := start("work")
+	subscriber := start("subscribe")
+	pause(p.ctx, time.Second) // after a wait, a worker requests the agent's time
+	producer := start("produce")
+	p.advance("jobs", "messages", "events")
+	producer.terminate()
+	worker.terminate()
+	subscriber.terminate()
+}
+
+// releasedAgent starts the agent of a program, and returns its URL.
+func (s *site) releasedAgent(program string) (url string) {
+	cmd := exec.CommandContext(s.ctx, program, "agent", longTTL, "--listen=127.0.0.1:0", "--endpoints="+strings.Join(s.Endpoints(), ","))
+	cmd.Env = append(os.Environ(), "LATCHKEY_AGENT_TOKEN=secret")
+	cmd.Stderr = s.t.Output()
+	out, err := cmd.StdoutPipe()
+	require.NoError(s.t, err)
+	require.NoError(s.t, cmd.Start())
+	s.t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+	_, err = fmt.Fscanf(bufio.NewReader(out), "Agent: %s", &url)
+	require.NoError(s.t, err)
+	return url
+}
+
+// releasedClients returns a copy of the last release's directory clients.
+func (s *site) releasedClients() string {
+	dir := s.t.TempDir()
+	archive := filepath.Join(dir, "clients.tar")
+	out, err := exec.CommandContext(s.ctx, "git", "-C", "../..", "archive", "--output="+archive, lastRelease.Commit, "clients").CombinedOutput()
+	if err != nil {
+		testrun.Missing(s.t, fmt.Errorf("%w: %w: %s", harness.ErrNoHistory, err, out))
+	}
+	out, err = exec.CommandContext(s.ctx, "tar", "-C", dir, "-xf", archive).CombinedOutput()
+	require.NoError(s.t, err, "%s", out)
+	return filepath.Join(dir, "clients")
+}
