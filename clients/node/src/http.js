@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Clock, RoundTrip } from "./clock.js";
 import { Full, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
-import { Pool, TLSPool } from "./pool.js";
+import { Pool, TLSOutage, TLSPool } from "./pool.js";
 import { selectRoots } from "./roots.js";
 
 /** The milliseconds for the response to a request that was given up. */
@@ -161,18 +161,22 @@ export class Transport {
 
   /**
    * Repeats attempt with a backoff. It throws the last error at the deadline, and the signal's reason after an abort.
+   * It reports the first error, and the first TLSOutage, which may follow the agent's restart.
    * @template T
    * @param {string} what @param {() => Promise<T>} attempt
    * @param {{deadline?: number, signal?: AbortSignal, despite?: (error: unknown) => boolean}} options
    */
   async persist(what, attempt, { deadline = Infinity, signal, despite = (error) => isTransient(error) || error instanceof Full }) {
+    let hasReportedTLS = false;
     for (let pause = 100; !signal?.aborted; pause = Math.min(2 * pause, 1000)) {
       try {
         return await attempt();
       } catch (cause) {
         if (signal?.aborted) break;
         if (!despite(cause) || performance.now() >= deadline) throw cause;
-        if (pause === 100) this.onError(new Unavailable(`${what}: ${describe(cause)}; retrying`));
+        const isFirstOfTLS = cause instanceof TLSOutage && !hasReportedTLS;
+        if (isFirstOfTLS) hasReportedTLS = true;
+        if (pause === 100 || isFirstOfTLS) this.onError(new Unavailable(`${what}: ${describe(cause)}; retrying`));
       }
       const ms = Math.min(pause * (1 - Math.random() / 2), deadline - performance.now());
       await sleep(Math.max(ms, 1), undefined, { signal }).catch(() => {});

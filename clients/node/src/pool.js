@@ -9,6 +9,11 @@ const NOT_TLS = /wrong version number|packet length too long/;
 
 /** @typedef {import("node:net").Socket} Socket */
 
+/** A failed handshake that an operator must repair. Callers see it as Unavailable. */
+export class TLSOutage extends Unavailable {
+  name = "Unavailable";
+}
+
 export class Pool extends http.Agent {
   /** @param {number} keepAliveMsecs */
   constructor(keepAliveMsecs) {
@@ -67,7 +72,7 @@ export class TLSPool extends Pool {
 
   /** @param {tls.TLSSocket | null} socket @param {unknown} cause */
   connectError(socket, cause) {
-    const Kind = this.#verified ? Unavailable : Refused;
+    const Kind = this.#verified ? TLSOutage : Refused;
     if (socket?.authorizationError) {
       const advice = "it must be valid for the URL's host, and cacert or LATCHKEY_AGENT_CACERT can name the file of its CA";
       return new Kind(`the agent's certificate is not trusted: ${describe(cause)}; ${advice}`, { cause });
