@@ -34,6 +34,7 @@ const (
 	timeExact     timeService = iota
 	timeOnlyDate              // as from an older agent
 	timeFailsOnce             // the first request fails
+	timeRefused               // by a proxy that forwards only some routes
 	timeSilent                // no request gets a response
 )
 
@@ -59,6 +60,7 @@ func TestClientsWorkWithAnyClock(t *testing.T) {
 		"lock after a wait, behind, only Date": {lockAfterWait, -beyondPromise, timeOnlyDate},
 		"delayed request, ahead":               {jobAfterDelayedRequest, beyondPromise, timeExact},
 		"first request for the time fails":     {jobAfterWait, 0, timeFailsOnce},
+		"proxy refuses to relay the time":      {jobAfterWait, 0, timeRefused},
 	})
 }
 
@@ -199,7 +201,7 @@ func (c *clockTunnel) expectJob(worker *caller) {
 }
 
 func (c *clockTunnel) occupyLock() (release func()) {
-	res, err := open(c.ctx, c.agent, "lock/"+c.name, "", "")
+	res, err := open(c.ctx, c.agent, "lock/"+c.name, "", "") //nolint:bodyclose // release closes it
 	require.NoError(c.t, err)
 	require.Equal(c.t, http.StatusOK, res.StatusCode)
 	return func() { require.NoError(c.t, res.Body.Close()) }
@@ -221,6 +223,9 @@ func (c *clockTunnel) relayTime(r *http.Request) (*http.Response, error) {
 	isFirst := c.timeRequests.Add(1) == 1
 	if c.clock.time == timeFailsOnce && isFirst {
 		return nil, syscall.ECONNRESET
+	}
+	if c.clock.time == timeRefused {
+		return &http.Response{StatusCode: http.StatusForbidden, Body: http.NoBody}, nil
 	}
 	if c.clock.time == timeSilent {
 		<-r.Context().Done()

@@ -192,10 +192,12 @@ export class Transport {
     return this.#clock.skew(new RoundTrip(response.sent, written, Date.now()));
   }
 
+  /** A proxy that refuses the route gives its own time, which stands in for the agent's. */
   async #requestTime() {
-    const response = await this.open({ route: DOCUMENT, name: "" }, GRACE);
+    const response = await this.#send({ route: DOCUMENT, name: "" }, GRACE);
     const received = Date.now();
     await response.rest(GRACE);
+    if (response.status >= 500) throw new Unavailable(`the request for the agent's time has status ${response.status}`);
     const time = Number(response.headers["latchkey-time"]);
     if (time > 0) return new RoundTrip(response.sent, time, received);
     const date = Date.parse(response.headers.date ?? ""); // an older agent sends only that
