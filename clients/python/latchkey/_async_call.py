@@ -17,6 +17,7 @@ from ._threads import Threads
 T = TypeVar("T", covariant=True)
 
 CLEANUP_WAIT = 0.5  # seconds for which a canceled task waits for the agent
+CLOSED_POLL = 2.0  # seconds between two checks that a holder's loop was closed, after which its task never runs again
 
 _stopped: set[Call[object]] = set()  # those that still clean up
 
@@ -58,14 +59,14 @@ class Call(Generic[T]):
         return self._outcome.result()
 
     async def until(self, event: asyncio.Event) -> None:
-        """Waits for an event, and cancels the call if the task is canceled."""
+        """Waits for an event, and stops the call if the task is canceled."""
         try:
             await event.wait()
         except asyncio.CancelledError:
-            await self.cancel()
+            await self.stop_and_wait()
             raise
 
-    async def cancel(self) -> None:
+    async def stop_and_wait(self) -> None:
         """Stops the function. It waits briefly, so that a caller which tries again at once meets no remains of this call."""
         self.stop()
         if self.is_inherited():

@@ -32,3 +32,10 @@ else:
     def uncancel(task: asyncio.Task[object]) -> int:
         _counts[task] -= 1
         return _counts[task]
+
+
+def current_task() -> asyncio.Task[object]:
+    task = asyncio.current_task()
+    if task is None:
+        raise RuntimeError("AsyncAgent must be used in a task, which a loss can cancel")
+    return task

@@ -17,8 +17,8 @@ import threading
 from types import TracebackType
 from typing import Callable
 
-from ._async_call import Call, call_soon
-from ._async_cancel import cancel, cancelling, uncancel
+from ._async_call import CLOSED_POLL, Call, call_soon
+from ._async_cancel import cancel, cancelling, current_task, uncancel
 from ._errors import LatchkeyError, Lost, Refused
 from ._hold import Hold, Holding, note_entry
 from ._http import log
@@ -101,7 +101,7 @@ class AsyncHold(AsyncHolding):
         is_canceled_by_loss = self._uncancel()
         if isinstance(error, asyncio.CancelledError):
             self._begin_release()
-            await self._call.cancel()
+            await self._call.stop_and_wait()
             if is_canceled_by_loss:
                 raise self._holding._loss() from error
             return
@@ -129,9 +129,7 @@ class AsyncBlock:
         self._is_entered = False
 
     async def __aenter__(self) -> AsyncHold:
-        task = asyncio.current_task()
-        if task is None:
-            raise RuntimeError(f"{self._what} must be entered in a task")
+        task = current_task()
         if self._is_entered:
             raise Refused(f"{self._what} can be entered only once; call agent.lock or agent.lead for each block")
         self._is_entered = True
@@ -166,8 +164,9 @@ class AsyncBlock:
             try:
                 hold._holding._catch_up()  # here, so that the task's first check does not block the loop
                 granted.append(hold)
-                loop.call_soon_threadsafe(decided.set)  # fails if the loop is closed
-                stop.sleep(None)
+                call_soon(loop, decided.set)
+                while not stop.is_set() and not loop.is_closed():
+                    stop.sleep(CLOSED_POLL)
             finally:
                 hold.release()
 

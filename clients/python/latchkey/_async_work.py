@@ -14,8 +14,8 @@ import inspect
 import threading
 from typing import Awaitable, Callable
 
-from ._async_call import Call, forwarding
-from ._async_cancel import cancel
+from ._async_call import CLOSED_POLL, Call, forwarding
+from ._async_cancel import cancel, current_task
 from ._async_hold import AsyncHolding
 from ._hold import Delivery, Item
 from ._stop import Cancellation, Stop
@@ -53,45 +53,53 @@ class AsyncWorker:
         if not callable(handler) or inspect.isasyncgenfunction(handler) or inspect.isgeneratorfunction(handler):
             raise TypeError(f"{handler!r}: a handler must be an async function, and cannot be a generator")
         self._handler = handler
-        self._event = stop
+        self._caller_stop = stop
         self._stop = Cancellation(stop)
         self._loop = asyncio.get_running_loop()
         self._context = contextvars.copy_context()
         self._tasks: dict[Delivery, asyncio.Task[object]] = {}
         self._is_canceled = False
+        self._shutdown: asyncio.Future[None] = self._loop.create_future()  # see _detect_shutdown
 
     async def run(self, threads: Threads, work: Callable[[Handler, Stop], None]) -> None:
         call = Call(threads, lambda: work(self._handle, self._stop), self._stop)
+        detector = asyncio.create_task(self._detect_shutdown())
         try:
-            with forwarding(self._event, self._stop):
+            with forwarding(self._caller_stop, self._stop):
                 await call.ended.wait()
         except asyncio.CancelledError:
             call.stop()
             await self._cancel_handlers()
-            await call.cancel()
+            await call.stop_and_wait()
             raise
+        finally:
+            detector.cancel()
         await call.result()
+
+    async def _detect_shutdown(self) -> None:
+        """Only code that cancels every task, as asyncio.run does at its end, reaches this one and so cancels _shutdown."""
+        await self._shutdown
 
     async def _cancel_handlers(self) -> None:
         """Returns when they have ended. Like a TaskGroup, it keeps waiting after another cancellation."""
         self._is_canceled = True
-        for task in self._tasks.values():
-            cancel(task)
+        if not self._shutdown.cancelled():  # a second cancellation would cut off their finally clauses
+            for task in self._tasks.values():
+                cancel(task)
         while self._tasks:
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.wait(list(self._tasks.values()))
 
     def _handle(self, delivery: Delivery) -> object:
         outcome: concurrent.futures.Future[object] = concurrent.futures.Future()
-        try:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._start, delivery, outcome, context=self._context)
-        except RuntimeError:  # the loop is closed
+        while not outcome.done() and not self._loop.is_closed():
+            concurrent.futures.wait([outcome], CLOSED_POLL)
+        if not outcome.done():
             self._stop.set()
-            raise GiveBack from None
-        result = outcome.result()
-        if isinstance(result, concurrent.futures.Future):  # a cancellation would not end its work, so the job must stay held
-            return result.result()
-        return result
+            raise GiveBack
+        return outcome.result()
 
     def _start(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
         task = asyncio.create_task(self._call_handler(delivery), name="latchkey " + delivery._what)
@@ -99,14 +107,17 @@ class AsyncWorker:
         task.add_done_callback(lambda _: self._report(delivery, outcome))
 
     async def _call_handler(self, delivery: Delivery) -> object:
-        if self._stop.is_set() or not delivery._is_held():  # the loop may have been blocked since the job was taken
+        is_stopped = self._stop.is_set() or self._shutdown.cancelled()
+        if is_stopped or not delivery._is_held():  # the loop may have been blocked since the job was taken
             raise GiveBack
-        task = self._tasks[delivery]
+        task = current_task()
         result: object = self._handler(AsyncDelivery(delivery, lambda: cancel(task)))
         if not inspect.isawaitable(result) and not isinstance(result, concurrent.futures.Future):
             warn_once(_not_async_warning, delivery, NOT_ASYNC)
         while inspect.isawaitable(result):  # "return send(job)" has not done the work yet
             result = await result
+        if isinstance(result, concurrent.futures.Future):
+            return await _await_thread(result)
         return result
 
     def _report(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
@@ -127,3 +138,14 @@ class AsyncWorker:
         failure = RuntimeError("the handler raised CancelledError, but its worker was not canceled")
         failure.__cause__ = cancellation
         return failure
+
+
+async def _await_thread(future: concurrent.futures.Future[object]) -> object:
+    """Keeps waiting after a cancellation if the work has begun, because nothing can end it."""
+    waiter = asyncio.wrap_future(future)
+    while not waiter.done():
+        try:
+            await asyncio.wait([waiter])
+        except asyncio.CancelledError:
+            future.cancel()
+    return waiter.result()

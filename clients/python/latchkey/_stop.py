@@ -70,7 +70,7 @@ class Cancellation(Stop):
                 withdraw(self._sockets.pop())
             self._changed.notify_all()
 
-    def sleep(self, seconds: float | None) -> None:
+    def sleep(self, seconds: float) -> None:
         with self._changed:
             self._changed.wait_for(self.is_set, seconds)
 

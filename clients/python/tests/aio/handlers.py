@@ -3,10 +3,12 @@
 import asyncio
 import concurrent.futures
 import contextvars
+import sys
 import threading
+import unittest
 
 import latchkey
-from case import Case, ask, forever, hold, main, soon, until
+from case import Body, Case, ask, forever, hold, main, soon, until
 
 
 class Handlers(Case):
@@ -129,6 +131,45 @@ class Mistakes(Case):
                 await wait()
                 await other
         self.assertEqual("".join(logs.output).count("not reentrant"), 1, logs.output)
+
+
+class Tasks(Case):
+    @unittest.skipIf(sys.version_info < (3, 12), "eager tasks exist since Python 3.12")
+    async def test_eager_task_runs_the_handler(self):
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+        await self.enqueue(0)
+        job = await self.complete_one(self.work)
+        self.assertEqual(job.attempt, 1, job.last_error)
+
+    async def test_canceling_every_task_cancels_a_handler_once(self):
+        body = Body()
+        await self.enqueue(0)
+        worker = asyncio.create_task(self.work(body.run))
+        await soon(body.began.wait())
+        for task in asyncio.all_tasks() - {asyncio.current_task(), worker}:
+            task.cancel()
+        await self.assert_outlasts_cancellation(worker)
+        body.may_end.set()
+        await self.assert_canceled(worker)
+
+    async def test_canceled_worker_waits_for_a_running_future(self):
+        future = concurrent.futures.Future()
+
+        async def handler(job):
+            future.set_running_or_notify_cancel()
+            return future
+
+        await self.enqueue(0)
+        worker = asyncio.create_task(self.work(handler))
+        await until("the work runs", future.running)
+        await self.assert_outlasts_cancellation(worker)
+        future.set_result(None)
+        await self.assert_canceled(worker)
+
+    async def assert_outlasts_cancellation(self, worker):
+        worker.cancel()
+        await asyncio.wait([worker], timeout=1)
+        self.assertFalse(worker.done())
 
 
 if __name__ == "__main__":
