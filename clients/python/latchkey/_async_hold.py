@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from types import TracebackType
-from typing import Callable
+from typing import TYPE_CHECKING, Callable
 
 from ._async_call import CLOSED_POLL, Call, call_soon
 from ._async_cancel import cancel, cancelling, current_task, uncancel
@@ -25,7 +25,9 @@ from ._http import log
 from ._stop import Cancellation, Stop
 from ._threads import Threads
 
-_open_blocks: set[tuple[asyncio.Task[object], str, str]] = set()  # the task, the agent's URL, and what is held
+_BlockKey = tuple["asyncio.Task[object]", str, str]  # the task, the agent's URL, and what is held
+
+_open_blocks: set[_BlockKey] = set()
 
 
 class _Mirror(asyncio.Event):
@@ -120,6 +122,10 @@ class AsyncHold(AsyncHolding):
 class AsyncBlock:
     """What AsyncAgent.lock and lead return. Use it in one async with statement."""
 
+    # Set by __aenter__:
+    _key: _BlockKey
+    _held: AsyncHold
+
     def __init__(self, threads: Threads, acquire: Callable[[Stop], Hold], url: str, what: str, waits: bool) -> None:
         self._threads = threads
         self._acquire = acquire
@@ -146,11 +152,24 @@ class AsyncBlock:
             await self._held.release()
             raise
         _open_blocks.add(self._key)
+        task.add_done_callback(self._warn_of_ended_task)
         return self._held
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         _open_blocks.discard(self._key)
+        self._held._task.remove_done_callback(self._warn_of_ended_task)
         await self._held._exit(error)
+
+    if not TYPE_CHECKING:  # so that a type checker still refuses these uses
+        def __enter__(self, *_):
+            raise TypeError(f'with AsyncAgent, {self._what} needs "async with"')
+
+        __exit__ = __enter__
+        __await__ = __enter__
+
+    def _warn_of_ended_task(self, _: object) -> None:
+        log.warning("latchkey: the task that entered %s has ended, so a loss cancels nothing; enter it in the task that does "
+                    "the work, not through gather or wait_for, and limit the wait with wait=", self._what)
 
     async def _wait(self) -> tuple[Hold, Call[None]]:
         """Returns the hold, and the call that releases it when stopped."""

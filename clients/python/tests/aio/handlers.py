@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import contextvars
 import sys
 import threading
@@ -89,6 +90,20 @@ class Handlers(Case):
 
 
 class Mistakes(Case):
+    async def test_lock_without_async_with(self):
+        with self.assertRaisesRegex(TypeError, '"async with"'), self.agent.lock(self.name):
+            pass
+        with self.assertRaisesRegex(TypeError, '"async with"'):
+            await self.agent.lock(self.name)
+
+    async def test_block_that_outlives_its_task(self):
+        with self.assertLogs("latchkey") as logs:
+            await asyncio.gather(hold(self.agent.lock(self.name), lambda _: asyncio.sleep(0)))
+            async with contextlib.AsyncExitStack() as stack:
+                await asyncio.gather(stack.enter_async_context(self.agent.lock(self.name)))
+        [warning] = logs.output
+        self.assertIn("a loss cancels nothing", warning)
+
     async def test_plain_function_completes_its_jobs_with_one_warning(self):
         await self.enqueue(0)
         await self.enqueue(1)
