@@ -48,9 +48,15 @@ def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
             errors.append(error)
             stop.set()
 
-    threads = [threading.Thread(target=loop, name="latchkey worker", daemon=True) for _ in range(concurrency - 1)]
-    for thread in threads:
-        thread.start()
+    threads = []
+    try:
+        for _ in range(concurrency - 1):
+            thread = threading.Thread(target=loop, name="latchkey worker", daemon=True)
+            thread.start()
+            threads.append(thread)
+    except RuntimeError as error:  # the limit on threads
+        errors.append(error)
+        stop.set()
     loop()
     for thread in threads:
         thread.join()

@@ -7,6 +7,7 @@ import contextvars
 import sys
 import threading
 import unittest
+from unittest import mock
 
 import latchkey
 from case import Body, Case, ask, forever, hold, main, soon, until
@@ -185,6 +186,23 @@ class Tasks(Case):
         worker.cancel()
         await asyncio.wait([worker], timeout=1)
         self.assertFalse(worker.done())
+
+
+class Threads(Case):
+    async def test_worker_that_cannot_start_all_threads_leaves_none(self):
+        start = threading.Thread.start
+        started = []
+
+        def start_one_worker(thread):
+            if thread.name == "latchkey worker":
+                if started:
+                    raise RuntimeError("can't start new thread")
+                started.append(thread)
+            start(thread)
+
+        with mock.patch("threading.Thread.start", start_one_worker), self.assertRaises(RuntimeError):
+            await soon(self.work(forever, concurrency=3))
+        self.assertFalse(started[0].is_alive())
 
 
 if __name__ == "__main__":
