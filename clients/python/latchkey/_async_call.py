@@ -49,6 +49,9 @@ class Call(Generic[T]):
         """Returns whether this is a forked child, in which the function does not run."""
         return self._process is not current_process()
 
+    def is_of_running_loop(self) -> bool:
+        return self._loop is asyncio.get_running_loop()
+
     def on_end(self, callback: Callable[[], object]) -> None:
         """Has the loop run callback when the function has ended."""
         loop = self._loop

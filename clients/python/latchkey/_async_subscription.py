@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Callable, Generator, TypeVar
+from typing import Generator
 
 from ._async_call import Call, forwarding
 from ._hold import Message
@@ -12,23 +12,30 @@ from ._stop import Cancellation
 from ._subscription import Subscription
 from ._threads import Threads
 
-T = TypeVar("T")
+LINGER = 0.25  # seconds for which the connection outlasts a canceled read
 
 
 class AsyncSubscription:
     """The messages of a topic, for async for. One task at a time may read it.
 
-    A canceled read loses nothing: it closes the connection, and the next read continues behind the last message.
+    A canceled read loses nothing: the next read takes over its result, so a caller may poll with a short timeout. Unless
+    that read comes within LINGER, the connection is closed meanwhile.
     """
 
     def __init__(self, threads: Threads, transport: Transport, request: Request, after: str | None, stop: asyncio.Event | None):
         self._threads = threads
         self._transport = transport
         self._request = request
-        self._event = stop
-        self._reader = _Reader(transport, request, after or "", stop)
+        self._caller_stop = stop
+        self._position = after or ""  # the caller has received every message up to it
+        self._reader = self._new_reader()
+        self._call: Call[Message | None] | None = None  # until its result is taken
+        self._linger: asyncio.TimerHandle | None = None
         self._is_reading = False
         self._is_closed = False
+
+    def __del__(self) -> None:
+        self._reader.stop.set()
 
     def __await__(self) -> Generator[object, None, AsyncSubscription]:
         """Starts the subscription without waiting for a message."""
@@ -38,60 +45,88 @@ class AsyncSubscription:
         return self
 
     async def __anext__(self) -> Message:
-        if not self._reader.position:
-            await self._start()
-        message = await self._read(self._reader.next_message)
-        if message is None:
-            raise StopAsyncIteration
-        self._reader.position = message.position
-        return message
+        while not self._has_ended():
+            message = await self._read()
+            if message:
+                return message
+        self._disconnect()
+        raise StopAsyncIteration
 
     async def aclose(self) -> None:
         """Ends the subscription. Dropping the last reference does that too."""
         self._is_closed = True
-        self._reader.stop.set()
-        if not self._is_reading:
-            self._reader.close()
+        self._disconnect()
 
     async def _start(self) -> AsyncSubscription:
-        await self._read(self._reader.start)
+        while not self._position and not self._has_ended():
+            await self._read()
         return self
 
-    async def _read(self, step: Callable[[], T]) -> T:
+    def _has_ended(self) -> bool:
+        return self._is_closed or self._caller_stop is not None and self._caller_stop.is_set()
+
+    async def _read(self) -> Message | None:
         if self._is_reading:
             raise RuntimeError("another task is reading this subscription")
+        if self._linger:
+            self._linger.cancel()
+        call = self._pending_call()
         self._is_reading = True
-        reader = self._reader
-        call = Call(self._threads, step, reader.stop)
         try:
-            with forwarding(self._event, reader.stop):
-                return await call.result()
+            with forwarding(self._caller_stop, self._reader.stop):
+                await call.ended.wait()
         except asyncio.CancelledError:
-            call.on_end(reader.close)
-            if not self._is_closed:
-                self._reader = _Reader(self._transport, self._request, reader.position, self._event)
+            self._linger = asyncio.get_running_loop().call_later(LINGER, self._disconnect)
             raise
         finally:
             self._is_reading = False
 
+        self._call = None
+        self._position = self._reader.subscription.position
+        try:
+            return await call.result()
+        except Exception:
+            self._is_closed = True  # like a generator
+            raise
+
+    def _pending_call(self) -> Call[Message | None]:
+        """Returns the call of a canceled read, or else starts one."""
+        if self._call and self._call.is_of_running_loop():
+            return self._call
+        if self._call:
+            self._disconnect()
+        if self._reader.stop.is_set():
+            self._reader = self._new_reader()
+        self._call = Call(self._threads, self._reader.advance, self._reader.stop)
+        return self._call
+
+    def _new_reader(self) -> _Reader:
+        return _Reader(self._transport, self._request, self._position, Cancellation(self._caller_stop))
+
+    def _disconnect(self) -> None:
+        self._reader.stop.set()
+        if self._call:
+            self._call.on_end(self._reader.close)
+        else:
+            self._reader.close()
+
 
 class _Reader:
-    """The blocking side of an AsyncSubscription, until a read is canceled."""
+    """The blocking side of an AsyncSubscription, until stop is set."""
 
-    def __init__(self, transport: Transport, request: Request, position: str, event: asyncio.Event | None) -> None:
-        self.position = position  # the caller has received every message up to it
-        self.stop = Cancellation(event)
-        self._subscription = Subscription(transport, request, position, self.stop)
-        self._messages = self._subscription.messages()
+    def __init__(self, transport: Transport, request: Request, position: str, stop: Cancellation) -> None:
+        self.stop = stop
+        self.subscription = Subscription(transport, request, position, stop)
+        self._messages = self.subscription.messages()
 
-    def start(self) -> None:
-        self._subscription.start()
-        self.position = self._subscription.position
-
-    def next_message(self) -> Message | None:
+    def advance(self) -> Message | None:
+        """Gets the first position, or else the next message. It returns None for the former, and after a stop."""
+        if not self.subscription.position:
+            self.subscription.start()
+            return None
         message = next(self._messages, None)
-        if message is None:  # comments have moved the position, which prevents a false gap after a trim
-            self.position = self._subscription.position
+        if message is None:
+            self.stop.set()  # the caller may clear its event
         return message
 
     def close(self) -> None:

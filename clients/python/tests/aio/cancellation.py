@@ -121,6 +121,27 @@ class AtAnyPoint(Case):
         await messages.aclose()
         self.assertEqual(values, list(range(ROUNDS + 1)))
 
+    async def test_reads_shorter_than_a_round_trip_make_progress(self):
+        messages = await self.subscribe()
+        await self.publish(0)
+        values = []
+
+        async def receive():
+            message = await messages.__anext__()
+            values.append(message.value)
+
+        async def poll():
+            while not values:
+                read = asyncio.create_task(receive())
+                await asyncio.sleep(0)
+                read.cancel()
+                await asyncio.wait([read])
+                await asyncio.sleep(0.01)
+
+        await soon(poll())
+        await messages.aclose()
+        self.assertEqual(values, [0])
+
     async def test_enqueue(self):
         ids = [await self.enqueue(0)]
 
