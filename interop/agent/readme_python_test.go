@@ -30,6 +30,7 @@ var pythonExamples = []struct {
 }{
 	{name: "first", check: func(e pythonExample) { e.expect("mail to ada") }},
 	{name: "async-first", check: func(e pythonExample) { e.expect("mail to ada") }},
+	{name: "async-thread", check: func(e pythonExample) { e.expect("wrote row").succeed() }},
 	{name: "lock", check: func(e pythonExample) { e.expect("wrote row").succeed() }},
 	{name: "enqueue", check: pythonExample.addsAJob},
 	{name: "work", check: pythonExample.sendsMail},
