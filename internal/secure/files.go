@@ -252,8 +252,6 @@ func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
 	keyPEM := withoutByteOrderMarks(f.content(key))
 	c, err := tls.X509KeyPair(certPEM, keyPEM)
 	switch {
-	case f.now != nil && endsInsideBlock(certPEM): // X509KeyPair accepts a chain whose last issuer is half written
-		return c, f.unreadable(which+"cert-file", cert, errors.New("its last PEM block is incomplete"))
 	case err == nil:
 		return c, nil
 	case len(pemBlocks(certPEM, "CERTIFICATE")) == 0:
@@ -269,16 +267,6 @@ func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
 // withoutByteOrderMarks removes every mark, because files are concatenated and pem.Decode skips a block that follows one.
 func withoutByteOrderMarks(content []byte) []byte {
 	return bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
-}
-
-// endsInsideBlock reports whether the last of several PEM blocks has begun but cannot be decoded.
-func endsInsideBlock(content []byte) bool {
-	last := bytes.LastIndex(content, []byte("\n-----BEGIN"))
-	if last < 0 {
-		return false
-	}
-	block, _ := pem.Decode(content[last:])
-	return block == nil
 }
 
 // pemBlocks returns the content of the PEM blocks of a kind; a private key may be of any algorithm.

@@ -41,7 +41,6 @@ func TestHalfWrittenRenewalKeepsTheOldPair(t *testing.T) {
 	key := readText(t, renewed.Key)
 	for cause, files := range map[string]struct{ chain, key string }{
 		"no certificate": {chain[:100], key},
-		"is incomplete":  {chain[:len(chain)-100], key},
 		"no private key": {chain, key[:100]},
 		"does not match": {chain, readText(t, a.Issue("other").Key)},
 		"is encrypted":   {chain, string(pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))},
