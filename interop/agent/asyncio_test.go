@@ -51,7 +51,7 @@ func runAsyncioTests(t *testing.T, python, file string) {
 func (s *site) pythonCommand(python, script, agentURL string) *exec.Cmd {
 	root, err := filepath.Abs("../../clients/python")
 	require.NoError(s.t, err)
-	cmd := exec.CommandContext(s.ctx, python, "-B", filepath.Join(root, "tests", script))
+	cmd := exec.CommandContext(s.ctx, python, filepath.Join(root, "tests", script))
 	cmd.Env = append(os.Environ(), "LATCHKEY_AGENT_URL="+agentURL, "PYTHONPATH="+root)
 	cmd.Dir = s.t.TempDir()
 	cmd.Stderr = s.t.Output()

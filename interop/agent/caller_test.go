@@ -24,8 +24,8 @@ var languages = map[string]struct {
 	program, script string
 	flags           []string
 }{
-	"python":  {"python3", "python/tests/caller.py", []string{"-B"}},
-	"asyncio": {"python3", "python/tests/async_caller.py", []string{"-B"}},
+	"python":  {"python3", "python/tests/caller.py", nil},
+	"asyncio": {"python3", "python/tests/async_caller.py", nil},
 	"node":    {"node", "node/tests/caller.mjs", []string{"--expose-gc"}},
 }
 

@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -25,7 +27,31 @@ func TestMain(m *testing.M) {
 			os.Exit(1)
 		}
 	}
+	if err := speedUpPython(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
 	os.Exit(m.Run())
+}
+
+// speedUpPython shortens the starts of hundreds of interpreters. They share their bytecode in the build directory,
+// and skip a version manager's wrapper.
+func speedUpPython() error {
+	dir, err := filepath.Abs("../bin/python")
+	if err != nil {
+		return err
+	}
+	interpreter, err := exec.Command("python3", "-c", "import sys; print(sys.executable, end='')").Output()
+	if err != nil {
+		return fmt.Errorf("run python3: %w", err)
+	}
+	for name, language := range languages {
+		if language.program == "python3" {
+			language.program = string(interpreter)
+			languages[name] = language
+		}
+	}
+	return errors.Join(os.Setenv("PYTHONPYCACHEPREFIX", dir), os.Unsetenv("PYTHONDONTWRITEBYTECODE"))
 }
 
 // site is a cluster for one test, whose context ends after a generous time.
