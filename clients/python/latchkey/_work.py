@@ -30,9 +30,7 @@ class GiveBack(Exception):
 
 def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
     """Runs one loop in the calling thread, and the others in threads. An error in any of them stops all."""
-    is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
-    if not callable(handler) or is_async or inspect.isgeneratorfunction(handler):
-        raise TypeError(f"{handler!r}: {NOT_PLAIN}")
+    _check_handler(handler)
     if concurrency < 1:
         raise ValueError(f"concurrency={concurrency!r} must be at least 1")
     errors: list[BaseException] = []
@@ -62,6 +60,12 @@ def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
         thread.join()
     if errors:
         raise errors[0]
+
+
+def _check_handler(handler: Handler) -> None:
+    is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
+    if not callable(handler) or is_async or inspect.isgeneratorfunction(handler):
+        raise TypeError(f"{handler!r}: {NOT_PLAIN}")
 
 
 def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
