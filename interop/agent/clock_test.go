@@ -35,6 +35,7 @@ const (
 	timeOnlyDate              // as from an older agent
 	timeFailsOnce             // the first request fails
 	timeRefused               // by a proxy that forwards only some routes
+	timeAbsent                // refused by a proxy that sends no Date
 	timeSilent                // no request gets a response
 )
 
@@ -61,6 +62,7 @@ func TestClientsWorkWithAnyClock(t *testing.T) {
 		"delayed request, ahead":               {jobAfterDelayedRequest, beyondPromise, timeExact},
 		"first request for the time fails":     {jobAfterWait, 0, timeFailsOnce},
 		"proxy refuses to relay the time":      {jobAfterWait, 0, timeRefused},
+		"proxy has no time either":             {jobAfterWait, 0, timeAbsent},
 	})
 }
 
@@ -74,8 +76,19 @@ func TestLateLinePromisesNothingWithAnyClock(t *testing.T) {
 		"held back, ahead, only Date":  {lineHeldBack, beyondPromise, timeOnlyDate},
 		"held back, behind, only Date": {lineHeldBack, -beyondPromise, timeOnlyDate},
 		"held back, behind, silent":    {lineHeldBack, -beyondPromise, timeSilent},
+		"corrected clock, silent":      {lineAfterCorrectionHeldBack, 2 * beyondPromise, timeSilent},
 		"second lock, behind":          {lineOfSecondLockHeldBack, -beyondPromise, timeExact},
 	})
+}
+
+func TestBusyNodeReadsTheAgentsClock(t *testing.T) {
+	s := newParallelSite(t, 1)
+	c := &clockTunnel{programs: newPrograms(s.ctx, t, "node"), agent: s.agent(longTTL)}
+	release := c.occupyLock()
+	waiter := c.startCaller("busy")
+	pause(s.ctx, beyondPromise)
+	release()
+	waiter.succeed()
 }
 
 // runClockCases runs the cases at the same time, because they mostly wait.
@@ -153,6 +166,13 @@ func lineOfSecondLockHeldBack(c *clockTunnel) {
 	c.startCaller("second").expect("lost").succeed()
 }
 
+// lineAfterCorrectionHeldBack has a client whose clock was set right after it had compared the clocks.
+func lineAfterCorrectionHeldBack(c *clockTunnel) {
+	c.onlyFirstLine = true
+	c.lineDelay = beyondPromise
+	c.startCaller("corrected").expect("lost").succeed()
+}
+
 // clockTunnel relays the requests of one caller.
 type clockTunnel struct {
 	*programs
@@ -174,11 +194,17 @@ type clockTunnel struct {
 func (c *clockTunnel) startCaller(scenario string) *caller {
 	target, err := url.Parse(c.agent.URL)
 	require.NoError(c.t, err)
-	server := httptest.NewServer(&httputil.ReverseProxy{
+	proxy := &httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		Transport: c,
 		ErrorLog:  log.New(c.t.Output(), "", 0),
-	})
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c.clock.time == timeAbsent {
+			w.Header()["Date"] = nil // keeps net/http from adding it
+		}
+		proxy.ServeHTTP(w, r)
+	}))
 	c.t.Cleanup(server.Close)
 	script := "python/tests/clocks.py"
 	if c.language == "node" {
@@ -224,7 +250,7 @@ func (c *clockTunnel) relayTime(r *http.Request) (*http.Response, error) {
 	if c.clock.time == timeFailsOnce && isFirst {
 		return nil, syscall.ECONNRESET
 	}
-	if c.clock.time == timeRefused {
+	if c.clock.time == timeRefused || c.clock.time == timeAbsent {
 		return &http.Response{StatusCode: http.StatusForbidden, Body: http.NoBody}, nil
 	}
 	if c.clock.time == timeSilent {

@@ -4,10 +4,11 @@
 // its clock between the request and the response.
 //
 // 1. The estimate starts at 0, and stays until a round trip contradicts it. So one shared clock is compared exactly.
-// 2. It then becomes the least that the round trip allows, which can only shorten a promise. If the agent's time is in whole
-//    seconds, the estimate can be up to a second more, until a line is read in time.
+// 2. It then becomes the least that the round trip allows, which can only shorten a promise. An agent that gives its time
+//    only in seconds can lengthen the promise of a late line by up to a second.
 // 3. A request that has waited is too long a round trip. If its first line does not fit a verified estimate, the client
-//    requests the agent's time.
+//    requests the agent's time. If that fails, the promise counts from the request.
+import { Refused } from "./errors.js";
 
 /** The milliseconds by which a time that the agent gives in milliseconds can be wrong. */
 const ROUNDING = 2;
@@ -49,13 +50,12 @@ export class Clock {
   }
 
   /**
-   * Returns the skew for a new hold.
+   * Returns the skew for a new hold. It throws the last error of the requests for the agent's time.
    * @param {RoundTrip} firstLine
    */
   async skew(firstLine) {
     if (firstLine.isPrompt) this.#verify(firstLine);
     else if (!this.#fits(firstLine)) await this.#measure();
-    if (!this.#isVerified) return firstLine.leastSkew; // the promise counts from the request
     this.#skew = Math.min(this.#skew, firstLine.greatestSkew + ROUNDING);
     return this.#skew;
   }
@@ -66,20 +66,22 @@ export class Clock {
     return this.#isVerified && -PROMPT <= age && age <= AGE_MAX;
   }
 
+  /** Repeats a failed round trip, or a slow one that has changed the estimate. Either would shorten promises. */
   async #measure() {
-    for (let i = 0; i < MEASUREMENTS_MAX; i++) {
-      const isFinal = await this.#measureOnce();
-      if (isFinal) return;
+    for (let attempt = 1; attempt <= MEASUREMENTS_MAX; attempt++) {
+      try {
+        const isFinal = await this.#measureOnce();
+        if (isFinal) return;
+      } catch (error) {
+        if (error instanceof Refused) return; // a proxy will never give the time, so the estimate is all that there is
+        if (attempt === MEASUREMENTS_MAX) throw error;
+      }
     }
   }
 
-  /**
-   * Reports whether the estimate is final. It is not after a failure that leaves it unverified, or after a slow round trip
-   * that has changed it. Either would shorten every promise.
-   */
+  /** Reports whether the estimate is final. */
   async #measureOnce() {
-    const trip = await this.#requestTime().catch(() => undefined);
-    if (!trip) return this.#isVerified;
+    const trip = await this.#requestTime();
     const isFinal = trip.isPrompt || trip.allows(this.#skew);
     this.#verify(trip);
     return isFinal;

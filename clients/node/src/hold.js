@@ -9,6 +9,8 @@ const MARGIN = 200;
 /** A verdict is sent at most this often while the agent keeps the hold, with a pause of that many milliseconds. */
 const VERDICT_ATTEMPTS = 100;
 const VERDICT_PAUSE = 250;
+/** The turns of the event loop that a hold gets to read its old lines, however long they take. */
+const CATCH_UP_TURNS = 20;
 const UNCONFIRMED = "the agent has not confirmed it in time, or the event loop was blocked; after a long block, " +
   'let the loop run with "await confirm()" before using "check" or "signal", or raise the agent\'s --ttl for promises of up to 10 s';
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
@@ -153,9 +155,16 @@ export class Holding {
     return !this.#end && performance.now() >= this.#deadline;
   }
 
-  /** Returns when the hold is promised or lost. #read decides that by the time that the next line is due. */
+  /**
+   * Returns when the hold is promised or lost. #read decides that by the time that the next line is due, unless each turn of
+   * a busy event loop finds another line that has expired.
+   */
   async #catchUp() {
-    while (this.#behind) await sleep(1);
+    const end = performance.now() + SILENCE;
+    for (let turns = 0; this.#behind; turns++) {
+      if (turns >= CATCH_UP_TURNS && performance.now() >= end) this.#lose(UNCONFIRMED);
+      await sleep(1);
+    }
   }
 
   /**

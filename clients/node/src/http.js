@@ -3,7 +3,7 @@ import http from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Clock, RoundTrip } from "./clock.js";
-import { Full, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
+import { Full, Refused, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
 import { Pool, TLSOutage, TLSPool } from "./pool.js";
 import { selectRoots } from "./roots.js";
 
@@ -11,6 +11,7 @@ import { selectRoots } from "./roots.js";
 export const GRACE = 2000;
 /** The milliseconds that the agent may take beyond a wait, or between two lines of a subscription. */
 export const SILENCE = 15_000;
+const TICK = 100;
 const TIMER_MAX = 2 ** 31 - 1;
 /** The route that every agent serves without the cluster. */
 const DOCUMENT = "openapi.json";
@@ -45,6 +46,19 @@ function limit(ms, expire) {
     clearTimeout(timer);
     clearImmediate(immediate);
   };
+}
+
+/**
+ * Is limit, but counts each block of the event loop as one TICK. A new connection needs several turns of the loop.
+ * @param {number} ms @param {() => void} expire
+ */
+function limitInTicks(ms, expire) {
+  let left = ms;
+  const timer = setInterval(() => {
+    left -= TICK;
+    if (left <= 0) expire();
+  }, TICK);
+  return () => clearInterval(timer);
 }
 
 /**
@@ -188,8 +202,14 @@ export class Transport {
    * Returns this clock minus the agent's, given the agent's time in the first line of a response.
    * @param {Response} response @param {number} written
    */
-  skew(response, written) {
-    return this.#clock.skew(new RoundTrip(response.sent, written, Date.now()));
+  async skew(response, written) {
+    const firstLine = new RoundTrip(response.sent, written, Date.now());
+    try {
+      return await this.#clock.skew(firstLine);
+    } catch (cause) {
+      this.onError(new Unavailable(`read the agent's clock at /v1/${DOCUMENT}: ${describe(cause)}; the new hold may end early`));
+      return firstLine.leastSkew;
+    }
   }
 
   /** A proxy that refuses the route gives its own time, which stands in for the agent's. */
@@ -197,11 +217,11 @@ export class Transport {
     const response = await this.#send({ route: DOCUMENT, name: "" }, GRACE);
     const received = Date.now();
     await response.rest(GRACE);
-    if (response.status >= 500) throw new Unavailable(`the request for the agent's time has status ${response.status}`);
+    if (response.status >= 500) throw new Unavailable(`status ${response.status}`);
     const time = Number(response.headers["latchkey-time"]);
     if (time > 0) return new RoundTrip(response.sent, time, received);
     const date = Date.parse(response.headers.date ?? ""); // an older agent sends only that
-    if (Number.isNaN(date)) throw new Unavailable("the agent's response has no time");
+    if (Number.isNaN(date)) throw new Refused("the response has no time");
     return new RoundTrip(response.sent, date, received, 1000);
   }
 
@@ -231,7 +251,7 @@ export class Transport {
     request.on("socket", (socket) => this.#pool.whenReady(socket, ready));
     request.setSocketKeepAlive(true, SILENCE); // a wait has no other traffic
     const expire = () => request.destroy(new Error("timed out"));
-    let cancel = limit(timeout, expire);
+    let cancel = route === DOCUMENT ? limitInTicks(timeout, expire) : limit(timeout, expire);
     const abort = () => {
       cancel();
       cancel = limit(connected ? GRACE : 0, expire);

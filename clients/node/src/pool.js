@@ -43,7 +43,7 @@ export class TLSPool extends Pool {
   defaultPort = 443;
   #roots;
   /** Whether any handshake has succeeded. The configuration was right then, so a later failure is an outage. */
-  #verified = false;
+  #hasConnected = false;
 
   /** @param {number} keepAliveMsecs @param {import("./roots.js").Roots} roots */
   constructor(keepAliveMsecs, roots) {
@@ -59,7 +59,7 @@ export class TLSPool extends Pool {
     const socket = tls.connect({ host, port, servername, secureContext: this.#roots(), rejectUnauthorized: true });
     socket.setNoDelay(true);
     socket.once("secureConnect", () => {
-      this.#verified = true;
+      this.#hasConnected = true;
     });
     return socket;
   }
@@ -72,7 +72,7 @@ export class TLSPool extends Pool {
 
   /** @param {tls.TLSSocket | null} socket @param {unknown} cause */
   connectError(socket, cause) {
-    const Kind = this.#verified ? TLSOutage : Refused;
+    const Kind = this.#hasConnected ? TLSOutage : Refused;
     if (socket?.authorizationError) {
       const advice = "it must be valid for the URL's host, and cacert or LATCHKEY_AGENT_CACERT can name the file of its CA";
       return new Kind(`the agent's certificate is not trusted: ${describe(cause)}; ${advice}`, { cause });

@@ -7,14 +7,14 @@ its clock between the request and the response.
 2. It then becomes the least that the round trip allows, which can only shorten a promise. An agent that gives its time
    only in seconds can lengthen the promise of a late line by up to a second.
 3. A request that has waited is too long a round trip. If its first line does not fit a verified estimate, the client
-   requests the agent's time.
+   requests the agent's time. If that fails, the promise counts from the request.
 """
 
 from __future__ import annotations
 
 from typing import Callable, NamedTuple
 
-from ._errors import LatchkeyError
+from ._errors import Refused, Unavailable, Uncertain
 
 ROUNDING = 0.002  # seconds by which a time that the agent gives in milliseconds can be wrong
 PROMPT = 0.2  # seconds within which a round trip verifies the estimate
@@ -44,20 +44,18 @@ class RoundTrip(NamedTuple):
 
 
 class Clock:
-    """Estimates the skew: this clock minus the agent's. Threads may share it, because any of their estimates will do."""
+    """Estimates the skew: this clock minus the agent's. Threads may share it."""
 
     def __init__(self) -> None:
         self._skew = 0.0
         self._is_verified = False
 
     def skew(self, first_line: RoundTrip, measure: Callable[[], RoundTrip]) -> float:
-        """Returns the skew for a new hold. measure requests the agent's time."""
+        """Returns the skew for a new hold. measure requests the agent's time, and its last error is raised."""
         if first_line.is_prompt():
             self._verify(first_line)
         elif not self._fits(first_line):
             self._measure(measure)
-        if not self._is_verified:
-            return first_line.least_skew()  # the promise counts from the request
         self._skew = min(self._skew, first_line.greatest_skew() + ROUNDING)
         return self._skew
 
@@ -66,13 +64,15 @@ class Clock:
         return self._is_verified and -PROMPT <= age <= AGE_MAX
 
     def _measure(self, measure: Callable[[], RoundTrip]) -> None:
-        """Repeats a failed first round trip, or a slow one that has changed the estimate. Either would shorten promises."""
-        for _ in range(MEASUREMENTS_MAX):
+        """Repeats a failed round trip, or a slow one that has changed the estimate. Either would shorten promises."""
+        for attempt in range(1, MEASUREMENTS_MAX + 1):
             try:
                 trip = measure()
-            except LatchkeyError:
-                if self._is_verified:
-                    return
+            except Refused:  # a proxy will never give the time, so the estimate is all that there is
+                return
+            except (Unavailable, Uncertain):
+                if attempt == MEASUREMENTS_MAX:
+                    raise
                 continue
             is_final = trip.is_prompt() or trip.allows(self._skew)
             self._verify(trip)

@@ -28,8 +28,8 @@ class Unavailable(LatchkeyError):
     """The agent or the cluster was not reached in time, and nothing was changed. Try again."""
 
 
-class Untrusted(Unavailable):
-    """An agent that was reached with TLS before now has no trusted certificate."""
+class TLSOutage(Unavailable):
+    """An agent that was reached with TLS before now has no TLS, or no trusted certificate."""
 
 
 class Refused(LatchkeyError):

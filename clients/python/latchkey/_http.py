@@ -18,7 +18,7 @@ import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
 from ._clock import Clock, RoundTrip
-from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, Untrusted, from_problem
+from ._errors import SECONDS_MAX, Full, LatchkeyError, Refused, TLSOutage, Unavailable, Uncertain, from_problem
 from ._process import current_process
 from ._sockets import connect_tcp, connect_unix, is_reserved
 from ._stop import NEVER, Stop, Stopped, withdraw
@@ -138,7 +138,12 @@ class Transport:
 
     def skew(self, response: Response, written: float) -> float:
         """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
-        return self._clock.skew(RoundTrip(response.sent, written, time.time()), self._request_time)
+        first_line = RoundTrip(response.sent, written, time.time())
+        try:
+            return self._clock.skew(first_line, self._request_time)
+        except (Unavailable, Uncertain) as error:
+            log.warning("latchkey: read the agent's clock at /v1/%s: %s; the new hold may end early", DOCUMENT, error)
+            return first_line.least_skew()
 
     def _exchange(self, request: Request, timeout: float | None, stop: Stop) -> Response:
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
@@ -162,12 +167,14 @@ class Transport:
         response = self._exchange(Request(DOCUMENT, ""), GRACE, NEVER)
         received = time.time()
         response.rest()
+        if response.raw.status >= 500:
+            raise Unavailable(f"status {response.raw.status}")
         milliseconds = response.raw.getheader("Latchkey-Time", "")
         if milliseconds.isdecimal():
             return RoundTrip(response.sent, int(milliseconds) / 1000, received)
         date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))
-        if date is None or response.raw.status >= 500:
-            raise Unavailable("the agent's response has no time")
+        if date is None:
+            raise Refused("the response has no time")
         return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
 
     def _keep(self, connection: Connection) -> None:
@@ -262,18 +269,18 @@ def persist(
 ) -> T:
     """Repeats attempt with a backoff. It raises the last error at the deadline, and Stopped after a stop."""
     pause = 0.0
-    was_untrusted = False
+    has_reported_tls = False
     while not stop.is_set():
         try:
             return attempt()
         except despite as error:
             if time.monotonic() >= deadline:
                 raise
-            is_untrusted = isinstance(error, Untrusted)  # it needs an operator, so an earlier error must not hide it
-            is_news = not pause or is_untrusted and not was_untrusted
+            is_tls = isinstance(error, TLSOutage)  # it needs an operator, so an earlier error must not hide it
+            is_news = not pause or is_tls and not has_reported_tls
             if is_news and not stop.is_set():
                 log.warning("latchkey: %s: %s; retrying", what, error)
-            was_untrusted = was_untrusted or is_untrusted
+            has_reported_tls = has_reported_tls or is_tls
         pause = min(2 * pause or FIRST_PAUSE, 1.0)
         stop.sleep(min(random.uniform(pause / 2, pause), deadline - time.monotonic()))
     raise Stopped

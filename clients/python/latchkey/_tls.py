@@ -10,7 +10,7 @@ import socket
 import ssl
 from typing import TYPE_CHECKING
 
-from ._errors import Refused, Untrusted
+from ._errors import Refused, TLSOutage
 from ._process import current_process
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class TLS:
 
     def _handshake(self, sock: ssl.SSLSocket) -> None:
         # Settings that have worked are right. The fault is then the agent's, such as an expired certificate, and is an outage.
-        failure = Untrusted if self._has_connected else Refused
+        failure = TLSOutage if self._has_connected else Refused
         try:
             sock.do_handshake()
         except ssl.SSLCertVerificationError as error:
