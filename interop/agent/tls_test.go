@@ -103,11 +103,13 @@ func trustCases(s *site) []trustCase {
 	text, err := os.ReadFile(ca)
 	require.NoError(s.t, err)
 	windows := tempFile(s.t, "\ufeff"+strings.ReplaceAll(string(text), "\n", "\r\n"))
+	joined := tempFile(s.t, strings.Repeat(strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\r"), 2))
 
 	const ok = "^ok$"
 	const untrusted = "^Refused: .*certificate.*LATCHKEY_AGENT_CACERT"
 	return []trustCase{
 		{"variable, with BOM and CRLF", valid, []string{caVariable + windows}, ok},
+		{"files with CR, joined without a line break", valid, []string{caVariable + joined}, ok},
 		{"option overrides variable", valid, []string{caOption + ca, caVariable + other}, ok},
 		{"system's roots", valid, []string{caSystem + ca}, ok},
 		{"host name", strings.Replace(valid, "127.0.0.1", "localhost", 1), []string{caVariable + ca}, ok},
@@ -118,7 +120,7 @@ func trustCases(s *site) []trustCase {
 		{"wrong host", misnamed, []string{caVariable + ca}, `^Refused: .*certificate.*match.*127\.0\.0\.1`},
 		{"expired", expired, []string{caVariable + ca}, "^Refused: .*certificate has expired"},
 		{"https to a plain agent", strings.Replace(plain, "http:", "https:", 1), []string{caVariable + ca}, "^Refused: .*--listen-cert"},
-		{"http to a TLS agent", strings.Replace(valid, "https:", "http:", 1), nil, "^Refused: .*(?i:https)"},
+		{"http to a TLS agent", strings.Replace(valid, "https:", "http:", 1), nil, "^Refused: .*https://"},
 
 		{"missing file", valid, []string{caVariable + "missing.pem"}, "^constructor: .*LATCHKEY_AGENT_CACERT.*missing.pem"},
 		{"file without a certificate", valid, []string{caOption + tempFile(s.t, "text")}, "^constructor: .*cacert"},

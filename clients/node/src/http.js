@@ -169,6 +169,7 @@ export class Transport {
     if (response.status < 300) return response;
     const body = await response.rest();
     if (response.headers["content-type"] === "application/problem+json") throw fromProblem(JSON.parse(body));
+    if (body.includes("HTTP request to an HTTPS server")) throw new Refused("the agent is an HTTPS server; use a URL with https://");
     const detail = `status ${response.status} is not from the agent: ${JSON.stringify(body.slice(0, 200))}`;
     throw fromProblem({ type: "", status: response.status, detail });
   }

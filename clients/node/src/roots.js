@@ -56,7 +56,7 @@ function fileRoots(path) {
 
 /** @param {string} text */
 function parse(text) {
-  const blocks = text.match(CERTIFICATE);
+  const blocks = text.replace(/\r\n?/g, "\n").match(CERTIFICATE);
   if (!blocks) throw new Error("no certificate found");
   const ca = blocks.map((block) => new X509Certificate(block).toString()); // a context would ignore a damaged one
   return tls.createSecureContext({ ca });

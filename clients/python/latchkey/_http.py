@@ -133,6 +133,8 @@ class Transport:
         body = response.rest()
         if response.raw.getheader("Content-Type") == "application/problem+json":
             raise from_problem(json.loads(body))
+        if b"HTTP request to an HTTPS server" in body:
+            raise Refused("the agent is an HTTPS server; use a URL with https://")
         detail = f"status {response.raw.status} is not from the agent: {body[:200]!r}"
         raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
 

@@ -51,6 +51,7 @@ class TLS:
         if not self._cacert:
             return
         pem = pathlib.Path(self._cacert).read_text(encoding="ascii", errors="ignore")  # drops a byte order mark
+        pem = pem.replace("-----BEGIN", "\n-----BEGIN")  # files may have been joined without a line break
         if not pem:
             raise ValueError("it is empty")  # ssl would trust the system's roots instead
         _context(pem)
