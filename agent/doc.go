@@ -48,6 +48,10 @@
 //     30 minutes.
 //   - Python processes: processes that get an Agent by a fork or by pickling never use the same connection. A hold
 //     stays with its process, and is entered once.
+//   - Python tasks: a task of AsyncAgent that is canceled at any point leaves nothing held. A loss cancels its body or
+//     handler, and the hold is released only when that has ended.
+//   - Clients' clocks: the Python and Node clients work with any difference between their clock and the agent's, and
+//     take no promise from a line that has expired before it is read.
 //
 // # The promised time
 //
