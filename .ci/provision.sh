@@ -116,6 +116,12 @@ need_agent_test_programs() {
 	install_packages "the tests of the agent need Debian's packages: install ${missing[*]}" "${missing[@]}"
 }
 
+# interop/agent makes network namespaces without root, which Ubuntu forbids. This changes only a runner that lasts for one job.
+need_user_namespaces() {
+	[[ ${RUNNER_ENVIRONMENT:-} == github-hosted ]] || return 0
+	sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
+}
+
 # For the tests of the main module.
 need_test_programs() {
 	need_languages

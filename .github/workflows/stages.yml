@@ -45,9 +45,6 @@ jobs:
             ~/.cache/go-build
             ~/go/pkg/mod
           key: ${{ inputs.stages }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', '.ci/tool') }}
-      # Tests of interop/agent make network namespaces without root, which Ubuntu forbids. A hosted runner lasts for one job.
-      - if: runner.environment == 'github-hosted' && contains(inputs.stages, 'interop')
-        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: |
           # shellcheck disable=SC2086 # one word a stage
           .ci/run $STAGES
