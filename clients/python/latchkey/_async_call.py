@@ -9,7 +9,7 @@ import contextlib
 import contextvars
 from typing import Callable, Generic, Iterator, TypeVar
 
-from ._http import GRACE
+from ._http import GRACE, log
 from ._process import current_process
 from ._stop import Cancellation
 from ._threads import Threads
@@ -94,6 +94,17 @@ def call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -
     """Schedules a callback from another thread, unless the loop is closed."""
     with contextlib.suppress(RuntimeError):
         loop.call_soon_threadsafe(callback)
+
+
+def wait_for_holder(wait: Callable[[float | None], bool], loop: asyncio.AbstractEventLoop, what: str) -> None:
+    """Blocks until a body or handler has ended. Closing its loop does not end it: a thread may still do its work."""
+    while not loop.is_closed():
+        if wait(CLOSED_POLL):
+            return
+    if not wait(0):
+        log.warning("latchkey: %s stays held until this process exits, because its event loop was closed; "
+                    "cancel and await the loop's tasks first, as asyncio.run does", what)
+        wait(None)
 
 
 def check_stop(stop: asyncio.Event | None) -> None:

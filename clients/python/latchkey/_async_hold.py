@@ -17,7 +17,7 @@ import threading
 from types import TracebackType
 from typing import TYPE_CHECKING, Callable
 
-from ._async_call import CLOSED_POLL, Call, call_soon
+from ._async_call import Call, call_soon, wait_for_holder
 from ._async_cancel import cancel, cancelling, current_task, uncancel
 from ._errors import LatchkeyError, Lost, Refused
 from ._hold import Hold, Holding, note_entry
@@ -183,9 +183,8 @@ class AsyncBlock:
             try:
                 hold._holding._catch_up()  # here, so that the task's first check does not block the loop
                 granted.append(hold)
-                call_soon(loop, decided.set)
-                while not stop.is_set() and not loop.is_closed():
-                    stop.sleep(CLOSED_POLL)
+                loop.call_soon_threadsafe(decided.set)  # fails if the loop is closed
+                wait_for_holder(stop.wait, loop, self._what)
             finally:
                 hold.release()
 

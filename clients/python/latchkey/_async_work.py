@@ -14,8 +14,8 @@ import inspect
 import threading
 from typing import Awaitable, Callable
 
-from ._async_call import CLOSED_POLL, Call, forwarding
-from ._async_cancel import cancel, current_task
+from ._async_call import Call, forwarding, wait_for_holder
+from ._async_cancel import ShutdownDetector, cancel, current_task
 from ._async_hold import AsyncHolding
 from ._hold import Delivery, Item
 from ._stop import Cancellation, Stop
@@ -59,31 +59,24 @@ class AsyncWorker:
         self._context = contextvars.copy_context()
         self._tasks: dict[Delivery, asyncio.Task[object]] = {}
         self._is_canceled = False
-        self._shutdown: asyncio.Future[None] = self._loop.create_future()  # see _detect_shutdown
+        self._shutdown = ShutdownDetector()
 
     async def run(self, threads: Threads, work: Callable[[Handler, Stop], None]) -> None:
         call = Call(threads, lambda: work(self._handle, self._stop), self._stop)
-        detector = asyncio.create_task(self._detect_shutdown())
         try:
-            with forwarding(self._caller_stop, self._stop):
+            with self._shutdown, forwarding(self._caller_stop, self._stop):
                 await call.ended.wait()
         except asyncio.CancelledError:
             call.stop()
             await self._cancel_handlers()
             await call.stop_and_wait()
             raise
-        finally:
-            detector.cancel()
         await call.result()
-
-    async def _detect_shutdown(self) -> None:
-        """Only code that cancels every task, as asyncio.run does at its end, reaches this one and so cancels _shutdown."""
-        await self._shutdown
 
     async def _cancel_handlers(self) -> None:
         """Returns when they have ended. Like a TaskGroup, it keeps waiting after another cancellation."""
         self._is_canceled = True
-        if not self._shutdown.cancelled():  # a second cancellation would cut off their finally clauses
+        if not self._shutdown.has_fired():  # a second cancellation would cut off their finally clauses
             for task in self._tasks.values():
                 cancel(task)
         while self._tasks:
@@ -92,13 +85,14 @@ class AsyncWorker:
 
     def _handle(self, delivery: Delivery) -> object:
         outcome: concurrent.futures.Future[object] = concurrent.futures.Future()
-        with contextlib.suppress(RuntimeError):  # the loop is closed
+        try:
             self._loop.call_soon_threadsafe(self._start, delivery, outcome, context=self._context)
-        while not outcome.done() and not self._loop.is_closed():
-            concurrent.futures.wait([outcome], CLOSED_POLL)
-        if not outcome.done():
+        except RuntimeError:  # the loop is closed
             self._stop.set()
-            raise GiveBack
+            raise GiveBack from None
+        ended = threading.Event()
+        outcome.add_done_callback(lambda _: ended.set())
+        wait_for_holder(ended.wait, self._loop, delivery._what)
         return outcome.result()
 
     def _start(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
@@ -107,7 +101,7 @@ class AsyncWorker:
         task.add_done_callback(lambda _: self._report(delivery, outcome))
 
     async def _call_handler(self, delivery: Delivery) -> object:
-        is_stopped = self._stop.is_set() or self._shutdown.cancelled()
+        is_stopped = self._stop.is_set() or self._shutdown.has_fired()
         if is_stopped or not delivery._is_held():  # the loop may have been blocked since the job was taken
             raise GiveBack
         task = current_task()
@@ -141,11 +135,9 @@ class AsyncWorker:
 
 
 async def _await_thread(future: concurrent.futures.Future[object]) -> object:
-    """Keeps waiting after a cancellation if the work has begun, because nothing can end it."""
+    """Keeps waiting after a cancellation, because Future.cancel can succeed while the work runs on."""
     waiter = asyncio.wrap_future(future)
     while not waiter.done():
-        try:
+        with contextlib.suppress(asyncio.CancelledError):
             await asyncio.wait([waiter])
-        except asyncio.CancelledError:
-            future.cancel()
     return waiter.result()

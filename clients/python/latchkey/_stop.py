@@ -71,8 +71,11 @@ class Cancellation(Stop):
             self._changed.notify_all()
 
     def sleep(self, seconds: float) -> None:
+        self.wait(seconds)
+
+    def wait(self, timeout: float | None) -> bool:
         with self._changed:
-            self._changed.wait_for(self.is_set, seconds)
+            return self._changed.wait_for(self.is_set, timeout)
 
     @contextlib.contextmanager
     def interrupting(self, sock: socket.socket) -> Iterator[None]:

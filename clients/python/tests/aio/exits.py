@@ -6,7 +6,7 @@ import sys
 import unittest
 
 import latchkey
-from case import PATIENCE, Case, forever, hold, main, until, until_clean
+from case import PATIENCE, Case, main, until_clean
 
 PROGRAM = """
 import asyncio, signal, socket, sys, time, latchkey
@@ -90,23 +90,6 @@ class OfALoop(unittest.TestCase):
         first = asyncio.run(use())
         second = asyncio.run(use())
         self.assertLess(first, second)
-
-    def test_closed_loop_keeps_nothing(self):
-        agent = latchkey.AsyncAgent()
-        holds = []
-
-        async def keep(held):
-            holds.append(held)
-            await forever()
-
-        loop = asyncio.new_event_loop()
-        loop.set_exception_handler(lambda *_: None)  # its tasks are destroyed while pending
-        loop.create_task(agent.enqueue(self.id(), 0))
-        loop.create_task(agent.work(self.id(), keep))
-        loop.create_task(hold(agent.lock(self.id()), keep))
-        loop.run_until_complete(until("both are held", lambda: len(holds) == 2))
-        loop.close()
-        asyncio.run(until_clean())
 
 
 if __name__ == "__main__":

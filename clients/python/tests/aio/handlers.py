@@ -168,16 +168,27 @@ class Tasks(Case):
         body.may_end.set()
         await self.assert_canceled(worker)
 
+    async def test_worker_outlives_the_cancellation_of_every_other_task(self):
+        values = asyncio.Queue()
+        worker = asyncio.create_task(self.work(lambda job: values.put(job.value)))
+        await until("the worker waits", lambda: ask("open") == 1)
+        for task in asyncio.all_tasks() - {asyncio.current_task(), worker}:
+            task.cancel()
+        await self.enqueue(7)
+        self.assertEqual(await soon(values.get()), 7)
+        await self.cancel(worker)
+
     async def test_canceled_worker_waits_for_a_running_future(self):
         future = concurrent.futures.Future()
+        began = asyncio.Event()
 
         async def handler(job):
-            future.set_running_or_notify_cancel()
+            began.set()
             return future
 
         await self.enqueue(0)
         worker = asyncio.create_task(self.work(handler))
-        await until("the work runs", future.running)
+        await soon(began.wait())
         await self.assert_outlasts_cancellation(worker)
         future.set_result(None)
         await self.assert_canceled(worker)
