@@ -12,7 +12,7 @@ from ._stop import Cancellation
 from ._subscription import Subscription
 from ._threads import Threads
 
-LINGER = 0.25  # seconds for which the connection outlasts a canceled read
+LINGER = 0.5  # seconds for which the connection outlasts a canceled read
 
 
 class AsyncSubscription:
@@ -50,6 +50,7 @@ class AsyncSubscription:
             if message:
                 return message
         self._disconnect()
+        await asyncio.sleep(0)  # a caller that repeats its async for must not block the loop
         raise StopAsyncIteration
 
     async def aclose(self) -> None:
@@ -86,7 +87,7 @@ class AsyncSubscription:
         try:
             return await call.result()
         except Exception:
-            self._is_closed = True  # like a generator
+            self._disconnect()  # the next read tries again, or continues behind the gap
             raise
 
     def _pending_call(self) -> Call[Message | None]:

@@ -121,6 +121,15 @@ class AtAnyPoint(Case):
         await messages.aclose()
         self.assertEqual(values, list(range(ROUNDS + 1)))
 
+    async def test_read_after_an_error_tries_again(self):
+        messages = self.agent.subscribe(self.name, earliest=True)
+        with self.assertRaises(latchkey.Refused):
+            await messages.__anext__()
+        await self.publish(7)  # creates the topic
+        message = await soon(messages.__anext__())
+        await messages.aclose()
+        self.assertEqual(message.value, 7)
+
     async def test_reads_shorter_than_a_round_trip_make_progress(self):
         messages = await self.subscribe()
         await self.publish(0)
