@@ -62,7 +62,6 @@ func TestClientsWorkWithAnyClock(t *testing.T) {
 		"delayed request, ahead":               {jobAfterDelayedRequest, beyondPromise, timeExact},
 		"first request for the time fails":     {jobAfterWait, 0, timeFailsOnce},
 		"proxy refuses to relay the time":      {jobAfterWait, 0, timeRefused},
-		"proxy has no time either":             {jobAfterWait, 0, timeAbsent},
 	})
 }
 
@@ -77,6 +76,7 @@ func TestLateLinePromisesNothingWithAnyClock(t *testing.T) {
 		"held back, behind, only Date": {lineHeldBack, -beyondPromise, timeOnlyDate},
 		"held back, behind, silent":    {lineHeldBack, -beyondPromise, timeSilent},
 		"corrected clock, silent":      {lineAfterCorrectionHeldBack, 2 * beyondPromise, timeSilent},
+		"held back, behind, no time":   {lineHeldBack, -beyondPromise, timeAbsent},
 		"second lock, behind":          {lineOfSecondLockHeldBack, -beyondPromise, timeExact},
 	})
 }

@@ -8,7 +8,6 @@
 //    only in seconds can lengthen the promise of a late line by up to a second.
 // 3. A request that has waited is too long a round trip. If its first line does not fit a verified estimate, the client
 //    requests the agent's time. If that fails, the promise counts from the request.
-import { Refused } from "./errors.js";
 
 /** The milliseconds by which a time that the agent gives in milliseconds can be wrong. */
 const ROUNDING = 2;
@@ -73,7 +72,6 @@ export class Clock {
         const isFinal = await this.#measureOnce();
         if (isFinal) return;
       } catch (error) {
-        if (error instanceof Refused) return; // a proxy will never give the time, so the estimate is all that there is
         if (attempt === MEASUREMENTS_MAX) throw error;
       }
     }

@@ -218,11 +218,10 @@ export class Transport {
     const response = await this.#send({ route: DOCUMENT, name: "" }, GRACE);
     const received = Date.now();
     await response.rest(GRACE);
-    if (response.status >= 500) throw new Unavailable(`status ${response.status}`);
     const time = Number(response.headers["latchkey-time"]);
     if (time > 0) return new RoundTrip(response.sent, time, received);
     const date = Date.parse(response.headers.date ?? ""); // an older agent sends only that
-    if (Number.isNaN(date)) throw new Refused("the response has no time");
+    if (Number.isNaN(date) || response.status >= 500) throw new Unavailable(`status ${response.status}, without the agent's time`);
     return new RoundTrip(response.sent, date, received, 1000);
   }
 

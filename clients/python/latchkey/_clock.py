@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Callable, NamedTuple
 
-from ._errors import Refused, Unavailable, Uncertain
+from ._errors import Unavailable, Uncertain
 
 ROUNDING = 0.002  # seconds by which a time that the agent gives in milliseconds can be wrong
 PROMPT = 0.2  # seconds within which a round trip verifies the estimate
@@ -68,8 +68,6 @@ class Clock:
         for attempt in range(1, MEASUREMENTS_MAX + 1):
             try:
                 trip = measure()
-            except Refused:  # a proxy will never give the time, so the estimate is all that there is
-                return
             except (Unavailable, Uncertain):
                 if attempt == MEASUREMENTS_MAX:
                     raise

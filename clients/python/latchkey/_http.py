@@ -169,14 +169,12 @@ class Transport:
         response = self._exchange(Request(DOCUMENT, ""), GRACE, NEVER)
         received = time.time()
         response.rest()
-        if response.raw.status >= 500:
-            raise Unavailable(f"status {response.raw.status}")
         milliseconds = response.raw.getheader("Latchkey-Time", "")
         if milliseconds.isdecimal():
             return RoundTrip(response.sent, int(milliseconds) / 1000, received)
         date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))
-        if date is None:
-            raise Refused("the response has no time")
+        if date is None or response.raw.status >= 500:
+            raise Unavailable(f"status {response.raw.status}, without the agent's time")
         return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
 
     def _keep(self, connection: Connection) -> None:
