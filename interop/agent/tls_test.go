@@ -83,6 +83,13 @@ func TestScenariosOverTLS(t *testing.T) {
 	})
 }
 
+func TestPythonReadsWhatArrivedBeforeATLSTimeout(t *testing.T) {
+	s := newParallelSite(t, 1)
+	ca := certtest.New(t)
+	a := s.tlsAgent(ca.Issue("agent"))
+	newPrograms(s.ctx, t, "python").startTLS(a.URL, "false_timeouts", caVariable+ca.File()).succeed()
+}
+
 // trustCase is a client's configuration, and a pattern for each line of the scenario "outcomes".
 type trustCase struct {
 	name, url string

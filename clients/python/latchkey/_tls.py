@@ -8,13 +8,15 @@ import functools
 import pathlib
 import socket
 import ssl
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Callable, TypeVar
 
 from ._errors import Refused, TLSOutage
 from ._process import current_process
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer, WriteableBuffer
+
+T = TypeVar("T")
 
 NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # OpenSSL's reasons for a response in plain HTTP
 
@@ -61,7 +63,7 @@ class TLS:
         # Settings that have worked are right. The fault is then the agent's, such as an expired certificate, and is an outage.
         failure = TLSOutage if self._has_connected else Refused
         try:
-            sock.do_handshake()
+            _with_last_look(sock, sock.do_handshake)
         except ssl.SSLCertVerificationError as error:
             roots = repr(self._cacert) if self._cacert else "the system's roots"
             raise failure(f"the certificate of the agent at {self._host} is not trusted by {roots}: {error.verify_message}; "
@@ -81,6 +83,23 @@ def _context(pem: str | None) -> ssl.SSLContext:
     return context
 
 
+def _with_last_look(sock: ssl.SSLSocket, read: Callable[[], T]) -> T:
+    """Repeats a read that has timed out, without waiting.
+
+    Unlike a plain socket, ssl counts its wait for the GIL, and then times out without looking at what has arrived.
+    """
+    with contextlib.suppress(socket.timeout):
+        return read()
+    timeout = sock.gettimeout()
+    sock.setblocking(False)
+    try:
+        return read()
+    except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        raise socket.timeout("timed out") from None
+    finally:
+        sock.settimeout(timeout)
+
+
 class _Socket(ssl.SSLSocket):
     """Adds what SSLSocket lacks: peeking at one byte, closing the sending half, and the errors of a plain socket."""
 
@@ -89,7 +108,7 @@ class _Socket(ssl.SSLSocket):
     def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
         """Returns at most one byte. http.client reads with recv_into."""
         try:
-            byte = self._peeked or super().recv(1)
+            byte = self._peeked or _with_last_look(self, functools.partial(super().recv, 1))
         except ssl.SSLWantReadError as error:
             raise BlockingIOError from error
         self._peeked = byte if flags & socket.MSG_PEEK else b""
@@ -99,7 +118,7 @@ class _Socket(ssl.SSLSocket):
         if self.fileno() < 0:  # in a forked child, OpenSSL still has the number of the closed descriptor
             raise OSError(errno.EBADF, "the socket is closed")
         if not self._peeked:
-            return super().recv_into(buffer, nbytes, flags)
+            return _with_last_look(self, functools.partial(super().recv_into, buffer, nbytes, flags))
         memoryview(buffer)[:1] = self.recv(1)
         return 1
 

@@ -6,7 +6,10 @@ The variable CLIENT is python or asyncio, and CACERT_OPTION is the option cacert
 import asyncio
 import logging
 import os
+import select
 import signal
+import socket
+import ssl
 import sys
 import threading
 
@@ -89,6 +92,20 @@ def outcomes():
             say("ok")
         except latchkey.LatchkeyError as error:
             say(f"{type(error).__name__}: {error}")
+
+
+def false_timeouts():
+    """Each blocking read ends as after another thread has kept the GIL: with a timeout, although data have arrived."""
+    read = ssl.SSLSocket.read
+
+    def time_out(sock, *args):
+        if sock.gettimeout() == 0 or sock.pending():
+            return read(sock, *args)
+        select.select([sock], [], [], sock.gettimeout())
+        raise socket.timeout
+
+    ssl.SSLSocket.read = time_out
+    latchkey.Agent(**options).lock(name, wait=0).release()
 
 
 def worker():
