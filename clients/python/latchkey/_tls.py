@@ -35,7 +35,7 @@ class TLS:
             raise ValueError(f"cacert or LATCHKEY_AGENT_CACERT: {cacert!r} must be a PEM file with certificates: {error}") from None
 
     def secure(self, plain: socket.socket) -> socket.socket:
-        """Returns a socket that replaces plain, after a handshake within the timeout of plain."""
+        """Returns a socket that replaces plain, after a handshake whose reads have the timeout of plain."""
         with contextlib.suppress(OSError, ValueError):  # the file may be half written
             self._load()
         process = current_process()
@@ -56,14 +56,15 @@ class TLS:
         pem = pem.replace("-----BEGIN", "\n-----BEGIN")  # files may have been joined without a line break
         if not pem:
             raise ValueError("it is empty")  # ssl would trust the system's roots instead
-        _context(pem)
+        with current_process().mutex:
+            _context(pem)
         self._pem = pem
 
     def _handshake(self, sock: ssl.SSLSocket) -> None:
         # Settings that have worked are right. The fault is then the agent's, such as an expired certificate, and is an outage.
         failure = TLSOutage if self._has_connected else Refused
         try:
-            _with_last_look(sock, sock.do_handshake)
+            _handshake_between_forks(sock)
         except ssl.SSLCertVerificationError as error:
             roots = repr(self._cacert) if self._cacert else "the system's roots"
             raise failure(f"the certificate of the agent at {self._host} is not trusted by {roots}: {error.verify_message}; "
@@ -81,6 +82,19 @@ def _context(pem: str | None) -> ssl.SSLContext:
     context = ssl.create_default_context(cadata=pem)
     context.sslsocket_class = _Socket
     return context
+
+
+def _handshake_between_forks(sock: ssl.SSLSocket) -> None:
+    """Computes under the mutex that a fork takes, and waits without it. A child would hang on a lock that OpenSSL had held."""
+    timeout = sock.gettimeout()
+    while True:
+        sock.setblocking(False)
+        try:
+            with current_process().mutex, contextlib.suppress(ssl.SSLWantReadError):
+                return sock.do_handshake()
+        finally:
+            sock.settimeout(timeout)
+        socket.socket.recv(sock, 1, socket.MSG_PEEK)  # waits for the agent's next encrypted byte
 
 
 def _with_last_look(sock: ssl.SSLSocket, read: Callable[[], T]) -> T:

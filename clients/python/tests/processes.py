@@ -13,6 +13,7 @@ import socket
 import stat
 import sys
 import threading
+import time
 import traceback
 import unittest
 from unittest import mock
@@ -29,6 +30,14 @@ def open_sockets():
             if stat.S_ISSOCK(status.st_mode):
                 sockets[status.st_ino] = descriptor
     return sockets
+
+
+def await_single_thread():
+    """A joined thread still runs OpenSSL's cleanup, whose lock a child would inherit."""
+    deadline = time.monotonic() + 60
+    while sys.platform == "linux" and len(os.listdir("/proc/self/task")) > 1:
+        assert time.monotonic() < deadline, "other threads still run"
+        time.sleep(0.01)
 
 
 def import_without_hooks():
@@ -87,6 +96,7 @@ class Case(unittest.TestCase):
 class Copies(Case):
     def test_fork_in_c(self):
         self.join_threads("latchkey")
+        await_single_thread()
         before = self.connections()
         self.in_child(self.use_own_connection, ctypes.PyDLL(None).fork)
         self.enqueue(self.agent, 2)
