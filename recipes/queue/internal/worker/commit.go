@@ -122,14 +122,6 @@ func (j *job) awaitFence(commitErr error) (ended bool, err error) {
 	return false, commitErr
 }
 
-// ackError returns the error of a refused transaction for the caller of Ack.
-func (j *job) ackError(err error) error {
-	if j.txResent && !errors.Is(err, client.ErrUncertain) {
-		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
-	}
-	return err
-}
-
 // txDone passes the outcome of the transaction to the scheduler, and returns whether the job has ended.
 func (j *job) txDone(end scheduler.TxEnd, rev int64, journal, item schema.KV) (ended bool) {
 	j.member.call(func() { ended = j.claim.TxDone(end, rev, journal, item) })

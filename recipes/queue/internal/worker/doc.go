@@ -9,15 +9,15 @@
 // A [Worker] is one call of Run, Jobs or Receive, and has the slots. It joins the fleet as one member per session. A job
 // takes these steps:
 //
-//  1. A watch (watch.go) passes its item to the member's loop (member.go), and the scheduler asks to claim it.
+//  1. A watch (feeds.go) passes its item to the member's loop (loop.go), and the scheduler asks to claim it.
 //  2. The completer (completer.go) writes the claim. It writes everything that the scheduler asks for, one transaction
 //     at a time; what arrives meanwhile is the next one.
-//  3. The loop starts the job in a slot, on a goroutine of its own (job.go), which calls the handler.
+//  3. The loop starts the job in a slot, on a goroutine of its own (executor.go), which calls the handler.
 //  4. If the handler has used a transaction, the job commits it together with its own completion (commit.go), and calls
 //     the handler again after a conflict. While the store is full, it repeats the commit alone. If a packed job's commit
 //     was resent and then refused, the job first waits for a write of the journal, which fences the earlier requests.
-//  5. Otherwise the verdict on the result decides the job's end (outcome.go). The loop passes that to the scheduler, and the
-//     completer writes it. A failure stores only what has room (room.go); the client remembers the rest (memory.go).
+//  5. Otherwise the verdict on the result decides the job's end (judge.go). The loop passes that to the scheduler, and the
+//     completer writes it. A failure stores only what has room (fullstore.go); the client remembers the rest (memory.go).
 //
 // The invariants:
 //

@@ -2,13 +2,10 @@ package worker
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/overrun"
-	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
 // InUseError is what the handler of a pulling worker returns when the job's context has ended while the caller has the job.
@@ -25,28 +22,6 @@ func (*InUseError) Error() string { return ErrReturned.Error() }
 
 // Unwrap returns [ErrReturned].
 func (*InUseError) Unwrap() error { return ErrReturned }
-
-// deliver makes the call of a pulling worker. It waits for the caller outside the handler, because a delivery is a handle:
-// one that is left unfinished does not hang, and delays its worker and Client.Close only for the stop time.
-func (j *job) deliver(ctx context.Context, call attempt.Call) error {
-	release, err := call.Session.Hold()
-	if err != nil {
-		return j.slot.Call(ctx, call) // which does not call the handler
-	}
-	err = j.slot.Call(ctx, call)
-	inUse, ok := errors.AsType[*InUseError](err)
-	switch {
-	case !ok || inUse.await(call.Session.StopTime()):
-		release()
-	case call.Session.Err() == nil:
-		j.member.conf.Store.Subject().Log.Warn(overrun.Message, "id", call.ID, "stop_time", call.Session.StopTime())
-		release()
-	case errors.Is(call.Session.Err(), client.ErrSessionExpired):
-		j.member.late.add(call.Session, inUse.Finished, release)
-	default: // Close waits no longer, and logs the holders that are not released
-	}
-	return err
-}
 
 // lateDeliveries are those of a lost session that their callers still have after the stop time. The client keeps the lease
 // for them, so their member's keys must stay too.

@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
@@ -23,8 +23,6 @@ import (
 
 // trimTimeout limits how long trimming delays the end of a guest.
 const trimTimeout = 2 * time.Second
-
-var reporter = &report.Recipe{Name: hooks.Queue}
 
 // Config configures a Worker.
 type Config struct {
@@ -159,48 +157,66 @@ func (w *Worker) trouble(err error) {
 	w.conf.Store.Subject().Warn("worker was interrupted; retrying", err)
 }
 
-// storeFull reports the nth refusal in a row of a write to a full store.
-func (w *Worker) storeFull(n int, err error) {
-	var details []any
-	if n > 1 {
-		details = []any{"attempt", n}
+// deleteLastMember deletes the keys of the member that has ended, if the end of its session has kept leave from that.
+func (w *Worker) deleteLastMember() {
+	m := w.last
+	w.last = nil
+	if m == nil || m.session.LeaseContext().Err() == nil {
+		return
 	}
-	message := "store is full; the worker waits for space"
-	if full, ok := errors.AsType[*client.QuotaError](err); ok {
-		message = "prefix is full; the worker waits for space"
-		details = append(details, "prefix", full.Prefix, "used", full.Used, "limit", full.Limit)
-	}
-	w.conf.Store.Subject().Blocked(message, err, details...)
+	c := m.conf.Store.Client
+	lifecycle.Remains{
+		Client:  c,
+		Session: m.session,
+		Attempt: lifecycle.Commit(c, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id))),
+		Stopped: m.late.ended(m.session),
+	}.Delete()
 }
 
-// freeSlots returns how many jobs can start.
-func (w *Worker) freeSlots() int {
-	for id, slot := range w.hung {
-		if !slot.Hung() {
-			slot.Release()
-			delete(w.hung, id)
+// runMember joins the fleet, and works until ctx ends and it has drained, or until an error.
+func (w *Worker) runMember(ctx context.Context) error {
+	// Claims must succeed on a full store, or it would stay full.
+	reserve := client.WithReserve(ctx)
+	session, err := w.conf.Store.Session(reserve)
+	if err != nil {
+		return err
+	}
+	queue, err := w.conf.Store.Ensure(reserve)
+	if err != nil {
+		return err
+	}
+	written, err := w.acquit(reserve, queue, w.acquittals)
+	w.acquittals = w.acquittals[written:]
+	if err != nil {
+		return err
+	}
+	w.deleteLastMember() // after the acquittals, so that the workers that adopt its jobs find them
+	delayed, release := holdDelayed(w.conf.Store.Client, queue)
+	defer release()
+	memory, releaseMemory := holdMemory(w.conf.Store.Client, queue)
+	defer releaseMemory()
+	memory.prune(time.Now()) // a guest ends before its first upkeep
+	m := w.newMember(ctx, session, queue, delayed, memory)
+	w.last = m
+	defer lifecycle.Outlast(session)()
+	defer m.leave() // also after an error, so that others adopt its claims although the session lives on
+	defer m.tasks.Wait()
+	defer m.abort(ErrClaimLost)
+	defer context.AfterFunc(session.LeaseContext(), func() { m.abort(session.Err()) })()
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(session.Context(), func() {
+		if lifecycle.Closing(session) { // it drains with no time to finish, so that its jobs count no crash
+			m.cancelJobs(fmt.Errorf("%w: %w", ErrClaimLost, session.Err())) // first, because a drain would set another cause
+			stop()
 		}
+	})()
+	if err = m.join(reserve); err == nil {
+		err = m.loop(working)
 	}
-	if w.conf.Pull {
-		return min(w.slots.Free(), int(w.wanted.Load()))
+	if err != nil && session.Err() != nil || lifecycle.Closing(session) {
+		// Also if it was closed on purpose: the request for the next session tells whether the cause is permanent.
+		return fmt.Errorf("%w: %s", client.ErrSessionLost, session.Err().Error())
 	}
-	return w.slots.Free()
-}
-
-// acquireSlot returns the slot in which an earlier call of the job hangs, or else a free one, which must exist.
-func (w *Worker) acquireSlot(id string) *attempt.Slot {
-	if slot := w.hung[id]; slot != nil {
-		delete(w.hung, id)
-		return slot
-	}
-	return w.slots.Acquire(context.Background())
-}
-
-// releaseSlot frees the slot of a job that has ended, or keeps it for the job while a call hangs.
-func (w *Worker) releaseSlot(id string, slot *attempt.Slot) {
-	if slot.Hung() && w.hung[id] == nil {
-		w.hung[id] = slot
-	} else {
-		slot.Release()
-	}
+	return err
 }
