@@ -173,6 +173,9 @@ func (x *Scheduler) Listed(rev int64) {
 // Member reports whether the worker's own key exists.
 func (x *Scheduler) Member() bool { return x.env.fleet.alive[x.env.fleet.self] }
 
+// Paused reports whether the queue is paused.
+func (x *Scheduler) Paused() bool { return x.env.paused }
+
 // Maintains reports whether this worker does the fleet's maintenance in a round. The first worker does it in every round
 // and the nth in every nth, so that it depends on no single worker: releases disagree about which one is the first.
 func (x *Scheduler) Maintains(round int64) bool {

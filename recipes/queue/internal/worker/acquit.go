@@ -2,12 +2,12 @@ package worker
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -18,40 +18,43 @@ const (
 	acquittalsPerTxn = 100
 )
 
-// acquit tells the fleet that the process has survived a member, so that its jobs do not count a crash. It returns how many
-// of the keys it has written.
-func (w *Worker) acquit(ctx context.Context, queue *store.Queue, keys []string) (written int, err error) {
-	for batch := range slices.Chunk(keys, acquittalsPerTxn) {
-		lease, err := w.conf.Store.Leases.Get(ctx, acquittalTTL)
-		if err != nil {
-			return written, err
-		}
-		var puts []client.Op
-		for _, key := range batch {
-			puts = append(puts, client.OpPut(key, nil, client.WithLease(lease)))
-		}
-		if _, err := queue.Write(ctx, puts...); err != nil {
-			return written, err
-		}
-		written += len(batch)
-	}
-	return written, nil
+// acquitter tells the other workers that this process has survived the end of a member.
+//
+// A worker that adopts the jobs of a vanished member counts a crash for each, and too many crashes make a dead letter.
+// But the member may only have lost its session, for example in a network outage. Its process then writes one key for
+// each job, called an acquittal, which takes that crash back.
+//
+// An acquitter outlives the members of its Worker. Only the goroutine of Run uses it.
+type acquitter struct {
+	leases *leasepool.Pool
+	// epoch identifies the client's current cluster; see client.Client.Epoch.
+	epoch func() uint64
+
+	pending []string // the keys that the last member has left for the next one to write
 }
 
-// acquitEarly writes the acquittals while the client keeps an expired session's lease for the member's handlers. The lease can
-// be revoked as soon as they return, before the next member could write. stop returns the keys that were written.
-func (m *member) acquitEarly() (stop func() []string) {
-	var keys []string
-	if m.running > 0 && errors.Is(m.session.Err(), client.ErrSessionExpired) {
-		keys = m.scheduler.Acquittals()
-	}
+// setPending records the acquittals of a member that has ended, except those that are already written.
+func (a *acquitter) setPending(keys, written []string) {
+	a.pending = slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(written, key) })
+}
+
+// writePending writes the pending acquittals. After an error, the unwritten ones stay pending.
+func (a *acquitter) writePending(ctx context.Context, queue *store.Queue) error {
+	written, err := a.write(ctx, queue, a.pending)
+	a.pending = a.pending[written:]
+	return err
+}
+
+// writeInBackground keeps trying to write keys until stop is called. stop returns the keys that were written.
+func (a *acquitter) writeInBackground(queue *store.Queue, keys []string) (stop func() []string) {
 	ctx, cancel := context.WithCancel(client.WithReserve(context.Background()))
-	epoch := m.conf.Client.Epoch()
+	epoch := a.epoch()
 	written := 0
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		_ = retry.Loop(ctx, nil, func() error { // the next member writes the rest
-			n, err := m.acquit(ctx, m.queue, keys[written:])
+		// After an error, the next member writes the rest.
+		_ = retry.Loop(ctx, nil, func() error {
+			n, err := a.write(ctx, queue, keys[written:])
 			written += n
 			return err
 		})
@@ -59,9 +62,29 @@ func (m *member) acquitEarly() (stop func() []string) {
 	return func() []string {
 		cancel()
 		writer.Wait()
-		if m.conf.Client.Epoch() != epoch { // a restored cluster does not have them
-			return nil
+		if a.epoch() != epoch {
+			return nil // the cluster was restored from a backup, which does not have the keys
 		}
 		return keys[:written]
 	}
+}
+
+// write writes keys in order, and returns how many it has written.
+func (a *acquitter) write(ctx context.Context, queue *store.Queue, keys []string) (written int, err error) {
+	for batch := range slices.Chunk(keys, acquittalsPerTxn) {
+		lease, err := a.leases.Get(ctx, acquittalTTL)
+		if err != nil {
+			return written, err
+		}
+		var puts []client.Op
+		for _, key := range batch {
+			puts = append(puts, client.OpPut(key, nil, client.WithLease(lease)))
+		}
+		_, err = queue.Write(ctx, puts...)
+		if err != nil {
+			return written, err
+		}
+		written += len(batch)
+	}
+	return written, nil
 }

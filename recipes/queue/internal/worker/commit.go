@@ -27,7 +27,7 @@ func (j *job) commit(a *Attempt) (ended bool, err error) {
 		ops = append(ops, put)
 	}
 	leases := m.conf.Store.Leases
-	if err := retry.Do(m.ctx, func() error { return assignLeases(m.ctx, leases, ops, false) }); err != nil {
+	if err := retry.Do(m.life.requests, func() error { return assignLeases(m.life.requests, leases, ops, false) }); err != nil {
 		return j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}), err
 	}
 	a.tx.In(m.conf.Store.Client).Require(ErrClaimLost, store.Compares(guard)...)
@@ -42,7 +42,7 @@ func (j *job) commit(a *Attempt) (ended bool, err error) {
 		return j.resolveTx(err, resent)
 	case errors.Is(err, client.ErrLeaseNotFound) && j.item.Result > 0 && !a.leaseReplaced:
 		// The lease may be that of the result, and then the job is not at fault.
-		if a.leaseReplaced = true; assignLeases(m.ctx, leases, ops, true) == nil {
+		if a.leaseReplaced = true; assignLeases(m.life.requests, leases, ops, true) == nil {
 			err = fmt.Errorf("%w: %w", client.ErrConflict, err)
 		}
 	}
@@ -52,8 +52,8 @@ func (j *job) commit(a *Attempt) (ended bool, err error) {
 // awaitGuard waits until the job can end in a transaction, and returns the conditions and operations for that. txDone
 // must follow, unless ok is false: the claim is lost.
 func (j *job) awaitGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
-	j.member.await(func() bool {
-		if j.claim.Over() || j.member.ctx.Err() != nil {
+	j.member.mailbox.await(func() bool {
+		if j.claim.Over() || j.member.life.requests.Err() != nil {
 			return true
 		}
 		guard, ops, ok = j.claim.TxGuard()
@@ -72,8 +72,8 @@ func (j *job) sendTx(tx *client.Tx) (rev client.Revision, resent bool, err error
 	})
 	uncertain := func(err error) bool { return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err) }
 	send := func() error {
-		return retry.While(j.member.ctx, uncertain, func() (err error) {
-			rev, err = tx.Commit(j.member.ctx)
+		return retry.While(j.member.life.requests, uncertain, func() (err error) {
+			rev, err = tx.Commit(j.member.life.requests)
 			resent = resent || errors.Is(err, client.ErrUncertain)
 			return err
 		})
@@ -89,11 +89,11 @@ func (j *job) sendTx(tx *client.Tx) (rev client.Revision, resent bool, err error
 // resolveTx finds out why the guard did not hold, or whether an earlier request of the transaction was executed.
 func (j *job) resolveTx(commitErr error, resent bool) (ended bool, err error) {
 	if resent {
-		j.member.call(j.claim.MarkTxResent)
+		j.member.mailbox.call(j.claim.MarkTxResent)
 		j.txResent = true
 	}
 	reads := []schema.Op{schema.Get(j.claim.JournalKey()), schema.Get(j.item.Key), schema.Get(schema.CancelKey(j.item.Job))}
-	res, err := j.member.read(schema.Txn{Then: reads})
+	res, err := j.member.sender.read(schema.Txn{Then: reads})
 	if err != nil {
 		j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{})
 		return j.awaitFence(commitErr)
@@ -112,9 +112,9 @@ func (j *job) resolveTx(commitErr error, resent bool) (ended bool, err error) {
 // awaitFence waits until no copy of a transaction that seems to have failed can change the journal. It returns commit's
 // results, which are those of a success if a copy was executed meanwhile.
 func (j *job) awaitFence(commitErr error) (ended bool, err error) {
-	j.member.await(func() (fenced bool) {
+	j.member.mailbox.await(func() (fenced bool) {
 		fenced, ended = j.claim.TxFenced()
-		return fenced || j.member.ctx.Err() != nil
+		return fenced || j.member.life.requests.Err() != nil
 	})
 	if ended {
 		return true, nil
@@ -124,6 +124,6 @@ func (j *job) awaitFence(commitErr error) (ended bool, err error) {
 
 // txDone passes the outcome of the transaction to the scheduler, and returns whether the job has ended.
 func (j *job) txDone(end scheduler.TxEnd, rev int64, journal, item schema.KV) (ended bool) {
-	j.member.call(func() { ended = j.claim.TxDone(end, rev, journal, item) })
+	j.member.mailbox.call(func() { ended = j.claim.TxDone(end, rev, journal, item) })
 	return ended
 }

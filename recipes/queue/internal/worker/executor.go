@@ -26,21 +26,21 @@ func (j *job) run(a *Attempt) {
 			}
 		}
 		if end == nil || end.Kind != scheduler.Retry || !j.slot.Hung() {
-			m.events <- func() {
+			m.mailbox.events <- func() {
 				ended()
 				j.finish(a, end, err)
 			}
 			return
 		}
-		m.call(func() {
+		m.mailbox.call(func() {
 			ended()
 			j.countFailure(end)
 		})
 		if !j.awaitRetry(end) {
-			m.events <- func() { j.finish(a, end, err) }
+			m.mailbox.events <- func() { j.finish(a, end, err) }
 			return
 		}
-		m.call(func() { a = j.newAttempt(end.At) })
+		m.mailbox.call(func() { a = j.newAttempt(end.At) })
 	}
 }
 
@@ -70,7 +70,7 @@ func (j *job) attempt(a *Attempt) (end *scheduler.End, err error) {
 		err = verdict.Err
 	}
 	if !committed && result.Refused != nil && j.member.conf.Pull {
-		j.member.call(func() { a.resolve(j.ackError(err)) }) // the caller of Ack gets the error
+		j.member.mailbox.call(func() { a.resolve(j.ackError(err)) }) // the caller of Ack gets the error
 	}
 	j.report(span, end, err)
 	return end, err

@@ -10,77 +10,117 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// shardWatch has the watches of a shard, within one of its epochs.
-type shardWatch struct {
-	epoch        int
+// shardFeedsConfig is what shardFeeds needs.
+type shardFeedsConfig struct {
+	ctx    context.Context // ends all watches
+	client *client.Client  // has the queue's namespace
+	watch  watchFunc
+}
+
+// shardFeeds keeps the watches that the scheduler needs for the shards from which the member claims jobs. Each such
+// shard has a watch of its new items, which are the keys of jobs. While other workers still run jobs of the shard, it
+// also has a watch of the journals, which are the keys that list each worker's claims.
+//
+// Only the loop uses shardFeeds.
+type shardFeeds struct {
+	conf  shardFeedsConfig
+	feeds map[int]*shardFeed // by the shard's number
+}
+
+// shardFeed has the watches of one shard.
+type shardFeed struct {
+	epoch        int // of the shard, when the feed started
 	ctx          context.Context
-	stop         context.CancelFunc
+	stop         context.CancelFunc // ends both watches
 	stopJournals context.CancelFunc // nil while the journals are not watched
 }
 
-// watchShard keeps the watches that a shard needs: of its items while it follows them, and of other workers' journals
-// while there are any.
-func (m *member) watchShard(s *scheduler.Shard) {
-	w := m.watches[s.Number()]
-	if w != nil && w.epoch != s.Epoch() {
-		w.stop()
-		delete(m.watches, s.Number())
-		w = nil
+// outdated reports whether the scheduler no longer wants the feed's updates. The scheduler says so by changing the
+// shard's epoch, for example when the member loses the shard.
+func (f *shardFeed) outdated(shard *scheduler.Shard) bool {
+	return shard.Epoch() != f.epoch
+}
+
+func newShardFeeds(conf shardFeedsConfig) *shardFeeds {
+	return &shardFeeds{conf: conf, feeds: make(map[int]*shardFeed)}
+}
+
+// update starts and stops the watches of a shard, so that they match what the shard needs now.
+func (s *shardFeeds) update(shard *scheduler.Shard) {
+	feed := s.feeds[shard.Number()]
+	if feed != nil && feed.outdated(shard) {
+		feed.stop()
+		delete(s.feeds, shard.Number())
+		feed = nil
 	}
-	if !s.Following() {
+	if !shard.Following() {
 		return
 	}
-	if w == nil {
-		w = &shardWatch{epoch: s.Epoch()}
-		w.ctx, w.stop = context.WithCancel(m.ctx)
-		m.watches[s.Number()] = w
-		m.watchItems(w, s)
+	if feed == nil {
+		feed = &shardFeed{epoch: shard.Epoch()}
+		feed.ctx, feed.stop = context.WithCancel(s.conf.ctx)
+		s.feeds[shard.Number()] = feed
+		s.watchItems(feed, shard)
 	}
+	watchesJournals := feed.stopJournals != nil
 	switch {
-	case s.HasForeignClaims() && w.stopJournals == nil:
-		m.watchJournals(w, s)
-	case !s.HasForeignClaims() && w.stopJournals != nil:
-		w.stopJournals()
-		w.stopJournals = nil
+	case shard.HasForeignClaims() && !watchesJournals:
+		s.watchJournals(feed, shard)
+	case !shard.HasForeignClaims() && watchesJournals:
+		feed.stopJournals()
+		feed.stopJournals = nil
 	}
 }
 
-// watchItems passes new items to the shard, which reads the older ones itself.
-func (m *member) watchItems(w *shardWatch, s *scheduler.Shard) {
-	from := &client.GetResult{Revision: client.Revision(s.Watched())}
-	read := func(ctx context.Context) (res *client.GetResult, err error) {
-		if res, from = from, nil; res == nil {
-			res, err = m.conf.Store.Client.Get(ctx, schema.ConfigKey, client.KeysOnly()) // for the current revision
-		}
-		return res, err
+// watchItems passes new items to the shard. The shard reads the older items itself, in pages.
+func (s *shardFeeds) watchItems(feed *shardFeed, shard *scheduler.Shard) {
+	conf := follow.Config{
+		Key:   schema.ItemsOf(shard.Number()),
+		Read:  s.readRevisionOnly(client.Revision(shard.Watched())),
+		Watch: []client.WatchOption{client.WithoutDeletes()},
 	}
-	conf := follow.Config{Key: schema.ItemsOf(s.Number()), Read: read, Watch: []client.WatchOption{client.WithoutDeletes()}}
 	started := false
-	m.watch(w.ctx, conf, func(u follow.Update) {
+	s.conf.watch(feed.ctx, conf, func(update follow.Update) {
+		if feed.outdated(shard) {
+			return
+		}
 		switch {
-		case s.Epoch() != w.epoch:
-		case !u.Reset:
-			s.NoteItems(keysOf(u.Events), int64(u.Revision))
-		case started: // events were missed
-			s.Restart(int64(u.Revision))
+		case !update.Reset:
+			shard.NoteItems(keysOf(update.Events), int64(update.Revision))
+		case started: // the first update is always a reset, but a later reset means that events were missed
+			shard.Restart(int64(update.Revision))
 		}
 		started = true
 	})
 }
 
-// watchJournals passes changes of other workers' journals to the shard.
-func (m *member) watchJournals(w *shardWatch, s *scheduler.Shard) {
-	ctx, stop := context.WithCancel(w.ctx)
-	w.stopJournals = stop
-	m.watch(ctx, follow.Config{Key: schema.JournalsOf(s.Number())}, func(u follow.Update) {
-		if s.Epoch() != w.epoch {
+// readRevisionOnly replaces the listing with which a watch starts and restarts, because a shard can have millions of
+// items. The returned function only yields the revision to watch from: start at first, and later the current revision.
+func (s *shardFeeds) readRevisionOnly(start client.Revision) func(context.Context) (*client.GetResult, error) {
+	first := true
+	return func(ctx context.Context) (*client.GetResult, error) {
+		if first {
+			first = false
+			return &client.GetResult{Revision: start}, nil
+		}
+		return s.conf.client.Get(ctx, schema.ConfigKey, client.KeysOnly()) // any small read has the revision
+	}
+}
+
+// watchJournals passes the journals and their changes to the shard.
+func (s *shardFeeds) watchJournals(feed *shardFeed, shard *scheduler.Shard) {
+	ctx, stop := context.WithCancel(feed.ctx)
+	feed.stopJournals = stop
+	conf := follow.Config{Key: schema.JournalsOf(shard.Number())}
+	s.conf.watch(ctx, conf, func(update follow.Update) {
+		if feed.outdated(shard) {
 			return
 		}
-		if u.Reset {
-			s.NoteJournals(store.KVs(u.KVs))
+		if update.Reset {
+			shard.NoteJournals(store.KVs(update.KVs))
 		}
-		for _, kv := range keysOf(u.Events) {
-			s.NoteJournal(kv)
+		for _, kv := range keysOf(update.Events) {
+			shard.NoteJournal(kv)
 		}
 	})
 }

@@ -26,7 +26,7 @@ func (j *job) admit(r space.Record) error {
 	m := j.member
 	own := m.unwritten.Load()
 	r.Unwritten = own + min(own*(j.workers-1), othersUnwrittenMax) // in an outage each worker has about as much
-	if err := m.space.AdmitRecord(m.ctx, r); err != nil {
+	if err := m.space.AdmitRecord(m.life.requests, r); err != nil {
 		return err
 	}
 	j.recorded += r.Size
@@ -115,10 +115,10 @@ func (j *job) excuseTimeout(end *scheduler.End) {
 // measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
 func (m *member) measureRoom() {
 	room := scheduler.RoomForAll
-	if err := m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Progress, Size: parkedShare, Prefixes: []string{schema.ClaimPrefix}}); err != nil {
+	if err := m.space.AdmitRecord(m.life.requests, space.Record{Kind: space.Progress, Size: parkedShare, Prefixes: []string{schema.ClaimPrefix}}); err != nil {
 		room = scheduler.NoRoom
 		m.conf.Store.Subject().Blocked("no room to set aside jobs that fail; others may wait for them", err, "error", err)
-	} else if m.space.AdmitRecord(m.ctx, space.Record{Kind: space.Detail}) != nil {
+	} else if m.space.AdmitRecord(m.life.requests, space.Record{Kind: space.Detail}) != nil {
 		room = scheduler.RoomForProgress
 	}
 	m.memory.setRoom(room)
@@ -130,8 +130,8 @@ func (m *member) followRoom() {
 		return
 	}
 	m.measuring = true
-	m.tasks.Go(func() {
+	m.life.tasks.Go(func() {
 		m.measureRoom()
-		m.post(func() { m.measuring = false })
+		m.mailbox.post(func() { m.measuring = false })
 	})
 }

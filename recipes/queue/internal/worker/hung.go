@@ -16,15 +16,15 @@ func (j *job) awaitRetry(end *scheduler.End) bool {
 	backoff := time.Until(time.UnixMilli(end.At))
 	due, kept := time.Now().Add(backoff), false
 	defer time.AfterFunc(backoff, m.wake.Notify).Stop()
-	m.await(func() bool {
+	m.mailbox.await(func() bool {
 		kept = keep()
-		return !kept || !m.paused && !time.Now().Before(due)
+		return !kept || !m.scheduler.Paused() && !time.Now().Before(due)
 	})
 	if !kept {
 		return false
 	}
 	// On a full store, Cancel deletes a job without notifying its worker.
-	res, err := m.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})
+	res, err := m.sender.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})
 	return err == nil && res.Results[0].First().Create == j.item.Create && j.awaitRates(keep)
 }
 

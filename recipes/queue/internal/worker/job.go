@@ -42,7 +42,7 @@ type job struct {
 // the loop, does so first.
 func (j *job) awaitRates(wanted func() bool) (admitted bool) {
 	requested := false
-	j.member.await(func() bool {
+	j.member.mailbox.await(func() bool {
 		if !wanted() {
 			return true
 		}

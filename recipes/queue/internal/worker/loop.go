@@ -10,7 +10,8 @@ import (
 
 // loop runs the member until it has drained or was aborted.
 func (m *member) loop(ctx context.Context) error {
-	m.tasks.Go(func() { m.abort(m.completer.run(m.ctx)) })
+	m.fleet.start()
+	m.sender.start()
 	upkeep, alarm := time.NewTicker(upkeepInterval), time.NewTimer(time.Hour)
 	defer upkeep.Stop()
 	defer alarm.Stop()
@@ -33,36 +34,39 @@ func (m *member) loop(ctx context.Context) error {
 		}
 		m.step(alarm)
 	}
-	for m.ctx.Err() == nil {
+	for m.life.requests.Err() == nil {
 		step()
-		for n := 0; n < yieldsMax && len(m.writes) > 0 && m.yield(); n++ {
+		for n := 0; n < yieldsMax && m.sender.hasWrites() && m.yield(); n++ {
 			step()
 		}
-		m.flush()
-		if m.draining && m.running == 0 && m.pending == 0 && m.scheduler.Finished() {
+		if m.sender.hasWrites() {
+			m.sender.submit(m.scheduler.Piggyback())
+			m.sender.flush()
+		}
+		if m.draining && m.running == 0 && m.sender.idle() && m.scheduler.Finished() {
 			return nil
 		}
 		select {
-		case f := <-m.events:
+		case f := <-m.mailbox.events:
 			f()
-			m.runEvents()
+			m.mailbox.runQueued()
 		case <-upkeep.C:
 			m.upkeep()
 		case <-drainTimeout:
 			m.reportDrainTimeout()
-			m.interrupt(ctx)
+			m.life.interruptHandlers()
 		case <-endDrain:
 			endDrain = nil
-			m.interrupt(ctx)
+			m.life.interruptHandlers()
 		case <-alarm.C:
 		case <-m.wake:
 		case <-m.resumed:
 		case <-stop:
 		case <-enough:
-		case <-m.ctx.Done():
+		case <-m.life.requests.Done():
 		}
 	}
-	return context.Cause(m.ctx)
+	return context.Cause(m.life.requests)
 }
 
 func (m *member) drain() {
@@ -72,10 +76,13 @@ func (m *member) drain() {
 
 // step does what the scheduler decides, and sets the alarm for the next step.
 func (m *member) step(alarm *time.Timer) {
-	if m.pollWaiters(); m.ctx.Err() != nil {
+	if m.mailbox.checkWaiters(); m.life.requests.Err() != nil {
 		return
 	}
-	slots := scheduler.Slots{Free: m.freeSlots(), Running: m.running, Exhausted: m.slots.Exhausted()}
+	slots := scheduler.Slots{Free: m.slots.free(), Running: m.running, Exhausted: m.slots.allHang()}
+	if m.conf.Pull {
+		slots.Free = min(slots.Free, int(m.wanted.Load()))
+	}
 	m.resumed = m.gate.Paused()
 	if m.resumed != nil { // a job would wait at the gate with its claim and a permit of the rates
 		slots.Free = 0
@@ -106,9 +113,9 @@ func (m *member) step(alarm *time.Timer) {
 		m.wake.Notify() // the next step continues with those
 	}
 	m.conf.Store.Tally.Move(plan.Moved)
-	m.submit(plan.Requests)
+	m.sender.submit(plan.Requests)
 	for _, shard := range m.scheduler.Shards() {
-		m.watchShard(shard)
+		m.feeds.update(shard)
 	}
 	if plan.Wake > 0 {
 		alarm.Reset(time.Duration(min(plan.Wake, time.Hour.Milliseconds())) * time.Millisecond)
@@ -119,5 +126,5 @@ func (m *member) step(alarm *time.Timer) {
 // whether that has caused events.
 func (m *member) yield() bool {
 	runtime.Gosched()
-	return m.runEvents() > 0
+	return m.mailbox.runQueued() > 0
 }

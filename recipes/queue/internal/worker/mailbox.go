@@ -2,47 +2,88 @@ package worker
 
 import (
 	"slices"
+
+	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
-// post runs f on the loop, unless the member ends first. It is for tasks; see invariant 2 for jobs.
-func (m *member) post(f func()) {
+// eventsMax limits the events that wait for the loop.
+const eventsMax = 256
+
+// mailbox lets other goroutines run functions, called events, on a member's loop. Only the loop uses the scheduler and
+// the state of the parts, so those need no locks.
+//
+// Background tasks use post. The goroutines of jobs use send, call and await, which are served even after the member
+// was aborted: the loop's goroutine runs events until the last job has finished.
+type mailbox struct {
+	events  chan func()
+	wake    wakeup.Signal   // makes the loop take a step without an event
+	aborted <-chan struct{} // closed when the member is aborted
+
+	waiters []waiter // owned by the loop
+}
+
+// waiter is a goroutine in await.
+type waiter struct {
+	condition func() bool
+	met       chan struct{}
+}
+
+func newMailbox(wake wakeup.Signal, aborted <-chan struct{}) *mailbox {
+	return &mailbox{events: make(chan func(), eventsMax), wake: wake, aborted: aborted}
+}
+
+// post queues f for the loop. If the member is aborted, f may never run.
+func (m *mailbox) post(f func()) {
 	select {
 	case m.events <- f:
-	case <-m.ctx.Done():
+	case <-m.aborted:
 	}
 }
 
-// call runs f on the loop and waits for it, for the goroutines of jobs.
-func (m *member) call(f func()) {
+// send queues f for the loop, which always runs it.
+func (m *mailbox) send(f func()) {
+	m.events <- f
+}
+
+// call runs f on the loop, and waits until f has returned.
+func (m *mailbox) call(f func()) {
 	m.await(func() bool {
 		f()
 		return true
 	})
 }
 
-// await calls done on the loop, once in each iteration, and returns when that has returned true. It is for the
-// goroutines of jobs, and done must return true once the member has ended.
-func (m *member) await(done func() bool) {
-	finished := make(chan struct{})
-	waiter := func() bool {
-		if !done() {
+// await waits until condition returns true. The loop evaluates the condition before each of its steps. The condition
+// must return true once the member is aborted, or else the member would never end.
+func (m *mailbox) await(condition func() bool) {
+	w := waiter{condition: condition, met: make(chan struct{})}
+	m.send(func() { m.waiters = append(m.waiters, w) })
+	<-w.met
+}
+
+// checkWaiters releases the goroutines in await whose conditions are met. It is called on the loop.
+func (m *mailbox) checkWaiters() {
+	m.waiters = slices.DeleteFunc(m.waiters, func(w waiter) bool {
+		if !w.condition() {
 			return false
 		}
-		close(finished)
+		close(w.met)
 		return true
-	}
-	m.events <- func() { m.waiters = append(m.waiters, waiter) }
-	<-finished
+	})
 }
 
-func (m *member) pollWaiters() {
-	m.waiters = slices.DeleteFunc(m.waiters, func(done func() bool) bool { return done() })
+// runNext waits for an event and runs it. It is called on the loop.
+func (m *mailbox) runNext() {
+	event := <-m.events
+	event()
 }
 
-// runEvents runs the events that are waiting, and returns how many.
-func (m *member) runEvents() (n int) {
-	for ; n < eventsMax && len(m.events) > 0; n++ {
-		(<-m.events)()
+// runQueued runs the events that are waiting, at most eventsMax, and returns their number. It is called on the loop.
+func (m *mailbox) runQueued() int {
+	n := 0
+	for n < eventsMax && len(m.events) > 0 {
+		m.runNext()
+		n++
 	}
 	return n
 }

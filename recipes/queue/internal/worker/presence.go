@@ -3,84 +3,184 @@ package worker
 import (
 	"context"
 	"errors"
-	"os"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// join creates the member's key, keeps its value up to date, and watches the keys that all workers share.
-func (m *member) join(ctx context.Context) error {
-	info := store.WorkerInfo{
-		Version: store.WorkerVersion, Host: m.host, PID: os.Getpid(), Concurrency: m.conf.Concurrency, Since: time.Now().UTC(),
-		Timeout: m.conf.Timeout.Milliseconds(),
-	}
-	key := schema.WorkerKey(m.id)
-	put := func() client.Op {
-		info.Abandoned = m.slots.Abandoned()
-		return client.OpPut(key, info.Encode(), client.WithLease(m.session.ID()))
-	}
-	// An attempt without a response can arrive after the member has left. So a later attempt, or else leave, writes a key
-	// that stops it.
-	fence, ops := schema.ProducerKey(m.id), []client.Op{put()}
+// presenceConfig is what a presence needs.
+type presenceConfig struct {
+	id      string           // of the member
+	info    store.WorkerInfo // the value of the worker key, without Since and Abandoned
+	session *client.Session
+	client  *client.Client // has the queue's namespace
+	queue   *store.Queue
+	subject report.Subject
+	life    *lifetime
+	// abandoned returns the number of handlers that hang. abandonedChanged is notified when that number changes.
+	abandoned        func() int
+	abandonedChanged wakeup.Signal
+}
+
+// presence writes the keys that show a member to the other workers and to operators. All have the session's lease:
+//
+//   - The worker key says that the member is alive. While it exists, no other worker takes the member's shards and claims.
+//   - The starts key has the start times of long attempts.
+//   - The fence key exists only if a request of join has failed. Such a request may be delayed, arrive after leave, and
+//     create a worker key that nobody deletes. So join's requests have the condition that the fence key is missing.
+//
+// Its methods are called on the loop's goroutine.
+type presence struct {
+	conf presenceConfig
+
+	workerKey keyState
+	hasStarts bool // the starts key may exist
+}
+
+// keyState is what join has learned about the worker key.
+type keyState uint8
+
+const (
+	keyNotCreated keyState = iota
+	keyUncertain           // the request has had no response, and may still be executed
+	keyCreated
+)
+
+// join creates the worker key, and starts a task that keeps its value up to date.
+func (p *presence) join(ctx context.Context) error {
+	since := time.Now().UTC()
+	notFenced := []client.Compare{client.Missing(p.fenceKey())}
+	put := p.putWorkerKey(since)
+	ops := []client.Op{put}
 	err := retry.Do(ctx, func() error {
-		_, err := m.queue.Write(ctx, client.OpTxn([]client.Compare{client.Missing(fence)}, ops, nil), store.InitSuccess(time.Now()))
-		ops = append(ops[:1], client.OpPut(fence, nil, client.WithLease(m.session.ID())))
+		_, err := p.conf.queue.Write(ctx, client.OpTxn(notFenced, ops, nil), store.InitSuccess(time.Now()))
+		ops = []client.Op{put, p.putFenceKey()} // a retry also fences the requests before it
 		return err
 	})
-	m.joinInTransit = errors.Is(err, client.ErrUncertain)
-	m.joined = err == nil || m.joinInTransit
+	if errors.Is(err, client.ErrUncertain) {
+		p.workerKey = keyUncertain
+	}
 	if err != nil {
 		return err
 	}
-	m.tasks.Go(func() {
-		for m.abandonedChanged.Wait(m.ctx) {
-			// The condition keeps a late request from creating the key again. The watch reports what is permanent.
-			_ = retry.Loop(m.ctx, nil, func() error {
-				_, err := m.queue.Txn().If(client.Exists(key)).Then(put()).Commit(m.ctx)
-				return err
-			})
-		}
-	})
-	m.watch(m.ctx, follow.Config{Key: schema.ManagePrefix, Trouble: m.trouble}, func(u follow.Update) { m.abort(m.fleetChanged(u)) })
+	p.workerKey = keyCreated
+	p.conf.life.tasks.Go(func() { p.publishAbandoned(since) })
 	return nil
 }
 
-// leave deletes the member's key. After RequestTimeout or a refusal that continues in the background: while the key exists,
-// no other worker takes the member's shards and claims.
-func (m *member) leave() {
-	c, ctx, done := m.conf.Store.Client, m.session.LeaseContext(), make(chan struct{})
-	remove := func() error {
-		if m.joinInTransit { // after a refusal, such as for a deleted queue, the key must still be deleted
-			fence := client.OpPut(schema.ProducerKey(m.id), nil, client.WithLease(m.session.ID()))
-			if _, err := m.queue.Write(client.WithReserve(ctx), fence); retry.Temporary(err) && !retry.Rejected(err) {
-				return err
-			}
-		}
-		_, err := c.Delete(ctx, schema.WorkerKey(m.id))
-		if err == nil && !m.startsWritten.IsZero() {
-			_, err = c.Delete(ctx, schema.StartsKey(m.id))
-		}
-		return err
+func (p *presence) putWorkerKey(since time.Time) client.Op {
+	info := p.conf.info
+	info.Since = since
+	info.Abandoned = p.conf.abandoned()
+	return p.putWithLease(schema.WorkerKey(p.conf.id), info.Encode())
+}
+
+// fenceKey is stored among the keys of the producers.
+func (p *presence) fenceKey() string {
+	return schema.ProducerKey(p.conf.id)
+}
+
+func (p *presence) putFenceKey() client.Op {
+	return p.putWithLease(p.fenceKey(), nil)
+}
+
+func (p *presence) putWithLease(key string, value []byte) client.Op {
+	return client.OpPut(key, value, client.WithLease(p.conf.session.ID()))
+}
+
+// publishAbandoned rewrites the worker key whenever the number of hanging handlers changes, until the member ends.
+func (p *presence) publishAbandoned(since time.Time) {
+	ctx := p.conf.life.requests
+	for p.conf.abandonedChanged.Wait(ctx) {
+		// A permanent error is ignored, because the member's watches report it too.
+		_ = retry.Loop(ctx, nil, func() error {
+			return p.writeIfPresent(p.putWorkerKey(since))
+		})
 	}
-	closed := c.Go(func(context.Context) {
-		err := retry.Do(ctx, remove)
-		refused := err != nil && m.joined && m.session.Err() == nil && !errors.Is(err, client.ErrClosed)
-		if refused {
-			m.conf.Store.Subject().Event("cannot remove the worker's key; retrying until the session ends", err)
-		}
-		if close(done); refused {
-			_ = retry.Always(ctx, nil, remove)
+}
+
+// publishStarts starts a task that writes the starts key. The task calls failed after an error.
+func (p *presence) publishStarts(value []byte, failed func()) {
+	p.hasStarts = true
+	p.conf.life.tasks.Go(func() {
+		err := p.writeIfPresent(p.putWithLease(schema.StartsKey(p.conf.id), value))
+		if err != nil {
+			failed()
 		}
 	})
-	if closed == nil {
-		select {
-		case <-done:
-		case <-time.After(m.session.Client().RequestTimeout()):
+}
+
+// writeIfPresent executes put if the worker key exists, so that a delayed request creates no key after leave.
+func (p *presence) writeIfPresent(put client.Op) error {
+	present := client.Exists(schema.WorkerKey(p.conf.id))
+	_, err := p.conf.queue.Txn().If(present).Then(put).Commit(p.conf.life.requests)
+	return err
+}
+
+// leave deletes the worker key and the starts key. It waits for RequestTimeout at most. If the deletion takes longer or
+// is refused, it continues in the background until the session's lease ends.
+func (p *presence) leave() {
+	ctx := p.conf.session.LeaseContext()
+	deleteKeys := func() error { return p.deleteKeys(ctx) }
+	tried := make(chan struct{})
+	err := p.conf.client.Go(func(context.Context) {
+		err := retry.Do(ctx, deleteKeys)
+		if !p.keyRemainsAfter(err) {
+			close(tried)
+			return
 		}
+		p.conf.subject.Event("cannot remove the worker's key; retrying until the session ends", err)
+		close(tried)
+		_ = retry.Always(ctx, nil, deleteKeys)
+	})
+	if err != nil {
+		return // the client is closed, which revokes the lease
 	}
+	select {
+	case <-tried:
+	case <-time.After(p.conf.session.Client().RequestTimeout()):
+	}
+}
+
+// keyRemainsAfter reports whether the worker key may still exist, with a live lease, after deleteKeys has returned err.
+func (p *presence) keyRemainsAfter(err error) bool {
+	if err == nil || errors.Is(err, client.ErrClosed) {
+		return false
+	}
+	return p.workerKey != keyNotCreated && p.conf.session.Err() == nil
+}
+
+// deleteKeys is one try of leave.
+func (p *presence) deleteKeys(ctx context.Context) error {
+	if p.workerKey == keyUncertain {
+		_, err := p.conf.queue.Write(client.WithReserve(ctx), p.putFenceKey())
+		if retry.Temporary(err) && !retry.Rejected(err) {
+			return err
+		}
+		// If the fence was refused, for example because the queue is deleted, the worker key must still be deleted.
+	}
+	_, err := p.conf.client.Delete(ctx, schema.WorkerKey(p.conf.id))
+	if err == nil && p.hasStarts {
+		_, err = p.conf.client.Delete(ctx, schema.StartsKey(p.conf.id))
+	}
+	return err
+}
+
+// leaveLostSession does the work of leave for a member whose session is lost. The lease can outlast the session, and
+// the keys would delay the other workers until it expires. They are deleted in the background, once stopped is closed.
+func (p *presence) leaveLostSession(stopped <-chan struct{}) {
+	deleteWorkerKey := client.OpDelete(schema.WorkerKey(p.conf.id))
+	deleteStartsKey := client.OpDelete(schema.StartsKey(p.conf.id))
+	lifecycle.Remains{
+		Client:  p.conf.client,
+		Session: p.conf.session,
+		Attempt: lifecycle.Commit(p.conf.client, deleteWorkerKey, deleteStartsKey),
+		Stopped: stopped,
+	}.Delete()
 }

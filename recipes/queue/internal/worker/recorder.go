@@ -53,7 +53,7 @@ func (j *job) repeat(cause error) {
 // reportDrainTimeout logs the jobs that a stop interrupts. They count no attempt, so nothing else shows a job that
 // takes longer than the time between two deploys. It is called on the loop.
 func (m *member) reportDrainTimeout() {
-	if m.running > 0 && m.conf.DrainTimeout > 0 && m.jobsCtx.Err() == nil {
+	if m.running > 0 && m.conf.DrainTimeout > 0 && m.life.handlers.Err() == nil {
 		m.conf.Store.Log.Warn("drain timeout has passed; interrupted jobs run again", "jobs", m.running, "timeout", m.conf.DrainTimeout)
 	}
 }

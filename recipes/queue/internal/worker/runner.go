@@ -17,21 +17,21 @@ func (m *member) newJob(claim scheduler.Job) *job {
 	j.retryIsFree = claim.RetryIsFree()
 	j.retryBytes = claim.RetryBytes(j.item)
 	j.workers = int64(m.scheduler.Workers())
-	j.ctx, j.cancel = context.WithCancelCause(m.jobsCtx)
+	j.ctx, j.cancel = context.WithCancelCause(m.life.handlers)
 	return j
 }
 
 // start runs a job. It is called on the loop.
 func (m *member) start(claim scheduler.Job) {
 	j := m.newJob(claim)
-	if slot := m.hung[j.item.Job]; slot != nil && slot.Hung() && j.canPassOn() {
+	if m.slots.hangs(j.item.Job) && j.canPassOn() {
 		j.passOn()
 		return
 	}
 	if j.item.Crashes > 0 { // a worker that dies logs nothing
 		m.conf.Store.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
 	}
-	j.slot = m.acquireSlot(j.item.Job)
+	j.slot = m.slots.acquire(j.item.Job)
 	m.jobs[claim] = j
 	m.running++
 	if m.conf.Pull {
@@ -87,7 +87,7 @@ func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 		j.cancel(nil)
 	})
 	hung := j.slot.Hung()
-	m.releaseSlot(j.item.Job, j.slot)
+	m.slots.release(j.item.Job, j.slot)
 	j.last = a
 	if m.jobs[j.claim] != j { // it was closed while it ran
 		j.releaseRecords()
@@ -95,7 +95,7 @@ func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 	switch {
 	case end == nil:
 		a.resolve(err)
-	case j.claim.Over() || m.ctx.Err() != nil:
+	case j.claim.Over() || m.life.requests.Err() != nil:
 		a.resolve(ErrClaimLost)
 		m.close(j.claim, ErrClaimLost)
 	default:
@@ -140,14 +140,21 @@ func (m *member) loseJobs() {
 	if m.running > 0 && m.conf.Lost != nil {
 		m.conf.Lost(m.running)
 	}
-	for m.pollWaiters(); m.running > 0; m.pollWaiters() {
-		(<-m.events)()
+	for m.mailbox.checkWaiters(); m.running > 0; m.mailbox.checkWaiters() {
+		(<-m.mailbox.events)()
 	}
-	why := context.Cause(m.ctx)
+	why := context.Cause(m.life.requests)
 	if !errors.Is(why, ErrClaimLost) {
 		why = ErrClaimLost
 	}
 	for j := range m.jobs {
 		m.close(j, why)
+	}
+}
+
+// cancelJob ends the context of a job that a user has cancelled.
+func (m *member) cancelJob(claim scheduler.Job) {
+	if j := m.jobs[claim]; j != nil {
+		j.cancel(ErrCancelled)
 	}
 }

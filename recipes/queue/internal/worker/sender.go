@@ -1,60 +1,129 @@
 package worker
 
 import (
+	"context"
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
+// senderConfig is what a sender needs.
+type senderConfig struct {
+	// do executes a transaction once.
+	do     func(context.Context, schema.Txn) (*schema.Response, error)
+	leases *leasepool.Pool // for the keys of results
+	life   *lifetime
+	loop   *mailbox
+	// reportFull reports that a full store has refused a write, so many times in a row.
+	reportFull func(refusals int, err error)
+}
+
+// sender executes the scheduler's requests, and passes the responses back on the loop. Each read gets its own task.
+// Writes are collected until flush, and then go to the completer, which combines them into transactions.
+//
+// Only the loop uses a sender, except for read and respond.
+type sender struct {
+	conf      senderConfig
+	completer *completer
+
+	writes  []*scheduler.Request // collected for the next flush
+	pending int                  // requests without a response, including writes
+}
+
+func newSender(conf senderConfig) *sender {
+	s := &sender{conf: conf}
+	s.completer = &completer{
+		do:      conf.do,
+		leases:  conf.leases,
+		full:    conf.reportFull,
+		respond: s.respond,
+		wake:    wakeup.New(),
+		// A stopping member waits for space only as long as it waits for its handlers.
+		waitForSpace: func() bool { return conf.life.handlers.Err() == nil },
+	}
+	return s
+}
+
+// start starts the completer's task. A write that cannot be repeated aborts the member.
+func (s *sender) start() {
+	life := s.conf.life
+	life.tasks.Go(func() {
+		err := s.completer.run(life.requests)
+		life.abort(err)
+	})
+}
+
 // submit sends reads at once, and collects writes for flush.
-func (m *member) submit(requests []*scheduler.Request) {
-	m.pending += len(requests)
-	for _, r := range requests {
-		if !r.ReadOnly {
-			m.writes = append(m.writes, r)
-			continue
+func (s *sender) submit(requests []*scheduler.Request) {
+	s.pending += len(requests)
+	for _, request := range requests {
+		if request.ReadOnly {
+			s.startRead(request)
+		} else {
+			s.writes = append(s.writes, request)
 		}
-		m.tasks.Go(func() {
-			res, err := m.read(r.Txn)
-			if m.abort(err); err == nil {
-				m.respond([]*scheduler.Request{r}, []*schema.Response{res})
-			}
-		})
 	}
 }
 
-// flush passes the collected writes to the completer, with the completions that have waited for a transaction to share.
-func (m *member) flush() {
-	if len(m.writes) > 0 {
-		m.submit(m.scheduler.Piggyback())
-		m.completer.add(m.writes)
-		m.writes = nil
-	}
+// hasWrites reports whether writes are waiting for flush.
+func (s *sender) hasWrites() bool {
+	return len(s.writes) > 0
 }
 
-// respond passes responses to the scheduler.
-func (m *member) respond(requests []*scheduler.Request, responses []*schema.Response) {
-	m.post(func() {
-		m.pending -= len(requests)
-		for i, r := range requests {
-			r.Complete(responses[i])
+// flush passes the collected writes to the completer.
+func (s *sender) flush() {
+	s.completer.add(s.writes)
+	s.writes = nil
+}
+
+// idle reports whether the scheduler has the responses to all submitted requests.
+func (s *sender) idle() bool {
+	return s.pending == 0
+}
+
+// startRead executes a read in a new task. A read that cannot be repeated aborts the member.
+func (s *sender) startRead(request *scheduler.Request) {
+	s.conf.life.tasks.Go(func() {
+		response, err := s.read(request.Txn)
+		if err != nil {
+			s.conf.life.abort(err)
+			return
+		}
+		s.respond([]*scheduler.Request{request}, []*schema.Response{response})
+	})
+}
+
+// respond passes responses to the scheduler. It is called by tasks.
+func (s *sender) respond(requests []*scheduler.Request, responses []*schema.Response) {
+	s.conf.loop.post(func() {
+		s.pending -= len(requests)
+		for i, request := range requests {
+			request.Complete(responses[i])
 		}
 	})
 }
 
-// read repeats a read until it has a response or the member must end.
-func (m *member) read(t schema.Txn) (res *schema.Response, err error) {
-	err = retry.While(m.ctx, retriable, func() (err error) {
-		res, err = m.queue.Do(m.ctx, t)
+// readFunc is the type of [sender.read].
+type readFunc func(schema.Txn) (*schema.Response, error)
+
+// read repeats a read until it has a response, its error is not retriable, or the member is aborted. It blocks, so the
+// loop must not call it.
+func (s *sender) read(txn schema.Txn) (*schema.Response, error) {
+	ctx := s.conf.life.requests
+	var response *schema.Response
+	err := retry.While(ctx, retriable, func() (err error) {
+		response, err = s.conf.do(ctx, txn)
 		return err
 	})
-	return res, err
+	return response, err
 }
 
-// retriable reports whether the same member can repeat a request after err.
+// retriable reports whether the same member can repeat a request after err. A replaced cluster needs a new member.
 func retriable(err error) bool {
 	return client.IsTransient(err) && !errors.Is(err, client.ErrClusterChanged)
 }

@@ -3,9 +3,6 @@ package worker
 import (
 	"encoding/json"
 	"time"
-
-	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
 // reportStarts stores the start times of the long attempts if there is a new one. Those that have ended stay until the
@@ -27,10 +24,7 @@ func (m *member) reportStarts(now time.Time) {
 	}
 	m.startsWritten = now
 	value, _ := json.Marshal(starts) // cannot fail
-	m.tasks.Go(func() {
-		put := client.OpPut(schema.StartsKey(m.id), value, client.WithLease(m.session.ID()))
-		if _, err := m.queue.Txn().If(client.Exists(schema.WorkerKey(m.id))).Then(put).Commit(m.ctx); err != nil {
-			m.post(func() { long[0].reported = false }) // a later upkeep tries again
-		}
+	m.presence.publishStarts(value, func() {
+		m.mailbox.post(func() { long[0].reported = false }) // a later upkeep tries again
 	})
 }

@@ -34,12 +34,12 @@ func (m *member) upkeep() {
 	m.upkeeps++
 	if queue := m.conf.Store.Last(); len(queue.Old) > 0 && !m.draining && !m.forgetting && m.scheduler.Maintains(m.upkeeps) {
 		m.forgetting = true
-		m.tasks.Go(func() {
+		m.life.tasks.Go(func() {
 			// After an error a later upkeep tries again.
-			if _, err := queue.ForgetShards(m.ctx); err != nil && !errors.Is(err, client.ErrConflict) && m.ctx.Err() == nil {
+			if _, err := queue.ForgetShards(m.life.requests); err != nil && !errors.Is(err, client.ErrConflict) && m.life.requests.Err() == nil {
 				m.conf.Store.Subject().Trouble("cannot remove old shards", err)
 			}
-			m.post(func() { m.forgetting = false })
+			m.mailbox.post(func() { m.forgetting = false })
 		})
 	}
 }

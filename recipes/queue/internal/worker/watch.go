@@ -10,32 +10,45 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// watch calls apply on the loop with each update of a prefix, until ctx ends. A permanent error or another cluster ends
-// the member.
-func (m *member) watch(ctx context.Context, conf follow.Config, apply func(follow.Update)) {
+// watchFunc is the type of [watcher.watch].
+type watchFunc func(ctx context.Context, conf follow.Config, apply func(follow.Update))
+
+// watcher passes the changes of a queue's keys to a member's loop.
+type watcher struct {
+	client *client.Client // has the queue's namespace
+	epoch  uint64         // identifies the cluster that the member has joined; see client.Client.Epoch
+	life   *lifetime
+	loop   *mailbox
+}
+
+// watch starts a task that follows the prefix conf.Key until ctx ends, and calls apply on the loop with each update.
+// The task aborts the member after a permanent error, or when the cluster was replaced, as by a restore.
+func (w *watcher) watch(ctx context.Context, conf follow.Config, apply func(follow.Update)) {
 	conf.Range = client.Prefix()
-	m.tasks.Go(func() {
-		for u, err := range follow.Changes(ctx, m.conf.Store.Client, conf) {
+	w.life.tasks.Go(func() {
+		for update, err := range follow.Changes(ctx, w.client, conf) {
 			switch {
 			case ctx.Err() != nil:
 				return
 			case err != nil:
-				m.abort(fmt.Errorf("watch %s: %w", conf.Key, err))
-			case u.Epoch != m.queue.Epoch:
-				m.abort(client.ErrClusterChanged)
-			case u.Reset || len(u.Events) > 0:
-				m.post(func() { apply(u) })
+				w.life.abort(fmt.Errorf("watch %s: %w", conf.Key, err))
+			case update.Epoch != w.epoch:
+				w.life.abort(client.ErrClusterChanged)
+			case update.Reset || len(update.Events) > 0:
+				w.loop.post(func() { apply(update) })
 			}
 		}
 	})
 }
 
-// keysOf returns the keys of events. A deleted one has no create revision.
+// keysOf converts watch events to the scheduler's form, in which a deleted key has no create revision and no value.
 func keysOf(events []client.Event) []schema.KV {
 	kvs := make([]schema.KV, len(events))
-	for i, ev := range events {
-		if kvs[i] = store.KV(ev.KV); ev.Type == client.EventDelete {
-			kvs[i].Create, kvs[i].Value = 0, nil
+	for i, event := range events {
+		kvs[i] = store.KV(event.KV)
+		if event.Type == client.EventDelete {
+			kvs[i].Create = 0
+			kvs[i].Value = nil
 		}
 	}
 	return kvs

@@ -63,16 +63,13 @@ type Handler interface {
 
 // Worker is what the successive members of one call of Run, Jobs or Receive share.
 type Worker struct {
-	conf    Config
-	slots   *attempt.Pool
-	repeats *attempt.Repeats
-	gate    *attempt.Gate
-	space   *space.Guard
-	host    string
-	// hung has the slots of ended jobs whose handlers have not returned, by job. It belongs to the current loop.
-	hung map[string]*attempt.Slot
-	// acquittals are the keys that the last member has left for the next one to write.
-	acquittals []string
+	conf      Config
+	slots     *slots
+	repeats   *attempt.Repeats
+	gate      *attempt.Gate
+	space     *space.Guard
+	host      string
+	acquitter *acquitter
 	// last is the latest member, until deleteLastMember.
 	last     *member
 	attempts int64        // that have started; it belongs to the current loop
@@ -85,12 +82,13 @@ type Worker struct {
 
 // New returns a worker that has not joined the fleet yet.
 func New(conf Config) *Worker {
-	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: wakeup.New(), abandonedChanged: wakeup.New()}
+	w := &Worker{conf: conf, wake: wakeup.New(), abandonedChanged: wakeup.New()}
 	w.host, _ = os.Hostname() // only for display
 	w.gate = attempt.GateOf(conf.Client)
 	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
 	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
-	w.slots = attempt.NewPool(attempt.Config{
+	w.acquitter = &acquitter{leases: conf.Store.Leases, epoch: conf.Client.Epoch}
+	w.slots = newSlots(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
 		Hooks: conf.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Queue, Name: conf.Store.Name},
 		Changed: func() {
@@ -164,13 +162,7 @@ func (w *Worker) deleteLastMember() {
 	if m == nil || m.session.LeaseContext().Err() == nil {
 		return
 	}
-	c := m.conf.Store.Client
-	lifecycle.Remains{
-		Client:  c,
-		Session: m.session,
-		Attempt: lifecycle.Commit(c, client.OpDelete(schema.WorkerKey(m.id)), client.OpDelete(schema.StartsKey(m.id))),
-		Stopped: m.late.ended(m.session),
-	}.Delete()
+	m.presence.leaveLostSession(m.late.ended(m.session))
 }
 
 // runMember joins the fleet, and works until ctx ends and it has drained, or until an error.
@@ -185,8 +177,7 @@ func (w *Worker) runMember(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	written, err := w.acquit(reserve, queue, w.acquittals)
-	w.acquittals = w.acquittals[written:]
+	err = w.acquitter.writePending(reserve, queue)
 	if err != nil {
 		return err
 	}
@@ -199,20 +190,11 @@ func (w *Worker) runMember(ctx context.Context) error {
 	m := w.newMember(ctx, session, queue, delayed, memory)
 	w.last = m
 	defer lifecycle.Outlast(session)()
-	defer m.leave() // also after an error, so that others adopt its claims although the session lives on
-	defer m.tasks.Wait()
-	defer m.abort(ErrClaimLost)
-	defer context.AfterFunc(session.LeaseContext(), func() { m.abort(session.Err()) })()
-	working, stop := context.WithCancel(ctx)
-	defer stop()
-	defer context.AfterFunc(session.Context(), func() {
-		if lifecycle.Closing(session) { // it drains with no time to finish, so that its jobs count no crash
-			m.cancelJobs(fmt.Errorf("%w: %w", ErrClaimLost, session.Err())) // first, because a drain would set another cause
-			stop()
-		}
-	})()
-	if err = m.join(reserve); err == nil {
-		err = m.loop(working)
+	defer m.presence.leave() // also after an error, so that others adopt its claims although the session lives on
+	defer m.life.close()
+	defer m.life.followSession(session)()
+	if err = m.presence.join(reserve); err == nil {
+		err = m.loop(m.life.work)
 	}
 	if err != nil && session.Err() != nil || lifecycle.Closing(session) {
 		// Also if it was closed on purpose: the request for the next session tells whether the cause is permanent.
