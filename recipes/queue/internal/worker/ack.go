@@ -1,32 +1,74 @@
 package worker
 
-func (a *Attempt) resolved() bool {
+import (
+	"context"
+	"fmt"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+)
+
+// ack carries the result of storing a pulled job's end to the caller of Ack or Finish. The zero value is for an attempt
+// of Run, whose result nobody waits for. All methods but wait are called on the loop.
+type ack struct {
+	done   chan struct{} // closed when result is set; nil if no result is expected
+	result error
+	after  func() // see afterResult
+}
+
+// expect prepares for a call of wait.
+func (a *ack) expect() {
+	a.done = make(chan struct{})
+}
+
+func (a *ack) expected() bool {
+	return a.done != nil
+}
+
+func (a *ack) hasResult() bool {
 	select {
-	case <-a.ended:
+	case <-a.done:
 		return true
 	default:
 		return false
 	}
 }
 
-// resolve sets the result of Wait. Only the first call counts. It is called on the loop.
-func (a *Attempt) resolve(err error) {
-	if a.ended == nil || a.resolved() {
+// pending reports whether a result is expected and not set yet.
+func (a *ack) pending() bool {
+	return a.expected() && !a.hasResult()
+}
+
+// setResult sets what wait returns. Only the first call counts.
+func (a *ack) setResult(err error) {
+	if !a.pending() {
 		return
 	}
-	a.err = err
-	close(a.ended)
-	if a.cancel != nil {
-		a.cancel()
+	a.result = err
+	close(a.done)
+	if a.after != nil {
+		a.after()
 	}
 }
 
-// endContext calls cancel, but for a pulled job only when Wait has its result: the caller may wait with the job's own
-// context. It is called on the loop.
-func (a *Attempt) endContext(cancel func()) {
-	if a.ended == nil || a.resolved() {
-		cancel()
+// afterResult calls f when the result is set, or at once if no result is pending. It may be called once.
+func (a *ack) afterResult(f func()) {
+	if !a.pending() {
+		f()
 		return
 	}
-	a.cancel = cancel
+	a.after = f
+}
+
+// wait returns the result. If ctx ends first, the job's end may still be stored, so the error matches client.ErrUncertain.
+func (a *ack) wait(ctx context.Context) error {
+	select {
+	case <-a.done:
+	case <-ctx.Done():
+	}
+	// The result wins if both have happened: ctx may be the job's own context, which ends right after the result is set.
+	if a.hasResult() {
+		return a.result
+	}
+	return fmt.Errorf("%w: %w", client.ErrUncertain, retry.Why(ctx))
 }

@@ -3,37 +3,246 @@ package worker
 import (
 	"context"
 	"os"
-
-	"github.com/google/uuid"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *store.Queue, delayed *scheduler.DelayedGroups, memory *memory) *member {
-	conf := w.conf.Scheduler
+// assembly builds the parts of one member. Its fields are what several parts share. No part refers to the assembly.
+type assembly struct {
+	worker  *Worker
+	id      string
+	session *client.Session
+	store   *store.Store
+	queue   *store.Queue
+
+	scheduler *scheduler.Scheduler
+	life      *lifetime
+	mailbox   *mailbox
+	watcher   *watcher
+	phases    *phases
+	recorder  *recorder
+	fullStore *fullStore
+	sender    *sender
+}
+
+// newMember builds a member, whose run must be called. ctx is the context of Run.
+func newMember(ctx context.Context, w *Worker, session *client.Session, queue *store.Queue) *member {
+	delayed, releaseDelayed := holdDelayed(w.conf.Store.Client, queue)
+	memory, releaseMemory := holdMemory(w.conf.Store.Client, queue)
+	memory.prune(time.Now()) // the member of a Receive may end before its first upkeep
+
+	a := &assembly{worker: w, id: w.newMemberID(), session: session, store: w.conf.Store, queue: queue}
+	a.scheduler = a.newScheduler(delayed, memory)
+	a.life = newLifetime(ctx)
+	a.mailbox = newMailbox(w.wake, a.life.requests.Done())
+	a.watcher = &watcher{client: a.store.Client, epoch: queue.Epoch, life: a.life, loop: a.mailbox}
+	a.phases = a.newPhases()
+	a.recorder = a.newRecorder()
+	a.fullStore = a.newFullStore(memory)
+	a.sender = a.newSender()
+
+	late := &lateDeliveries{}
+	mode := a.newMode(late)
+	runner := a.newRunner(mode)
+	presence := a.newPresence()
+	upkeep := a.newUpkeep(presence, runner, mode)
+	return &member{
+		session:        session,
+		queue:          queue,
+		scheduler:      a.scheduler,
+		life:           a.life,
+		presence:       presence,
+		fleet:          a.newFleetFeed(runner),
+		loop:           a.newLoop(runner, upkeep),
+		runner:         runner,
+		recorder:       a.recorder,
+		acquitter:      w.acquitter,
+		late:           late,
+		releaseMemory:  releaseMemory,
+		releaseDelayed: releaseDelayed,
+	}
+}
+
+func (a *assembly) newScheduler(delayed *scheduler.DelayedGroups, memory *memory) *scheduler.Scheduler {
+	conf := a.worker.conf.Scheduler
+	conf.ID = a.id
 	conf.Delayed = delayed
 	conf.Memory = memory
-	if conf.ID, conf.Limits.Lanes = uuid.NewString(), queue.Lanes; w.conf.Enough != nil {
-		conf.ID = scheduler.TransientID(conf.ID)
-	}
-	m := &member{
-		Worker: w, id: conf.ID, session: session, queue: queue, scheduler: scheduler.New(conf), memory: memory,
-		jobs: make(map[scheduler.Job]*job), life: newLifetime(ctx),
-	}
-	st := w.conf.Store
-	m.mailbox = newMailbox(w.wake, m.life.requests.Done())
-	watcher := &watcher{client: st.Client, epoch: queue.Epoch, life: m.life, loop: m.mailbox}
-	m.sender = newSender(senderConfig{do: queue.Do, leases: st.Leases, life: m.life, loop: m.mailbox, reportFull: w.storeFull})
-	m.feeds = newShardFeeds(shardFeedsConfig{ctx: m.life.requests, client: st.Client, watch: watcher.watch})
-	m.fleet = &fleetFeed{scheduler: m.scheduler, queue: queue, watch: watcher.watch, life: m.life, trouble: w.trouble, cancelJob: m.cancelJob}
-	info := store.WorkerInfo{
-		Version: store.WorkerVersion, Host: w.host, PID: os.Getpid(), Concurrency: w.conf.Concurrency, Timeout: w.conf.Timeout.Milliseconds(),
-	}
-	m.presence = &presence{conf: presenceConfig{
-		id: m.id, info: info, session: session, client: st.Client, queue: queue, subject: st.Subject(), life: m.life,
-		abandoned: w.slots.pool.Abandoned, abandonedChanged: w.abandonedChanged,
+	conf.Limits.Lanes = a.queue.Lanes
+	return scheduler.New(conf)
+}
+
+func (a *assembly) newPhases() *phases {
+	return newPhases(phasesConfig{
+		enough:       a.worker.conf.Enough,
+		stop:         a.life.work.Done(),
+		endDrain:     a.worker.conf.EndDrain,
+		drainTimeout: a.worker.conf.DrainTimeout,
+	})
+}
+
+func (a *assembly) newRecorder() *recorder {
+	return &recorder{conf: recorderConfig{
+		queue:        a.store.Subject(),
+		tally:        a.store.Tally,
+		host:         a.worker.host,
+		drainTimeout: a.worker.conf.DrainTimeout,
 	}}
-	return m
+}
+
+func (a *assembly) newFullStore(memory *memory) *fullStore {
+	return &fullStore{conf: fullStoreConfig{
+		ctx:       a.life.requests,
+		guard:     a.worker.space,
+		memory:    memory,
+		subject:   a.store.Subject(),
+		workers:   a.scheduler.Workers,
+		measuring: &singleTask{life: a.life, loop: a.mailbox},
+	}}
+}
+
+func (a *assembly) newSender() *sender {
+	return newSender(senderConfig{
+		do:         a.queue.Do,
+		leases:     a.store.Leases,
+		life:       a.life,
+		loop:       a.mailbox,
+		reportFull: a.recorder.reportWaitForSpace,
+	})
+}
+
+// newMode is the only place that tests whether the worker pulls.
+func (a *assembly) newMode(late *lateDeliveries) mode {
+	conf := &a.worker.conf
+	if !conf.Pull {
+		return &pushMode{invoker: a.newInvoker(), loop: a.mailbox, countRepeat: a.recorder.countRepeat}
+	}
+	return &pullMode{
+		invoker:     a.newInvoker(),
+		loop:        a.mailbox,
+		wanted:      &a.worker.wanted,
+		late:        late,
+		concurrency: conf.Concurrency,
+		timeout:     conf.Timeout,
+		log:         a.store.Log,
+	}
+}
+
+func (a *assembly) newInvoker() *invoker {
+	committer := &committer{
+		ctx:         a.life.requests,
+		store:       a.store,
+		loop:        a.mailbox,
+		read:        a.sender.read,
+		countRepeat: a.recorder.countRepeat,
+	}
+	return &invoker{
+		session:       a.session,
+		timeout:       a.worker.conf.Timeout,
+		gate:          a.worker.gate,
+		resultNeedsTx: a.fullStore.resultNeedsTx,
+		commit:        committer.commit,
+	}
+}
+
+func (a *assembly) newExecutor(mode mode) *executor {
+	return &executor{
+		loop:     a.mailbox,
+		attempts: a.worker.attempts,
+		mode:     mode,
+		judge: &judge{
+			policy:      attempt.Policy{MaxAttempts: a.worker.conf.MaxAttempts, Backoff: a.worker.conf.Backoff},
+			admitLetter: a.fullStore.admitLetter,
+			countRepeat: a.recorder.countRepeat,
+		},
+		recorder: a.recorder,
+		space:    a.fullStore,
+		hung:     &hungRetries{loop: a.mailbox, read: a.sender.read, phase: a.phases.phase, paused: a.scheduler.Paused},
+		observe:  a.scheduler.Observe,
+	}
+}
+
+func (a *assembly) newRunner(mode mode) *runner {
+	return newRunner(runnerConfig{
+		life:      a.life,
+		loop:      a.mailbox,
+		slots:     a.worker.slots,
+		space:     a.fullStore,
+		recorder:  a.recorder,
+		startable: mode.startable,
+		execute:   a.newExecutor(mode).start,
+		buried:    a.worker.noteDeadLetter,
+		lost:      a.worker.conf.Lost,
+	})
+}
+
+func (a *assembly) newPresence() *presence {
+	return &presence{conf: presenceConfig{
+		id: a.id,
+		info: store.WorkerInfo{
+			Version:     store.WorkerVersion,
+			Host:        a.worker.host,
+			PID:         os.Getpid(),
+			Concurrency: a.worker.conf.Concurrency,
+			Timeout:     a.worker.conf.Timeout.Milliseconds(),
+		},
+		session:          a.session,
+		client:           a.store.Client,
+		queue:            a.queue,
+		subject:          a.store.Subject(),
+		life:             a.life,
+		abandoned:        a.worker.slots.pool.Abandoned,
+		abandonedChanged: a.worker.abandonedChanged,
+	}}
+}
+
+func (a *assembly) newFleetFeed(runner *runner) *fleetFeed {
+	return &fleetFeed{
+		scheduler: a.scheduler,
+		queue:     a.queue,
+		watch:     a.watcher.watch,
+		life:      a.life,
+		trouble:   a.worker.trouble,
+		cancelJob: runner.cancel,
+	}
+}
+
+func (a *assembly) newUpkeep(presence *presence, runner *runner, mode mode) *upkeep {
+	recorder := a.recorder
+	starts := &startTimes{jobs: runner, publish: presence.publishStarts, loop: a.mailbox}
+	return &upkeep{conf: upkeepConfig{
+		scheduler:   a.scheduler,
+		subject:     a.store.Subject(),
+		phase:       a.phases.phase,
+		revision:    a.worker.conf.Client.Seen,
+		latestQueue: a.store.Last,
+		removing:    &singleTask{life: a.life, loop: a.mailbox},
+		periodic: []func(time.Time){
+			a.store.Tally.Upkeep,
+			starts.upkeep,
+			func(now time.Time) { mode.reportStall(now, runner) },
+			a.fullStore.upkeep,
+			func(time.Time) { recorder.reportExpired() },
+		},
+	}}
+}
+
+func (a *assembly) newLoop(runner *runner, upkeep *upkeep) *eventLoop {
+	return &eventLoop{
+		scheduler: a.scheduler,
+		life:      a.life,
+		mailbox:   a.mailbox,
+		phases:    a.phases,
+		runner:    runner,
+		sender:    a.sender,
+		feeds:     newShardFeeds(shardFeedsConfig{ctx: a.life.requests, client: a.store.Client, watch: a.watcher.watch}),
+		upkeep:    upkeep,
+		recorder:  a.recorder,
+		gate:      a.worker.gate,
+		room:      a.fullStore.room,
+	}
 }

@@ -4,15 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
 // Attempt is one attempt of a job, as its handler sees it. The zero value has no worker, and a transaction in memory.
@@ -27,27 +26,43 @@ type Attempt struct {
 	// caller is still waiting, and another one is started.
 	Delivered atomic.Bool
 
-	worker  *Worker
+	client  *client.Client // has the namespace of the handler's transaction
+	store   *store.Store   // nil in the zero value
 	handler Handler
 	packed  bool // the job shares its key
+	first   bool // the job has just started, and is not being retried in its slot
 	began   time.Time
 	ctx     context.Context // of the current call
 	tx      *client.Tx
 	lent    *client.Tx // tx, as the handler gets it
 
-	leaseReplaced bool // a commit has not found a lease, and was repeated with another one for the result
+	leaseReplaced bool // see committer.replaceResultLease
+	ack           ack
+}
 
-	ended  chan struct{} // of a pulled job; see Wait
-	err    error
-	cancel func() // of its context, if that is still to be called
+// attemptFactory creates the attempts of a Worker, and numbers them over all its sessions. Only the current loop uses it.
+type attemptFactory struct {
+	client     *client.Client
+	store      *store.Store
+	newHandler func(*Attempt) Handler
+
+	created int64
+}
+
+// newAttempt returns an attempt of a job that begins now.
+func (f *attemptFactory) newAttempt(j *job) *Attempt {
+	f.created++
+	a := &Attempt{Item: j.item, Number: f.created, client: f.client, store: f.store, packed: j.packed, began: time.Now()}
+	a.handler = f.newHandler(a)
+	return a
 }
 
 // Queue returns the name of the job's queue.
 func (a *Attempt) Queue() string {
-	if a.worker == nil {
+	if a.store == nil {
 		return ""
 	}
-	return a.worker.conf.Store.Name
+	return a.store.Name
 }
 
 // Tx returns the transaction that commits with the job's completion.
@@ -55,23 +70,15 @@ func (a *Attempt) Tx() *client.Tx {
 	switch {
 	case a.tx != nil:
 		return a.lent
-	case a.worker == nil:
+	case a.store == nil:
 		a.tx = client.NewMemoryTx()
 	default:
-		job := space.Job{Key: a.worker.conf.Store.Client.Prefix() + a.Item.Key, Size: a.Item.Size(), Packed: a.packed}
-		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, job))
-		producer.Replace(a.tx, a.worker.conf.Store, a.Item.Job)
+		job := space.Job{Key: a.store.Client.Prefix() + a.Item.Key, Size: a.Item.Size(), Packed: a.packed}
+		a.tx = a.client.Begin(space.Replacing(a.ctx, job))
+		producer.Replace(a.tx, a.store, a.Item.Job)
 	}
 	a.lent = a.tx.Lend()
 	return a.lent
-}
-
-// resultBytes returns the size of the handler's result, if that is kept.
-func (a *Attempt) resultBytes() int {
-	if a.Item.Result == 0 {
-		return 0
-	}
-	return len(a.Result)
 }
 
 // metConflict reports whether the error of a handler that has returned is a conflict of its transaction, found before
@@ -82,13 +89,5 @@ func (a *Attempt) metConflict(err error) bool {
 
 // Wait waits until the end of a pulled job is stored. It returns why that has failed, or ctx's error.
 func (a *Attempt) Wait(ctx context.Context) error {
-	select {
-	case <-a.ended:
-		return a.err
-	case <-ctx.Done():
-	}
-	if a.resolved() { // ctx may be the job's own
-		return a.err
-	}
-	return fmt.Errorf("%w: %w", client.ErrUncertain, retry.Why(ctx))
+	return a.ack.wait(ctx)
 }

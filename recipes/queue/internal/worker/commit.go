@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -13,11 +14,25 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// commit ends the job in its handler's transaction. If the job has not ended, err says why: after client.ErrConflict the
-// handler may try again, and at most one of its transactions is executed. If it has, err is nil or ErrCancelled.
-func (j *job) commit(a *Attempt) (ended bool, err error) {
-	m := j.member
-	guard, ops, ok := j.awaitGuard()
+// committer commits a handler's transaction together with the completion of its job, so that the handler's writes are
+// applied at most once. It runs on the job's goroutine, and calls the scheduler through the loop.
+//
+// The scheduler supplies a guard: conditions that hold only while this member has the claim and the job has not ended.
+// The guard makes it safe to resend a request whose response was lost. But the resent request then fails if the first
+// one was executed, so such a failure is resolved by reading the job's keys.
+type committer struct {
+	ctx   context.Context // of the member's requests
+	store *store.Store
+	loop  *mailbox
+	read  readFunc
+	// countRepeat counts a commit that is repeated without counting a failure.
+	countRepeat func(j *job, cause error)
+}
+
+// commit commits the attempt's transaction. If the job has ended, err is nil or ErrCancelled. Otherwise err says why the
+// transaction was refused. After client.ErrConflict, the handler may be called again.
+func (c *committer) commit(j *job, a *Attempt) (ended bool, err error) {
+	guard, ops, ok := c.awaitGuard(j)
 	if !ok {
 		return false, ErrClaimLost
 	}
@@ -26,34 +41,35 @@ func (j *job) commit(a *Attempt) (ended bool, err error) {
 		put.TTL = j.item.Result
 		ops = append(ops, put)
 	}
-	leases := m.conf.Store.Leases
-	if err := retry.Do(m.life.requests, func() error { return assignLeases(m.life.requests, leases, ops, false) }); err != nil {
-		return j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}), err
+	err = retry.Do(c.ctx, func() error { return assignLeases(c.ctx, c.store.Leases, ops, false) })
+	if err != nil {
+		c.noteRefused(j)
+		return false, err
 	}
-	a.tx.In(m.conf.Store.Client).Require(ErrClaimLost, store.Compares(guard)...)
-	producer.StageEnd(a.tx, m.conf.Store, ops)
-	a.tx.Drains()
-	rev, resent, err := j.sendTx(a.tx)
+	a.tx.In(c.store.Client).Require(ErrClaimLost, store.Compares(guard)...)
+	producer.StageEnd(a.tx, c.store, ops)
+	a.tx.Drains() // the transaction removes a job, so it may use the reserve of a full store
+
+	revision, resent, err := c.send(j, a.tx)
+	guardFailed := errors.Is(err, client.ErrGuardFailed) && errors.Is(err, ErrClaimLost)
 	switch {
 	case err == nil:
-		j.txDone(scheduler.Committed, int64(rev), schema.KV{}, schema.KV{})
+		c.noteCommitted(j, revision)
 		return true, nil
-	case resent, errors.Is(err, client.ErrGuardFailed) && errors.Is(err, ErrClaimLost):
-		return j.resolveTx(err, resent)
-	case errors.Is(err, client.ErrLeaseNotFound) && j.item.Result > 0 && !a.leaseReplaced:
-		// The lease may be that of the result, and then the job is not at fault.
-		if a.leaseReplaced = true; assignLeases(m.life.requests, leases, ops, true) == nil {
-			err = fmt.Errorf("%w: %w", client.ErrConflict, err)
-		}
+	case resent, guardFailed:
+		return c.resolve(j, err, resent)
+	case errors.Is(err, client.ErrLeaseNotFound) && j.keepsResult():
+		err = c.replaceResultLease(a, ops, err)
 	}
-	return j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}), err
+	c.noteRefused(j)
+	return false, err
 }
 
-// awaitGuard waits until the job can end in a transaction, and returns the conditions and operations for that. txDone
-// must follow, unless ok is false: the claim is lost.
-func (j *job) awaitGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
-	j.member.mailbox.await(func() bool {
-		if j.claim.Over() || j.member.life.requests.Err() != nil {
+// awaitGuard waits until the job can end in a transaction, and returns the guard and the operations that complete the
+// job. The scheduler then expects the outcome, through TxDone. ok is false if the claim is lost.
+func (c *committer) awaitGuard(j *job) (guard []schema.Compare, ops []schema.Op, ok bool) {
+	c.loop.await(func() (done bool) {
+		if j.claim.Over() || c.ctx.Err() != nil {
 			return true
 		}
 		guard, ops, ok = j.claim.TxGuard()
@@ -62,59 +78,95 @@ func (j *job) awaitGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
 	return guard, ops, ok
 }
 
-// sendTx commits a transaction, again while it gets no response or the store is full. resent reports that a request
-// without a response may have been executed.
-func (j *job) sendTx(tx *client.Tx) (rev client.Revision, resent bool, err error) {
-	prepared := false
+// send commits a transaction, and repeats the commit while it gets no response or the store is full. resent reports that
+// a request has had no response, and so may have been executed.
+func (c *committer) send(j *job, tx *client.Tx) (revision client.Revision, resent bool, err error) {
+	// A BeforeCommit hook can fail with ErrNoSpace too, for example that of an enqueue. Such a failure ends the
+	// transaction, so the commit cannot be repeated. This hook runs last, and tells the two cases apart.
+	hooksPassed := false
 	tx.BeforeCommit(func() error {
-		prepared = true
+		hooksPassed = true
 		return nil
 	})
-	uncertain := func(err error) bool { return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err) }
-	send := func() error {
-		return retry.While(j.member.life.requests, uncertain, func() (err error) {
-			rev, err = tx.Commit(j.member.life.requests)
-			resent = resent || errors.Is(err, client.ErrUncertain)
+	commit := func() error {
+		return retry.While(c.ctx, lacksResponse, func() (err error) {
+			revision, err = tx.Commit(c.ctx)
+			if errors.Is(err, client.ErrUncertain) {
+				resent = true
+			}
 			return err
 		})
 	}
-	err = send()
-	if prepared && errors.Is(err, client.ErrNoSpace) { // otherwise a hook has failed, which ends the transaction
-		j.repeat(err)
-		err = attempt.AwaitSpace(j.ctx, j.repeat, send)
+	err = commit()
+	if hooksPassed && errors.Is(err, client.ErrNoSpace) {
+		countRepeat := func(cause error) { c.countRepeat(j, cause) }
+		countRepeat(err)
+		err = attempt.AwaitSpace(j.ctx, countRepeat, commit)
 	}
-	return rev, resent, err
+	return revision, resent, err
 }
 
-// resolveTx finds out why the guard did not hold, or whether an earlier request of the transaction was executed.
-func (j *job) resolveTx(commitErr error, resent bool) (ended bool, err error) {
+func lacksResponse(err error) bool {
+	return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err)
+}
+
+// replaceResultLease handles a commit that has not found a lease. That may be the lease of the job's result, which is
+// not the handler's fault. So once in each attempt that lease is replaced, and commitErr is returned as a conflict,
+// which counts no failure.
+func (c *committer) replaceResultLease(a *Attempt, ops []schema.Op, commitErr error) error {
+	if a.leaseReplaced {
+		return commitErr
+	}
+	a.leaseReplaced = true
+	err := assignLeases(c.ctx, c.store.Leases, ops, true)
+	if err != nil {
+		return commitErr
+	}
+	return fmt.Errorf("%w: %w", client.ErrConflict, commitErr)
+}
+
+// resolve reads the job's keys to learn what a failed commit means: an earlier request was executed, the job was
+// cancelled, or the job has not ended. It returns the results of commit.
+func (c *committer) resolve(j *job, commitErr error, resent bool) (ended bool, err error) {
 	if resent {
-		j.member.mailbox.call(j.claim.MarkTxResent)
+		c.loop.call(j.claim.MarkTxResent)
 		j.txResent = true
 	}
-	reads := []schema.Op{schema.Get(j.claim.JournalKey()), schema.Get(j.item.Key), schema.Get(schema.CancelKey(j.item.Job))}
-	res, err := j.member.sender.read(schema.Txn{Then: reads})
+	response, err := c.read(schema.Txn{Then: []schema.Op{
+		schema.Get(j.claim.JournalKey()), // lists the member's claims
+		schema.Get(j.item.Key),
+		schema.Get(schema.CancelKey(j.item.Job)),
+	}})
 	if err != nil {
-		j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{})
-		return j.awaitFence(commitErr)
+		c.noteRefused(j)
+		return c.awaitFence(j, commitErr)
 	}
-	journal, item, cancelled := res.Results[0].First(), res.Results[1].First(), res.Results[2].First().Key != ""
-	mayBeOwn := resent || j.txResent && !j.packed // an unpacked job's earlier transactions are not fenced
-	switch {
-	case !j.txDone(scheduler.Unguarded, res.Revision, journal, item):
-		return j.awaitFence(commitErr)
-	case !mayBeOwn || cancelled:
-		return true, ErrCancelled // the job is gone, and not by a transaction of its handler
+	journal := response.Results[0].First()
+	item := response.Results[1].First()
+	cancelled := response.Results[2].First().Key != ""
+
+	c.loop.call(func() { ended = j.claim.TxDone(scheduler.Unguarded, response.Revision, journal, item) })
+	if !ended {
+		return c.awaitFence(j, commitErr)
 	}
-	return true, nil
+	// The job is gone. Its handler can have completed it only by a request without a response. For a job that is not
+	// packed, that includes the requests of earlier transactions, which awaitFence does not stop.
+	mayHaveCommitted := resent || (j.txResent && !j.packed)
+	if mayHaveCommitted && !cancelled {
+		return true, nil
+	}
+	return true, ErrCancelled
 }
 
-// awaitFence waits until no copy of a transaction that seems to have failed can change the journal. It returns commit's
-// results, which are those of a success if a copy was executed meanwhile.
-func (j *job) awaitFence(commitErr error) (ended bool, err error) {
-	j.member.mailbox.await(func() (fenced bool) {
+// awaitFence returns the results of commit for a transaction that has not been executed so far.
+//
+// A request without a response may still arrive. For a packed job, which shares its key with others, the scheduler
+// therefore rewrites the journal, so that the guard of such a request fails. awaitFence waits for that write. If the
+// delayed request was faster, the commit has succeeded after all.
+func (c *committer) awaitFence(j *job, commitErr error) (ended bool, err error) {
+	c.loop.await(func() (fenced bool) {
 		fenced, ended = j.claim.TxFenced()
-		return fenced || j.member.life.requests.Err() != nil
+		return fenced || c.ctx.Err() != nil
 	})
 	if ended {
 		return true, nil
@@ -122,8 +174,12 @@ func (j *job) awaitFence(commitErr error) (ended bool, err error) {
 	return false, commitErr
 }
 
-// txDone passes the outcome of the transaction to the scheduler, and returns whether the job has ended.
-func (j *job) txDone(end scheduler.TxEnd, rev int64, journal, item schema.KV) (ended bool) {
-	j.member.mailbox.call(func() { ended = j.claim.TxDone(end, rev, journal, item) })
-	return ended
+// noteCommitted notifies the scheduler that the transaction has completed the job.
+func (c *committer) noteCommitted(j *job, revision client.Revision) {
+	c.loop.call(func() { j.claim.TxDone(scheduler.Committed, int64(revision), schema.KV{}, schema.KV{}) })
+}
+
+// noteRefused notifies the scheduler that the transaction's last request was not executed.
+func (c *committer) noteRefused(j *job) {
+	c.loop.call(func() { j.claim.TxDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}) })
 }

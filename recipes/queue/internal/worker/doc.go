@@ -1,35 +1,73 @@
 // Package worker runs the jobs of a queue. It does the I/O for a [scheduler.Scheduler], which makes the decisions.
 //
-//	watches ---events---> loop <--responses-- completer <--> store
-//	                      | ^ '---requests------^             ^
-//	                start | | end                             |
-//	                      v |                                 |
-//	                      job --attempt.Slot--> handler --Tx--'
+// # Terms
 //
-// A [Worker] is one call of Run, Jobs or Receive, and has the slots. It joins the fleet as one member per session. A job
-// takes these steps:
+//   - A [Worker] is one call of Run, Jobs or Receive. The fleet is all workers of a queue.
+//   - A member is a Worker during one session. After a lost session, the Worker joins the fleet again as a new member.
+//   - The loop is the goroutine of [Worker.Run]. A task is a background goroutine of a member, such as a watch.
+//   - A claim is a member's stored right to run a job. A slot is the permission to run one job at a time in a Worker.
+//   - A job's end is what is stored after its run: a completion, a retry, a dead letter, or its return to the queue.
+//   - A failure uses up one of a job's attempts. A repeat does not, and follows a conflict, for example.
+//   - A handler hangs, and its call is abandoned, if it has not returned some time after its context ended.
 //
-//  1. A watch (feeds.go) passes its item to the member's loop (loop.go), and the scheduler asks to claim it.
-//  2. The completer (completer.go) writes the claim. It writes everything that the scheduler asks for, one transaction
-//     at a time; what arrives meanwhile is the next one.
-//  3. The loop starts the job in a slot, on a goroutine of its own (executor.go), which calls the handler.
-//  4. If the handler has used a transaction, the job commits it together with its own completion (commit.go), and calls
-//     the handler again after a conflict. While the store is full, it repeats the commit alone. If a packed job's commit
-//     was resent and then refused, the job first waits for a write of the journal, which fences the earlier requests.
-//  5. Otherwise the verdict on the result decides the job's end (judge.go). The loop passes that to the scheduler, and the
-//     completer writes it. A failure stores only what has room (fullstore.go); the client remembers the rest (memory.go).
+// # Parts
 //
-// The invariants:
+//	store ──► fleetFeed, shardFeeds ──► eventLoop ◄──► sender ◄──► completer ◄──► store
+//	                                        ▲
+//	                                        ▼
+//	                                      runner ◄──► executor ──► mode ──► invoker ──► handler
+//	                                                                           └──────► committer ──► store
 //
-//  1. Only the loop uses the scheduler and the member's fields. Other goroutines send it functions.
+// assemble.go builds the parts of a member, and gives each part what it needs. To read the package, start with member.go,
+// loop.go, runner.go and executor.go.
+//
+//	member.go                            joining, and the numbered steps of a member's end
+//	phase.go, lifetime.go                a member's phases, and its contexts
+//	loop.go, mailbox.go                  the loop, and how other goroutines reach it
+//	presence.go, acquit.go               the keys that show a member to the fleet
+//	fleet.go, feeds.go, watch.go         the watches of the fleet's keys and of the shards
+//	sender.go, completer.go              the scheduler's reads and writes
+//	runner.go, job.go, slots.go          the running jobs, on the loop
+//	executor.go, judge.go, hung.go       a job's goroutine: its attempts, and the choice of its end
+//	invoker.go, attempt.go, commit.go    one call of a handler, and its transaction
+//	mode.go, pull.go, ack.go, inuse.go   how Jobs and Receive differ from Run
+//	fullstore.go                         what is left unstored when the store is nearly full
+//	memory.go, delayed.go                what the client keeps from member to member
+//	upkeep.go, starts.go                 periodic work
+//	recorder.go                          the log, the hooks and the stored counters
+//
+// # The path of a job
+//
+//  1. shardFeeds passes the job's key to the scheduler, which asks to claim the job.
+//  2. The sender's completer writes the claim. It has one transaction in flight; the writes that arrive meanwhile form
+//     the next transaction.
+//  3. The runner gives the job a slot. The executor starts the job's goroutine, which calls the handler.
+//  4. If the handler has used a transaction, the committer commits it together with the job's completion. While the store
+//     is full, only the commit is repeated. After a conflict, Run calls the handler again, and Ack returns the error.
+//  5. Otherwise the judge chooses the job's end, and fullStore reduces that end to what has room. The runner passes
+//     the end to the scheduler, and the completer writes it.
+//
+// # The end of a member
+//
+// When Run's context ends, the member drains: it starts no more jobs, gives back its other claims, and stores the ends of
+// the running jobs. After the drain timeout it interrupts the handlers. A handler that then returns an error counts no
+// failure. Client.Close causes a drain whose handlers are interrupted at once.
+//
+// A lost session, a deleted queue or a permanent error aborts the member: it interrupts the handlers and stores no more
+// ends, not even those of successes. The workers that adopt its jobs count a crash for each. If the process survives and
+// joins again, it takes those crashes back.
+//
+// # Invariants
+//
+//  1. Only the loop uses the scheduler. Other goroutines send functions to the loop, through the mailbox.
 //  2. The loop outlives the goroutines of its jobs. Those wait for an abandoned handler only as [attempt.Slot.Call] does.
-//  3. A request is sent until it has a response or the member ends. If an earlier copy may have been executed, it is
-//     marked as resent.
+//  3. A request is sent until it has a response or the member ends. If an earlier copy may have been executed, the
+//     request is marked as resent.
 //  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member leaves
-//     the job to the other workers. If there are none, or it has hung in one of them too, the member keeps the claim and
-//     makes the next attempts in that slot, unless it is stopping.
-//  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by its rates.
+//     the job to the other workers. If there are none, or the job has hung in one of them too, the member keeps the claim
+//     and makes the next attempts in that slot, unless the member is stopping.
+//  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by the rate limits.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
-//  7. A member works for one incarnation of the queue, and ends with it. Only slots, acquittals and that
-//     incarnation's memory outlive it.
+//  7. A member works for one incarnation of the queue, and ends when the queue is deleted or the cluster is replaced. Only
+//     the slots, the acquittals and that incarnation's memory outlive the member.
 package worker

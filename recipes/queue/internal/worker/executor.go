@@ -5,73 +5,136 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// run is the job's goroutine. It makes one attempt, and further ones while a call hangs in its slot.
-func (j *job) run(a *Attempt) {
-	m, first := j.member, a
+// executorSpace is what an executor needs of [fullStore].
+type executorSpace interface {
+	fit(j *job, end *scheduler.End, history schema.History)
+	releaseRecords(*job)
+}
+
+// executor makes the attempts of running jobs, with one goroutine for each job. It has no state of its own.
+//
+// A job normally gets one attempt, and its retry goes through the store, where any worker can claim it. Only a job
+// whose handler hangs may get further attempts on the same goroutine; see [hungRetries].
+type executor struct {
+	loop     *mailbox
+	attempts *attemptFactory
+	mode     mode
+	judge    *judge
+	recorder *recorder
+	space    executorSpace
+	hung     *hungRetries
+	// observe passes the duration of an attempt to the scheduler, which sizes its prefetch by the durations.
+	observe func(ms float64)
+}
+
+// endedAttempt is an attempt with its outcome.
+type endedAttempt struct {
+	attempt *Attempt
+	took    time.Duration
+	err     error
+	// end is what is to be stored for the job, such as its completion or its retry. It is nil if endedByTx.
+	end *scheduler.End
+}
+
+// endedByTx reports whether nothing is left to store, because the handler's transaction has completed the job or has
+// found it cancelled. err is then nil or ErrCancelled.
+func (e endedAttempt) endedByTx() bool {
+	return e.end == nil
+}
+
+// is reports whether the job has an end of a kind to store.
+func (e endedAttempt) is(kind scheduler.EndKind) bool {
+	return e.end != nil && e.end.Kind == kind
+}
+
+// failedByTimeout reports whether the attempt counts as a failure, and has timed out.
+func (e endedAttempt) failedByTimeout() bool {
+	return e.end != nil && !e.end.Free && errors.Is(e.err, ErrTimeout)
+}
+
+// finishFunc takes a job back from its goroutine. It is called on the loop.
+type finishFunc func(j *job, last endedAttempt)
+
+// start begins the job's first attempt, and starts the job's goroutine. It is called on the loop.
+func (e *executor) start(j *job, finish finishFunc) {
+	due := max(j.item.Enqueued, j.claim.Due())
+	a := e.beginAttempt(j, due)
+	go e.run(j, a, finish)
+}
+
+// run is the goroutine of a job.
+func (e *executor) run(j *job, a *Attempt, finish finishFunc) {
 	for {
-		end, err := j.attempt(a)
-		took := time.Since(a.began)
-		j.record(a.began, took, end, err)
-		if end != nil && !end.Free && errors.Is(err, ErrTimeout) {
-			end.TimedOut = max(1, took.Milliseconds())
-			j.excuseTimeout(end)
-		}
-		ended := func() {
-			m.scheduler.Observe(float64(took) / float64(time.Millisecond))
-			a.handler.Ended(took, err)
-			if m.conf.Pull && a == first && !a.Delivered.Load() {
-				m.wanted.Add(1)
-			}
-		}
-		if end == nil || end.Kind != scheduler.Retry || !j.slot.Hung() {
-			m.mailbox.events <- func() {
-				ended()
-				j.finish(a, end, err)
-			}
+		ended := e.makeAttempt(j, a)
+		mayRetryInSlot := ended.is(scheduler.Retry) && j.slot.Hung()
+		if !mayRetryInSlot {
+			e.loop.send(func() {
+				e.endAttempt(ended)
+				finish(j, ended)
+			})
 			return
 		}
-		m.mailbox.call(func() {
-			ended()
-			j.countFailure(end)
+
+		e.loop.call(func() {
+			e.endAttempt(ended)
+			e.space.releaseRecords(j)
+			countFailureInSlot(j, ended.end)
 		})
-		if !j.awaitRetry(end) {
-			m.mailbox.events <- func() { j.finish(a, end, err) }
+		due := ended.end.At
+		retryHere := e.hung.await(j, time.UnixMilli(due))
+		if !retryHere {
+			e.loop.send(func() { finish(j, ended) })
 			return
 		}
-		m.mailbox.call(func() { a = j.newAttempt(end.At) })
+		e.loop.call(func() { a = e.beginAttempt(j, due) })
 	}
 }
 
-// newAttempt begins an attempt that has been due since a time, in ms since 1970. It is called on the loop.
-func (j *job) newAttempt(due int64) *Attempt {
-	m := j.member
-	m.attempts++
-	a := &Attempt{Item: j.item, Number: m.attempts, worker: m.Worker, packed: j.claim.Packed(), began: time.Now()}
-	j.began, j.reported = a.began, false
-	if m.conf.Pull {
-		a.ended = make(chan struct{})
-	}
-	a.handler = m.conf.NewHandler(a)
-	a.handler.Started(max(0, a.began.Sub(time.UnixMilli(due))))
+// beginAttempt begins an attempt that has been due since a time, in ms since 1970. It is called on the loop.
+func (e *executor) beginAttempt(j *job, due int64) *Attempt {
+	a := e.attempts.newAttempt(j)
+	a.first = j.began.IsZero()
+	j.began = a.began
+	j.startStored = false
+	e.mode.attemptBegan(a)
+	waited := max(0, a.began.Sub(time.UnixMilli(due)))
+	a.handler.Started(waited)
 	return a
 }
 
-// attempt makes one attempt. It returns the job's end, or nil if the handler's transaction has ended the job.
-func (j *job) attempt(a *Attempt) (end *scheduler.End, err error) {
-	ctx, span := j.beginSpan()
-	result, committed := j.callAndCommit(ctx, a)
-	if committed {
-		err = result.Refused
+// makeAttempt calls the handler, and decides what is to be stored for the job. It is called on the job's goroutine.
+func (e *executor) makeAttempt(j *job, a *Attempt) endedAttempt {
+	ctx, span := e.recorder.beginSpan(j)
+	result, endedByTx := e.mode.invoke(ctx, j, a)
+
+	ended := endedAttempt{attempt: a}
+	if endedByTx {
+		ended.err = result.Refused
 	} else {
-		verdict := j.judge(result)
-		end = new(j.endAfter(a, verdict))
-		err = verdict.Err
+		verdict := e.judge.verdict(j, result)
+		ended.err = verdict.Err
+		ended.end = new(e.judge.endAfter(j, a, verdict))
+		if result.Refused != nil {
+			e.mode.txRefused(j, a, verdict.Err)
+		}
 	}
-	if !committed && result.Refused != nil && j.member.conf.Pull {
-		j.member.mailbox.call(func() { a.resolve(j.ackError(err)) }) // the caller of Ack gets the error
+	e.recorder.reportAttempt(j, ended, span)
+
+	ended.took = time.Since(a.began)
+	if ended.failedByTimeout() {
+		ended.end.TimedOut = max(1, ended.took.Milliseconds())
 	}
-	j.report(span, end, err)
-	return end, err
+	history := e.recorder.countAttempt(j, ended)
+	e.space.fit(j, ended.end, history)
+	return ended
+}
+
+// endAttempt is the counterpart of beginAttempt. It is called on the loop.
+func (e *executor) endAttempt(ended endedAttempt) {
+	e.observe(float64(ended.took) / float64(time.Millisecond))
+	ended.attempt.handler.Ended(ended.took, ended.err)
+	e.mode.attemptEnded(ended.attempt)
 }

@@ -1,7 +1,12 @@
 package worker
 
 import (
+	"context"
+	"sync/atomic"
+	"time"
+
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -10,128 +15,252 @@ import (
 const (
 	// othersUnwrittenMax limits the bytes of records that the other workers are assumed to be writing.
 	othersUnwrittenMax = 256 << 10
-	// parkedShare is what an attempt counts, while room is short, for the key that its chunk may need.
-	parkedShare = scheduler.KeyBytes / 4
-	// urgentRetries is how many of a client's first retries without room get the higher limit. Otherwise a process that
-	// ends after a few jobs would meet the same failing ones at each start.
+	// progressBytes is what an attempt is charged, while room is short, for the key that may have to record its chunk's
+	// progress. Several attempts share that key.
+	progressBytes = scheduler.KeyBytes / 4
+	// urgentRetries is how many of a client's first retries without room get the higher limit of space.Urgent. Otherwise a
+	// process that ends after a few jobs would meet the same failing jobs at each start.
 	urgentRetries = 8
 	// excusedTimeouts is the count of repeats up to which excuseTimeout applies.
 	excusedTimeouts = 2
-	// omittedError replaces a stored error when that of a later attempt has no room.
+	// omittedError replaces a stored error when the error of a later attempt has no room.
 	omittedError = "see the worker's log"
 )
 
-// admit asks for room for a record of the job's failure, which counts as unwritten until the job is closed.
-func (j *job) admit(r space.Record) error {
-	m := j.member
-	own := m.unwritten.Load()
-	r.Unwritten = own + min(own*(j.workers-1), othersUnwrittenMax) // in an outage each worker has about as much
-	if err := m.space.AdmitRecord(m.life.requests, r); err != nil {
-		return err
-	}
-	j.recorded += r.Size
-	m.unwritten.Add(r.Size)
-	return nil
+// spaceGuard is what fullStore needs of a [space.Guard].
+type spaceGuard interface {
+	AdmitRecord(context.Context, space.Record) error
+	HasQuota(ctx context.Context, size int) bool
 }
 
-// releaseRecords stops counting the job's records as unwritten. It is called on the loop, while no attempt runs.
-func (j *job) releaseRecords() {
-	j.member.unwritten.Add(-j.recorded)
-	j.recorded = 0
+// fullStoreConfig is what fullStore needs.
+type fullStoreConfig struct {
+	ctx     context.Context // of the member's requests
+	guard   spaceGuard
+	memory  *memory // shared by the client's workers of the queue
+	subject report.Subject
+	// workers returns the number of the queue's workers. It is called on the loop.
+	workers func() int
+	// measuring runs the periodic measurement of the room.
+	measuring *singleTask
 }
 
-// admitLetter returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. A letter
-// that only replaces the job's key always has room.
-func (j *job) admitLetter(v attempt.Verdict, policy attempt.Policy) attempt.Verdict {
-	letter := space.Record{Kind: space.Letter, Prefixes: []string{schema.DeadPrefix}}
-	if v.Discarded {
-		letter.Kind = space.Blocking
-	}
-	if j.packed {
-		letter.Size += j.retryBytes
-	}
-	if j.item.Result > 0 {
-		letter.Size += scheduler.KeyBytes + int64(min(len(v.Err.Error()), resultErrorMax))
-	}
-	if letter.Size == 0 {
-		return v
-	}
-	if err := j.admit(letter); err != nil {
-		attempt.ReportNoRoomForLetter(j.member.conf.Store.Subject(), err)
-		return policy.Unburied(v, j.item.Failures)
-	}
-	return v
+// fullStore decides what a member leaves unstored when the store, or a prefix with a quota, is nearly full. Successes free
+// space, so the records of failures must not take the space that successes need.
+//
+// fullStore chooses the kind of each record. The table in package space has the limit of each kind.
+//
+//	record                               kind                      without room
+//	error and history of a retry         Detail                    left out
+//	error and history of a dead letter   Letter                    left out
+//	retry                                Retry, or Urgent          kept in the client's memory
+//	dead letter that needs a new key     Letter, or Blocking       the job is retried instead
+//	progress of a chunk                  Progress                  the scheduler keeps the claim
+//
+// A chunk is one key with several jobs, which are called packed. A packed job needs a new key when it fails.
+//
+// Claims, completions and handlers' transactions cannot be left out. They use the store's reserve, and wait if that is full too.
+//
+// The methods are called on the job's goroutine, unless their comments name the loop.
+type fullStore struct {
+	conf fullStoreConfig
+
+	// unwritten is the size of the records that were admitted but are not stored yet, so that no measurement includes them.
+	unwritten atomic.Int64
 }
 
-// fitEnd reduces what the end of a failed attempt stores to what has room. history is the job's, with that attempt.
-func (j *job) fitEnd(end *scheduler.End, history schema.History) {
+// jobSpace is what fullStore knows about a job.
+type jobSpace struct {
+	retryIsFree bool  // storing a retry takes no more space than giving the job back
+	retryBytes  int64 // by how much a retry grows the store, without its error and history
+	workers     int64 // the number of the queue's workers when the job started
+	unwritten   int64 // the job's part of fullStore.unwritten
+}
+
+// prepare copies what the job's goroutine will need from the scheduler. It is called on the loop.
+func (f *fullStore) prepare(j *job) {
+	j.space = jobSpace{
+		retryIsFree: j.claim.RetryIsFree(),
+		retryBytes:  j.claim.RetryBytes(j.item),
+		workers:     int64(f.conf.workers()),
+	}
+}
+
+// fit reduces the end of an attempt to what has room. history is the job's history with that attempt. end is nil if the
+// job has no end to store.
+func (f *fullStore) fit(j *job, end *scheduler.End, history schema.History) {
+	switch {
+	case end == nil:
+	case end.Kind == scheduler.Dead:
+		f.fitDetails(j, end, history)
+	case end.Kind == scheduler.Retry:
+		f.fitDetails(j, end, history)
+		f.fitRetry(j, end)
+	}
+	// From the first refused retry until there is room again, the room is measured after every attempt.
+	retryRefused := end != nil && end.Unstored
+	if retryRefused || f.room() != scheduler.RoomForAll {
+		f.measureRoom(f.conf.ctx)
+	}
+}
+
+// fitDetails keeps the error and the history of a failed attempt if they have room.
+func (f *fullStore) fitDetails(j *job, end *scheduler.End, history schema.History) {
 	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
 	if end.Kind == scheduler.Dead {
 		details.Kind = space.Letter
 		details.Prefixes = []string{schema.DeadPrefix}
 	}
-	switch {
-	case j.admit(details) == nil:
+	err := f.admit(j, details)
+	if err == nil {
 		j.item.History = history
-	case j.item.LastError == "", j.item.LastError == end.Error, j.item.LastError == end.StoredError():
-		end.Error = "" // keeps the stored one
-	case end.Error != "":
-		end.Error = omittedError
-	}
-	if end.Kind != scheduler.Retry || j.retryIsFree {
 		return
 	}
-	if err := j.admitRetry(); err != nil {
-		end.Unstored = true
-		j.member.conf.Store.Subject().Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
+	// An end without an error keeps the job's stored error. That would mislead if this attempt has failed differently.
+	stored := j.item.LastError
+	storedIsOutdated := stored != "" && stored != end.Error && stored != end.StoredError()
+	if storedIsOutdated && end.Error != "" {
+		end.Error = omittedError
+	} else {
+		end.Error = ""
 	}
 }
 
-// admitRetry asks for room for the job's retry.
-func (j *job) admitRetry() error {
-	retry := space.Record{Kind: space.Retry, Size: j.retryBytes, Rewritten: int64(len(j.item.Payload)), Prefixes: []string{schema.ItemPrefix}}
-	if j.packed { // the key that it gets can become a dead letter without asking
-		retry.Prefixes = append(retry.Prefixes, schema.DeadPrefix)
+// fitRetry marks a retry as unstored if it has no room.
+func (f *fullStore) fitRetry(j *job, end *scheduler.End) {
+	if j.space.retryIsFree {
+		return
 	}
-	if j.item.Expires != 0 { // unstored, it would need a parked journal
-		retry.Kind = space.Urgent
+	err := f.admitRetry(j)
+	if err == nil {
+		return
 	}
-	err := j.admit(retry)
-	if err != nil && j.member.memory.refusals.Add(1) <= urgentRetries {
-		return j.admit(space.Record{Kind: space.Urgent, Size: retry.Size, Rewritten: retry.Rewritten})
+	end.Unstored = true
+	f.conf.subject.Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
+	if end.TimedOut > 0 {
+		excuseTimeout(j, end)
 	}
-	return err
 }
 
-// excuseTimeout counts a job's first unstored timeouts as repeats instead of attempts. This worker may be at fault, and
-// the others cannot see which jobs it has tried, so they take longer to reach them.
-func (j *job) excuseTimeout(end *scheduler.End) {
-	if end.Unstored && j.workers > 1 && j.item.Repeats < excusedTimeouts {
+// excuseTimeout keeps a job's first unstored timeouts from counting as failures. The cause may be in this worker. But the
+// other workers cannot see unstored retries, so the job could use up its attempts here before one of them tries it.
+func excuseTimeout(j *job, end *scheduler.End) {
+	if j.space.workers > 1 && j.item.Repeats < excusedTimeouts {
 		end.Free = true
 		j.item.Repeats++
 	}
 }
 
-// measureRoom finds out what the store has room for, for the scheduler. It is not called on the loop.
-func (m *member) measureRoom() {
-	room := scheduler.RoomForAll
-	if err := m.space.AdmitRecord(m.life.requests, space.Record{Kind: space.Progress, Size: parkedShare, Prefixes: []string{schema.ClaimPrefix}}); err != nil {
-		room = scheduler.NoRoom
-		m.conf.Store.Subject().Blocked("no room to set aside jobs that fail; others may wait for them", err, "error", err)
-	} else if m.space.AdmitRecord(m.life.requests, space.Record{Kind: space.Detail}) != nil {
-		room = scheduler.RoomForProgress
+// admitRetry returns an error if the job's retry has no room.
+func (f *fullStore) admitRetry(j *job) error {
+	record := space.Record{
+		Kind:      space.Retry,
+		Size:      j.space.retryBytes,
+		Rewritten: int64(len(j.item.Payload)),
+		Prefixes:  []string{schema.ItemPrefix},
 	}
-	m.memory.setRoom(room)
+	if j.packed {
+		// The job's new key can later become a dead letter without another check, so the dead letters count too.
+		record.Prefixes = append(record.Prefixes, schema.DeadPrefix)
+	}
+	if j.item.Expires != 0 {
+		// A job with a TTL needs a record in any case, which says that the job has started and must no longer expire.
+		record.Kind = space.Urgent
+	}
+	err := f.admit(j, record)
+	if err == nil {
+		return nil
+	}
+	refusals := f.conf.memory.refusals.Add(1)
+	if refusals > urgentRetries {
+		return err
+	}
+	return f.admit(j, space.Record{Kind: space.Urgent, Size: record.Size, Rewritten: record.Rewritten})
 }
 
-// followRoom measures again while room is short, also if no attempt ends. It is called on the loop.
-func (m *member) followRoom() {
-	if m.measuring || m.memory.lastRoom() == scheduler.RoomForAll {
+// admitLetter logs and returns an error if the job's dead letter has no room.
+func (f *fullStore) admitLetter(j *job, dead attempt.Verdict) error {
+	letter := space.Record{Kind: space.Letter, Prefixes: []string{schema.DeadPrefix}}
+	if dead.Discarded {
+		letter.Kind = space.Blocking // the handler has asked not to get the job again
+	}
+	if j.packed {
+		letter.Size += j.space.retryBytes // a new key, as for a retry
+	}
+	if j.keepsResult() {
+		letter.Size += scheduler.KeyBytes + int64(min(len(dead.Err.Error()), resultErrorMax))
+	}
+	if letter.Size == 0 {
+		return nil // the letter only replaces the job's key
+	}
+	err := f.admit(j, letter)
+	if err != nil {
+		attempt.ReportNoRoomForLetter(f.conf.subject, err)
+	}
+	return err
+}
+
+// admit returns an error if a record has no room. An admitted record counts as unwritten until releaseRecords.
+func (f *fullStore) admit(j *job, record space.Record) error {
+	// When all jobs fail, as in the outage of a database, each other worker has about as much unwritten as this one.
+	own := f.unwritten.Load()
+	others := min(own*(j.space.workers-1), othersUnwrittenMax)
+	record.Unwritten = own + others
+	err := f.conf.guard.AdmitRecord(f.conf.ctx, record)
+	if err != nil {
+		return err
+	}
+	j.space.unwritten += record.Size
+	f.unwritten.Add(record.Size)
+	return nil
+}
+
+// releaseRecords stops counting the job's records as unwritten. It is called on the loop, while no attempt of the job runs.
+func (f *fullStore) releaseRecords(j *job) {
+	f.unwritten.Add(-j.space.unwritten)
+	j.space.unwritten = 0
+}
+
+// resultNeedsTx reports whether a success must be stored by the handler's transaction, because the result is larger
+// than the job and so grows a prefix with a quota. Such transactions may use only half of the reserve, which leaves the
+// rest for claims and completions.
+func (f *fullStore) resultNeedsTx(ctx context.Context, j *job, a *Attempt) bool {
+	grows := j.keepsResult() && len(a.Result) > len(j.item.Payload)
+	return grows && f.conf.guard.HasQuota(ctx, len(a.Result))
+}
+
+// canStoreRetry estimates, without a request, whether a retry of the job has room. It is called on the loop.
+func (f *fullStore) canStoreRetry(j *job) bool {
+	return j.space.retryBytes == 0 || f.room() != scheduler.NoRoom
+}
+
+// room returns the result of the last measureRoom. Any goroutine may call it.
+func (f *fullStore) room() scheduler.Room {
+	return f.conf.memory.lastRoom()
+}
+
+// measureRoom finds out which records have room. The scheduler cannot ask for itself, because it does no I/O.
+func (f *fullStore) measureRoom(ctx context.Context) {
+	progress := space.Record{Kind: space.Progress, Size: progressBytes, Prefixes: []string{schema.ClaimPrefix}}
+	err := f.conf.guard.AdmitRecord(ctx, progress)
+	if err != nil {
+		f.conf.subject.Blocked("no room to set aside jobs that fail; others may wait for them", err, "error", err)
+		f.conf.memory.setRoom(scheduler.NoRoom)
 		return
 	}
-	m.measuring = true
-	m.life.tasks.Go(func() {
-		m.measureRoom()
-		m.mailbox.post(func() { m.measuring = false })
-	})
+	err = f.conf.guard.AdmitRecord(ctx, space.Record{Kind: space.Detail}) // the kind with the lowest limit
+	if err != nil {
+		f.conf.memory.setRoom(scheduler.RoomForProgress)
+		return
+	}
+	f.conf.memory.setRoom(scheduler.RoomForAll)
+}
+
+// upkeep forgets old unstored retries. While room is short it also measures again, so that the member notices new space
+// even if no attempt ends. It is called on the loop.
+func (f *fullStore) upkeep(now time.Time) {
+	f.conf.memory.prune(now)
+	if f.room() != scheduler.RoomForAll {
+		f.conf.measuring.start(f.measureRoom)
+	}
 }

@@ -8,38 +8,79 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// awaitRetry waits until the job's next attempt may start in its slot. It returns false if the job is to be retried
-// through the store instead: no call hangs any more, another worker should try it, this one is stopping, or the job is gone.
-func (j *job) awaitRetry(end *scheduler.End) bool {
-	m := j.member
-	keep := func() bool { return j.slot.Hung() && !m.stopping && j.ctx.Err() == nil && !j.claim.BelongsElsewhere() }
-	backoff := time.Until(time.UnixMilli(end.At))
-	due, kept := time.Now().Add(backoff), false
-	defer time.AfterFunc(backoff, m.wake.Notify).Stop()
-	m.mailbox.await(func() bool {
-		kept = keep()
-		return !kept || !m.scheduler.Paused() && !time.Now().Before(due)
-	})
-	if !kept {
-		return false
-	}
-	// On a full store, Cancel deletes a job without notifying its worker.
-	res, err := m.sender.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})
-	return err == nil && res.Results[0].First().Create == j.item.Create && j.awaitRates(keep)
+// hungRetries decides where a job is retried whose handler hangs, that is, has not returned after its context ended.
+//
+// Such a job is left to the other workers if it has hung in none of them, because this process may be at fault. If there
+// are no others, or the job has hung in one of them too, the member keeps the claim and makes the next attempts in the
+// slot that the handler already occupies. So a job that always hangs costs one slot in each of two workers, and still
+// becomes a dead letter in the end.
+type hungRetries struct {
+	loop *mailbox
+	read readFunc
+	// phase returns the member's phase, and paused reports whether the queue is paused. Both are called on the loop.
+	phase  func() phase
+	paused func() bool
 }
 
-// countFailure counts an attempt after which the job may stay in its slot, and makes its end free. It is called on the
-// loop, while the job's goroutine waits.
-func (j *job) countFailure(end *scheduler.End) {
-	j.releaseRecords()
-	j.item.LastError = cmp.Or(end.Error, j.item.LastError)
-	if end.Free {
-		return
+// await waits until the job's next attempt may start in the job's slot, and returns true. It returns false as soon as the
+// job is to be retried through the store instead, or is gone. It is called on the job's goroutine.
+func (h *hungRetries) await(j *job, due time.Time) bool {
+	if !h.awaitBackoff(j, time.Until(due)) {
+		return false
 	}
-	end.Free = true
+	if !h.exists(j) {
+		return false
+	}
+	return j.awaitRateLimits(h.loop, func() bool { return h.staysInSlot(j) })
+}
+
+// staysInSlot reports whether the job is still to be retried in its slot. It is called on the loop.
+func (h *hungRetries) staysInSlot(j *job) bool {
+	if h.phase() == stopping || j.ctx.Err() != nil {
+		return false
+	}
+	return j.slot.Hung() && !j.claim.BelongsElsewhere()
+}
+
+// awaitBackoff waits until the backoff has passed and the queue is not paused. It gives up and returns false as soon as
+// staysInSlot returns false.
+func (h *hungRetries) awaitBackoff(j *job, backoff time.Duration) (stays bool) {
+	start := time.Now()
+	timer := time.AfterFunc(backoff, h.loop.wake.Notify)
+	defer timer.Stop()
+	h.loop.await(func() (done bool) {
+		stays = h.staysInSlot(j)
+		if !stays {
+			return true
+		}
+		return time.Since(start) >= backoff && !h.paused()
+	})
+	return stays
+}
+
+// exists reads whether the job's key still exists. On a full store, Cancel deletes a job without notifying its worker.
+func (h *hungRetries) exists(j *job) bool {
+	response, err := h.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})
+	return err == nil && response.Results[0].First().Create == j.item.Create
+}
+
+// countFailureInSlot counts a failed attempt after which the job may stay in its slot. A failure is normally stored with
+// the retry, but this retry may never be stored. So the failure is added to the job's claim, where it survives a crash
+// of the worker. It is called on the loop, while the job's goroutine waits.
+func countFailureInSlot(j *job, retry *scheduler.End) {
+	j.item.LastError = cmp.Or(retry.Error, j.item.LastError)
+	if retry.Free {
+		return // the attempt counts no failure
+	}
+	retry.Free = true // if the retry is stored after all, it must not count the failure again
 	j.item.Failures++
-	j.failures++
-	if !end.Unstored && j.claim.StoreFailures(j.failures, end.Error, j.item.History) {
-		j.failures = 0
+	j.pendingFailures++
+	if retry.Unstored {
+		return // the store is full
+	}
+	// The scheduler refuses if other jobs share the claim. The pending failures are then stored with the job's end.
+	accepted := j.claim.StoreFailures(j.pendingFailures, retry.Error, j.item.History)
+	if accepted {
+		j.pendingFailures = 0
 	}
 }

@@ -3,32 +3,66 @@ package worker
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
-// call calls the handler once.
-func (j *job) call(ctx context.Context, a *Attempt) error {
-	if j.member.conf.Pull && j.slot.Hung() { // so the caller cannot take another delivery
-		return fmt.Errorf("%w: %w, in an earlier attempt", ErrTimeout, attempt.ErrAbandoned)
+// invoker calls a job's handler once, and commits the handler's transaction. Both modes use it, on the job's goroutine.
+type invoker struct {
+	session *client.Session
+	timeout time.Duration // of jobs that do not have their own; 0 for none
+	// gate pauses all handlers of the client while a message that may crash the process is handled alone.
+	gate *attempt.Gate
+	// resultNeedsTx reports whether the job's result must be stored by a transaction, even if the handler has used none.
+	resultNeedsTx func(ctx context.Context, j *job, a *Attempt) bool
+	// commit is [committer.commit].
+	commit func(j *job, a *Attempt) (ended bool, err error)
+}
+
+// callFunc runs a prepared call of a handler in a slot, and returns the handler's error. Each mode has its own.
+type callFunc func(ctx context.Context, slot *attempt.Slot, call attempt.Call) error
+
+// invoke calls the handler. If the handler succeeds and has used a transaction, invoke commits the transaction together
+// with the job's completion.
+//
+// result.Err is the handler's error, and result.Refused is the error of the commit. endedByTx reports that the job has
+// left the queue: by the commit, or by a cancellation, in which case result.Refused is ErrCancelled.
+func (i *invoker) invoke(ctx context.Context, j *job, a *Attempt, call callFunc) (result attempt.Result, endedByTx bool) {
+	err := i.callHandler(ctx, j, a, call)
+	if err != nil {
+		return attempt.Result{Err: err}, false
 	}
-	defer j.member.gate.Enter(ctx)() // a message that may crash the process runs alone
+	if i.resultNeedsTx(ctx, j, a) {
+		a.Tx() // begins a.tx, unless the handler has done so
+	}
+	if a.tx == nil {
+		return attempt.Result{}, false
+	}
+	endedByTx, err = i.commit(j, a)
+	return attempt.Result{Refused: err}, endedByTx
+}
+
+func (i *invoker) callHandler(ctx context.Context, j *job, a *Attempt, call callFunc) error {
+	leaveGate := i.gate.Enter(ctx)
+	defer leaveGate()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	a.tx, a.Result = nil, nil
-	call := attempt.Call{
-		ID: j.item.Job, Timeout: cmp.Or(time.Duration(j.item.Timeout)*time.Millisecond, j.member.conf.Timeout),
-		Session: j.member.session,
+
+	// A call that follows a conflict keeps nothing of the call before it.
+	a.tx = nil
+	a.Result = nil
+
+	ownTimeout := time.Duration(j.item.Timeout) * time.Millisecond
+	return call(ctx, j.slot, attempt.Call{
+		ID:      j.item.Job,
+		Timeout: cmp.Or(ownTimeout, i.timeout),
+		Session: i.session,
 		Handler: func(ctx context.Context) error {
 			a.ctx = ctx
 			return a.handler.Handle(ctx)
 		},
-	}
-	if j.member.conf.Pull {
-		return j.deliver(ctx, call)
-	}
-	return j.slot.Call(ctx, call)
+	})
 }

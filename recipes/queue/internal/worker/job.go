@@ -11,44 +11,54 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// job is a claimed job from its start until its end is stored. Its goroutine makes the attempts.
+// job is the state of a claimed job, from its start until its end is stored. The runner keeps it, and the executor makes
+// its attempts on a goroutine of its own.
 type job struct {
-	member *member
-	claim  scheduler.Job // for the loop
+	// These do not change.
+	claim  scheduler.Job // the scheduler's handle; its methods are for the loop
+	packed bool          // the job shares its key with other jobs, in a chunk
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	packed      bool
-	retryIsFree bool  // see scheduler.Job.RetryIsFree
-	retryBytes  int64 // see scheduler.Job.RetryBytes
-	workers     int64 // see scheduler.Scheduler.Workers
-
-	// The job's goroutine owns these.
-	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
-	slot     *attempt.Slot
-	failures int   // that countFailure could not pass to the scheduler
-	txResent bool  // a request of a transaction has had no response
-	recorded int64 // its part of member.unwritten; the loop owns it from finish on
+	// The job's goroutine owns these. The loop uses them only while that goroutine waits for the loop, or does not exist.
+	item            *schema.Item // its Failures, Repeats, LastError and History follow the attempts; the rest is constant
+	slot            *attempt.Slot
+	space           jobSpace
+	pendingFailures int  // failed attempts that the scheduler does not know yet; see countFailureInSlot
+	txResent        bool // a request of one of the job's transactions has had no response
 
 	// The loop owns these.
-	began    time.Time // of the last attempt
-	reported bool      // the store has that time
-	admitted bool      // the rates allow another call of the handler
-	expired  bool
-	last     *Attempt // set when the scheduler has the job's end
+	began       time.Time // when the current attempt began
+	startStored bool      // the store has that time
+	admitted    bool      // the rate limits allow another call of the handler; see awaitRateLimits
+	expired     bool      // the job is being deleted without an attempt, because its TTL has passed
+	lastAttempt *Attempt  // set when the job's goroutine has finished
 }
 
-// awaitRates waits until the rates allow another call of the handler. It returns false if wanted, which is called on
-// the loop, does so first.
-func (j *job) awaitRates(wanted func() bool) (admitted bool) {
+// attemptNumber returns the number of the current attempt, from 1. The crash of a worker counts as an attempt.
+func (j *job) attemptNumber() int {
+	return j.item.Failures + j.item.Crashes + 1
+}
+
+// interrupted reports whether an attempt has returned err while the worker was stopping or had lost the claim. Such an
+// attempt is no failure. A timeout is a failure all the same, and a user's cancellation is no interruption.
+func (j *job) interrupted(err error) bool {
+	cause := context.Cause(j.ctx)
+	return cause != nil && !errors.Is(cause, ErrCancelled) && !errors.Is(err, ErrTimeout)
+}
+
+// awaitRateLimits waits until the queue's rate limits allow another call of the job's handler, and returns true. It
+// gives up and returns false as soon as stillWanted, which is called on the loop, returns false.
+func (j *job) awaitRateLimits(loop *mailbox, stillWanted func() bool) (admitted bool) {
 	requested := false
-	j.member.mailbox.await(func() bool {
-		if !wanted() {
+	loop.await(func() (done bool) {
+		if !stillWanted() {
 			return true
 		}
 		if !requested {
-			requested, j.admitted = true, false
-			j.claim.RequestStart()
+			requested = true
+			j.admitted = false
+			j.claim.RequestStart() // when the scheduler grants it, the runner sets j.admitted
 		}
 		admitted = j.admitted
 		return admitted
@@ -56,33 +66,37 @@ func (j *job) awaitRates(wanted func() bool) (admitted bool) {
 	return admitted
 }
 
-// interrupted reports whether an attempt has ended because the worker stops or has lost the claim. That is no failure.
-func (j *job) interrupted(err error) bool {
-	cause := context.Cause(j.ctx)
-	return cause != nil && !errors.Is(cause, ErrCancelled) && !errors.Is(err, ErrTimeout)
-}
-
 // resultErrorMax limits the bytes of a dead job's error in its result.
 const resultErrorMax = 4 << 10
 
-// encodeResult returns the value of the job's result key, or nil if it has none. dead is the error of a dead letter,
-// or errExpired: earlier releases take a result without Dead for a success. The format is that of queue.Result.
-func (j *job) encodeResult(value json.RawMessage, dead error) []byte {
-	if j.item.Result == 0 {
+// storedResult is the value of a job's result key. Its format is that of queue.Result.
+type storedResult struct {
+	Value json.RawMessage `json:"value,omitempty"`
+	// Dead is also set for an expired job, because earlier releases take a result without Dead for a success.
+	Dead    bool      `json:"dead,omitempty"`
+	Error   string    `json:"error,omitempty"`
+	Expired bool      `json:"expired,omitempty"`
+	Ended   time.Time `json:"ended"`
+}
+
+// keepsResult reports whether the job's producer has asked for a stored result. Item.Result is the result's TTL.
+func (j *job) keepsResult() bool {
+	return j.item.Result != 0
+}
+
+// encodeResult returns the value of the job's result key, or nil if the job keeps no result. failure is nil for a
+// success, and otherwise says why the job is dead or has expired.
+func (j *job) encodeResult(value json.RawMessage, failure error) []byte {
+	if !j.keepsResult() {
 		return nil
 	}
-	result := struct {
-		Value   json.RawMessage `json:"value,omitempty"`
-		Dead    bool            `json:"dead,omitempty"`
-		Error   string          `json:"error,omitempty"`
-		Expired bool            `json:"expired,omitempty"`
-		Ended   time.Time       `json:"ended"`
-	}{Value: value, Ended: time.Now()}
-	if dead != nil {
-		text := dead.Error()
+	result := storedResult{Value: value, Ended: time.Now()}
+	if failure != nil {
+		text := failure.Error()
+		result.Dead = true
+		result.Error = text[:min(len(text), resultErrorMax)]
 		result.Expired = j.expired
-		result.Dead, result.Error = true, text[:min(len(text), resultErrorMax)]
 	}
-	b, _ := json.Marshal(result) // cannot fail: the value is valid JSON
-	return b
+	encoded, _ := json.Marshal(result) // cannot fail: the value is valid JSON
+	return encoded
 }

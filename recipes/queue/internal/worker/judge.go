@@ -11,47 +11,76 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
-// judge decides what an attempt's result means for the job.
-func (j *job) judge(r attempt.Result) attempt.Verdict {
-	conf := &j.member.conf
-	r.Failures = j.item.Failures
-	r.Repeats = j.item.Repeats
-	policy := attempt.Policy{MaxAttempts: cmp.Or(j.item.Attempts, conf.MaxAttempts), Backoff: conf.Backoff}
-	if j.interrupted(r.Err) {
-		policy.MaxAttempts = 0
-	}
-	v := policy.Judge(r)
-	if v.Kind == attempt.Dead {
-		return j.admitLetter(v, policy)
-	}
-	return v
+// judge decides what becomes of a job after an attempt. It runs on the job's goroutine, and takes two steps: verdict
+// applies the retry policy, which queues share with topics, and endAfter turns the verdict into what the scheduler stores.
+type judge struct {
+	policy attempt.Policy // of the queue; a job may have its own limit of attempts
+	// admitLetter returns an error if the store has no room for the job's dead letter.
+	admitLetter func(j *job, dead attempt.Verdict) error
+	// countRepeat counts an attempt that is repeated without counting a failure.
+	countRepeat func(j *job, cause error)
 }
 
-// endAfter returns the job's end after a verdict.
-func (j *job) endAfter(a *Attempt, v attempt.Verdict) scheduler.End {
-	if v.Kind == attempt.Done {
+// verdict applies the retry policy to the result of an attempt.
+func (g *judge) verdict(j *job, result attempt.Result) attempt.Verdict {
+	result.Failures = j.item.Failures
+	result.Repeats = j.item.Repeats
+	policy := g.policy
+	policy.MaxAttempts = cmp.Or(j.item.Attempts, policy.MaxAttempts)
+	if j.interrupted(result.Err) {
+		policy.MaxAttempts = 0 // no limit: an interrupted attempt is never the last one
+	}
+	verdict := policy.Judge(result)
+	if verdict.Kind != attempt.Dead {
+		return verdict
+	}
+	err := g.admitLetter(j, verdict)
+	if err != nil {
+		return policy.Unburied(verdict, j.item.Failures) // a failed attempt, after which the job is retried
+	}
+	return verdict
+}
+
+// endAfter returns what is to be stored for the job after a verdict.
+func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.End {
+	if verdict.Kind == attempt.Done {
 		return scheduler.End{Kind: scheduler.Done, Result: j.encodeResult(a.Result, nil)}
 	}
-	returned, interrupted := errors.Is(v.Err, ErrReturned), j.interrupted(v.Err)
-	if returned && !errors.Is(v.Err, ErrTimeout) {
-		return scheduler.End{Kind: scheduler.Return}
+	givenBack := errors.Is(verdict.Err, ErrReturned) && !errors.Is(verdict.Err, ErrTimeout)
+	interrupted := j.interrupted(verdict.Err)
+	switch {
+	case givenBack, interrupted && !keepsDelay(j.ctx, verdict):
+		return scheduler.End{Kind: scheduler.Return} // any worker may run the job at once
+	case verdict.Kind == attempt.Dead:
+		return deadLetter(j, a, verdict.Err)
+	case verdict.Kind == attempt.Repeated:
+		g.countRepeat(j, verdict.Err)
 	}
-	// A delay that was asked for stays, unless the interruption is its reason.
-	if interrupted && (!v.Requested || errors.Is(v.Err, j.ctx.Err()) || errors.Is(v.Err, context.Cause(j.ctx))) {
-		return scheduler.End{Kind: scheduler.Return}
-	}
-	if v.Kind == attempt.Dead {
-		var value json.RawMessage
-		if !returned && !errors.Is(v.Err, attempt.ErrAbandoned) { // otherwise user code may still be setting it
-			value = a.Result
-		}
-		return scheduler.End{Kind: scheduler.Dead, Error: v.Err.Error(), Result: j.encodeResult(value, v.Err)}
-	}
-	if v.Kind == attempt.Repeated {
-		j.repeat(v.Err)
-	}
+	countsFailure := verdict.Kind == attempt.Failed && !interrupted
 	return scheduler.End{
-		Kind: scheduler.Retry, Error: v.Err.Error(), At: time.Now().Add(v.Delay).UnixMilli(),
-		Free: interrupted || v.Kind != attempt.Failed,
+		Kind:  scheduler.Retry,
+		Error: verdict.Err.Error(),
+		At:    time.Now().Add(verdict.Delay).UnixMilli(),
+		Free:  !countsFailure,
 	}
+}
+
+// keepsDelay reports whether a handler whose ctx was interrupted has asked for a delay for another reason. For example,
+// Retry(errThrottled, time.Hour) keeps its delay during a deploy, and Retry(ctx.Err(), time.Hour) does not.
+func keepsDelay(ctx context.Context, verdict attempt.Verdict) bool {
+	if !verdict.Requested {
+		return false
+	}
+	return !errors.Is(verdict.Err, ctx.Err()) && !errors.Is(verdict.Err, context.Cause(ctx))
+}
+
+// deadLetter returns the end of a job whose last attempt has failed with err.
+func deadLetter(j *job, a *Attempt, err error) scheduler.End {
+	// A handler that hangs, or a caller that still has its delivery, may be writing a.Result.
+	userCodeMayRun := errors.Is(err, attempt.ErrAbandoned) || errors.Is(err, ErrReturned)
+	var value json.RawMessage
+	if !userCodeMayRun {
+		value = a.Result
+	}
+	return scheduler.End{Kind: scheduler.Dead, Error: err.Error(), Result: j.encodeResult(value, err)}
 }

@@ -5,126 +5,138 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
-// loop runs the member until it has drained or was aborted.
-func (m *member) loop(ctx context.Context) error {
-	m.fleet.start()
-	m.sender.start()
-	upkeep, alarm := time.NewTicker(upkeepInterval), time.NewTimer(time.Hour)
-	defer upkeep.Stop()
-	defer alarm.Stop()
-	defer m.reportExpired()
-	defer m.end()
-	stop, enough := ctx.Done(), m.conf.Enough
-	var drainTimeout <-chan time.Time
-	var endDrain <-chan struct{}
-	step := func() {
-		// These come first, so that nothing starts afterwards, whatever else has happened.
-		select {
-		case <-stop:
-			stop, drainTimeout, m.stopping = nil, time.After(m.conf.DrainTimeout), true
-			endDrain = m.conf.EndDrain
-			m.drain()
-		case <-enough:
-			enough = nil
-			m.drain()
-		default:
-		}
-		m.step(alarm)
-	}
-	for m.life.requests.Err() == nil {
-		step()
-		for n := 0; n < yieldsMax && m.sender.hasWrites() && m.yield(); n++ {
-			step()
-		}
-		if m.sender.hasWrites() {
-			m.sender.submit(m.scheduler.Piggyback())
-			m.sender.flush()
-		}
-		if m.draining && m.running == 0 && m.sender.idle() && m.scheduler.Finished() {
+const (
+	// yieldsMax limits how often the loop lets handlers run before it writes.
+	yieldsMax = 64
+	// alarmMax limits the time for which the loop sets its alarm.
+	alarmMax = time.Hour
+)
+
+// eventLoop is a member's loop. After each event, such as a response, a changed key or the end of a job, it asks the
+// scheduler for a plan and has the parts carry the plan out.
+type eventLoop struct {
+	scheduler *scheduler.Scheduler
+	life      *lifetime
+	mailbox   *mailbox
+	phases    *phases
+	runner    *runner
+	sender    *sender
+	feeds     *shardFeeds
+	upkeep    *upkeep
+	recorder  *recorder
+	// gate pauses all handlers of the client while a message that may crash the process is handled alone.
+	gate *attempt.Gate
+	// room returns what the store had room for when that was last measured.
+	room func() scheduler.Room
+
+	alarm      *time.Timer     // fires when the scheduler wants its next step
+	gateOpened <-chan struct{} // closed when the gate's pause ends; nil if there is no pause
+}
+
+// run returns nil when the member has drained, or the cause when the member is aborted.
+func (l *eventLoop) run() error {
+	upkeepTicker := time.NewTicker(upkeepInterval)
+	defer upkeepTicker.Stop()
+	l.alarm = time.NewTimer(alarmMax)
+	defer l.alarm.Stop()
+
+	l.sender.start()
+	for !l.life.aborted() {
+		l.step()
+		l.write()
+		if l.drained() {
 			return nil
 		}
-		select {
-		case f := <-m.mailbox.events:
-			f()
-			m.mailbox.runQueued()
-		case <-upkeep.C:
-			m.upkeep()
-		case <-drainTimeout:
-			m.reportDrainTimeout()
-			m.life.interruptHandlers()
-		case <-endDrain:
-			endDrain = nil
-			m.life.interruptHandlers()
-		case <-alarm.C:
-		case <-m.wake:
-		case <-m.resumed:
-		case <-stop:
-		case <-enough:
-		case <-m.life.requests.Done():
-		}
+		l.wait(upkeepTicker.C)
 	}
-	return context.Cause(m.life.requests)
+	return context.Cause(l.life.requests)
 }
 
-func (m *member) drain() {
-	m.draining = true
-	m.scheduler.Drain()
-}
-
-// step does what the scheduler decides, and sets the alarm for the next step.
-func (m *member) step(alarm *time.Timer) {
-	if m.mailbox.checkWaiters(); m.life.requests.Err() != nil {
+// step carries out one plan of the scheduler.
+func (l *eventLoop) step() {
+	// The phase comes first, so that no job starts after a stop was requested.
+	l.phases.advance()
+	if l.phases.phase() != working {
+		l.scheduler.Drain()
+	}
+	l.mailbox.checkWaiters()
+	if l.life.aborted() {
 		return
 	}
-	slots := scheduler.Slots{Free: m.slots.free(), Running: m.running, Exhausted: m.slots.allHang()}
-	if m.conf.Pull {
-		slots.Free = min(slots.Free, int(m.wanted.Load()))
+
+	capacity := l.runner.capacity()
+	l.gateOpened = l.gate.Paused()
+	if l.gateOpened != nil {
+		capacity.Free = 0 // a job would only wait at the gate, while it holds its claim and a permit of the rate limit
 	}
-	m.resumed = m.gate.Paused()
-	if m.resumed != nil { // a job would wait at the gate with its claim and a permit of the rates
-		slots.Free = 0
-	}
-	m.scheduler.SetRoom(m.memory.lastRoom())
-	plan := m.scheduler.Step(time.Now().UnixMilli(), slots)
-	for _, claim := range plan.Ended {
-		m.close(claim, nil)
-	}
-	for _, claim := range plan.Lost {
-		m.close(claim, ErrClaimLost)
-	}
-	for _, claim := range plan.Start {
-		m.start(claim)
-	}
-	for _, claim := range plan.Restart {
-		if j := m.jobs[claim]; j != nil {
-			j.admitted = true
-		}
-	}
-	for _, claim := range plan.Bury {
-		m.bury(claim)
-	}
-	for _, claim := range plan.Expire {
-		m.expire(claim)
-	}
-	if len(plan.Restart)+len(plan.Bury)+len(plan.Expire) > 0 {
-		m.wake.Notify() // the next step continues with those
-	}
-	m.conf.Store.Tally.Move(plan.Moved)
-	m.sender.submit(plan.Requests)
-	for _, shard := range m.scheduler.Shards() {
-		m.feeds.update(shard)
+	l.scheduler.SetRoom(l.room())
+	plan := l.scheduler.Step(time.Now().UnixMilli(), capacity)
+
+	l.runner.apply(&plan)
+	l.recorder.countMoved(plan.Moved)
+	l.sender.submit(plan.Requests)
+	for _, shard := range l.scheduler.Shards() {
+		l.feeds.update(shard)
 	}
 	if plan.Wake > 0 {
-		alarm.Reset(time.Duration(min(plan.Wake, time.Hour.Milliseconds())) * time.Millisecond)
+		ms := min(plan.Wake, alarmMax.Milliseconds())
+		l.alarm.Reset(time.Duration(ms) * time.Millisecond)
 	}
 }
 
-// yield lets handlers run before a write, so that the completions of short jobs share its transaction. It reports
-// whether that has caused events.
-func (m *member) yield() bool {
-	runtime.Gosched()
-	return m.mailbox.runQueued() > 0
+// write sends the writes that the steps have collected. It first yields to the handlers for as long as that causes
+// events, so that the completions of short jobs share one transaction.
+func (l *eventLoop) write() {
+	if !l.sender.hasWrites() {
+		return
+	}
+	for range yieldsMax {
+		runtime.Gosched()
+		events := l.mailbox.runQueued()
+		if events == 0 {
+			break
+		}
+		l.step()
+	}
+	l.sender.submit(l.scheduler.Piggyback()) // completions that have waited for a transaction to share
+	l.sender.flush()
+}
+
+// drained reports whether the member is to end and has no work left.
+func (l *eventLoop) drained() bool {
+	if l.phases.phase() == working {
+		return false
+	}
+	return l.runner.running() == 0 && l.sender.idle() && l.scheduler.Finished()
+}
+
+// wait blocks until there is a reason for another step.
+func (l *eventLoop) wait(upkeepDue <-chan time.Time) {
+	select {
+	case event := <-l.mailbox.events:
+		event()
+		l.mailbox.runQueued()
+	case <-upkeepDue:
+		l.upkeep.run(time.Now())
+	case <-l.phases.drainTimedOut:
+		if l.life.handlers.Err() == nil {
+			l.recorder.reportDrainTimeout(l.runner.running())
+		}
+		l.life.interruptHandlers()
+	case <-l.phases.endDrain:
+		l.phases.drainEnded()
+		l.life.interruptHandlers()
+
+	// The remaining cases only end the wait.
+	case <-l.alarm.C:
+	case <-l.mailbox.wake:
+	case <-l.gateOpened:
+	case <-l.phases.stop:
+	case <-l.phases.enough:
+	case <-l.life.requests.Done():
+	}
 }

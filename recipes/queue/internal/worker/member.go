@@ -1,68 +1,113 @@
 package worker
 
 import (
+	"context"
 	"errors"
-	"sync/atomic"
-	"time"
+	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-const (
-	yieldsMax = 64 // times that the loop lets handlers run before it writes
-
-	upkeepInterval = time.Second
-	// Every sweepInterval the shards' marks move to the revision that was current sweepAge ago.
-	sweepInterval = 5 * time.Second
-	sweepAge      = time.Minute
-)
-
-// member is a worker in the fleet, from the creation of its key to the end of its session or of the work. Its loop owns
-// the fields that change.
+// member is a Worker during one session: it joins the queue's fleet of workers under a new ID, works, and leaves.
+// newMember assembles its parts.
 type member struct {
-	*Worker
-	id        string
 	session   *client.Session
 	queue     *store.Queue // as it was when the member joined
 	scheduler *scheduler.Scheduler
-	memory    *memory
-	unwritten atomic.Int64 // see space.Record.Unwritten
-	late      lateDeliveries
+	life      *lifetime
 
-	life     *lifetime
-	mailbox  *mailbox
-	presence *presence
-	fleet    *fleetFeed
-	feeds    *shardFeeds
-	sender   *sender
+	presence  *presence
+	fleet     *fleetFeed
+	loop      *eventLoop
+	runner    *runner
+	recorder  *recorder
+	acquitter *acquitter
+	late      *lateDeliveries
 
-	jobs    map[scheduler.Job]*job // that run, or whose end is being written
-	running int                    // goroutines of jobs
-	resumed <-chan struct{}        // see attempt.Gate.Paused
-
-	expired       int64 // jobs that were not reported yet
-	lastExpired   string
-	startsWritten time.Time // see reportStarts
-
-	stopping   bool // Run's context has ended
-	draining   bool // that, or a guest has enough jobs
-	forgetting bool // old shards are being removed
-	measuring  bool // see followRoom
-	upkeeps    int64
-	swept      time.Time
-	samples    []sample // oldest first
+	// end calls these.
+	unfollowSession func()
+	unblockClose    func()
+	releaseMemory   func()
+	releaseDelayed  func()
 }
 
-// end waits for the jobs that are left, and leaves the acquittals that it has not written to the next member.
-func (m *member) end() {
-	var urgent []string
-	if m.running > 0 && errors.Is(m.session.Err(), client.ErrSessionExpired) {
-		urgent = m.scheduler.Acquittals() // the lease can be revoked as soon as the handlers return
+// run joins the fleet and works. It returns nil when the member has drained, and otherwise the reason for its end.
+// ctx is for the requests that join.
+func (m *member) run(ctx context.Context) (err error) {
+	m.unblockClose = lifecycle.Outlast(m.session) // Client.Close waits while the member gives its jobs back
+	m.unfollowSession = m.life.followSession(m.session)
+	defer func() { err = m.end(err) }()
+
+	err = m.presence.join(ctx)
+	if err != nil {
+		return err
 	}
-	stop := m.acquitter.writeInBackground(m.queue, urgent)
-	m.loseJobs()
-	written := stop()
+	m.fleet.start()
+	return m.loop.run()
+}
+
+// end ends the member, after a drain, an abort or a failed join. err is nil after a drain. end returns the result of run.
+func (m *member) end(err error) error {
+	// 1. Wait for the jobs that an abort has interrupted. Their results are not stored, so other workers adopt those jobs
+	//    and count a crash for each. Keys called acquittals take these crashes back; the urgent ones are written meanwhile.
+	stopAcquitting := m.acquitter.writeInBackground(m.queue, m.urgentAcquittals())
+	m.runner.close()
+	written := stopAcquitting()
+
+	// 2. Leave the other acquittals to the next member.
 	m.acquitter.setPending(m.scheduler.Acquittals(), written)
+
+	// 3. Report the jobs that have expired since the last upkeep.
+	m.recorder.reportExpired()
+
+	// 4. Decide the result. A session that ends after this point is not the reason for the member's end.
+	err = m.withSessionError(err)
+	m.unfollowSession()
+
+	// 5. Stop the watches and requests, and wait for their goroutines.
+	m.life.close()
+
+	// 6. Delete the worker key. After an error too, because the session may live on, and the other workers adopt the
+	//    member's claims only when that key is gone.
+	m.presence.leave()
+
+	// 7. Let Client.Close revoke the session's lease.
+	m.unblockClose()
+
+	// 8. Release what the client keeps for the queue's next member: unstored retries and known delayed jobs.
+	m.releaseMemory()
+	m.releaseDelayed()
+	return err
+}
+
+// urgentAcquittals returns the acquittals that cannot wait for the next member. The client keeps the lease of an expired
+// session only while handlers run. So other workers may adopt the jobs as soon as the last handler has returned.
+func (m *member) urgentAcquittals() []string {
+	if m.runner.running() > 0 && errors.Is(m.session.Err(), client.ErrSessionExpired) {
+		return m.scheduler.Acquittals()
+	}
+	return nil
+}
+
+// withSessionError replaces err by client.ErrSessionLost if the end of the session has ended the member.
+//
+// That error is transient, so Run asks for a new session, and the response shows whether the client was closed for
+// good. The session's own error may be permanent, and is therefore included only as text.
+func (m *member) withSessionError(err error) error {
+	failedWithSession := err != nil && m.session.Err() != nil
+	if failedWithSession || lifecycle.Closing(m.session) {
+		return fmt.Errorf("%w: %s", client.ErrSessionLost, m.session.Err().Error())
+	}
+	return err
+}
+
+// deleteRemains deletes the keys that step 6 of end could not delete because the session was lost. The deletion waits
+// for the callers of Jobs and Receive that still work on the member's jobs.
+func (m *member) deleteRemains() {
+	if m.session.LeaseContext().Err() != nil {
+		m.presence.leaveLostSession(m.late.ended(m.session))
+	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -11,46 +13,101 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
-// deliver makes the call of a pulling worker. It waits for the caller outside the handler, because a delivery is a handle:
-// one that is left unfinished does not hang, and delays its worker and Client.Close only for the stop time.
-func (j *job) deliver(ctx context.Context, call attempt.Call) error {
-	release, err := call.Session.Hold()
+// pullMode is the [mode] of Jobs and Receive. The user's code, here called the caller, asks for jobs. The handler is
+// supplied by package queue: it passes the job to the caller as a delivery, and returns when the caller calls Ack or Finish.
+type pullMode struct {
+	invoker *invoker
+	loop    *mailbox
+	// wanted counts the jobs that the caller has asked for and that have not started.
+	wanted      *atomic.Int64
+	late        *lateDeliveries
+	concurrency int
+	timeout     time.Duration // of jobs that do not have their own; 0 for none
+	log         *slog.Logger
+}
+
+func (p *pullMode) startable(freeSlots int) int {
+	return min(freeSlots, int(p.wanted.Load()))
+}
+
+// attemptBegan takes a job that starts off the wanted ones, and lets Ack wait for the attempt's result.
+func (p *pullMode) attemptBegan(a *Attempt) {
+	if a.first {
+		p.wanted.Add(-1)
+	}
+	a.ack.expect()
+}
+
+// attemptEnded asks for another job if this job has not reached the caller, which is then still waiting.
+func (p *pullMode) attemptEnded(a *Attempt) {
+	if a.first && !a.Delivered.Load() {
+		p.wanted.Add(1)
+	}
+}
+
+// invoke delivers the job once. The caller's code cannot be called again after a conflict, as a handler can.
+func (p *pullMode) invoke(ctx context.Context, j *job, a *Attempt) (result attempt.Result, endedByTx bool) {
+	if j.slot.Hung() {
+		// The caller is stuck in an earlier delivery of the job, and cannot take another one.
+		err := fmt.Errorf("%w: %w, in an earlier attempt", ErrTimeout, attempt.ErrAbandoned)
+		return attempt.Result{Err: err}, false
+	}
+	return p.invoker.invoke(ctx, j, a, p.deliver)
+}
+
+// deliver is the [callFunc] of pullMode. It holds the session, so that the client keeps the lease while the caller has the job.
+//
+// If the job's context ends first, the handler returns an InUseError at once, and deliver gives the caller the session's
+// stop time to finish. Waiting inside the handler would make each delivery that the caller has dropped a hanging handler.
+func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt.Call) error {
+	session := call.Session
+	release, err := session.Hold()
 	if err != nil {
-		return j.slot.Call(ctx, call) // which does not call the handler
+		return slot.Call(ctx, call) // the session has ended, so Call returns the reason and does not call the handler
 	}
-	err = j.slot.Call(ctx, call)
-	inUse, ok := errors.AsType[*InUseError](err)
+	err = slot.Call(ctx, call)
+	inUse, callerHasJob := errors.AsType[*InUseError](err)
+	if !callerHasJob {
+		release()
+		return err
+	}
+
+	finished := inUse.await(session.StopTime())
 	switch {
-	case !ok || inUse.await(call.Session.StopTime()):
+	case finished:
 		release()
-	case call.Session.Err() == nil:
-		j.member.conf.Store.Subject().Log.Warn(overrun.Message, "id", call.ID, "stop_time", call.Session.StopTime())
+	case session.Err() == nil:
+		// The stop time is over, and the job goes back to the queue.
+		p.log.Warn(overrun.Message, "id", call.ID, "stop_time", session.StopTime())
 		release()
-	case errors.Is(call.Session.Err(), client.ErrSessionExpired):
-		j.member.late.add(call.Session, inUse.Finished, release)
-	default: // Close waits no longer, and logs the holders that are not released
+	case errors.Is(session.Err(), client.ErrSessionExpired):
+		// The client keeps the lease for up to another TTL, so that no other worker starts the job.
+		p.late.add(session, inUse.Finished, release)
+	default:
+		// The session is closed. Close waits no longer, and logs the holds that were not released.
 	}
 	return err
 }
 
-// ackError returns the error of a refused transaction for the caller of Ack.
-func (j *job) ackError(err error) error {
+// txRefused makes Ack return the transaction's error.
+func (p *pullMode) txRefused(j *job, a *Attempt, err error) {
 	if j.txResent && !errors.Is(err, client.ErrUncertain) {
-		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+		err = fmt.Errorf("%w: %w", client.ErrUncertain, err) // the request without a response may still be executed
 	}
-	return err
+	p.loop.call(func() { a.ack.setResult(err) })
 }
 
-// reportUnfinished logs that a loop has long been asking for a job which it cannot get: it may have skipped deliveries
-// without finishing them, and no timeout will free their slots. It is called on the loop.
-func (m *member) reportUnfinished(now time.Time) {
-	if m.wanted.Load() <= 0 || m.running < m.conf.Concurrency || m.conf.Timeout > 0 {
+// reportStall warns if the caller wants a job while old deliveries occupy every slot, and no timeout will free a slot.
+// For example, a loop over Jobs may have skipped deliveries with continue, without finishing them.
+func (p *pullMode) reportStall(now time.Time, jobs jobList) {
+	waitsForSlot := p.wanted.Load() > 0 && jobs.running() >= p.concurrency
+	if !waitsForSlot || p.timeout > 0 {
 		return
 	}
-	for _, j := range m.jobs {
+	for j := range jobs.all() {
 		if now.Sub(j.began) < attempt.StallAfter || j.item.Timeout > 0 {
 			return
 		}
 	}
-	m.conf.Store.Log.Warn("unfinished deliveries occupy every slot; call Ack or Finish on each, or set WithTimeout", "slots", m.running)
+	p.log.Warn("unfinished deliveries occupy every slot; call Ack or Finish on each, or set WithTimeout", "slots", jobs.running())
 }

@@ -13,118 +13,170 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-const (
-	// longAttempt is after how long an attempt's start time is stored, and the least time between such writes.
-	longAttempt = 5 * time.Second
-	// startsMax limits the start times of a member.
-	startsMax = 1024
-)
+var reporter = &report.Recipe{Name: hooks.Queue}
 
-// record counts an attempt in the tally, and adds it to the job's history if it has failed. It keeps only what
-// the store has room for.
-func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, err error) {
-	m := j.member
-	history := j.item.History
-	if err == nil {
-		m.conf.Store.Tally.Succeed(began.Add(took), time.UnixMilli(j.item.Enqueued))
-	} else if outcome := j.outcome(end, err); outcome == hooks.Retry || outcome == hooks.Dead {
-		m.conf.Store.Tally.Fail(began.Add(took), j.item.Job, end.Error)
-		history = history.With(schema.Attempt{
-			Started: began.UnixMilli(), Took: took.Milliseconds(), Worker: fmt.Sprintf("%s:%d", m.host, os.Getpid()), Error: end.Error,
-		})
+// recorderConfig is what a recorder needs.
+type recorderConfig struct {
+	queue        report.Subject // has the queue's name, its log, and the client with the hooks
+	tally        *store.Tally
+	host         string
+	drainTimeout time.Duration
+}
+
+// recorder makes what happens to a member's jobs visible: in the log, in the client's hooks, which feed metrics and
+// traces, and in the tally, which has the stored counters that the console shows. It decides nothing.
+//
+// countExpired and reportExpired are called on the loop. The other methods are safe for concurrent use with different jobs.
+type recorder struct {
+	conf recorderConfig
+
+	expired     int64  // jobs that were not reported yet
+	lastExpired string // the ID of the last such job
+}
+
+// beginSpan reports the start of an attempt to the hooks. It returns the job's context, as the hooks have extended it.
+func (r *recorder) beginSpan(j *job) (context.Context, report.Span) {
+	queue := &r.conf.queue
+	if !report.On(queue.Client) {
+		return j.ctx, report.Span{}
 	}
-	if end != nil && (end.Kind == scheduler.Retry || end.Kind == scheduler.Dead) {
-		j.fitEnd(end, history)
+	message := hooks.Message{ID: j.item.Job, Header: j.item.Header, Sent: time.UnixMilli(j.item.Enqueued), Attempt: j.attemptNumber()}
+	activity := hooks.Activity{Kind: hooks.Process, Name: queue.Name, Messages: []hooks.Message{message}}
+	return reporter.Begin(j.ctx, queue.Client, activity)
+}
+
+// reportAttempt reports the end of an attempt to the hooks and the log.
+func (r *recorder) reportAttempt(j *job, ended endedAttempt, span report.Span) {
+	log := r.conf.queue.Log
+	outcome := outcomeOf(j, ended)
+	record := report.Attempt{Span: span, ID: j.item.Job, Number: j.attemptNumber(), Outcome: outcome, Err: ended.err}
+	returnedByWorker := ended.is(scheduler.Return) && !errors.Is(ended.err, ErrReturned)
+	if outcome == hooks.Lost || returnedByWorker {
+		record.Interruption = context.Cause(j.ctx)
 	}
-	if end != nil && end.Unstored || m.memory.lastRoom() != scheduler.RoomForAll {
-		m.measureRoom()
+	if outcome == hooks.Dead {
+		log.Warn("job has failed; moving it to the dead letters", "job", j.item.Job, "failures", j.item.Failures+1, "error", report.Text(ended.err))
+	}
+	report.Jobs.Ended(log, record)
+}
+
+// countAttempt counts a success or a failure in the tally. It returns the job's history of failures, with this attempt
+// added if it has failed.
+func (r *recorder) countAttempt(j *job, ended endedAttempt) schema.History {
+	began := ended.attempt.began
+	endedAt := began.Add(ended.took)
+	if ended.err == nil {
+		r.conf.tally.Succeed(endedAt, time.UnixMilli(j.item.Enqueued))
+		return j.item.History
+	}
+	outcome := outcomeOf(j, ended)
+	if outcome != hooks.Retry && outcome != hooks.Dead {
+		return j.item.History
+	}
+	r.conf.tally.Fail(endedAt, j.item.Job, ended.end.Error)
+	return j.item.History.With(schema.Attempt{
+		Started: began.UnixMilli(),
+		Took:    ended.took.Milliseconds(),
+		Worker:  fmt.Sprintf("%s:%d", r.conf.host, os.Getpid()),
+		Error:   ended.end.Error,
+	})
+}
+
+// outcomeOf classifies an attempt for the hooks.
+func outcomeOf(j *job, ended endedAttempt) hooks.Outcome {
+	cause := context.Cause(j.ctx)
+	switch {
+	case ended.endedByTx() && ended.err == nil:
+		return hooks.OK
+	case ended.endedByTx(), errors.Is(cause, ErrCancelled):
+		return hooks.Canceled
+
+	// In Client.Close the cause also matches ErrClaimLost, but the member still stores the job's end.
+	case errors.Is(cause, client.ErrClosed) && ended.is(scheduler.Done):
+		return hooks.OK
+	case errors.Is(cause, client.ErrClosed):
+		return hooks.Returned
+
+	case errors.Is(cause, ErrClaimLost), attempt.IsLost(ended.err, ErrClaimLost):
+		return hooks.Lost
+	case ended.is(scheduler.Done):
+		return hooks.OK
+	case ended.is(scheduler.Dead):
+		return hooks.Dead
+	case ended.is(scheduler.Retry) && !ended.end.Free:
+		return hooks.Retry
+	default: // no failure is counted, as after Snooze or the drain timeout
+		return hooks.Returned
 	}
 }
 
-// repeat counts and reports a call or commit that is repeated without counting an attempt.
-func (j *job) repeat(cause error) {
+// countRepeat adds a repeat to the job's count, and reports it. A repeat is a call or commit that is made again without
+// using up one of the job's attempts, for example after a conflict.
+func (r *recorder) countRepeat(j *job, cause error) {
 	j.item.Repeats++
-	j.member.repeats.Report(j.item.Job, j.item.Repeats, cause)
-	j.member.conf.Store.Tally.Fail(time.Now(), j.item.Job, cause.Error())
+	repeats := attempt.Repeats{Consumer: r.conf.queue}
+	repeats.Report(j.item.Job, j.item.Repeats, cause)
+	r.conf.tally.Fail(time.Now(), j.item.Job, cause.Error())
 }
 
-// reportDrainTimeout logs the jobs that a stop interrupts. They count no attempt, so nothing else shows a job that
-// takes longer than the time between two deploys. It is called on the loop.
-func (m *member) reportDrainTimeout() {
-	if m.running > 0 && m.conf.DrainTimeout > 0 && m.life.handlers.Err() == nil {
-		m.conf.Store.Log.Warn("drain timeout has passed; interrupted jobs run again", "jobs", m.running, "timeout", m.conf.DrainTimeout)
+// countMoved counts jobs whose keys are deleted without a success, as for a retry.
+func (r *recorder) countMoved(jobs int) {
+	r.conf.tally.Move(jobs)
+}
+
+// reportEarlierCrashes warns at the start of a job whose earlier worker has died. That worker could not log anything.
+func (r *recorder) reportEarlierCrashes(j *job) {
+	if j.item.Crashes > 0 {
+		r.conf.queue.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
 	}
 }
 
-// reportExpired logs and reports the expired jobs that were deleted since its last call.
-func (m *member) reportExpired() {
-	if m.expired > 0 {
-		drop := hooks.Drop{Recipe: hooks.Queue, Name: m.conf.Store.Name, Reason: hooks.Expired, Count: m.expired}
-		report.Drop(m.conf.Client.Hooks(), m.conf.Store.Log, drop, "deleted jobs that did not start within their TTL", "last", m.lastExpired)
-		m.expired = 0
+// reportCrashLimit reports a job that becomes a dead letter because too many of its workers have died.
+func (r *recorder) reportCrashLimit(j *job, err error) {
+	r.conf.queue.Log.Error("job exceeded the crash limit; moving it to the dead letters", "job", j.item.Job, "crashes", j.item.Crashes)
+	_, span := r.beginSpan(j)
+	span.EndAs(hooks.Dead, err)
+	r.conf.tally.Fail(time.Now(), j.item.Job, err.Error())
+}
+
+// countExpired counts a job that was deleted because it did not start within its TTL.
+func (r *recorder) countExpired(j *job) {
+	r.expired++
+	r.lastExpired = j.item.Job
+}
+
+// reportExpired makes one report for all jobs that countExpired has counted since the last report.
+func (r *recorder) reportExpired() {
+	if r.expired == 0 {
+		return
+	}
+	queue := &r.conf.queue
+	drop := hooks.Drop{Recipe: hooks.Queue, Name: queue.Name, Reason: hooks.Expired, Count: r.expired}
+	report.Drop(queue.Client.Hooks(), queue.Log, drop, "deleted jobs that did not start within their TTL", "last", r.lastExpired)
+	r.expired = 0
+}
+
+// reportDrainTimeout logs how many jobs a stop interrupts. Those jobs count no failure, so nothing else would show a job
+// that never finishes because it takes longer than the time between two deploys.
+func (r *recorder) reportDrainTimeout(jobs int) {
+	if jobs > 0 && r.conf.drainTimeout > 0 {
+		r.conf.queue.Log.Warn("drain timeout has passed; interrupted jobs run again", "jobs", jobs, "timeout", r.conf.drainTimeout)
 	}
 }
 
-// storeFull reports the nth refusal in a row of a write to a full store.
-func (w *Worker) storeFull(n int, err error) {
+// reportWaitForSpace reports that a full store or prefix has refused a write, so many times in a row.
+func (r *recorder) reportWaitForSpace(refusals int, err error) {
 	var details []any
-	if n > 1 {
-		details = []any{"attempt", n}
+	if refusals > 1 {
+		details = []any{"attempt", refusals}
 	}
 	message := "store is full; the worker waits for space"
 	if full, ok := errors.AsType[*client.QuotaError](err); ok {
 		message = "prefix is full; the worker waits for space"
 		details = append(details, "prefix", full.Prefix, "used", full.Used, "limit", full.Limit)
 	}
-	w.conf.Store.Subject().Blocked(message, err, details...)
-}
-
-var reporter = &report.Recipe{Name: hooks.Queue}
-
-// beginSpan reports an attempt to the client's hooks, and returns the context that they derive.
-func (j *job) beginSpan() (context.Context, report.Span) {
-	conf, it := &j.member.conf, j.item
-	if !report.On(conf.Client) {
-		return j.ctx, report.Span{}
-	}
-	message := hooks.Message{ID: it.Job, Header: it.Header, Sent: time.UnixMilli(it.Enqueued), Attempt: it.Failures + it.Crashes + 1}
-	return reporter.Begin(j.ctx, conf.Client, hooks.Activity{Kind: hooks.Process, Name: conf.Store.Name, Messages: []hooks.Message{message}})
-}
-
-// report reports the end of an attempt to the hooks and the log.
-func (j *job) report(span report.Span, end *scheduler.End, err error) {
-	log, it := j.member.conf.Store.Log, j.item
-	a := report.Attempt{Span: span, ID: it.Job, Number: it.Failures + it.Crashes + 1, Outcome: j.outcome(end, err), Err: err}
-	if a.Outcome == hooks.Lost || end != nil && end.Kind == scheduler.Return && !errors.Is(err, ErrReturned) {
-		a.Interruption = context.Cause(j.ctx)
-	}
-	if a.Outcome == hooks.Dead {
-		log.Warn("job has failed; moving it to the dead letters", "job", it.Job, "failures", it.Failures+1, "error", report.Text(err))
-	}
-	report.Jobs.Ended(log, a)
-}
-
-// outcome classifies the end of an attempt for the hooks. end is nil if the attempt's transaction has ended the job.
-func (j *job) outcome(end *scheduler.End, err error) hooks.Outcome {
-	switch cause := context.Cause(j.ctx); {
-	case end == nil && err == nil:
-		return hooks.OK
-	case end == nil, errors.Is(cause, ErrCancelled):
-		return hooks.Canceled
-	case errors.Is(cause, client.ErrClosed) && end.Kind == scheduler.Done:
-		return hooks.OK
-	case errors.Is(cause, client.ErrClosed):
-		return hooks.Returned
-	case errors.Is(cause, ErrClaimLost), attempt.IsLost(err, ErrClaimLost):
-		return hooks.Lost
-	case end.Kind == scheduler.Done:
-		return hooks.OK
-	case end.Kind == scheduler.Dead:
-		return hooks.Dead
-	case end.Kind == scheduler.Retry && !end.Free:
-		return hooks.Retry
-	}
-	return hooks.Returned
+	r.conf.queue.Blocked(message, err, details...)
 }

@@ -2,159 +2,254 @@ package worker
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
-func (m *member) newJob(claim scheduler.Job) *job {
-	j := &job{member: m, claim: claim, item: claim.Item(), packed: claim.Packed()}
-	j.retryIsFree = claim.RetryIsFree()
-	j.retryBytes = claim.RetryBytes(j.item)
-	j.workers = int64(m.scheduler.Workers())
-	j.ctx, j.cancel = context.WithCancelCause(m.life.handlers)
+// runnerSpace is what a runner needs of [fullStore].
+type runnerSpace interface {
+	prepare(*job)
+	canStoreRetry(*job) bool
+	releaseRecords(*job)
+}
+
+// runnerConfig is what a runner needs.
+type runnerConfig struct {
+	life     *lifetime
+	loop     *mailbox
+	slots    *slots
+	space    runnerSpace
+	recorder *recorder
+	// startable returns how many jobs may start if so many slots are free.
+	startable func(freeSlots int) int
+	// execute starts the goroutine that makes the job's attempts. The last event of that goroutine calls finish.
+	execute func(j *job, finish finishFunc)
+	// buried is called for each dead letter.
+	buried func()
+	// lost is Config.Lost.
+	lost func(jobs int)
+}
+
+// runner keeps a member's running jobs. Only the loop uses it. A job passes through three of its methods:
+//
+//  1. start gives the job a slot and a goroutine.
+//  2. finish frees the slot, and passes the job's end to the scheduler, which has the end written.
+//  3. remove forgets the job when its end is stored. If the claim is lost, remove can come before finish.
+type runner struct {
+	conf runnerConfig
+
+	jobs       map[scheduler.Job]*job // between start and remove
+	goroutines int                    // the number of jobs between start and finish
+}
+
+// jobList is the view of a runner for the parts that only look at its jobs.
+type jobList interface {
+	all() iter.Seq[*job]
+	running() int
+}
+
+func newRunner(conf runnerConfig) *runner {
+	return &runner{conf: conf, jobs: make(map[scheduler.Job]*job)}
+}
+
+// all returns the jobs that run, or whose end is being written.
+func (r *runner) all() iter.Seq[*job] {
+	return maps.Values(r.jobs)
+}
+
+// running returns the number of jobs that run.
+func (r *runner) running() int {
+	return r.goroutines
+}
+
+// capacity returns the state of the slots, for the scheduler's next plan.
+func (r *runner) capacity() scheduler.Slots {
+	free := r.conf.slots.free()
+	return scheduler.Slots{Free: r.conf.startable(free), Running: r.goroutines, Exhausted: r.conf.slots.allHang()}
+}
+
+// apply carries out what a plan says about jobs.
+func (r *runner) apply(plan *scheduler.Plan) {
+	for _, claim := range plan.Ended {
+		r.remove(claim, nil)
+	}
+	for _, claim := range plan.Lost {
+		r.remove(claim, ErrClaimLost)
+	}
+	for _, claim := range plan.Start {
+		r.start(claim)
+	}
+	for _, claim := range plan.Restart {
+		if j := r.jobs[claim]; j != nil {
+			j.admitted = true // ends job.awaitRateLimits
+		}
+	}
+	for _, claim := range plan.Bury {
+		r.bury(claim)
+	}
+	for _, claim := range plan.Expire {
+		r.expire(claim)
+	}
+	if len(plan.Restart)+len(plan.Bury)+len(plan.Expire) > 0 {
+		r.conf.loop.wake.Notify() // these take effect in the loop's next step, and cause no event
+	}
+}
+
+func (r *runner) newJob(claim scheduler.Job) *job {
+	j := &job{claim: claim, item: claim.Item(), packed: claim.Packed()}
+	j.ctx, j.cancel = context.WithCancelCause(r.conf.life.handlers)
+	r.conf.space.prepare(j)
 	return j
 }
 
-// start runs a job. It is called on the loop.
-func (m *member) start(claim scheduler.Job) {
-	j := m.newJob(claim)
-	if m.slots.hangs(j.item.Job) && j.canPassOn() {
-		j.passOn()
+// start runs a job, unless the job is better left to another worker.
+func (r *runner) start(claim scheduler.Job) {
+	j := r.newJob(claim)
+	if r.shouldPassOn(j) {
+		r.passOn(j)
 		return
 	}
-	if j.item.Crashes > 0 { // a worker that dies logs nothing
-		m.conf.Store.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
-	}
-	j.slot = m.slots.acquire(j.item.Job)
-	m.jobs[claim] = j
-	m.running++
-	if m.conf.Pull {
-		m.wanted.Add(-1)
-	}
-	go j.run(j.newAttempt(max(j.item.Enqueued, claim.Due())))
+	r.conf.recorder.reportEarlierCrashes(j)
+	j.slot = r.conf.slots.acquire(j.item.Job)
+	r.jobs[claim] = j
+	r.goroutines++
+	r.conf.execute(j, r.finish)
 }
 
-// canPassOn reports whether another worker should try a job that hangs here, and there is room to store that. It is
-// called on the loop.
-func (j *job) canPassOn() bool {
-	return j.claim.BelongsElsewhere() && (j.retryBytes == 0 || j.member.memory.lastRoom() != scheduler.NoRoom)
+// shouldPassOn reports whether an earlier call of the job's handler still hangs here, and another worker can try the job.
+func (r *runner) shouldPassOn(j *job) bool {
+	return r.conf.slots.hangs(j.item.Job) && j.claim.BelongsElsewhere() && r.conf.space.canStoreRetry(j)
 }
 
-// passOn leaves a job that hangs in this worker to the others, without an attempt. It is called on the loop.
-func (j *job) passOn() {
+// passOn leaves a job to the other workers, as a retry that counts no failure.
+func (r *runner) passOn(j *job) {
 	defer j.cancel(nil)
 	due := time.Now().Add(attempt.RepeatDelay(j.item.Repeats))
-	j.repeat(errHangsHere)
+	r.conf.recorder.countRepeat(j, errHangsHere)
 	j.claim.Settle(scheduler.End{Kind: scheduler.Retry, At: due.UnixMilli(), Free: true, Hung: true, Repeats: j.item.Repeats})
-	j.member.wake.Notify() // the next step writes that, and uses the slot
+	r.conf.loop.wake.Notify() // the next step writes the retry, and starts another job instead
 }
 
-// bury makes a dead letter of a job whose workers have died too often. It is called on the loop.
-func (m *member) bury(claim scheduler.Job) {
-	j := m.newJob(claim)
+// bury makes a dead letter, without an attempt, of a job whose workers have died too often.
+func (r *runner) bury(claim scheduler.Job) {
+	j := r.newJob(claim)
 	defer j.cancel(nil)
 	err := fmt.Errorf("%d workers died while holding the job", j.item.Crashes)
-	m.conf.Store.Log.Error("job exceeded the crash limit; moving it to the dead letters", "job", j.item.Job, "crashes", j.item.Crashes)
-	_, span := j.beginSpan()
-	span.EndAs(hooks.Dead, err)
-	m.conf.Store.Tally.Fail(time.Now(), j.item.Job, err.Error())
-	m.buried = true
+	r.conf.recorder.reportCrashLimit(j, err)
+	r.conf.buried()
 	claim.Settle(scheduler.End{Kind: scheduler.Dead, Free: true, Error: err.Error(), Result: j.encodeResult(nil, err)})
 }
 
-// expire deletes a job that did not start within its TTL. It is called on the loop.
-func (m *member) expire(claim scheduler.Job) {
-	j := m.newJob(claim)
+// expire deletes a job that did not start within its TTL.
+func (r *runner) expire(claim scheduler.Job) {
+	j := r.newJob(claim)
 	defer j.cancel(nil)
-	j.expired, m.jobs[claim] = true, j
+	j.expired = true
+	r.jobs[claim] = j // so that remove counts the job once the deletion is stored
 	claim.Settle(scheduler.End{Kind: scheduler.Expired, Result: j.encodeResult(nil, errExpired)})
 }
 
-// finish frees the slot, and passes the job's end to the scheduler unless it is nil. It is called on the loop, as the
-// last event of the job's goroutine.
-func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
-	m := j.member
-	m.running--
-	stopTimeout := j.slot.KeepContext()
-	a.endContext(func() {
-		stopTimeout()
+// cancel ends the context of a job that a user has cancelled.
+func (r *runner) cancel(claim scheduler.Job) {
+	if j := r.jobs[claim]; j != nil {
+		j.cancel(ErrCancelled)
+	}
+}
+
+// finish takes a job back from its goroutine, after the job's last attempt in this worker.
+func (r *runner) finish(j *job, last endedAttempt) {
+	r.goroutines--
+	j.lastAttempt = last.attempt
+	ack := &last.attempt.ack
+
+	// A caller of Ack may wait with the handler's context, so that context must outlast the slot.
+	cancelCall := j.slot.KeepContext()
+	ack.afterResult(func() {
+		cancelCall()
 		j.cancel(nil)
 	})
 	hung := j.slot.Hung()
-	m.slots.release(j.item.Job, j.slot)
-	j.last = a
-	if m.jobs[j.claim] != j { // it was closed while it ran
-		j.releaseRecords()
+	r.conf.slots.release(j.item.Job, j.slot)
+
+	alreadyRemoved := r.jobs[j.claim] != j
+	if alreadyRemoved {
+		r.conf.space.releaseRecords(j)
 	}
 	switch {
-	case end == nil:
-		a.resolve(err)
-	case j.claim.Over() || m.life.requests.Err() != nil:
-		a.resolve(ErrClaimLost)
-		m.close(j.claim, ErrClaimLost)
+	case last.endedByTx():
+		ack.setResult(last.err)
+	case j.claim.Over() || r.conf.life.aborted():
+		ack.setResult(ErrClaimLost)
+		r.remove(j.claim, ErrClaimLost)
 	default:
-		end.History = j.item.History
-		end.Failures = j.failures
-		end.Repeats = j.item.Repeats
-		end.Hung = hung && end.Kind == scheduler.Retry
-		end.Awaited = m.conf.Pull
-		m.buried = m.buried || end.Kind == scheduler.Dead
-		if end.Kind == scheduler.Return && j.failures > 0 {
-			end.Error = j.item.LastError
-		}
-		if givenBack := j.claim.Settle(*end); givenBack {
-			m.close(j.claim, nil)
-		}
+		r.settle(j, *last.end, hung)
 	}
 }
 
-// close forgets a job whose end is stored, or with err one whose claim is lost. It is called on the loop.
-func (m *member) close(claim scheduler.Job, err error) {
-	j := m.jobs[claim]
+// settle adds the job's counts to its end, and passes the end to the scheduler. hung says that its handler still hangs.
+func (r *runner) settle(j *job, end scheduler.End, hung bool) {
+	end.History = j.item.History
+	end.Failures = j.pendingFailures
+	end.Repeats = j.item.Repeats
+	end.Hung = hung && end.Kind == scheduler.Retry
+	end.Awaited = j.lastAttempt.ack.expected()
+	if end.Kind == scheduler.Return && j.pendingFailures > 0 {
+		end.Error = j.item.LastError // a returned job has no error of its own to store with those failures
+	}
+	if end.Kind == scheduler.Dead {
+		r.conf.buried()
+	}
+	nothingToAwait := j.claim.Settle(end)
+	if nothingToAwait {
+		r.remove(j.claim, nil)
+	}
+}
+
+// remove forgets a job. lost is nil if the job's end is stored, and otherwise matches ErrClaimLost.
+func (r *runner) remove(claim scheduler.Job, lost error) {
+	j := r.jobs[claim]
 	if j == nil {
 		return
 	}
-	delete(m.jobs, claim)
-	if err != nil {
-		j.cancel(err)
+	delete(r.jobs, claim)
+	if lost != nil {
+		j.cancel(lost)
 	} else if j.expired {
-		m.expired, m.lastExpired = m.expired+1, j.item.Job
+		r.conf.recorder.countExpired(j)
 	}
-	if j.last != nil {
-		j.releaseRecords()
-		if errors.Is(err, ErrClaimLost) { // while the attempt's end was being written
-			err = fmt.Errorf("%w: %w", client.ErrUncertain, err)
-		}
-		j.last.resolve(err)
+	if j.lastAttempt == nil {
+		return // the job has never run, or finish is still to come
 	}
+	r.conf.space.releaseRecords(j)
+	var result error
+	if lost != nil {
+		result = fmt.Errorf("%w: %w", client.ErrUncertain, lost) // the end was being written, and may be stored
+	}
+	j.lastAttempt.ack.setResult(result)
 }
 
-// loseJobs waits for the goroutines of the jobs when the loop has ended. Nothing is written any more.
-func (m *member) loseJobs() {
-	if m.running > 0 && m.conf.Lost != nil {
-		m.conf.Lost(m.running)
+// close waits for the goroutines of the jobs, and removes all jobs as lost. It is called after the loop has returned,
+// and runs the events of those goroutines in place of the loop.
+func (r *runner) close() {
+	if r.goroutines > 0 && r.conf.lost != nil {
+		r.conf.lost(r.goroutines)
 	}
-	for m.mailbox.checkWaiters(); m.running > 0; m.mailbox.checkWaiters() {
-		(<-m.mailbox.events)()
+	r.conf.loop.checkWaiters()
+	for r.goroutines > 0 {
+		r.conf.loop.runNext()
+		r.conf.loop.checkWaiters()
 	}
-	why := context.Cause(m.life.requests)
-	if !errors.Is(why, ErrClaimLost) {
-		why = ErrClaimLost
+	lost := context.Cause(r.conf.life.requests)
+	if lost == nil {
+		lost = ErrClaimLost
 	}
-	for j := range m.jobs {
-		m.close(j, why)
-	}
-}
-
-// cancelJob ends the context of a job that a user has cancelled.
-func (m *member) cancelJob(claim scheduler.Job) {
-	if j := m.jobs[claim]; j != nil {
-		j.cancel(ErrCancelled)
+	for claim := range r.jobs {
+		r.remove(claim, lost)
 	}
 }

@@ -1,45 +1,125 @@
 package worker
 
 import (
+	"context"
 	"errors"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
+
+const (
+	upkeepInterval = time.Second
+	// Every sweepInterval, the shards' marks move to the revision that was current sweepAge ago; see upkeep.sweep.
+	sweepInterval = 5 * time.Second
+	sweepAge      = time.Minute
+)
+
+// upkeepScheduler is what upkeep needs of the [scheduler.Scheduler].
+type upkeepScheduler interface {
+	Upkeep()
+	Sweep(revision int64)
+	Maintains(round int64) bool
+}
+
+// upkeepConfig is what upkeep needs.
+type upkeepConfig struct {
+	scheduler upkeepScheduler
+	subject   report.Subject
+	phase     func() phase
+	// revision returns the newest revision that the client has seen.
+	revision func() client.Revision
+	// latestQueue returns the queue's newest known configuration.
+	latestQueue func() *store.Queue
+	// removing runs the removal of old shards.
+	removing *singleTask
+	// periodic is the periodic work of the member's other parts. None of it may block.
+	periodic []func(now time.Time)
+}
+
+// upkeep does a member's periodic work. The loop calls run every upkeepInterval.
+type upkeep struct {
+	conf upkeepConfig
+
+	round     int64 // the number of calls of run
+	lastSweep time.Time
+	samples   []sample // oldest first
+}
 
 // sample is the newest revision that the client had seen at a time.
 type sample struct {
 	at       time.Time
-	revision int64
+	revision client.Revision
 }
 
-// upkeep does the periodic work.
-func (m *member) upkeep() {
-	now := time.Now()
-	m.samples = append(m.samples, sample{at: now, revision: int64(m.conf.Client.Seen())})
-	for len(m.samples) > 1 && now.Sub(m.samples[1].at) > sweepAge {
-		m.samples = m.samples[1:]
+func (u *upkeep) run(now time.Time) {
+	u.round++
+	u.sampleRevision(now)
+	u.conf.scheduler.Upkeep()
+	for _, work := range u.conf.periodic {
+		work(now)
 	}
-	m.scheduler.Upkeep()
-	m.conf.Store.Tally.Upkeep(now)
-	m.reportStarts(now)
-	m.reportUnfinished(now)
-	m.memory.prune(now)
-	m.followRoom()
-	m.reportExpired()
-	if now.Sub(m.swept) > sweepInterval && now.Sub(m.samples[0].at) > sweepAge {
-		m.swept = now
-		m.scheduler.Sweep(m.samples[0].revision)
+	u.sweep(now)
+	u.removeOldShards()
+}
+
+// sampleRevision adds a sample. Of the samples that are older than sweepAge, it keeps only the newest.
+func (u *upkeep) sampleRevision(now time.Time) {
+	u.samples = append(u.samples, sample{at: now, revision: u.conf.revision()})
+	for len(u.samples) > 1 && now.Sub(u.samples[1].at) > sweepAge {
+		u.samples = u.samples[1:]
 	}
-	m.upkeeps++
-	if queue := m.conf.Store.Last(); len(queue.Old) > 0 && !m.draining && !m.forgetting && m.scheduler.Maintains(m.upkeeps) {
-		m.forgetting = true
-		m.life.tasks.Go(func() {
-			// After an error a later upkeep tries again.
-			if _, err := queue.ForgetShards(m.life.requests); err != nil && !errors.Is(err, client.ErrConflict) && m.life.requests.Err() == nil {
-				m.conf.Store.Subject().Trouble("cannot remove old shards", err)
-			}
-			m.mailbox.post(func() { m.forgetting = false })
-		})
+}
+
+// sweep advances the marks of the member's shards, if that is due.
+//
+// A mark is a stored position below which a shard has no jobs, so that reads can skip the deleted keys. A producer
+// derives a job's position from the last revision that it has seen, and cannot write below the mark. The marks
+// therefore stay sweepAge behind.
+func (u *upkeep) sweep(now time.Time) {
+	oldest := u.samples[0]
+	if now.Sub(u.lastSweep) > sweepInterval && now.Sub(oldest.at) > sweepAge {
+		u.lastSweep = now
+		u.conf.scheduler.Sweep(int64(oldest.revision))
 	}
+}
+
+// removeOldShards removes the shards that a Reshard has replaced from the queue's configuration, once they are empty.
+// After an error, a later round tries again.
+func (u *upkeep) removeOldShards() {
+	queue := u.conf.latestQueue()
+	if len(queue.Old) == 0 || u.conf.phase() != working {
+		return
+	}
+	if !u.conf.scheduler.Maintains(u.round) {
+		return // this round is left to other workers
+	}
+	u.conf.removing.start(func(ctx context.Context) {
+		_, err := queue.ForgetShards(ctx)
+		if err != nil && !errors.Is(err, client.ErrConflict) && ctx.Err() == nil {
+			u.conf.subject.Trouble("cannot remove old shards", err)
+		}
+	})
+}
+
+// singleTask runs periodic work that blocks, in at most one background task at a time. Only the loop uses it.
+type singleTask struct {
+	life *lifetime
+	loop *mailbox
+
+	running bool
+}
+
+// start runs work in a new task, unless the previous task is still running. The context of work ends with the member.
+func (t *singleTask) start(work func(context.Context)) {
+	if t.running {
+		return
+	}
+	t.running = true
+	t.life.tasks.Go(func() {
+		work(t.life.requests)
+		t.loop.post(func() { t.running = false })
+	})
 }

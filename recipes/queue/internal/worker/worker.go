@@ -9,11 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
@@ -21,7 +22,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// trimTimeout limits how long trimming delays the end of a guest.
+// trimTimeout limits how long trimming delays the end of a Receive.
 const trimTimeout = 2 * time.Second
 
 // Config configures a Worker.
@@ -47,7 +48,8 @@ type Config struct {
 
 	// Pull starts jobs only as [Worker.Want] asks for them.
 	Pull bool
-	// Enough, if set, makes the worker a guest, which stops claiming when the channel is closed.
+	// Enough is set for Receive, and closed when that has its jobs. The worker then stops claiming. Such a worker is
+	// transient: see [scheduler.TransientID].
 	Enough <-chan struct{}
 	// EndDrain, if set, ends a drain before its timeout when the channel is closed.
 	EndDrain <-chan struct{}
@@ -61,36 +63,45 @@ type Handler interface {
 	Ended(took time.Duration, err error)
 }
 
-// Worker is what the successive members of one call of Run, Jobs or Receive share.
+// Worker is one call of Run, Jobs or Receive. It works as one member for each session, and has the state that outlives
+// a member.
 type Worker struct {
-	conf      Config
-	slots     *slots
-	repeats   *attempt.Repeats
-	gate      *attempt.Gate
-	space     *space.Guard
-	host      string
-	acquitter *acquitter
-	// last is the latest member, until deleteLastMember.
-	last     *member
-	attempts int64        // that have started; it belongs to the current loop
-	buried   bool         // it has made a dead letter; it belongs to the current loop
-	wanted   atomic.Int64 // jobs that Want has asked for and that have not started
+	conf  Config
+	host  string
+	gate  *attempt.Gate
+	space *space.Guard
 
-	wake             wakeup.Signal // of the loop
-	abandonedChanged wakeup.Signal
+	// The goroutine of Run owns these.
+	slots     *slots
+	attempts  *attemptFactory
+	acquitter *acquitter
+	last      *member // the latest member, until deleteLastMember
+	buried    bool    // the worker has made a dead letter
+
+	wanted           atomic.Int64  // jobs that Want has asked for and that have not started
+	wake             wakeup.Signal // makes the current member's loop take a step
+	abandonedChanged wakeup.Signal // notified when a handler begins or ceases to hang
 }
 
 // New returns a worker that has not joined the fleet yet.
 func New(conf Config) *Worker {
-	w := &Worker{conf: conf, wake: wakeup.New(), abandonedChanged: wakeup.New()}
-	w.host, _ = os.Hostname() // only for display
-	w.gate = attempt.GateOf(conf.Client)
-	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
-	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
-	w.acquitter = &acquitter{leases: conf.Store.Leases, epoch: conf.Client.Epoch}
+	host, _ := os.Hostname() // only for display
+	w := &Worker{
+		conf:             conf,
+		host:             host,
+		gate:             attempt.GateOf(conf.Client),
+		space:            space.Of(conf.Store.Client, schema.DataPrefixes...),
+		attempts:         &attemptFactory{client: conf.Client, store: conf.Store, newHandler: conf.NewHandler},
+		acquitter:        &acquitter{leases: conf.Store.Leases, epoch: conf.Client.Epoch},
+		wake:             wakeup.New(),
+		abandonedChanged: wakeup.New(),
+	}
 	w.slots = newSlots(attempt.Config{
-		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
-		Hooks: conf.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Queue, Name: conf.Store.Name},
+		Size:       conf.Concurrency,
+		ErrTimeout: ErrTimeout,
+		Log:        conf.Store.Log,
+		Hooks:      conf.Client.Hooks(),
+		Activity:   hooks.Activity{Recipe: hooks.Queue, Name: conf.Store.Name},
 		Changed: func() {
 			w.wake.Notify()
 			w.abandonedChanged.Notify()
@@ -108,23 +119,22 @@ func (w *Worker) Want(n int) {
 // Run works until ctx ends, drains, and returns nil. It joins the fleet again after each transient error. It must be
 // called once.
 func (w *Worker) Run(ctx context.Context) error {
-	if w.conf.Enough == nil {
-		defer w.conf.Store.Dead.Start(ctx)()
-	} else {
+	if w.transient() {
 		defer w.trimOnce(ctx)
+	} else {
+		stopTrimming := w.conf.Store.Dead.Start(ctx)
+		defer stopTrimming()
 	}
-	defer w.conf.Store.Tally.Start(ctx)()
+	stopTally := w.conf.Store.Tally.Start(ctx)
+	defer stopTally()
 	defer w.deleteLastMember()
-	var lost error // of a session that cannot be replaced
+
+	var lost error
 	err := retry.Loop(ctx, w.trouble, func() error {
 		err := w.runMember(ctx)
-		if session := w.conf.Session; err != nil && session != nil {
-			if lost = session.Err(); lost == nil && errors.Is(err, client.ErrLeaseNotFound) { // which the session will learn
-				lost = fmt.Errorf("%w: %w", client.ErrSessionLost, err)
-			}
-		}
+		lost = w.lossOfGivenSession(err)
 		if lost != nil {
-			return nil
+			return nil // ends the retries
 		}
 		return err
 	})
@@ -134,8 +144,72 @@ func (w *Worker) Run(ctx context.Context) error {
 	return cmp.Or(lost, err)
 }
 
-// trimOnce enforces the limits of the dead letters if the worker has added one. It is for a guest, which ends too soon
-// to trim in the background.
+// lossOfGivenSession returns an error if a member has failed with err and Config.Session is lost. Unlike the client's
+// default session, that session cannot be replaced.
+func (w *Worker) lossOfGivenSession(err error) error {
+	if err == nil || w.conf.Session == nil {
+		return nil
+	}
+	if lost := w.conf.Session.Err(); lost != nil {
+		return lost
+	}
+	if errors.Is(err, client.ErrLeaseNotFound) { // the session has not noticed yet
+		return fmt.Errorf("%w: %w", client.ErrSessionLost, err)
+	}
+	return nil
+}
+
+// runMember cleans up after the previous member, and runs a new member until that has drained or failed.
+func (w *Worker) runMember(ctx context.Context) error {
+	// A worker must be able to join when the store is full, or the store would stay full.
+	reserve := client.WithReserve(ctx)
+	session, err := w.conf.Store.Session(reserve)
+	if err != nil {
+		return err
+	}
+	queue, err := w.conf.Store.Ensure(reserve)
+	if err != nil {
+		return err
+	}
+
+	// The acquittals come first, so that the workers that adopt the previous member's jobs find them.
+	err = w.acquitter.writePending(reserve, queue)
+	if err != nil {
+		return err
+	}
+	w.deleteLastMember()
+
+	w.last = newMember(ctx, w, session, queue)
+	return w.last.run(reserve)
+}
+
+// deleteLastMember deletes the keys that the previous member has left behind, if any.
+func (w *Worker) deleteLastMember() {
+	if w.last != nil {
+		w.last.deleteRemains()
+		w.last = nil
+	}
+}
+
+// transient reports whether the worker joins only to fetch a few jobs, for Receive.
+func (w *Worker) transient() bool {
+	return w.conf.Enough != nil
+}
+
+func (w *Worker) newMemberID() string {
+	id := uuid.NewString()
+	if w.transient() {
+		return scheduler.TransientID(id)
+	}
+	return id
+}
+
+func (w *Worker) noteDeadLetter() {
+	w.buried = true
+}
+
+// trimOnce enforces the limits of the dead letters if the worker has added one. It is for a transient worker, which ends
+// too soon to trim in the background.
 func (w *Worker) trimOnce(ctx context.Context) {
 	if !w.buried {
 		return
@@ -153,52 +227,4 @@ func (w *Worker) trouble(err error) {
 		return
 	}
 	w.conf.Store.Subject().Warn("worker was interrupted; retrying", err)
-}
-
-// deleteLastMember deletes the keys of the member that has ended, if the end of its session has kept leave from that.
-func (w *Worker) deleteLastMember() {
-	m := w.last
-	w.last = nil
-	if m == nil || m.session.LeaseContext().Err() == nil {
-		return
-	}
-	m.presence.leaveLostSession(m.late.ended(m.session))
-}
-
-// runMember joins the fleet, and works until ctx ends and it has drained, or until an error.
-func (w *Worker) runMember(ctx context.Context) error {
-	// Claims must succeed on a full store, or it would stay full.
-	reserve := client.WithReserve(ctx)
-	session, err := w.conf.Store.Session(reserve)
-	if err != nil {
-		return err
-	}
-	queue, err := w.conf.Store.Ensure(reserve)
-	if err != nil {
-		return err
-	}
-	err = w.acquitter.writePending(reserve, queue)
-	if err != nil {
-		return err
-	}
-	w.deleteLastMember() // after the acquittals, so that the workers that adopt its jobs find them
-	delayed, release := holdDelayed(w.conf.Store.Client, queue)
-	defer release()
-	memory, releaseMemory := holdMemory(w.conf.Store.Client, queue)
-	defer releaseMemory()
-	memory.prune(time.Now()) // a guest ends before its first upkeep
-	m := w.newMember(ctx, session, queue, delayed, memory)
-	w.last = m
-	defer lifecycle.Outlast(session)()
-	defer m.presence.leave() // also after an error, so that others adopt its claims although the session lives on
-	defer m.life.close()
-	defer m.life.followSession(session)()
-	if err = m.presence.join(reserve); err == nil {
-		err = m.loop(m.life.work)
-	}
-	if err != nil && session.Err() != nil || lifecycle.Closing(session) {
-		// Also if it was closed on purpose: the request for the next session tells whether the cause is permanent.
-		return fmt.Errorf("%w: %s", client.ErrSessionLost, session.Err().Error())
-	}
-	return err
 }
