@@ -352,7 +352,8 @@ func (dp *dispatcher) exit(call *Call) {
 	}
 }
 
-// handOver takes one step towards giving up the partition (P1 to P4).
+// handOver takes one step towards giving up the partition: it pauses or resumes the calls, or stops the consumer once
+// no call runs. [redelivery.Handover] chooses the step.
 func (dp *dispatcher) handOver(urgent bool) {
 	dp.mu.Lock()
 	defer dp.mu.Unlock()
@@ -417,7 +418,7 @@ func (dp *dispatcher) resumeCalls() {
 	}
 }
 
-// setLeaving records whether a message waits for another member (T2).
+// setLeaving records whether a message that has timed out here waits for another member (rule timeout-successor).
 func (dp *dispatcher) setLeaving(d *delivery, leaving bool) {
 	dp.mu.Lock()
 	defer dp.mu.Unlock()
@@ -439,7 +440,8 @@ func (dp *dispatcher) successor() string {
 	return ""
 }
 
-// reportBlocked keeps Cursor.Blocked current, and logs its changes, until the consumer stops (R1).
+// reportBlocked keeps Cursor.Blocked current, and logs its changes, until the consumer stops. A partition is blocked if
+// its window is full, mostly of messages whose keys are stuck (rule report-blocked).
 func (dp *dispatcher) reportBlocked() {
 	var report redelivery.Blocked
 	for backoff.Sleep(dp.conf.life.reading, blockedTick) {

@@ -96,8 +96,9 @@
 //	any other failure          canceled        stays open           deleted, if that takes at most 1 s
 //
 // If the last write fails, the last row applies. If the cursor stays open, the successes since its last write are
-// delivered again, and the next owner treats its first messages as suspects of a crash (C1). The member starts another
-// consumer if it should still own the partition, unless the error ends the member too, as a permanent one does.
+// delivered again, and the next owner treats its first messages as suspects of a crash (rule crash-suspects). The
+// member starts another consumer if it should still own the partition, unless the error ends the member too, as a
+// permanent error does.
 //
 // # Locks
 //
@@ -136,12 +137,12 @@
 // # Crashes, timeouts and hangs
 //
 // Package [redelivery] has the rules and their invariants. This package collects the facts, waits, writes and logs. Its
-// comments cite the rules by their numbers:
+// comments cite the rules by name, as in "rule crash-mark":
 //
-//	C1 to C6   retrier.go, invoker.go, probation.go  marked calls and last calls
-//	T1 to T3   retrier.go, consumer.go               the wait for a successor, and its claim
-//	H1 to H7   retrier.go, hangs.go                  the hanging calls of each message
-//	B1, B2     slots.go, membership.go               whether the member is busy
-//	P1 to P4   dispatcher.go                         pausing and releasing a partition
-//	R1, R2     dispatcher.go, stall.go               reports
+//	crash-*, last-call-*   retrier.go, invoker.go, probation.go  marked calls and last calls
+//	timeout-*              retrier.go, consumer.go               the wait for a successor, and its claim
+//	hang-*                 retrier.go, hangs.go                  the hanging calls of each message
+//	busy-*                 slots.go, membership.go               whether the member is busy
+//	handover-*             dispatcher.go                         pausing and releasing a partition
+//	report-*               dispatcher.go, stall.go               reports
 package group

@@ -58,7 +58,8 @@ type lastCalls struct {
 	turn chan struct{} // capacity 1
 }
 
-// lastCall is markedCall while the client's other handlers pause (C6).
+// lastCall is markedCall for a message that has crashed before, and that one more crash would make a dead letter. The
+// client's other handlers pause meanwhile, so that they cannot cause that crash (rule last-call-isolation).
 func (iv *invoker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
 	iv.dispatcher.freeSlot(d)
 	calls := client.Local[lastCalls](iv.topic.Client)
@@ -74,8 +75,8 @@ func (iv *invoker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
 	return iv.markedCall([]*delivery{d}, plan, isolate)
 }
 
-// markedCall makes a call that the cursor counts as a crash until it has ended (C2, C5). enter waits for the client's
-// gate.
+// markedCall makes a call that the cursor counts as a crash until the call has ended (rule crash-mark). The call first
+// waits until the member's other marked calls allow it to start (rule crash-probation).
 func (iv *invoker) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (leave func())) (*Call, error) {
 	permit := iv.probation.admit(iv.life.reading, plan, func() { iv.dispatcher.freeSlot(ds[0]) })
 	if permit == nil {

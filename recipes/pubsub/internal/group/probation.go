@@ -11,7 +11,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
-// probation admits the marked calls of a member (C5). It is safe for concurrent use.
+// probation admits a member's marked calls, which the cursor counts as crashes until they end. It keeps the call of a
+// message that has crashed before apart from the other marked calls, so that another crash counts against the right
+// message (rule crash-probation). It is safe for concurrent use.
 type probation struct {
 	running  *semaphore.Weighted // held until a call ends or reaches its limit
 	starting *semaphore.Weighted // held while a call is on probation

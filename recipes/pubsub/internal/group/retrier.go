@@ -138,8 +138,8 @@ func (r *retrier) attempt(d *delivery) (*Call, error) {
 	return r.invoker.callAsPlanned([]*delivery{d})
 }
 
-// awaitCrashes waits until a message's crashes allow a call (C3, C4). It returns an error that buries the message if
-// they are too many, and ErrLeft if the consumer stops.
+// awaitCrashes waits until a message's crashes allow a call. If the message has too many crashes, awaitCrashes returns
+// an error that makes the message a dead letter (rule crash-limit). It returns ErrLeft if the consumer stops.
 func (r *retrier) awaitCrashes(d *delivery) error {
 	policy := r.rules.crashes
 	r.tracker.clearRejoined(d, r.rules.peers)
@@ -158,7 +158,9 @@ func (r *retrier) awaitCrashes(d *delivery) error {
 	return nil
 }
 
-// awaitSurvival delays a last call. It returns ErrLeft if the consumer stops.
+// awaitSurvival delays the last call of a message, in which one more crash would make the message a dead letter. If
+// something else kills the process during the delay, that crash does not count against the message
+// (rule last-call-delay). awaitSurvival returns ErrLeft if the consumer stops.
 func (r *retrier) awaitSurvival(d *delivery) error {
 	wait := redelivery.SurvivalTime(r.life.started.Sub(time.UnixMilli(d.published)))
 	r.log.Warn("message was running in several crashes; it waits, and then runs while other handlers pause",
@@ -175,8 +177,10 @@ func (r *retrier) awaitSurvival(d *delivery) error {
 	return nil
 }
 
-// awaitSuccessor waits while a message is to be tried by another member; this one hands its partition over meanwhile
-// (T2). It returns ErrLeft if the consumer stops, and nil if the next attempt is made here (T3).
+// awaitSuccessor holds back a message that has timed out in this member, while the partition is handed over to a
+// successor: a member in which the message has not timed out (rule timeout-successor). It returns ErrLeft if the
+// consumer stops, as it does for the handover. It returns nil if there is no successor or the handover takes too long:
+// this member then makes the attempt (rule timeout-fallback).
 func (r *retrier) awaitSuccessor(d *delivery) error {
 	if r.rules.successorFor(d) == "" {
 		return nil
@@ -192,9 +196,9 @@ func (r *retrier) awaitSuccessor(d *delivery) error {
 	return nil
 }
 
-// awaitHangs waits until a message's abandoned calls allow another one in this member (H1 to H7). It returns errHanging
-// if the attempt fails without a call, and ErrLeft if the consumer stops, as it does to pass the message to another
-// member.
+// awaitHangs waits until a message's hanging calls, which were abandoned and have not returned, allow another call in
+// this member. It returns errHanging if the attempt fails without a call (rule hang-fail). It returns ErrLeft if the
+// consumer stops, as it does to pass the message to another member.
 func (r *retrier) awaitHangs(d *delivery) error {
 	began := time.Now()
 	for r.rules.hangsAnywhere(d) {

@@ -64,7 +64,8 @@ func (p *slotPool) describe() redelivery.Slots {
 	}
 }
 
-// checkLoad updates whether the member is busy (B1).
+// checkLoad updates whether the member is busy, that is, leaves its partitions to the other members because all its
+// slots are stuck (rule busy-no-slot).
 func (p *slotPool) checkLoad() {
 	busy := p.load.progress.Update(time.Now(), p.describe())
 	p.load.busy.Store(busy)

@@ -157,7 +157,8 @@ func (t *tracker) clearRejoined(d *delivery, peers func() redelivery.Peers) {
 	d.crashes = d.crashes.WithoutRejoined(peers())
 }
 
-// mark makes the snapshots count one more crash for each of the messages (C2).
+// mark makes the snapshots count one more crash for each of the messages, so that the crash is already stored if the
+// process dies during their call (rule crash-mark).
 func (t *tracker) mark(ds []*delivery) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

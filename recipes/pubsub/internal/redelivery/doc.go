@@ -1,12 +1,14 @@
 // Package redelivery decides what a member of a consumer group does when handlers crash the process, time out or hang.
 // It has no clock, goroutine or client. Package group passes in the facts and the time, and carries out the decisions.
 //
-//	              .-------------------------- the attempt has failed ------------------------.
-//	              v                                                                          |
-//	message --> backoff --> crashes (C3, C4) --> timeouts (T) --> hangs (H) --> call (C1, C2, C5, C6)
-//	                           |                    |               |
-//	                           v                    v               v
-//	                      dead letter            handover of the partition (P) <-- assignment, busy member (B)
+// Each rule has a name, such as crash-mark, by which the comments of both packages cite it.
+//
+//	              .-------------- the attempt has failed ---------------.
+//	              v                                                     |
+//	message --> backoff --> crashes -----> timeouts -----> hangs -----> call
+//	                           |              |              |
+//	                           v              v              v
+//	                      dead letter     handover of the partition <-- assignment, busy member
 //
 // Every attempt takes these steps, in this order. A message that waits in steps 1 to 4 occupies no slot of its own, and
 // only the later messages of its key wait with it; with batches, those of its partition do. Waits for other members,
@@ -40,127 +42,171 @@
 //
 // # Crashes
 //
-// C1. An ordinary call stores nothing before it starts, so a death during it counts against no message. When an owner
-// has not stopped cleanly, the next one treats the first 256 unhandled messages that exist then as suspects. A message
-// is a suspect until that owner first calls it, or releases the partition cleanly.
+// Rule crash-suspects. An ordinary call stores nothing before it starts, so a death during the call counts against no
+// message. When an owner has not stopped cleanly, the next owner treats the first 256 unhandled messages that exist then
+// as suspects. A message is a suspect until that owner first calls it, or releases the partition cleanly.
 //
-// C2. The call of a suspect, or of a message that has a crash, is marked: the cursor counts one more crash before the
-// handler starts, and takes that one back when the call ends, with any result. The crash stays if the member dies
-// meanwhile. An owner that sees that member's Run id in the group again removes the crash.
+// Rule crash-mark. The call of a suspect, or of a message that has a crash, is marked: the cursor counts one more crash
+// before the handler starts, and takes that crash back when the call ends, with any result. The crash stays if the
+// member dies meanwhile. An owner that sees that member's Run id in the group again removes the crash, because the
+// member had only lost its session.
 //
-// C3. A message that has MaxCrashes crashes waits 2 s for those members to join again, and is then buried without a call.
-// A message that always kills its process thus kills MaxCrashes + 1 members.
+// Rule crash-limit. A message that has MaxCrashes crashes waits 2 s for the crashed members to join again. If it still
+// has that many crashes, it is buried without a call. A message that always kills its process thus kills
+// MaxCrashes + 1 members. For example, with a MaxCrashes of 3:
 //
-// C4. A message that has MaxCrashes - 1 crashes, and at least one, gets its last call. If it is a suspect, the member
-// must first stay alive without it: from claiming the partition, for the message's age at that time, and at most for
-// 1 min. Other messages run meanwhile, and a death does not count against this one.
+//	owner   finds the message   and makes                         crashes after the owner's death
+//	1st     new                 an ordinary call                  0
+//	2nd     as a suspect        a marked call                     1
+//	3rd     with 1 crash        a marked call that starts alone   2
+//	4th     with 2 crashes      the last call, which runs alone   3
+//	5th     with 3 crashes      a dead letter
 //
-// C5. The marked calls of a member are admitted in order, at most 256 at once. They delay no ordinary call.
+// Rule crash-probation. A death counts against every message whose marked call is running, so a member keeps the
+// likeliest causes apart. It admits its marked calls in order, at most 256 at once. They delay no ordinary call.
 //
-//   - Each is on probation until it ends or has run for 10 s / n, where n is the number of marked calls that run when it
-//     starts, itself included. Suspects without a crash are on probation together.
+//   - A marked call is on probation until it ends or has run for 10 s / n, where n is the number of marked calls that
+//     run when it starts, itself included. For example, a call that starts beside three others is on probation for at
+//     most 2.5 s. Suspects without a crash are on probation together.
 //   - A message that has a crash starts alone: it waits until no call is on probation, and no marked call starts during
 //     its own probation.
-//   - A message that one more crash would bury runs alone: it waits until no marked call runs, and none starts beside it.
-//     With a MaxCrashes of 1 that is every suspect, and there is no last call.
-//   - A call keeps others waiting for at most 1 min, or its timeout if that is longer.
+//   - A message that one more crash would bury runs alone: it waits until no marked call runs, and no marked call starts
+//     beside it. With a MaxCrashes of 1 every suspect runs alone, and there is no last call.
+//   - A call keeps other calls waiting for at most 1 min, or for its timeout if that is longer.
 //
-// C6. A last call also pauses the ordinary calls of all groups and queues of its client. No further handler starts, and
-// it waits up to 30 s for the running ones. Then it starts. The pause ends with the call, or 1 min after its start, or
-// after half its timeout, whichever is first. A later death during the call still counts. The last calls of a client
-// take turns, of at most 1 h or their timeout if that is longer. If the call fails, this owner's retries are ordinary.
+// Rule last-call-delay. A message that has MaxCrashes - 1 crashes, and at least one, gets its last call. If the message
+// is a suspect, the member must first stay alive without calling it. The delay starts when the member claims the
+// partition, and is as long as the message's age at that time, but at most 1 min. For example, a message that was
+// published 20 s before the claim is called 20 s after the claim. Other messages run meanwhile, and a death does not
+// count against the delayed message.
+//
+// Rule last-call-isolation. A last call also pauses the ordinary calls of all groups and queues of its client.
+//
+//   - No further handler starts. The last call waits up to 30 s for the running handlers, and then starts.
+//   - The pause ends with the call, or 1 min after the call's start, or after half its timeout, whichever is first. A
+//     later death during the call still counts.
+//   - The last calls of a client take turns. A turn lasts at most 1 h, or the call's timeout if that is longer.
+//   - If the last call fails, this owner's retries are ordinary calls.
 //
 // # Timeouts
 //
-// T1. The cursor lists up to 8 members in which a message has timed out. A call that hangs adds none.
+// Rule timeout-list. The cursor lists up to 8 members in which a message has timed out. A call that hangs adds no member.
 //
-// T2. A listed owner leaves the next attempt to a successor: a member that is not listed, is not busy, and in which the
-// message does not hang. Among n of them, sorted by id, partition p takes index p mod n. The owner hands the partition
-// over, and claims it for the successor. Once that has made its attempt (P1), the assignment may move the partition again.
-// An owner that is not listed makes the next attempt itself.
+// Rule timeout-successor. An owner that is on a message's list leaves the next attempt to a successor: a member that is
+// not listed, is not busy, and in which the message does not hang. Among n such members, sorted by id, partition p takes
+// index p mod n. For example, if a message of partition 3 times out in member a, and b and c qualify, the successor is c.
+// The owner hands the partition over, and claims it for the successor. Once the successor has made its attempt
+// (handover-owed-attempt), the assignment may move the partition again. An owner that is not listed makes the next
+// attempt itself.
 //
-// T3. The owner makes the attempt itself at once if there is no successor or the list is full. It also does if the
-// handover takes 4 times the longest of 10 s, the message's timeout and the stall timeout (B1).
+// Rule timeout-fallback. A listed owner makes the attempt itself, at once, if there is no successor or the list is full.
+// It also makes the attempt if the handover takes too long: 4 times the longest of 10 s, the message's timeout and the
+// stall timeout (see busy-no-slot).
 //
 // # Hangs
 //
 // Each member lists its hanging calls in its key, and does so before it releases their partition. For each attempt,
 // the first of these rules that matches applies:
 //
-//	    the message hangs in        and                                             action
-//	H1  this member                 the member handles batches                      call, when its loop is free
-//	H2  this member only            another member can take a partition             pass
-//	H3  one member at most          fewer than 2 of its calls hang here             call
-//	H4  two other members           this member is healthy                          call
-//	H5  two members at most         another member is healthy                       pass
-//	H6  any                         it has a timeout, and has failed before         fail without a call
-//	                                or has waited here for that timeout
-//	H7  any                                                                         wait
+//	rule                   the message hangs in   and                                     action
+//	hang-batch-loop        this member            the member handles batches              call, when its loop is free
+//	hang-pass-first        this member only       another member can take a partition     pass
+//	hang-call-again        one member at most     fewer than 2 of its calls hang here     call
+//	hang-third-member      two other members      this member is healthy                  call
+//	hang-pass-to-healthy   two members at most    another member is healthy               pass
+//	hang-fail              any members            the message has a timeout, and either   fail without a call
+//	                                              has failed before or has waited here
+//	                                              for that timeout
+//	hang-wait              any members                                                    wait
 //
-// A second call in one member uses the slot of the first. A member can take a partition unless it is busy by B1 and a
-// call hangs in it. A failure by H6 counts for MaxAttempts, and the usual backoff follows it.
+// To pass a message is to give up the member's partitions, so that another member gets the message (busy-passing). A
+// member can take a partition unless it is both unhealthy and busy by rule busy-no-slot. A second call in one member
+// uses the slot of the first call. A failure by hang-fail counts for MaxAttempts, and the usual backoff follows it.
+//
+// For example, a message with a timeout hangs in every call, in a group of four healthy members without batches. The
+// first member passes the message (hang-pass-first). The second calls it (hang-call-again), and then passes it
+// (hang-pass-to-healthy). The third calls it (hang-third-member). The remaining attempts fail without a call
+// (hang-fail), so the fourth member loses no slot. A group's only member calls the message twice, and then fails the
+// remaining attempts.
 //
 // # Busy members
 //
-// The assignment gives a busy member no partition, so it hands all of them over, unless all members are busy.
+// The assignment gives a busy member no partition, so the member hands all its partitions over, unless all members are
+// busy.
 //
-// B1. A member is busy while it is exhausted. It also becomes busy if a message waits for a slot, and no slot was free
-// and no call has started for longer than the stall timeout: the longest of 5 s, the member's handler timeout and 4
-// times its slowest call. That lasts until a slot is free or a call starts.
+// Rule busy-no-slot. A member is busy while it is exhausted. It also becomes busy if a message waits for a slot, and for
+// longer than the stall timeout no slot was free and no call has started. It then stays busy until a slot is free or a
+// call starts. The stall timeout is the longest of 5 s, the member's handler timeout and 4 times its slowest call: for
+// example 12 s, if the handler timeout is 10 s and the slowest call took 3 s.
 //
-// B2. To pass a message, a member is busy until 1 s after the message has last waited by H2 or H5. If no other member
-// is healthy, those that pass take turns, the smallest id first.
+// Rule busy-passing. A member is busy while a hanging message waits to be passed (hang-pass-first,
+// hang-pass-to-healthy), and for 1 s afterwards. If no other member is healthy, the members that pass messages take
+// turns, the smallest id first.
 //
 // # Handover of a partition
 //
-// An owner that is to give up a partition, for any reason, applies the first rule that matches. Hanging calls do not
-// count as running.
+// An owner that is to give up a partition, for any reason, applies the first of these four rules that matches. Hanging
+// calls do not count as running.
 //
-// P1. Unless it is exhausted, it keeps the partition while it owes an attempt to a message that
+// Rule handover-owed-attempt. An owner that is not exhausted keeps the partition while it owes a message an attempt.
+// Otherwise the assignment could move the partition straight back to the member that could not handle the message. The
+// owner owes an attempt in two cases:
 //
-//   - has timed out only in other members, and that it has not tried; or
-//   - hangs only in other members, and that H3 or H4 lets it call. It owes none if it is unhealthy and another is healthy.
+//   - The message has timed out only in other members, and the owner has not tried it.
+//   - The message hangs only in other members, and hang-call-again or hang-third-member lets the owner call it. This
+//     case does not apply if the owner is unhealthy and another member is healthy.
 //
-// A new owner may not have read that message yet. For its first 2 s it assumes the first if the partition was claimed for
-// it and the cursor lists timeouts, and the second if anything hangs in another member.
+// A new owner may not have read the message yet. For its first 2 s it assumes the first case if the partition was claimed
+// for it and the cursor lists timeouts, and the second case if any call hangs in another member.
 //
-// An owner owes no attempt to a message that T2, H2 or H5 sends to another member.
+// An owner owes no attempt to a message that it sends to another member (timeout-successor, hang-pass-first,
+// hang-pass-to-healthy).
 //
-// P2. If no call of the partition runs, it releases the partition.
+// Rule handover-release. If no call of the partition runs, the owner releases the partition.
 //
-// P3. If the partition is paused, no call starts in it. The pause limit is 10 s, or 4 times the slowest call if that is
-// longer. When it has passed, the owner logs a warning, starts calls again, and doubles the limit for the next pause.
+// Rule handover-pause-limit. If the partition is paused, no call starts in it. The pause limit is 10 s, or 4 times the
+// slowest call if that is longer. When the limit has passed, the owner logs a warning, starts calls again, and doubles
+// the limit for the next pause.
 //
-// P4. It pauses the partition if the oldest running call is likely to end soon. Otherwise calls go on starting. Likely
-// means one of these:
+// Rule handover-start-pause. The owner pauses the partition if the oldest running call is likely to end soon. Otherwise
+// calls go on starting. The call is likely to end soon in each of these cases:
 //
 //   - The call has run for at most 1 s or twice the slowest call, and some call of the member has returned before.
-//   - A member joins at this moment, the owner is not busy, and the call has run for at most the pause limit.
+//   - The handover is urgent, and the call has run for at most the pause limit. A handover is urgent if a member joins
+//     at this moment and the owner is not busy.
 //   - The call began after the handover was first wanted, and after the last pause ended.
 //
 // # Reports
 //
-// These change no decision.
+// These rules change no decision.
 //
-// R1. A partition is blocked if its window of read messages is full, none is ready for a slot, and more than half of the
-// unfinished ones have a stuck key. A key is stuck if its current message has failed or is snoozed, and was first tried
-// at least 1 s ago. It is also stuck if a slot is free and its message has run for 10 s and for 4 times the slowest call,
-// or for 1 min if no call has returned yet. The report ends 15 s after its cause, or when no message is unfinished.
+// Rule report-blocked. A partition is blocked if its window is full, no message is ready for a slot, and more than half
+// of the unfinished messages have a stuck key. The report ends 15 s after its cause, or when no message is unfinished. A
+// key is stuck in two cases:
 //
-// R2. [attempt.StalledSince] judges a group by its oldest unhandled message (see [Pending]), and by its burials.
+//   - The key's current message has failed or is snoozed, and was first tried at least 1 s ago.
+//   - A slot is free, and the key's current message has run for 10 s and for 4 times the slowest call. If no call has
+//     returned yet, the message must have run for 1 min.
+//
+// Rule report-stalled. [attempt.StalledSince] judges a group by its oldest unhandled message (see [Pending]), and by its
+// burials.
 //
 // # Invariants
 //
 //  1. A crash counts against a message only if the cursor marked it as running, and the member that marked it has not
-//     joined again (C1, C2). The mark is stored only when the message has a slot.
-//  2. A crash that buries a message happens while no other marked call of the member runs, within the limit of C5.
-//  3. Every wait for a marked call has a time limit (C5, C6), so handlers that hang or need each other cause no deadlock.
-//  4. A message hangs in at most three members, with at most two calls in one (H1 to H7).
-//  5. A message that has timed out is next tried by a member in which it has not, within the limits of T3. That member
-//     keeps the partition until it has made the attempt, or passes the message (P1).
-//  6. A handover interrupts no call: a member that stays in the group releases a partition only when none runs (P2).
+//     joined again (crash-suspects, crash-mark). The mark is stored only when the message has a slot.
+//  2. A crash that buries a message happens while no other marked call of the member runs, within the time limit of
+//     crash-probation.
+//  3. Every wait for a marked call has a time limit (crash-probation, last-call-isolation), so handlers that hang or need
+//     each other cause no deadlock.
+//  4. A message hangs in at most three members, with at most two calls in one member (the rules for hangs).
+//  5. A message that has timed out is next tried by a member in which it has not, within the limits of timeout-fallback.
+//     That member keeps the partition until it has made the attempt, or passes the message (handover-owed-attempt).
+//  6. A handover interrupts no call: a member that stays in the group releases a partition only when no call of the
+//     partition runs (handover-release).
 //
-// Members of earlier releases ignore fields of member keys and cursors that 1, 2, 4 and 5 need, which then hold only
-// among the others. Such a member is a successor only if its key says that it adopts claims. With a member of 0.1.0,
-// partitions are assigned by hash: T2, H2 and H5 never apply, and the second case of P4 needs only the pause limit.
+// Members of earlier releases ignore fields of member keys and cursors that invariants 1, 2, 4 and 5 need. Those
+// invariants then hold only among the other members. A member of an earlier release is a successor only if its key says
+// that it adopts claims. With a member of 0.1.0, partitions are assigned by hash: timeout-successor, hang-pass-first and
+// hang-pass-to-healthy never apply, and every handover is urgent (handover-start-pause).
 package redelivery

@@ -19,7 +19,9 @@ type Partition struct {
 	MayHaveTimeouts bool // the cursor listed timeouts, or has not been read yet
 	Unfinished      []Message
 	Running         []time.Duration // for how long each call has run
-	Urgent          bool            // the second case of P4 applies
+	// Urgent means that a member has just joined and the owner is not busy, or that partitions are assigned by hash. The
+	// owner then pauses the partition even if a call has run for longer than usual (rule handover-start-pause).
+	Urgent bool
 }
 
 // HandoverAction is what the owner does with the partition until the next step.
@@ -40,7 +42,9 @@ type Handover struct {
 	paused bool
 }
 
-// Step applies P1 to P4.
+// Step decides what the owner does next with the partition. The owner first makes the attempts that other members have
+// left to it. Then it pauses the partition when the running calls are likely to end soon, and releases the partition
+// when no call runs.
 func (h *Handover) Step(now time.Time, p Peers, s Slots, part Partition) HandoverAction {
 	if h.since.IsZero() {
 		h.since = now
@@ -48,18 +52,18 @@ func (h *Handover) Step(now time.Time, p Peers, s Slots, part Partition) Handove
 	elapsed := now.Sub(h.since)
 	limit := max(pauseLimitMin, slowFactor*s.Slowest, h.limit)
 	switch {
-	case !s.Exhausted && (part.owesAfterTimeout(p, s) || part.owesAfterHang(p, s)): // P1
+	case !s.Exhausted && (part.owesAfterTimeout(p, s) || part.owesAfterHang(p, s)): // rule handover-owed-attempt
 		*h = Handover{}
 		return Continue
-	case len(part.Running) == 0: // P2
+	case len(part.Running) == 0: // rule handover-release
 		return Release
-	case h.paused && elapsed > limit: // P3
+	case h.paused && elapsed > limit: // rule handover-pause-limit
 		*h = Handover{since: now, limit: 2 * limit}
 		return Postpone
 	case h.paused:
 		h.limit = limit
 		return Pause
-	case part.endsSoon(s, limit, elapsed): // P4
+	case part.endsSoon(s, limit, elapsed): // rule handover-start-pause
 		*h = Handover{since: now, limit: limit, paused: true}
 		return Pause
 	}
@@ -75,7 +79,8 @@ func (part Partition) endsSoon(s Slots, limit, elapsed time.Duration) bool {
 	return usual || urgent || beganLater
 }
 
-// owesAfterTimeout is the first case of P1.
+// owesAfterTimeout reports whether the owner has yet to try a message that has timed out only in other members
+// (rule handover-owed-attempt). A new owner that may not have read such a message yet assumes so.
 func (part Partition) owesAfterTimeout(p Peers, s Slots) bool {
 	if part.Adopted && part.MayHaveTimeouts && part.OwnedFor < firstReadTime {
 		return true
@@ -86,7 +91,8 @@ func (part Partition) owesAfterTimeout(p Peers, s Slots) bool {
 	})
 }
 
-// owesAfterHang is the second case of P1.
+// owesAfterHang reports whether the owner has yet to call a message that hangs only in other members
+// (rule handover-owed-attempt). A new owner that may not have read such a message yet assumes so.
 func (part Partition) owesAfterHang(p Peers, s Slots) bool {
 	switch {
 	case !p.anotherHasHangs():
@@ -102,7 +108,8 @@ func (part Partition) owesAfterHang(p Peers, s Slots) bool {
 	})
 }
 
-// goesElsewhere reports whether T2, H2 or H5 leaves a message's next attempt to another member.
+// goesElsewhere reports whether a message's next attempt is left to another member, because the message has timed out
+// here (rule timeout-successor) or hangs (rules hang-pass-first and hang-pass-to-healthy).
 func goesElsewhere(p Peers, s Slots, m Message) bool {
 	const anyPartition = 0 // it only chooses among the successors
 	return p.Successor(anyPartition, m.Offset, m.Timeouts) != "" || AfterHangs(p, s, m, 0) == Pass

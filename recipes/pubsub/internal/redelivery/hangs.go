@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// PassTime is how long a member is busy after [Pass], so that another has time to claim its partitions (B2).
+	// PassTime is how long a member is busy after [Pass]. A busy member gives up its partitions, and another member needs
+	// this time to claim them (rule busy-passing).
 	PassTime = time.Second
 	// hangingCallsMax is how many calls of a message may hang in one member.
 	hangingCallsMax = 2
@@ -36,24 +37,26 @@ const (
 	Wait                   // ask again
 )
 
-// AfterHangs applies H1 to H7. waited is the time since it was first asked about this attempt.
+// AfterHangs decides on the next attempt of a message that has hanging calls: calls that were abandoned and still
+// occupy a slot. It prefers another member for the attempt, and limits the slots that one message can occupy. A member
+// is healthy if no call hangs in it. waited is the time since AfterHangs was first called for this attempt.
 func AfterHangs(p Peers, s Slots, m Message, waited time.Duration) HangAction {
 	elsewhere := p.HangingElsewhere(m.Offset)
 	members := min(m.HangingHere, 1) + elsewhere
 	switch {
-	case m.HangingHere > 0 && s.Batches: // H1; the member is exhausted while the call waits
+	case m.HangingHere > 0 && s.Batches: // rule hang-batch-loop; the member is exhausted while the call waits
 		return Call
-	case m.HangingHere > 0 && elsewhere == 0 && p.anotherCanTake(): // H2
+	case m.HangingHere > 0 && elsewhere == 0 && p.anotherCanTake(): // rule hang-pass-first
 		return Pass
-	case members <= 1 && m.HangingHere < hangingCallsMax: // H3
+	case members <= 1 && m.HangingHere < hangingCallsMax: // rule hang-call-again
 		return Call
-	case members < hangingMembersMax && s.Healthy: // H4
+	case members < hangingMembersMax && s.Healthy: // rule hang-third-member
 		return Call
-	case members < hangingMembersMax && p.anotherIsHealthy(): // H5
+	case members < hangingMembersMax && p.anotherIsHealthy(): // rule hang-pass-to-healthy
 		return Pass
-	case m.Timeout > 0 && (m.Failures > 0 || waited >= m.Timeout): // H6
+	case m.Timeout > 0 && (m.Failures > 0 || waited >= m.Timeout): // rule hang-fail
 		// Calls are also abandoned after a lost session or a drain. The message is at fault only once a timeout has passed.
 		return Fail
 	}
-	return Wait // H7
+	return Wait // rule hang-wait
 }

@@ -22,8 +22,9 @@ func (p Peers) HangingElsewhere(o store.Offset) (members int) {
 	return members
 }
 
-// HasTurnToPass reports whether this member, whose key has the given id, may become busy to pass a message (B2). Members
-// take turns because no partition moves if all are busy.
+// HasTurnToPass reports whether this member, whose key has the given id, may become busy so that the partition of a
+// hanging message moves to another member (rule busy-passing). Members take turns because no partition moves if all are
+// busy.
 func (p Peers) HasTurnToPass(id string) bool {
 	for other, info := range p.Members {
 		if other < id && info.Passing {

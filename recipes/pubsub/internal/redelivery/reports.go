@@ -34,7 +34,8 @@ type Key struct {
 // Blocked follows a window over time. The zero value is not blocked. It is not safe for concurrent use.
 type Blocked struct{ until time.Time }
 
-// Update reports whether the partition is blocked (R1). Any other full window is a backlog.
+// Update reports whether the partition is blocked: the window is full, no message is ready for a slot, and most
+// messages have a stuck key (rule report-blocked). Any other full window is a backlog.
 func (b *Blocked) Update(now time.Time, s Slots, w Window) bool {
 	if len(w.Unfinished) == 0 {
 		b.until = time.Time{}
@@ -69,8 +70,9 @@ func (k Key) stuck(now time.Time, s Slots) bool {
 	return elapsed >= max(longCallMin, slowFactor*s.Slowest)
 }
 
-// Pending describes an unhandled message for [attempt.StalledSince] (R2). The message counts as running if it waits for
-// no retry, and owner, which is that of its partition, is not nil.
+// Pending describes an unhandled message for [attempt.StalledSince], which decides whether the group is stalled
+// (rule report-stalled). owner is the owner of the message's partition, or nil. The message counts as running if the
+// partition has an owner and the message waits for no retry.
 func Pending(now time.Time, m *store.Message, cur *store.Cursor, owner *store.MemberInfo) attempt.Pending {
 	pending := attempt.Pending{Since: time.UnixMilli(m.Time)}
 	offset := m.Offset.String()

@@ -25,7 +25,8 @@ type Slots struct {
 // few hundred calls. The result is never zero.
 func Slowest(before, took time.Duration) time.Duration { return max(took, before-before/64, 1) }
 
-// StallTimeout returns how long the member may make no progress before it is busy (B1).
+// StallTimeout returns how long the member may have no free slot and start no call before it counts as busy. A busy
+// member hands its partitions over to the other members (rule busy-no-slot).
 func (s Slots) StallTimeout() time.Duration {
 	return max(stallTimeoutMin, s.Timeout, slowFactor*s.Slowest)
 }
@@ -37,7 +38,9 @@ type Progress struct {
 	busy    bool
 }
 
-// Update reports whether the member is busy (B1). It stays busy after it has given the waiting messages away.
+// Update reports whether the member is busy (rule busy-no-slot): either a call hangs in each slot, or a message waits
+// for a slot and the member has made no progress for StallTimeout. Progress is a free slot or a new call. A stalled
+// member stays busy until it makes progress, even after it has handed the waiting messages over.
 func (p *Progress) Update(now time.Time, s Slots) (busy bool) {
 	if s.Started != p.started || s.Free {
 		p.started = s.Started

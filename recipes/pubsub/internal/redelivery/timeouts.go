@@ -21,8 +21,8 @@ func runHash(run string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(
 
 func (t Timeouts) lists(run string) bool { return len(t) > 0 && slices.Contains(t, runHash(run)) }
 
-// AfterFailure returns the list after a member's failed attempt (T1). An abandoned call follows the rules for hangs
-// instead, because it costs a slot.
+// AfterFailure returns the list after a member's failed attempt: the member is added if its call has timed out and the
+// list is not full (rule timeout-list). An abandoned call follows the rules for hangs instead, because it costs a slot.
 func (t Timeouts) AfterFailure(run string, failure error) Timeouts {
 	timedOut := errors.Is(failure, store.ErrTimeout) && !errors.Is(failure, attempt.ErrAbandoned)
 	if !timedOut || t.lists(run) || len(t) >= timeoutMembersMax {
@@ -31,7 +31,8 @@ func (t Timeouts) AfterFailure(run string, failure error) Timeouts {
 	return append(slices.Clip(t), runHash(run))
 }
 
-// Successor returns the id of the member that should make a message's next attempt (T2), or "" if this one does.
+// Successor returns the id of the member that should make the next attempt of a message that has timed out in this
+// member (rule timeout-successor). It returns "" if this member makes the attempt.
 func (p Peers) Successor(partition int, o store.Offset, t Timeouts) string {
 	if p.Hashed || !t.lists(p.Run) || len(t) == timeoutMembersMax {
 		return ""
@@ -50,7 +51,8 @@ func (p Peers) Successor(partition int, o store.Offset, t Timeouts) string {
 	return candidates[partition%len(candidates)]
 }
 
-// SuccessorLimit returns how long a message waits for the handover to its successor (T3).
+// SuccessorLimit returns how long a message waits for the handover to its successor. After that time the owner makes
+// the attempt itself (rule timeout-fallback).
 func SuccessorLimit(timeout, stallTimeout time.Duration) time.Duration {
 	return slowFactor * max(pauseLimitMin, timeout, stallTimeout)
 }
