@@ -6,11 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -50,103 +47,6 @@ type Call struct {
 	starved    atomic.Bool     // its last transaction timed out waiting for those of others
 }
 
-// load sets Messages. It returns false if a message cannot be read again.
-func (call *Call) load() bool {
-	call.Messages = make([]Message, len(call.deliveries))
-	for i, d := range call.deliveries {
-		m := call.invoker.message(call.invoker.life.reading, d)
-		if m == nil {
-			call.Messages = nil
-			return false
-		}
-		past, lastError := call.invoker.tracker.history(d)
-		call.Messages[i] = Message{
-			Message:   m,
-			Attempt:   past.failures + past.crashes.Count + 1,
-			Crashes:   past.crashes.Count,
-			LastError: lastError,
-			call:      call,
-			index:     i,
-		}
-	}
-	return true
-}
-
-// run is the goroutine of the handler.
-func (call *Call) run(ctx context.Context) error {
-	if !call.phase.CompareAndSwap(handlerPending, handlerStarted) {
-		return ErrLeft
-	}
-	defer func() {
-		if call.phase.Swap(handlerSettled) == handlerSettled {
-			call.countHang(-1)
-		}
-	}()
-	return call.invoker.handler(ctx, call)
-}
-
-// abandon refuses what the handler still does, and counts it as hanging until it returns.
-func (call *Call) abandon() {
-	if call.state.Swap(callAbandoned) == callInTx { // it has the cursor's turn; giving up the claim fences its transaction
-		call.invoker.life.fail(attempt.ErrAbandoned)
-		call.invoker.cursor.stopWriting()
-	}
-	call.countHang(1)
-	if call.phase.Swap(handlerSettled) != handlerStarted {
-		call.countHang(-1)
-	}
-}
-
-// countHang adds the call to the hanging ones of its messages, or removes it.
-func (call *Call) countHang(n int) {
-	for _, d := range call.deliveries {
-		call.invoker.slots.hangs.add(call.invoker.rules.id(d), n)
-	}
-}
-
-// begin reports the start of the call to the hooks, and returns the handler's context.
-func (call *Call) begin() (ctx context.Context) {
-	iv := call.invoker
-	t := iv.topic
-	call.number = call.Messages[0].Attempt
-	if !report.On(t.Client) {
-		return iv.life.handling
-	}
-	activity := hooks.Activity{Kind: hooks.Process, Name: t.Name, Group: iv.group}
-	for i := range call.Messages {
-		m := &call.Messages[i]
-		activity.Messages = append(activity.Messages, m.Observed(m.Attempt))
-	}
-	ctx, call.span = store.Recipe.Begin(iv.life.handling, t.Client, activity)
-	return ctx
-}
-
-// report reports the end of a call that has begun.
-func (call *Call) report(v attempt.Verdict) {
-	if call.number == 0 {
-		return
-	}
-	iv := call.invoker
-	if v.Kind == attempt.Done || iv.tracker.handled(call.deliveries...) {
-		report.Messages.Succeeded(iv.log, call.span)
-		return
-	}
-	a := report.Attempt{Span: call.span, ID: call.deliveries[0].offset.String(), Number: call.number, Outcome: hooks.Retry, Err: v.Err}
-	switch ended := context.Cause(iv.life.handling); {
-	case errors.Is(ended, store.ErrLost) && !errors.Is(ended, errClosing):
-		a.Outcome = hooks.Lost
-		a.Interruption = ended
-	case errors.Is(v.Err, ErrLeft), v.Kind == attempt.Snoozed, v.Kind == attempt.Repeated:
-		a.Outcome = hooks.Returned
-	case ended != nil:
-		a.Outcome = hooks.Returned
-		a.Interruption = ended
-	case v.Kind == attempt.Dead && len(call.deliveries) == 1:
-		a.Outcome = hooks.Dead
-	}
-	report.Messages.Ended(iv.log, a)
-}
-
 // Fail records that a batch will be delivered again, while its handler still runs.
 func (call *Call) Fail() { call.failed.Store(true) }
 
@@ -175,57 +75,6 @@ func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 	}
 	if len(call.Messages) > 1 && errors.Is(err, client.ErrGuardFailed) {
 		call.guard.Set(err)
-	}
-	return err
-}
-
-// commit is commitOnce, again while the store is full. Others can write the cursor in between.
-func (call *Call) commit(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
-	iv := call.invoker
-	waiting, cancel := ctxjoin.WithCancel(ctx, iv.life.handling)
-	defer cancel()
-	return attempt.AwaitSpace(waiting, func(err error) { iv.repeat(ds, err) }, func() error { return call.commitOnce(ctx, ds, fn) })
-}
-
-// commitOnce waits for the cursor's turn, and runs fn in a transaction that also stores the messages as handled.
-func (call *Call) commitOnce(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
-	iv := call.invoker
-	if call.state.Load() == callAbandoned {
-		return store.ErrLost
-	}
-	if iv.tracker.committed(ds...) {
-		return attempt.ErrHandled
-	}
-	began := time.Now()
-	inTime := ctx.Err() == nil
-	if err := iv.cursor.lock(ctx); err != nil {
-		call.starved.Store(inTime)
-		return err
-	}
-	defer iv.cursor.unlock()
-	waited := time.Since(began)
-	if iv.tracker.committed(ds...) { // by the transaction that had the turn
-		return attempt.ErrHandled
-	}
-	if iv.life.failure() != nil {
-		return store.ErrLost
-	}
-	entered := call.state.CompareAndSwap(callRunning, callInTx)
-	if !entered {
-		return store.ErrLost
-	}
-	defer call.state.CompareAndSwap(callInTx, callRunning)
-	err := iv.cursor.update(ctx, ds, fn)
-	timedOut := err != nil && inTime && ctx.Err() != nil
-	call.starved.Store(timedOut && waited > time.Since(began)/2)
-	switch {
-	case err == nil:
-		iv.tracker.doneByCommit(ds...)
-	case errors.Is(err, store.ErrMoved), attempt.IsLost(err, store.ErrLost):
-		iv.life.fail(err)
-		return errors.Join(store.ErrLost, err)
-	case errors.Is(err, client.ErrUncertain): // the cursor must be read again
-		iv.life.fail(err)
 	}
 	return err
 }

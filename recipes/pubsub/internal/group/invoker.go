@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -36,72 +33,6 @@ type invoker struct {
 	tracker    *tracker
 	dispatcher *dispatcher
 	cursor     *cursorWriter
-}
-
-// callAsPlanned makes an ordinary, marked or last call. A batch is marked if any of its messages is; needsOwnCall keeps
-// those with stricter plans out of it.
-func (iv *invoker) callAsPlanned(ds []*delivery) (*Call, error) {
-	i := slices.IndexFunc(ds, func(d *delivery) bool { return iv.rules.plan(d).Marked })
-	if i < 0 {
-		return iv.call(ds, nil)
-	}
-	plan := iv.rules.plan(ds[i])
-	if plan.Last {
-		return iv.lastCall(ds[i], plan)
-	}
-	return iv.markedCall(ds, plan, iv.enterGate)
-}
-
-// lastCalls lets the last calls of a client's groups run one at a time.
-type lastCalls struct {
-	once sync.Once
-	turn chan struct{} // capacity 1
-}
-
-// lastCall is markedCall for a message that has crashed before, and that one more crash would make a dead letter. The
-// client's other handlers pause meanwhile, so that they cannot cause that crash (rule last-call-isolation).
-func (iv *invoker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
-	iv.dispatcher.freeSlot(d)
-	calls := client.Local[lastCalls](iv.topic.Client)
-	calls.once.Do(func() { calls.turn = make(chan struct{}, 1) })
-	select {
-	case calls.turn <- struct{}{}:
-	case <-iv.life.reading.Done():
-		return &Call{}, ErrLeft
-	}
-	endTurn := attempt.ReleaseWithin(redelivery.LastCallLimit(d.timeout), func() { <-calls.turn })
-	defer endTurn()
-	isolate := func() (leave func()) { return iv.gate.Isolate(iv.life.reading, redelivery.IsolationLimit(d.timeout)) }
-	return iv.markedCall([]*delivery{d}, plan, isolate)
-}
-
-// markedCall makes a call that the cursor counts as a crash until the call has ended (rule crash-mark). The call first
-// waits until the member's other marked calls allow it to start (rule crash-probation).
-func (iv *invoker) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (leave func())) (*Call, error) {
-	permit := iv.probation.admit(iv.life.reading, plan, func() { iv.dispatcher.freeSlot(ds[0]) })
-	if permit == nil {
-		return &Call{}, ErrLeft
-	}
-	defer permit.end()
-	leave := func() {}
-	defer func() { leave() }() // when the mark is gone
-	call, err := iv.call(ds, func() error {
-		leave = enter()
-		if iv.life.stopped() {
-			return ErrLeft
-		}
-		permit.start(ds[0].timeout)
-		iv.tracker.mark(ds)
-		return iv.cursor.commit(nil)
-	})
-	if permit.started() {
-		iv.tracker.unmark(ds, plan)
-		if plan.Alone() && iv.life.failure() == nil {
-			_ = iv.cursor.commit(nil) // before the next marked call starts; an error has failed the consumer
-		}
-		iv.cursor.commitSoon()
-	}
-	return call, err
 }
 
 // call runs the handler in the first message's slot, which the caller must free. It returns ErrLeft if the consumer
@@ -158,26 +89,34 @@ func (iv *invoker) refuse(d *delivery) *Call {
 	return call
 }
 
-// message returns a delivery's message, and reads it again if the window has dropped it. It returns nil if that fails,
-// or if the message has been trimmed; then it is skipped, and trimming has reported the loss.
-func (iv *invoker) message(ctx context.Context, d *delivery) *store.Message {
-	m := iv.tracker.message(d)
-	if m != nil {
-		return m
+// run is the goroutine of the handler.
+func (call *Call) run(ctx context.Context) error {
+	if !call.phase.CompareAndSwap(handlerPending, handlerStarted) {
+		return ErrLeft
 	}
-	m, err := iv.topic.Reread(ctx, iv.partition, d.record, d.offset)
-	switch {
-	case err != nil && ctx.Err() == nil:
-		iv.life.fail(err)
-	case err == nil && m == nil:
-		iv.tracker.done(d)
-	}
-	return m
+	defer func() {
+		if call.phase.Swap(handlerSettled) == handlerSettled {
+			call.countHang(-1)
+		}
+	}()
+	return call.invoker.handler(ctx, call)
 }
 
-// repeat counts and reports a call or commit that is repeated without counting an attempt. The first of its messages
-// has the count.
-func (iv *invoker) repeat(ds []*delivery, cause error) {
-	repeats := iv.tracker.recordRepeat(ds[0], cause)
-	iv.repeats.Report(ds[0].offset.String(), repeats, cause)
+// abandon refuses what the handler still does, and counts it as hanging until it returns.
+func (call *Call) abandon() {
+	if call.state.Swap(callAbandoned) == callInTx { // it has the cursor's turn; giving up the claim fences its transaction
+		call.invoker.life.fail(attempt.ErrAbandoned)
+		call.invoker.cursor.stopWriting()
+	}
+	call.countHang(1)
+	if call.phase.Swap(handlerSettled) != handlerStarted {
+		call.countHang(-1)
+	}
+}
+
+// countHang adds the call to the hanging ones of its messages, or removes it.
+func (call *Call) countHang(n int) {
+	for _, d := range call.deliveries {
+		call.invoker.slots.hangs.add(call.invoker.rules.id(d), n)
+	}
 }
