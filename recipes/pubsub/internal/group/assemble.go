@@ -46,27 +46,69 @@ func newConsumer(ctx context.Context, shared *runState, self *membership, partit
 	return c
 }
 
-// newRetrier connects a retrier, with its invoker and letterWriter, to the other parts.
+// newRetrier builds the retrier and the parts that carry out its attempts.
 func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
-	invoker := &invoker{
-		handler:    c.conf.Handle,
-		timeout:    c.conf.Timeout,
-		group:      c.conf.Name,
-		topic:      c.self.topic,
-		partition:  c.partition,
-		session:    c.self.session,
-		log:        c.conf.Log,
-		slots:      shared.slots,
-		probation:  shared.probation,
-		gate:       shared.gate,
-		repeats:    shared.repeats,
-		life:       c.life,
-		rules:      rules,
-		tracker:    c.tracker,
-		dispatcher: c.dispatcher,
-		cursor:     c.cursor,
+	loader := &loader{topic: c.self.topic, partition: c.partition, tracker: c.tracker, fail: c.life.fail}
+	reporter := &reporter{
+		topic:    c.self.topic,
+		group:    c.conf.Name,
+		log:      c.conf.Log,
+		repeats:  shared.repeats,
+		handling: c.life.handling,
+		tracker:  c.tracker,
 	}
-	letters := &letterWriter{
+	invoker := &invoker{
+		handler:        c.conf.Handle,
+		batchTimeout:   c.conf.Timeout,
+		session:        c.self.session,
+		reading:        c.life.reading,
+		admission:      c.dispatcher,
+		gate:           shared.gate,
+		committer:      &committer{life: c.life, tracker: c.tracker, cursor: c.cursor, countRepeat: reporter.countRepeat},
+		load:           loader.load,
+		reportStart:    reporter.start,
+		recordDuration: shared.slots.load.returned,
+		addHangs:       func(d *delivery, n int) { shared.slots.hangs.add(rules.id(d), n) },
+	}
+	marker := &marker{
+		client:    c.self.topic.Client,
+		gate:      shared.gate,
+		probation: shared.probation,
+		life:      c.life,
+		marks:     c.tracker,
+		cursor:    c.cursor,
+		invoker:   invoker,
+		plan:      rules.plan,
+		freeSlot:  c.dispatcher.freeSlot,
+	}
+	return &retrier{
+		policy:      shared.policy,
+		crashes:     rules.crashes,
+		life:        c.life,
+		tracker:     c.tracker,
+		queues:      c.dispatcher,
+		reporter:    reporter,
+		letters:     c.newLetterWriter(shared, loader),
+		precheck:    c.newPrecheck(shared, rules).await,
+		callHandler: marker.callAsPlanned,
+		skipHandler: invoker.skipHandler,
+	}
+}
+
+func (c *consumer) newPrecheck(shared *runState, rules *rules) *precheck {
+	return &precheck{
+		rules:         rules,
+		slots:         shared.slots,
+		log:           c.conf.Log,
+		started:       c.life.started,
+		sleep:         c.dispatcher.sleep,
+		setLeaving:    c.dispatcher.setLeaving,
+		clearRejoined: func(d *delivery) { c.tracker.clearRejoined(d, rules.peers) },
+	}
+}
+
+func (c *consumer) newLetterWriter(shared *runState, loader *loader) *letterWriter {
+	return &letterWriter{
 		topic:      c.self.topic,
 		keys:       c.self.keys,
 		policy:     shared.policy,
@@ -78,17 +120,6 @@ func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
 		life:       c.life,
 		tracker:    c.tracker,
 		cursor:     c.cursor,
-		message:    invoker.message,
-	}
-	return &retrier{
-		policy:     shared.policy,
-		log:        c.conf.Log,
-		life:       c.life,
-		rules:      rules,
-		slots:      shared.slots,
-		tracker:    c.tracker,
-		dispatcher: c.dispatcher,
-		invoker:    invoker,
-		letters:    letters,
+		message:    loader.message,
 	}
 }

@@ -16,51 +16,43 @@ import (
 // ErrLeft is a handler's result that leaves the messages to the next owner, and counts no attempt.
 var ErrLeft = errors.New("messages are left to the next owner")
 
-// The states of a Call.
-const (
-	callRunning = iota
-	callInTx
-	callAbandoned
-)
-
-// The phases of a handler's goroutine.
-const (
-	handlerPending = iota
-	handlerStarted
-	handlerSettled // it has returned, or is counted as hanging
-)
-
-// Call is one call of the handler.
+// Call is one call of the handler. Through the Call and its Messages, the handler can commit messages before it returns.
+//
+// A handler may ignore the error of a commit, so the Call remembers two kinds of errors. A refusal means that the
+// handler's transaction could not be committed: the message stays unhandled even if the handler returns nil. A failed
+// guard (client.ErrGuardFailed) means that the handler's own condition for the transaction was false.
 type Call struct {
 	// Messages are in order and of one partition. There are several only in a batch.
 	Messages []Message
 
-	invoker    *invoker
-	deliveries []*delivery
-	span       report.Span
-	number     int // of the first message's attempt, once the call has begun
-	state      atomic.Int32
-	phase      atomic.Int32
-	refusal    attempt.Refusal // of a transaction for all its messages
-	guard      attempt.Refusal // the failure of a guard in such a transaction, if there are several
-	failed     atomic.Bool     // see Fail
-	starved    atomic.Bool     // its last transaction timed out waiting for those of others
+	deliveries   []*delivery // the consumer's state of each of Messages
+	committer    *committer
+	commitState  commitState
+	handlerPhase atomic.Int32 // handlerPending, handlerStarted or handlerSettled; used by the invoker
+
+	// Set by the reporter when the call starts.
+	span          report.Span
+	attemptNumber int // of the first message
+
+	refusal attempt.Refusal // of Call.Commit
+	guard   attempt.Refusal // the failed guard of Call.Commit, if there are several messages
+	failed  atomic.Bool     // see Fail
 }
 
 // Fail records that a batch will be delivered again, while its handler still runs.
 func (call *Call) Fail() { call.failed.Store(true) }
 
-// refused returns the first refusal of a transaction that leaves a message of the call without its commit. A failed
-// guard of a batch may concern only one message, so it counts for all that the handler has not marked as handled.
+// refused returns the first refusal among the messages that are not committed, or nil. A failed guard of a whole batch
+// may concern only one message, so it counts as a refusal for every message that the handler has not marked as handled.
 func (call *Call) refused() error {
 	for i := range call.Messages {
-		if call.invoker.tracker.committed(call.deliveries[i]) {
+		if call.committer.committed(call.deliveries[i]) {
 			continue
 		}
 		if err := call.Messages[i].refused(); err != nil {
 			return err
 		}
-		if err := call.guard.Err(); err != nil && !call.invoker.tracker.handled(call.deliveries[i]) {
+		if err := call.guard.Err(); err != nil && !call.committer.handled(call.deliveries[i]) {
 			return err
 		}
 	}
@@ -70,13 +62,18 @@ func (call *Call) refused() error {
 // Commit runs fn in a transaction that also stores all messages of the call as handled.
 func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 	err := call.refusal.Track(fn, func(fn attempt.TxFunc) error { return call.commit(ctx, call.deliveries, fn) })
-	if errors.Is(err, attempt.ErrHandled) { // perhaps only some of them are
+	if errors.Is(err, attempt.ErrHandled) { // perhaps only some messages are, and the others must be delivered again
 		call.refusal.Set(err)
 	}
 	if len(call.Messages) > 1 && errors.Is(err, client.ErrGuardFailed) {
 		call.guard.Set(err)
 	}
 	return err
+}
+
+// commit runs fn in a transaction that also stores the given messages of the call as handled.
+func (call *Call) commit(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
+	return call.committer.commit(ctx, &call.commitState, ds, fn)
 }
 
 // Message is a message of a Call.
@@ -87,9 +84,9 @@ type Message struct {
 	LastError string
 
 	call    *Call
-	index   int
-	refusal attempt.Refusal
-	guard   attempt.Refusal // the failure of a guard in its transaction
+	index   int             // in call.Messages
+	refusal attempt.Refusal // of Message.Commit
+	guard   attempt.Refusal // the failed guard of Message.Commit
 }
 
 // Commit runs fn in a transaction that also stores the message as handled.
@@ -109,7 +106,7 @@ func (m *Message) Commit(ctx context.Context, fn attempt.TxFunc) error {
 // blocksKey returns the error of a transaction after which the message will be delivered again, or nil.
 func (m *Message) blocksKey() error {
 	call := m.call
-	if call.failed.Load() && !call.invoker.tracker.handled(call.deliveries[m.index]) {
+	if call.failed.Load() && !call.committer.handled(call.deliveries[m.index]) {
 		return cmp.Or(m.refusal.Err(), m.guard.Err())
 	}
 	return m.refusal.Err()
@@ -120,7 +117,7 @@ func (m *Message) checkOrder() error {
 	for i := range m.index {
 		earlier := &m.call.Messages[i]
 		if err := earlier.blocksKey(); err != nil && m.Key != "" && earlier.Key == m.Key {
-			// The handler must not take the failure of the earlier message's guard for that of this one's.
+			// err is not wrapped: the handler must not mistake the earlier message's failed guard for this message's.
 			return fmt.Errorf("message %s has the same key and comes first: %s", earlier.Offset, err.Error())
 		}
 	}
@@ -130,8 +127,8 @@ func (m *Message) checkOrder() error {
 // Done marks the message as handled, unless its call was abandoned or its transaction refused.
 func (m *Message) Done() {
 	call := m.call
-	if call.state.Load() != callAbandoned && m.refused() == nil && m.checkOrder() == nil {
-		call.invoker.tracker.succeed(call.deliveries[m.index])
+	if !call.commitState.abandoned() && m.refused() == nil && m.checkOrder() == nil {
+		call.committer.markHandled(call.deliveries[m.index])
 	}
 }
 

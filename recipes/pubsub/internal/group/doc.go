@@ -4,20 +4,26 @@
 //
 //	Run --> member (one session) --assign--> consumer (one partition)
 //
-//	consumer.read --> dispatcher --> retrier -----> invoker --> Call --> Config.Handle
-//	                    |            |    |            |         |
-//	                   add       result letterWriter  mark     Commit
-//	                    v            |    |            v         |
-//	                  tracker <------'    '----> cursorWriter <--'
+//	consumer.read --> dispatcher --> retrier -------> marker --> invoker --> Config.Handle
+//	                    |            |    |              |                      |
+//	                   add       result letterWriter     mark               Call.Commit
+//	                    v            |    |              v                      v
+//	                  tracker <------'    '----> cursorWriter <------------ committer
 //	                    '------ dirty, snapshot -----^   '--> store
 //
-// A consumer claims its partition, reads it, and starts and stops these parts. Each is in the file of its name:
+// A consumer claims its partition, reads it, and starts and stops these parts. Each is in the file of its name, and
+// assemble.go connects them:
 //
 //	tracker        the window: the unfinished messages and their history, of which the cursor is a snapshot
 //	dispatcher     when a message may run: the queues of the keys, slots, batches, and the pause of a handover
 //	cursorWriter   every write of the cursor, one at a time
-//	retrier        the attempts of a message, and the waits between them
-//	invoker        one call of the handler
+//	retrier        the attempts of a message, the verdict on each, and the backoff between them
+//	precheck       the wait before an attempt, if the message has crashed, timed out or hung
+//	marker         marked calls, which the cursor counts as crashes until they end
+//	invoker        one call of the handler, and abandoning it if it hangs
+//	committer      the handler's transactions; the only part that a Call holds
+//	loader         the contents of a message, read again if the window has dropped them
+//	reporter       the hooks and log lines of calls
 //	letterWriter   dead letters, and whether the store has room for them
 //	rules          the facts about a message that package redelivery needs
 //	lifetime       the contexts through which any part stops the others
@@ -35,9 +41,10 @@
 //  3. The message waits in the queue of its key. One without a key has a queue of its own.
 //  4. The first message of each idle queue is ready. The dispatcher waits for one slot at a time, in turn with the
 //     other partitions, and gives it to the ready message with the lowest offset. A new goroutine serves that message.
-//  5. A [Call] runs the handler, and attempt.Policy judges the result. After a failure the message frees its slot and
-//     waits for the backoff, and its queue with it. For its next slot it alternates with the ready messages, whatever
-//     their offsets. After the last attempt it is buried; if the store has no room for that, the attempts continue.
+//  5. The invoker passes a [Call] to the handler, and attempt.Policy judges the result. After a failure the message
+//     frees its slot and waits for the backoff, and its queue with it. For its next slot it alternates with the ready
+//     messages, whatever their offsets. After the last attempt it is buried; if the store has no room for that, the
+//     attempts continue.
 //  6. The tracker marks the message as handled. The cursor advances up to the first unfinished message, and lists the
 //     handled ones after that. The slot is freed, and the queue's next message is ready.
 //
@@ -59,9 +66,10 @@
 //   - When the member sees a [Seek], so that the refusal of that write stops the consumer.
 //   - As closed, together with the deletion of the claim.
 //
-// Each write holds the cursor's turn, a handler's transaction also while its function runs. A slow transaction thus
-// delays the partition's other transactions, dead letters and marked calls, and the storing of successes. Ordinary
-// calls go on starting and finishing. A transaction that finds the store full gives up the turn while it waits.
+// Each write holds the cursor's lock, called the turn. A handler's transaction also holds the turn while its function
+// runs. A slow transaction thus delays the partition's other transactions, dead letters and marked calls, and the storing
+// of successes. Ordinary calls go on starting and finishing. A transaction that finds the store full gives up the turn
+// while it waits.
 //
 // The writer's own writes retry transient errors; any other error fails the consumer. A handler's transaction fails it
 // only if the claim is lost, the cursor has moved, the outcome stays unknown, or the call is abandoned during it.
@@ -139,9 +147,9 @@
 // Package [redelivery] has the rules and their invariants. This package collects the facts, waits, writes and logs. Its
 // comments cite the rules by name, as in "rule crash-mark":
 //
-//	crash-*, last-call-*   retrier.go, invoker.go, probation.go  marked calls and last calls
-//	timeout-*              retrier.go, consumer.go               the wait for a successor, and its claim
-//	hang-*                 retrier.go, hangs.go                  the hanging calls of each message
+//	crash-*, last-call-*   precheck.go, marker.go, probation.go  marked calls and last calls
+//	timeout-*              precheck.go, consumer.go              the wait for a successor, and its claim
+//	hang-*                 precheck.go, invoker.go, hangs.go     the hanging calls of each message
 //	busy-*                 slots.go, membership.go               whether the member is busy
 //	handover-*             dispatcher.go                         pausing and releasing a partition
 //	report-*               dispatcher.go, stall.go               reports

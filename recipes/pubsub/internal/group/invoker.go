@@ -3,120 +3,151 @@ package group
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// invoker makes one call of the handler: an ordinary, marked or last one. It is immutable. It runs on the goroutine that
-// serves the messages, and a Call uses it from the handler's goroutines.
-type invoker struct {
-	handler   func(context.Context, *Call) error
-	timeout   time.Duration // of a batch
-	group     string
-	topic     *store.Topic
-	partition int
-	session   *client.Session
-	log       *slog.Logger
+// The values of Call.handlerPhase. A call can be abandoned just as its handler starts or returns. The phase decides that
+// race, so that only a handler that still runs stays counted as hanging.
+const (
+	handlerPending = iota // the handler has not started
+	handlerStarted        // the handler runs
+	handlerSettled        // the handler has returned, or the call is abandoned
+)
 
-	// Shared with the other partitions.
-	slots     *slotPool
-	probation *probation
-	gate      *attempt.Gate
-	repeats   *attempt.Repeats
-
-	life       *lifetime
-	rules      *rules
-	tracker    *tracker
-	dispatcher *dispatcher
-	cursor     *cursorWriter
+// callAdmission decides when a call may run. The dispatcher implements it.
+type callAdmission interface {
+	// admit waits until the call has a slot and the partition is not paused. It returns false if the consumer stops.
+	admit(*Call) bool
+	// exit records that an admitted call has returned or was abandoned.
+	exit(*Call)
 }
 
-// call runs the handler in the first message's slot, which the caller must free. It returns ErrLeft if the consumer
-// stops before the handler starts. step, if set, runs between taking the slot and starting the handler, and must pass
-// the client's gate.
-func (iv *invoker) call(ds []*delivery, step func() error) (*Call, error) {
-	call := &Call{invoker: iv, deliveries: ds}
-	if !iv.dispatcher.admit(call) {
+// invoker makes one call of the handler. If the handler does not return soon after its context has ended, the call is
+// abandoned: the invoker stops waiting, and counts the call as hanging until the handler returns. An invoker is
+// immutable and safe for concurrent use.
+type invoker struct {
+	handler      func(context.Context, *Call) error
+	batchTimeout time.Duration // a single message has its own timeout
+	session      *client.Session
+	reading      context.Context // ends when the consumer stops: no more calls may start
+	admission    callAdmission
+	gate         *attempt.Gate // shared by all handlers of the client
+	committer    *committer
+
+	// load sets Call.Messages. It returns false if a message cannot be read.
+	load func(context.Context, *Call) bool
+	// reportStart reports the start of a call, and returns the handler's context.
+	reportStart func(*Call) context.Context
+	// recordDuration records the duration of a call that has returned.
+	recordDuration func(time.Duration)
+	// addHangs adds n to the number of a message's hanging calls.
+	addHangs func(d *delivery, n int)
+}
+
+// call runs the handler in the first message's slot, which the caller must free. It returns the handler's result, or
+// ErrLeft if the handler does not start, for example because the consumer stops.
+//
+// prepare is nil for an ordinary call. Otherwise prepare runs directly before the handler, when the call has its slot
+// and its messages, and must itself enter the client's gate.
+func (iv *invoker) call(ds []*delivery, prepare func() error) (*Call, error) {
+	call := &Call{committer: iv.committer, deliveries: ds}
+	admitted := iv.admission.admit(call)
+	if !admitted {
 		return call, ErrLeft
 	}
-	defer iv.dispatcher.exit(call)
-	if step == nil {
-		defer iv.enterGate()()
+	defer iv.admission.exit(call)
+	if prepare == nil {
+		leaveGate := iv.enterGate()
+		defer leaveGate()
 	}
-	if iv.life.stopped() {
+	if iv.stopped() {
 		return call, ErrLeft
 	}
-	loaded := call.load()
+	loaded := iv.load(iv.reading, call)
 	if !loaded {
 		return call, ErrLeft
 	}
-	if step != nil {
-		if err := step(); err != nil {
+	if prepare != nil {
+		if err := prepare(); err != nil {
 			return call, ErrLeft
 		}
 	}
-	if iv.life.stopped() {
+	if iv.stopped() {
 		return call, ErrLeft
 	}
-	timeout := iv.timeout
-	if len(ds) == 1 {
-		timeout = ds[0].timeout
-	}
-	began := time.Now()
-	err := ds[0].slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: iv.session, Handler: call.run})
-	if errors.Is(err, attempt.ErrAbandoned) {
-		call.abandon()
-		return call, err
-	}
-	iv.slots.load.returned(time.Since(began))
-	return call, err
+	return call, iv.runInSlot(call)
 }
 
-// enterGate waits while a last call of the client runs alone, or until the consumer stops.
-func (iv *invoker) enterGate() (leave func()) { return iv.gate.Enter(iv.life.reading) }
-
-// refuse returns the Call of an attempt that fails without the handler, to be reported.
-func (iv *invoker) refuse(d *delivery) *Call {
-	call := &Call{invoker: iv, deliveries: []*delivery{d}}
-	loaded := call.load()
+// skipHandler reports the start of an attempt that fails without calling the handler. The caller reports the end of the
+// returned Call.
+func (iv *invoker) skipHandler(d *delivery) *Call {
+	call := &Call{committer: iv.committer, deliveries: []*delivery{d}}
+	loaded := iv.load(iv.reading, call)
 	if loaded {
-		call.begin()
+		iv.reportStart(call)
 	}
 	return call
 }
 
-// run is the goroutine of the handler.
-func (call *Call) run(ctx context.Context) error {
-	if !call.phase.CompareAndSwap(handlerPending, handlerStarted) {
+func (iv *invoker) stopped() bool { return iv.reading.Err() != nil }
+
+// enterGate waits while the client's handlers are paused for a call that must run alone, or until the consumer stops.
+func (iv *invoker) enterGate() (leave func()) { return iv.gate.Enter(iv.reading) }
+
+// runInSlot starts the handler in a new goroutine, and waits until the handler returns or the call is abandoned.
+func (iv *invoker) runInSlot(call *Call) error {
+	first := call.deliveries[0]
+	timeout := iv.batchTimeout
+	if len(call.deliveries) == 1 {
+		timeout = first.timeout
+	}
+	began := time.Now()
+	ctx := iv.reportStart(call)
+	err := first.slot.Call(ctx, attempt.Call{
+		ID:      first.offset.String(),
+		Timeout: timeout,
+		Session: iv.session,
+		Handler: func(ctx context.Context) error { return iv.runHandler(ctx, call) },
+	})
+	if errors.Is(err, attempt.ErrAbandoned) {
+		iv.abandon(call)
+		return err
+	}
+	iv.recordDuration(time.Since(began))
+	return err
+}
+
+// runHandler is the body of the handler's goroutine.
+func (iv *invoker) runHandler(ctx context.Context, call *Call) error {
+	started := call.handlerPhase.CompareAndSwap(handlerPending, handlerStarted)
+	if !started { // the call is already abandoned
 		return ErrLeft
 	}
 	defer func() {
-		if call.phase.Swap(handlerSettled) == handlerSettled {
-			call.countHang(-1)
+		before := call.handlerPhase.Swap(handlerSettled)
+		if before == handlerSettled { // abandon has counted the call as hanging
+			iv.countHang(call, -1)
 		}
 	}()
-	return call.invoker.handler(ctx, call)
+	return iv.handler(ctx, call)
 }
 
-// abandon refuses what the handler still does, and counts it as hanging until it returns.
-func (call *Call) abandon() {
-	if call.state.Swap(callAbandoned) == callInTx { // it has the cursor's turn; giving up the claim fences its transaction
-		call.invoker.life.fail(attempt.ErrAbandoned)
-		call.invoker.cursor.stopWriting()
-	}
-	call.countHang(1)
-	if call.phase.Swap(handlerSettled) != handlerStarted {
-		call.countHang(-1)
+// abandon refuses the handler's further commits, and counts the call as hanging until the handler returns.
+func (iv *invoker) abandon(call *Call) {
+	iv.committer.abandon(&call.commitState)
+	iv.countHang(call, 1) // before the phase changes, so that runHandler never subtracts first
+	before := call.handlerPhase.Swap(handlerSettled)
+	if before != handlerStarted { // the handler has just returned, or will never start
+		iv.countHang(call, -1)
 	}
 }
 
-// countHang adds the call to the hanging ones of its messages, or removes it.
-func (call *Call) countHang(n int) {
+// countHang adds n, which is 1 or -1, to the hanging calls of each message of the call.
+func (iv *invoker) countHang(call *Call, n int) {
 	for _, d := range call.deliveries {
-		call.invoker.slots.hangs.add(call.invoker.rules.id(d), n)
+		iv.addHangs(d, n)
 	}
 }

@@ -43,7 +43,7 @@ type letterWriter struct {
 	life    *lifetime
 	tracker *tracker
 	cursor  *cursorWriter
-	message func(context.Context, *delivery) *store.Message // see invoker.message
+	message func(context.Context, *delivery) *store.Message // see loader.message
 }
 
 // admit returns a verdict of Dead as it is if the dead letter has room, and otherwise as a failed attempt. It adds

@@ -6,16 +6,25 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// load sets Messages. It returns false if a message cannot be read again.
-func (call *Call) load() bool {
+// loader provides the contents of messages, for calls and dead letters. The tracker usually has them in memory, but drops
+// those that wait behind a failing message when it needs room. A loader is immutable and safe for concurrent use.
+type loader struct {
+	topic     *store.Topic
+	partition int
+	tracker   *tracker
+	fail      func(cause error) // fails the consumer
+}
+
+// load sets call.Messages, with the history of their attempts. It returns false if a message cannot be read again.
+func (l *loader) load(ctx context.Context, call *Call) bool {
 	call.Messages = make([]Message, len(call.deliveries))
 	for i, d := range call.deliveries {
-		m := call.invoker.message(call.invoker.life.reading, d)
+		m := l.message(ctx, d)
 		if m == nil {
 			call.Messages = nil
 			return false
 		}
-		past, lastError := call.invoker.tracker.history(d)
+		past, lastError := l.tracker.history(d)
 		call.Messages[i] = Message{
 			Message:   m,
 			Attempt:   past.failures + past.crashes.Count + 1,
@@ -28,19 +37,21 @@ func (call *Call) load() bool {
 	return true
 }
 
-// message returns a delivery's message, and reads it again if the window has dropped it. It returns nil if that fails,
-// or if the message has been trimmed; then it is skipped, and trimming has reported the loss.
-func (iv *invoker) message(ctx context.Context, d *delivery) *store.Message {
-	m := iv.tracker.message(d)
+// message returns a delivery's message, from memory or else from the store. It returns nil in two cases:
+//
+//   - The read fails. Unless ctx has ended, the consumer fails too.
+//   - The topic's retention has trimmed the message, and has reported that loss. The message is marked as handled.
+func (l *loader) message(ctx context.Context, d *delivery) *store.Message {
+	m := l.tracker.message(d)
 	if m != nil {
 		return m
 	}
-	m, err := iv.topic.Reread(ctx, iv.partition, d.record, d.offset)
+	m, err := l.topic.Reread(ctx, l.partition, d.record, d.offset)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		iv.life.fail(err)
-	case err == nil && m == nil:
-		iv.tracker.done(d)
+		l.fail(err)
+	case err == nil && m == nil: // trimmed
+		l.tracker.done(d)
 	}
 	return m
 }

@@ -9,68 +9,104 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
-// callAsPlanned makes an ordinary, marked or last call. A batch is marked if any of its messages is; needsOwnCall keeps
-// those with stricter plans out of it.
-func (iv *invoker) callAsPlanned(ds []*delivery) (*Call, error) {
-	i := slices.IndexFunc(ds, func(d *delivery) bool { return iv.rules.plan(d).Marked })
+// crashMarks adds a crash to the messages in the next writes of the cursor, and removes that crash again. The tracker
+// implements it.
+type crashMarks interface {
+	mark([]*delivery)
+	unmark([]*delivery, redelivery.Plan)
+}
+
+// marker finds out which message crashes the process. A dying process cannot record the cause, so the call of a
+// suspected message is marked: the cursor stores a crash before the handler starts, and the crash is removed when the
+// call ends. Other calls go straight to the invoker. Package redelivery has the rules that the comments name.
+//
+// A marker is immutable, and runs on the goroutine that serves the messages.
+type marker struct {
+	// Shared with the other partitions.
+	client    *client.Client
+	gate      *attempt.Gate // pauses all handlers of the client
+	probation *probation    // admits the marked calls of the member
+
+	life    *lifetime
+	marks   crashMarks
+	cursor  *cursorWriter
+	invoker *invoker
+
+	// plan returns whether the message's call is marked, and which calls may run beside it.
+	plan func(*delivery) redelivery.Plan
+	// freeSlot lets other messages use the message's slot. The invoker takes a slot again for the call.
+	freeSlot func(*delivery)
+}
+
+// callAsPlanned makes an ordinary, marked or last call, and returns the handler's result. If the consumer stops first,
+// the error is ErrLeft. A batch is marked if any of its messages is. A message that must start or run alone is never in
+// a batch of several.
+func (m *marker) callAsPlanned(ds []*delivery) (*Call, error) {
+	i := slices.IndexFunc(ds, func(d *delivery) bool { return m.plan(d).Marked })
 	if i < 0 {
-		return iv.call(ds, nil)
+		return m.invoker.call(ds, nil)
 	}
-	plan := iv.rules.plan(ds[i])
+	plan := m.plan(ds[i])
 	if plan.Last {
-		return iv.lastCall(ds[i], plan)
+		return m.lastCall(ds[i], plan)
 	}
-	return iv.markedCall(ds, plan, iv.enterGate)
+	return m.markedCall(ds, plan, m.invoker.enterGate)
 }
 
 // lastCalls lets the last calls of a client's groups run one at a time.
 type lastCalls struct {
 	once sync.Once
-	turn chan struct{} // capacity 1
+	turn chan struct{} // capacity 1: full while a last call has the turn
 }
 
 // lastCall is markedCall for a message that has crashed before, and that one more crash would make a dead letter. The
 // client's other handlers pause meanwhile, so that they cannot cause that crash (rule last-call-isolation).
-func (iv *invoker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
-	iv.dispatcher.freeSlot(d)
-	calls := client.Local[lastCalls](iv.topic.Client)
+func (m *marker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
+	m.freeSlot(d)
+	calls := client.Local[lastCalls](m.client)
 	calls.once.Do(func() { calls.turn = make(chan struct{}, 1) })
 	select {
 	case calls.turn <- struct{}{}:
-	case <-iv.life.reading.Done():
+	case <-m.life.reading.Done():
 		return &Call{}, ErrLeft
 	}
 	endTurn := attempt.ReleaseWithin(redelivery.LastCallLimit(d.timeout), func() { <-calls.turn })
 	defer endTurn()
-	isolate := func() (leave func()) { return iv.gate.Isolate(iv.life.reading, redelivery.IsolationLimit(d.timeout)) }
-	return iv.markedCall([]*delivery{d}, plan, isolate)
+	isolate := func() (leave func()) { return m.gate.Isolate(m.life.reading, redelivery.IsolationLimit(d.timeout)) }
+	return m.markedCall([]*delivery{d}, plan, isolate)
 }
 
 // markedCall makes a call that the cursor counts as a crash until the call has ended (rule crash-mark). The call first
 // waits until the member's other marked calls allow it to start (rule crash-probation).
-func (iv *invoker) markedCall(ds []*delivery, plan redelivery.Plan, enter func() (leave func())) (*Call, error) {
-	permit := iv.probation.admit(iv.life.reading, plan, func() { iv.dispatcher.freeSlot(ds[0]) })
+// enterGate waits until the client's gate lets the call start.
+func (m *marker) markedCall(ds []*delivery, plan redelivery.Plan, enterGate func() (leave func())) (*Call, error) {
+	beforeWait := func() { m.freeSlot(ds[0]) }
+	permit := m.probation.admit(m.life.reading, plan, beforeWait)
 	if permit == nil {
 		return &Call{}, ErrLeft
 	}
 	defer permit.end()
-	leave := func() {}
-	defer func() { leave() }() // when the mark is gone
-	call, err := iv.call(ds, func() error {
-		leave = enter()
-		if iv.life.stopped() {
+
+	leaveGate := func() {}
+	defer func() { leaveGate() }() // only after the mark is removed
+	storeMark := func() error {
+		leaveGate = enterGate()
+		if m.life.stopped() {
 			return ErrLeft
 		}
 		permit.start(ds[0].timeout)
-		iv.tracker.mark(ds)
-		return iv.cursor.commit(nil)
-	})
-	if permit.started() {
-		iv.tracker.unmark(ds, plan)
-		if plan.Alone() && iv.life.failure() == nil {
-			_ = iv.cursor.commit(nil) // before the next marked call starts; an error has failed the consumer
+		m.marks.mark(ds)
+		return m.cursor.commit(nil)
+	}
+	call, err := m.invoker.call(ds, storeMark)
+
+	if permit.started() { // storeMark has marked the messages
+		m.marks.unmark(ds, plan)
+		if plan.Alone() && m.life.failure() == nil {
+			// Remove the stored mark before the next marked call starts. An error has already failed the consumer.
+			_ = m.cursor.commit(nil)
 		}
-		iv.cursor.commitSoon()
+		m.cursor.commitSoon()
 	}
 	return call, err
 }

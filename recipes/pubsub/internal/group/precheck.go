@@ -2,6 +2,7 @@ package group
 
 import (
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
@@ -9,25 +10,54 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// errHanging is the result of an attempt for which the handler is not called.
+// errHanging is the result of an attempt that fails without a call, because earlier calls of the message still hang.
 var errHanging = fmt.Errorf("%w: %w, in an earlier attempt", store.ErrTimeout, attempt.ErrAbandoned)
+
+// precheck holds a message back before an attempt, if its earlier calls have crashed the process, timed out or hung.
+// Package redelivery makes the decisions, by the rules that the comments name; precheck does the waiting. It is
+// immutable, and runs on the goroutine that serves the message.
+type precheck struct {
+	rules   *rules
+	slots   *slotPool
+	log     *slog.Logger
+	started time.Time // when the partition's consumer started
+
+	// sleep frees the message's slot and waits. It returns false if the consumer stops.
+	sleep func(*delivery, time.Duration) bool
+	// setLeaving records whether the message waits for another member. A leaving message starts a handover of the partition.
+	setLeaving func(d *delivery, leaving bool)
+	// clearRejoined removes the message's crashes whose members have joined again, and so had only lost their sessions.
+	clearRejoined func(*delivery)
+}
+
+// await returns nil when the handler may be called for the message, and ErrLeft if the consumer stops first. Any other
+// error is the result of the attempt, which fails without a call.
+func (p *precheck) await(d *delivery) error {
+	if err := p.awaitCrashes(d); err != nil {
+		return err
+	}
+	if err := p.awaitSuccessor(d); err != nil {
+		return err
+	}
+	return p.awaitHangs(d)
+}
 
 // awaitCrashes waits until a message's crashes allow a call. If the message has too many crashes, awaitCrashes returns
 // an error that makes the message a dead letter (rule crash-limit). It returns ErrLeft if the consumer stops.
-func (r *retrier) awaitCrashes(d *delivery) error {
-	policy := r.rules.crashes
-	r.tracker.clearRejoined(d, r.rules.peers)
+func (p *precheck) awaitCrashes(d *delivery) error {
+	policy := p.rules.crashes
+	p.clearRejoined(d)
 	if wait := policy.RejoinWait(d.crashes); wait > 0 {
-		if !r.dispatcher.sleep(d, wait) {
+		if !p.sleep(d, wait) {
 			return ErrLeft
 		}
-		r.tracker.clearRejoined(d, r.rules.peers)
+		p.clearRejoined(d)
 	}
 	if policy.Buries(d.crashes) {
 		return attempt.Discard(store.ErrCrashed)
 	}
-	if r.rules.plan(d).Delayed {
-		return r.awaitSurvival(d)
+	if p.rules.plan(d).Delayed {
+		return p.awaitSurvival(d)
 	}
 	return nil
 }
@@ -35,16 +65,17 @@ func (r *retrier) awaitCrashes(d *delivery) error {
 // awaitSurvival delays the last call of a message, in which one more crash would make the message a dead letter. If
 // something else kills the process during the delay, that crash does not count against the message
 // (rule last-call-delay). awaitSurvival returns ErrLeft if the consumer stops.
-func (r *retrier) awaitSurvival(d *delivery) error {
-	wait := redelivery.SurvivalTime(r.life.started.Sub(time.UnixMilli(d.published)))
-	r.log.Warn("message was running in several crashes; it waits, and then runs while other handlers pause",
+func (p *precheck) awaitSurvival(d *delivery) error {
+	age := p.started.Sub(time.UnixMilli(d.published))
+	wait := redelivery.SurvivalTime(age)
+	p.log.Warn("message was running in several crashes; it waits, and then runs while other handlers pause",
 		"offset", d.offset, "crashes", d.crashes.Count, "wait", wait.Round(time.Second))
-	for time.Since(r.life.started) < wait {
-		r.tracker.clearRejoined(d, r.rules.peers)
-		if !r.rules.plan(d).Delayed {
+	for time.Since(p.started) < wait {
+		p.clearRejoined(d)
+		if !p.rules.plan(d).Delayed {
 			break
 		}
-		if !r.dispatcher.sleep(d, memberTick) {
+		if !p.sleep(d, memberTick) {
 			return ErrLeft
 		}
 	}
@@ -55,37 +86,38 @@ func (r *retrier) awaitSurvival(d *delivery) error {
 // successor: a member in which the message has not timed out (rule timeout-successor). It returns ErrLeft if the
 // consumer stops, as it does for the handover. It returns nil if there is no successor or the handover takes too long:
 // this member then makes the attempt (rule timeout-fallback).
-func (r *retrier) awaitSuccessor(d *delivery) error {
-	if r.rules.successorFor(d) == "" {
+func (p *precheck) awaitSuccessor(d *delivery) error {
+	if p.rules.successorFor(d) == "" {
 		return nil
 	}
-	r.dispatcher.setLeaving(d, true)
-	deadline := time.Now().Add(redelivery.SuccessorLimit(d.timeout, r.slots.describe().StallTimeout()))
-	for r.rules.successorFor(d) != "" && time.Now().Before(deadline) {
-		if !r.dispatcher.sleep(d, memberTick) {
-			return ErrLeft // the message stays in leaving, for claimForSuccessor
+	p.setLeaving(d, true)
+	limit := redelivery.SuccessorLimit(d.timeout, p.slots.describe().StallTimeout())
+	deadline := time.Now().Add(limit)
+	for p.rules.successorFor(d) != "" && time.Now().Before(deadline) {
+		if !p.sleep(d, memberTick) {
+			return ErrLeft // the message stays leaving, so that the consumer claims the partition for the successor
 		}
 	}
-	r.dispatcher.setLeaving(d, false)
+	p.setLeaving(d, false)
 	return nil
 }
 
 // awaitHangs waits until a message's hanging calls, which were abandoned and have not returned, allow another call in
 // this member. It returns errHanging if the attempt fails without a call (rule hang-fail). It returns ErrLeft if the
 // consumer stops, as it does to pass the message to another member.
-func (r *retrier) awaitHangs(d *delivery) error {
+func (p *precheck) awaitHangs(d *delivery) error {
 	began := time.Now()
-	for r.rules.hangsAnywhere(d) {
-		switch redelivery.AfterHangs(r.rules.peers(), r.slots.describe(), r.rules.describe(d), time.Since(began)) {
+	for p.rules.hangsAnywhere(d) {
+		switch redelivery.AfterHangs(p.rules.peers(), p.slots.describe(), p.rules.describe(d), time.Since(began)) {
 		case redelivery.Call:
 			return nil
 		case redelivery.Fail:
 			return errHanging
 		case redelivery.Pass:
-			r.slots.load.pass()
+			p.slots.load.pass() // makes the member give up its partitions
 		case redelivery.Wait:
 		}
-		if !r.dispatcher.sleep(d, memberTick) {
+		if !p.sleep(d, memberTick) {
 			return ErrLeft
 		}
 	}

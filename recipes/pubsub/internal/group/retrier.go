@@ -2,27 +2,48 @@ package group
 
 import (
 	"errors"
-	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
-// retrier makes the attempts of a message: it waits until the next one is allowed, has the handler called, and acts on
-// the result. It is immutable, and runs on the goroutine that serves the message.
-type retrier struct {
-	policy     attempt.Policy
-	log        *slog.Logger
-	life       *lifetime
-	rules      *rules
-	slots      *slotPool
-	tracker    *tracker
-	dispatcher *dispatcher
-	invoker    *invoker
-	letters    *letterWriter
+// retryQueues is where messages wait for their next attempt. The dispatcher implements it.
+type retryQueues interface {
+	// freeSlot lets other messages use the message's slot.
+	freeSlot(*delivery)
+	// sleep frees the message's slot and waits. It returns false if the consumer stops.
+	sleep(*delivery, time.Duration) bool
+	// requeue puts the unhandled messages of a batch at the front of their queue.
+	requeue([]*delivery)
+	// resize sets the size of the next batch.
+	resize(size int)
+	// grow doubles the size of the next batch.
+	grow()
 }
 
-// handle is the dispatcher's handleFunc.
+// retrier makes the attempts of a message, and acts on each result: the message is handled, is tried again after a
+// pause, or is buried, which makes it a dead letter. A retrier is immutable, and runs on the goroutine that serves the
+// message.
+type retrier struct {
+	policy   attempt.Policy
+	crashes  redelivery.CrashPolicy
+	life     *lifetime
+	tracker  *tracker
+	queues   retryQueues
+	reporter *reporter
+	letters  *letterWriter
+
+	// precheck waits until the message's earlier crashes, timeouts and hangs allow a call. It returns ErrLeft if the
+	// consumer stops. Any other error fails the attempt without a call.
+	precheck func(*delivery) error
+	// callHandler calls the handler once, and returns its result. The Call is never nil.
+	callHandler func([]*delivery) (*Call, error)
+	// skipHandler returns the Call with which to report an attempt that fails without the handler.
+	skipHandler func(*delivery) *Call
+}
+
+// handle handles the next message or batch of a queue. It returns false if the queue must not continue.
 func (r *retrier) handle(ds []*delivery) bool {
 	if len(ds) == 1 {
 		return r.handleOne(ds[0])
@@ -33,9 +54,9 @@ func (r *retrier) handle(ds []*delivery) bool {
 // handleBatch makes one call for several messages, and returns those that it leaves unhandled to the queue. That counts
 // no attempt, since it is not known which message is at fault. It returns false if the consumer stops.
 func (r *retrier) handleBatch(ds []*delivery) bool {
-	call, err := r.invoker.callAsPlanned(ds)
+	call, err := r.callHandler(ds)
 	v := r.judge(ds, call, err)
-	call.report(v)
+	r.reporter.end(call, v)
 	if v.Kind == attempt.Done {
 		return true
 	}
@@ -43,11 +64,11 @@ func (r *retrier) handleBatch(ds []*delivery) bool {
 		return false
 	}
 	if v.Kind != attempt.Snoozed {
-		r.invoker.repeat(ds, v.Err)
-		r.dispatcher.resize(len(ds) / 2)
+		r.reporter.countRepeat(ds[0], v.Err)
+		r.queues.resize(len(ds) / 2)
 	}
-	r.dispatcher.requeue(ds)
-	return r.dispatcher.sleep(ds[0], v.Delay)
+	r.queues.requeue(ds)
+	return r.queues.sleep(ds[0], v.Delay)
 }
 
 // handleOne makes attempts until a message is handled or buried. It returns false if the consumer stops before that.
@@ -55,31 +76,32 @@ func (r *retrier) handleOne(d *delivery) bool {
 	if r.tracker.handled(d) {
 		return true
 	}
-	var letterSize int64
+	var letterSize int64 // the space that is reserved for the dead letter
 	defer func() { r.letters.release(letterSize) }()
 	pause := r.inheritedPause(d)
 	for r.pause(d, pause) && !r.tracker.handled(d) {
 		call, err := r.attempt(d)
 		v := r.judge([]*delivery{d}, call, err)
-		unburied := false
+		noRoomForLetter := false
 		if v.Kind == attempt.Dead && !r.interrupted(err) {
 			v, letterSize = r.letters.admit(d, v)
-			unburied = v.Kind != attempt.Dead
+			noRoomForLetter = v.Kind != attempt.Dead
 		}
-		call.report(v)
+		r.reporter.end(call, v)
 		if v.Kind == attempt.Done || r.interrupted(err) {
 			break
 		}
 		r.record(d, v)
-		// A write for each attempt would add more history than the letter needs space. Lag needs the first failure.
-		if !unburied || d.failures == 1 {
+		// Without room for the dead letter, a cursor write after each attempt would use more space than the letter.
+		// Only the first failure is then stored, because Lag needs it.
+		if !noRoomForLetter || d.failures == 1 {
 			r.tracker.storeSoon()
 		}
 		if v.Kind == attempt.Dead {
 			r.letters.bury(d, v.Err)
 			break
 		}
-		r.dispatcher.freeSlot(d)
+		r.queues.freeSlot(d)
 		pause = v.Delay
 	}
 	return r.tracker.handled(d)
@@ -90,7 +112,8 @@ func (r *retrier) interrupted(err error) bool {
 	return r.life.handling.Err() != nil || errors.Is(err, ErrLeft)
 }
 
-// inheritedPause returns the rest of an earlier owner's pause. The limits guard against that owner's clock.
+// inheritedPause returns the rest of a pause that an earlier owner of the partition began. The result is limited, because
+// that owner's clock may have been ahead.
 func (r *retrier) inheritedPause(d *delivery) time.Duration {
 	rest := time.Until(time.UnixMilli(d.retryAt))
 	switch {
@@ -110,26 +133,19 @@ func (r *retrier) pause(d *delivery, pause time.Duration) bool {
 	if r.life.stopped() {
 		return false
 	}
-	return pause <= 0 || r.dispatcher.sleep(d, pause)
+	return pause <= 0 || r.queues.sleep(d, pause)
 }
 
-// attempt calls the handler for one message, unless that has crashed or hung too often. Package redelivery lists the
-// steps.
+// attempt calls the handler for one message, unless the message has crashed or hung too often.
 func (r *retrier) attempt(d *delivery) (*Call, error) {
-	err := r.awaitCrashes(d)
-	if err == nil {
-		err = r.awaitSuccessor(d)
-	}
-	if err == nil {
-		err = r.awaitHangs(d)
-	}
+	err := r.precheck(d)
 	switch {
 	case errors.Is(err, ErrLeft):
 		return &Call{}, err
 	case err != nil:
-		return r.invoker.refuse(d), err
+		return r.skipHandler(d), err
 	}
-	return r.invoker.callAsPlanned([]*delivery{d})
+	return r.callHandler([]*delivery{d})
 }
 
 // judge decides what the result of a call means, and marks its messages as handled if it has succeeded.
@@ -137,13 +153,13 @@ func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 	if r.tracker.handled(ds...) { // by a transaction, whatever the handler has returned
 		err = nil
 	}
-	result := attempt.Result{Err: err, Refused: call.refused(), Starved: call.starved.Load(), Failures: ds[0].failures}
+	result := attempt.Result{Err: err, Refused: call.refused(), Starved: call.commitState.starved.Load(), Failures: ds[0].failures}
 	past, _ := r.tracker.history(ds[0])
 	result.Repeats = past.repeats
 	v := r.policy.Judge(result)
 	if v.Kind == attempt.Done {
 		r.tracker.succeed(ds...)
-		r.dispatcher.grow()
+		r.queues.grow()
 		r.letters.noteSuccess(ds[len(ds)-1])
 	}
 	return v
@@ -152,9 +168,9 @@ func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 // record adds the verdict on an attempt that has not succeeded to the message's history.
 func (r *retrier) record(d *delivery, v attempt.Verdict) {
 	if v.Kind == attempt.Repeated {
-		r.invoker.repeat([]*delivery{d}, v.Err)
+		r.reporter.countRepeat(d, v.Err)
 	}
-	buriedForFailure := v.Kind == attempt.Dead && !r.rules.crashes.Buries(d.crashes)
+	buriedForFailure := v.Kind == attempt.Dead && !r.crashes.Buries(d.crashes)
 	failed := v.Kind == attempt.Failed || buriedForFailure
 	r.tracker.recordAttempt(d, v, failed)
 }
