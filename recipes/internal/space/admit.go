@@ -10,20 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-const (
-	// limitPercent is the share of a quota that producers may fill.
-	limitPercent = 90
-	// drainingPercent is the limit for [Draining]. A NOSPACE alarm of Latchkey clears below 95 %.
-	drainingPercent = 94
-	// Beyond those limits, a queue or topic may hold a quarter of what is free below 95 % of the quota. That is 1.25 % of
-	// the quota at first, and less as it fills. So the largest are refused first, and all together stay below 95 %.
-	ceilingPercent = 95
-	freeDivisor    = 4
-	// handOffBytes is the backlog up to which a queue or topic takes the writes of draining transactions however full its
-	// prefix is. A pipeline thus moves at the pace of its next stage, and does not fill the reserve.
-	handOffBytes = 256 << 10
-)
-
 // write is a producer's write that asks for room.
 type write struct {
 	size     int64

@@ -43,12 +43,6 @@ type measurement struct {
 	budget int64          // bytes for which it is used
 }
 
-// isStore reports whether q is the store's quota, which has no prefix.
-func isStore(q client.Quota) bool { return q.Prefix == "" }
-
-// share returns a percentage of a quota, in bytes.
-func share(q client.Quota, percent int64) int64 { return q.Limit / 100 * percent }
-
 // meter follows the quotas that one request reports: the store's, or those of the prefixes over a queue or topic.
 type meter struct {
 	read func(context.Context) (measurement, error)

@@ -7,39 +7,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-const (
-	// failurePercent is the share of a quota that records of failures may fill. It is above limitPercent, so that they
-	// have room while producers keep a queue at that limit.
-	failurePercent = 92
-
-	// Beyond its limit, a record is admitted while the keys below [Record.Prefixes] hold little. So a few failures are
-	// stored as usual when other data has filled the quota. See [Kind.allowance].
-	fewLettersBytes = 32 << 10
-	smallQueueBytes = 128 << 10
-	progressBytes   = 256 << 10
-	// Dead letters may also hold a quarter of what is free, up to manyLettersBytes, which a consumer reads to measure them.
-	// In the store that ends at drainingPercent: at ceilingPercent all producers and pipelines stop.
-	manyLettersBytes = 2 << 20
-
-	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
-	// may use half of it.
-	reserveShare      = 10
-	reserveFloorBytes = 4 << 20
-)
-
-// Kind says how much of a quota a [Record] may fill.
-type Kind uint8
-
-// The kinds of records, from the lowest limit to the highest.
-const (
-	Detail   Kind = iota // an error text or a history
-	Retry                // the counts and due time of a job
-	Letter               // a dead letter
-	Blocking             // a dead letter that work waits for, or that a handler wants; only a Letter in the store, which others share
-	Urgent               // a record without which healthy jobs or messages would wait
-	Progress             // which jobs of a chunk have succeeded, or that a job with a TTL has started
-)
-
 // Record is data that a consumer can do without.
 type Record struct {
 	Kind Kind
@@ -52,12 +19,6 @@ type Record struct {
 	// Prefixes have the consumer's keys that bound such records, if any. The records have room while those hold little.
 	Prefixes []string
 }
-
-func reserve(q client.Quota) int64 { return max(q.Limit/reserveShare, reserveFloorBytes) }
-
-// lowered reports whether q was certainly set below its usage, at which its reserve then begins. A client cannot tell
-// how much of that reserve is left.
-func lowered(q client.Quota) bool { return q.Used-q.Limit > reserve(q) }
 
 // fits reports whether q has room for n more bytes of a kind.
 func (k Kind) fits(q client.Quota, n int64) bool {
