@@ -20,6 +20,13 @@ type Record struct {
 	Prefixes []string
 }
 
+// The limits that the table replaces.
+const (
+	limitPercent    = 90
+	failurePercent  = 92
+	drainingPercent = 94
+)
+
 // fits reports whether q has room for n more bytes of a kind.
 func (k Kind) fits(q client.Quota, n int64) bool {
 	used := q.Used + n
@@ -38,7 +45,7 @@ func (k Kind) fits(q client.Quota, n int64) bool {
 // allowance returns what a consumer's records of a kind may hold when q has no room for them.
 func (k Kind) allowance(q client.Quota) int64 {
 	switch {
-	case k == Progress, lowered(q):
+	case k == Progress, isLowered(q):
 		return progressBytes
 	case k != Retry && isStore(q) && q.Used > share(q, drainingPercent):
 		return fewLettersBytes

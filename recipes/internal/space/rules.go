@@ -2,61 +2,197 @@ package space
 
 import "github.com/latchkey-go/latchkey/client"
 
-// Kind says how much of a quota a [Record] may fill.
+// This file has the rules for how full a quota may be for each kind of write. The terms:
+//
+//   - A quota is the size that the whole store, or the keys below a prefix, may have: client.Quota.Limit. The usage is
+//     their present size: client.Quota.Used.
+//   - The reserve is space above a quota, in which a Latchkey server still accepts the writes of consumers and locks.
+//     The reserve is a tenth of the quota, and at least 4 MiB.
+//   - A limit is the usage up to which a kind of write is always admitted.
+//   - A holding is the size of the writer's own keys. For a producer or a draining transaction, these are the keys of
+//     the receiving queue or topic; under a prefix's quota, only its backlog. For a record, they are the keys below
+//     [Record.Prefixes].
+//   - An allowance is the holding up to which a write is admitted beyond its limit. So an application that holds little
+//     keeps working when another application has filled the quota. A record without Prefixes has no allowance.
+//
+// A write is admitted if, for the store's quota and for the quota of each prefix over its queue or topic,
+//
+//	usage + size <= limit   or   holding + size <= allowance
+//
+// For example, a store with a quota of 100 MiB has a reserve of 10 MiB. At a usage of 93 MiB, for small writes:
+//
+//	kind       limit                        admitted
+//	producer   90 MiB                       while its queue holds at most (95 - 93) / 4 = 0.5 MiB
+//	Letter     92 MiB                       while the dead letters hold at most (100 - 93) / 4 = 1.75 MiB
+//	draining   94 MiB                       always
+//	Urgent     100 + 10 * 3/8 = 103.75 MiB  always
+
+// Kind is a kind of write, and selects a row of the table of rules.
 type Kind uint8
 
-// The kinds of records, from the lowest limit to the highest.
+// The exported kinds are those of a [Record], from the lowest limit to the highest.
 const (
 	Detail   Kind = iota // an error text or a history
-	Retry                // the counts and due time of a job
+	Retry                // the counts and due time of a job that runs again
 	Letter               // a dead letter
-	Blocking             // a dead letter that work waits for, or that a handler wants; only a Letter in the store, which others share
-	Urgent               // a record without which healthy jobs or messages would wait
+	Blocking             // a dead letter that other work waits for, or that a handler has requested
+	Urgent               // a retry or dead letter without which healthy jobs or messages would wait
 	Progress             // which jobs of a chunk have succeeded, or that a job with a TTL has started
+
+	producer // a new job or message
+	draining // a new job or message, in the transaction that ends another job or message; see [Draining]
 )
 
-const (
-	// limitPercent is the share of a quota that producers may fill.
-	limitPercent = 90
-	// drainingPercent is the limit for [Draining]. A NOSPACE alarm of Latchkey clears below 95 %.
-	drainingPercent = 94
-	// Beyond those limits, a queue or topic may hold a quarter of what is free below 95 % of the quota. That is 1.25 % of
-	// the quota at first, and less as it fills. So the largest are refused first, and all together stay below 95 %.
-	ceilingPercent = 95
-	freeDivisor    = 4
-	// handOffBytes is the backlog up to which a queue or topic takes the writes of draining transactions however full its
-	// prefix is. A pipeline thus moves at the pace of its next stage, and does not fill the reserve.
-	handOffBytes = 256 << 10
-)
+// rule is a row of the table.
+type rule struct {
+	store  bounds // under the store's quota
+	prefix bounds // under a prefix's quota
+	// loweredAllowance, unless it is zero, replaces both allowances under a lowered quota; see isLowered.
+	loweredAllowance int64
+}
 
-const (
-	// failurePercent is the share of a quota that records of failures may fill. It is above limitPercent, so that they
-	// have room while producers keep a queue at that limit.
-	failurePercent = 92
+// bounds are the limit and the allowance under one quota.
+type bounds struct {
+	limit     limit
+	allowance func(q client.Quota, writeSize int64) int64
+}
 
-	// Beyond its limit, a record is admitted while the keys below [Record.Prefixes] hold little. So a few failures are
-	// stored as usual when other data has filled the quota. See [Kind.allowance].
-	fewLettersBytes = 32 << 10
-	smallQueueBytes = 128 << 10
-	progressBytes   = 256 << 10
-	// Dead letters may also hold a quarter of what is free, up to manyLettersBytes, which a consumer reads to measure them.
-	// In the store that ends at drainingPercent: at ceilingPercent all producers and pipelines stop.
+// rules is the table. The comment above each row gives its reason, and the allowances follow below.
+var rules = [...]rule{
+	// Producers stop first, so that a backlog leaves space for its consumers, for locks and for other applications.
+	producer: {
+		store:  bounds{limit: percent(90), allowance: backlogInStore},
+		prefix: bounds{limit: percent(90), allowance: backlogInPrefix},
+	},
+	// A backlog at the producers' limit must be able to move on to the next queue of a pipeline. The limit stays below
+	// 95 %, where a NOSPACE alarm clears. A write that replaces its job can be exempt from this row; see [Replacing].
+	draining: {
+		store:  bounds{limit: percent(94), allowance: backlogInStore},
+		prefix: bounds{limit: percent(94), allowance: handOff},
+	},
+	// Details are the first records to be left out: no job depends on them, and the worker's log has the error.
+	Detail: {
+		store:            bounds{limit: percent(90), allowance: lettersInStore},
+		prefix:           bounds{limit: percent(90), allowance: lettersInPrefix},
+		loweredAllowance: progressBytes,
+	},
+	// Retries need space while producers keep the usage at 90 %.
+	Retry: {
+		store:            bounds{limit: percent(92), allowance: smallQueue},
+		prefix:           bounds{limit: percent(92), allowance: smallQueue},
+		loweredAllowance: progressBytes,
+	},
+	// Dead letters also need space above 90 %. They stay after an outage, so they must leave space for draining.
+	Letter: {
+		store:            bounds{limit: percent(92), allowance: lettersInStore},
+		prefix:           bounds{limit: percent(92), allowance: lettersInPrefix},
+		loweredAllowance: progressBytes,
+	},
+	// An application may use its own prefix's reserve to unblock its work. All applications share the store, so there
+	// the limit is that of Letter.
+	Blocking: {
+		store:            bounds{limit: percent(92), allowance: lettersInStore},
+		prefix:           bounds{limit: quotaPlusReserve(1, 4), allowance: lettersInPrefix},
+		loweredAllowance: progressBytes,
+	},
+	// Healthy work frees space, so it must get past failing work even at a full quota. The limit stays below the half
+	// of the reserve that handlers' transactions may use.
+	Urgent: {
+		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: lettersInStore},
+		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: lettersInPrefix},
+		loweredAllowance: progressBytes,
+	},
+	// A worker that cannot record its progress must keep the job or chunk, and claims fewer healthy jobs. So the limit
+	// is that of Urgent.
+	Progress: {
+		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: smallJournals},
+		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: smallJournals},
+		loweredAllowance: progressBytes,
+	},
+}
+
+// The numbers in the allowances.
+const (
+	ceilingPercent = 95 // of a quota; producers have no allowance from this usage on
+	freeDivisor    = 4  // one holding may take a quarter of the free space
+
+	handOffBytes     = 256 << 10
+	smallQueueBytes  = 128 << 10
+	fewLettersBytes  = 32 << 10
 	manyLettersBytes = 2 << 20
-
-	// A Latchkey server's reserve is 1/reserveShare of a quota, and at least reserveFloorBytes. Handlers' transactions
-	// may use half of it.
-	reserveShare      = 10
-	reserveFloorBytes = 4 << 20
+	progressBytes    = 256 << 10
 )
 
-// isStore reports whether q is the store's quota, which has no prefix.
-func isStore(q client.Quota) bool { return q.Prefix == "" }
+// backlogInStore allows a quarter of what is free below 95 % of the quota. The allowance shrinks as the store fills, so
+// the largest queues and topics are refused first, and all together stay below 95 %.
+func backlogInStore(q client.Quota, _ int64) int64 {
+	free := share(q, ceilingPercent) - q.Used
+	return free / freeDivisor
+}
 
-// share returns a percentage of a quota, in bytes.
-func share(q client.Quota, percent int64) int64 { return q.Limit / 100 * percent }
+// backlogInPrefix allows the same as backlogInStore, but at most 256 KiB.
+func backlogInPrefix(q client.Quota, writeSize int64) int64 {
+	return min(handOffBytes, backlogInStore(q, writeSize))
+}
 
-func reserve(q client.Quota) int64 { return max(q.Limit/reserveShare, reserveFloorBytes) }
+// handOff allows a backlog of 256 KiB at any usage, or one write of any size to an empty queue or topic. A pipeline thus
+// moves at the pace of its next stage, and does not fill the reserve. The store has no such allowance, because the
+// server keeps a draining transaction within half of the reserve only in a prefix.
+func handOff(_ client.Quota, writeSize int64) int64 {
+	return max(handOffBytes, writeSize)
+}
 
-// lowered reports whether q was certainly set below its usage, at which its reserve then begins. A client cannot tell
-// how much of that reserve is left.
-func lowered(q client.Quota) bool { return q.Used-q.Limit > reserve(q) }
+// smallQueue allows 128 KiB until a quarter of the reserve is used, and nothing beyond that.
+func smallQueue(q client.Quota, _ int64) int64 {
+	if quotaPlusReserve(1, 4).covers(q, q.Used) {
+		return smallQueueBytes
+	}
+	return 0
+}
+
+// lettersInPrefix allows a quarter of what is free below the quota. The allowance is at least 32 KiB, so that a few
+// failures are always stored, and at most 2 MiB, because a consumer reads the dead letters to measure them.
+func lettersInPrefix(q client.Quota, _ int64) int64 {
+	free := q.Limit - q.Used
+	return min(max(fewLettersBytes, free/freeDivisor), manyLettersBytes)
+}
+
+// lettersInStore allows the same as lettersInPrefix up to 94 % of the quota, and 32 KiB beyond that. More dead letters
+// would take the store to 95 %, where the producers and pipelines of all applications stop.
+func lettersInStore(q client.Quota, writeSize int64) int64 {
+	if percent(94).covers(q, q.Used) {
+		return lettersInPrefix(q, writeSize)
+	}
+	return fewLettersBytes
+}
+
+// smallJournals allows 256 KiB at any usage, for the journals in which a queue's workers record their progress.
+func smallJournals(client.Quota, int64) int64 {
+	return progressBytes
+}
+
+// under returns the bounds that apply under q.
+func (r rule) under(q client.Quota) bounds {
+	if isStore(q) {
+		return r.store
+	}
+	return r.prefix
+}
+
+// withinLimit reports whether q's usage stays within the rule's limit if it grows by size bytes.
+func (r rule) withinLimit(q client.Quota, size int64) bool {
+	return r.under(q).limit.covers(q, q.Used+size)
+}
+
+// allowance returns the rule's allowance at q's usage, in bytes. The result can be negative.
+func (r rule) allowance(q client.Quota, writeSize int64) int64 {
+	if r.loweredAllowance != 0 && isLowered(q) {
+		return r.loweredAllowance
+	}
+	return r.under(q).allowance(q, writeSize)
+}
+
+// isLowered reports whether the usage is beyond q and its whole reserve, for example 200 MiB under a quota of 100 MiB.
+// Such a quota was set below the usage. The server's reserve then begins at that usage, and a client cannot tell how
+// much of the reserve is left.
+func isLowered(q client.Quota) bool { return q.Used-q.Limit > reserve(q) }
