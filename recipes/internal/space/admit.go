@@ -19,58 +19,60 @@ type write struct {
 }
 
 func newWrite(ctx context.Context, size int) *write {
-	r, draining := ctx.Value(drainingKey{}).(*replaced)
-	w := &write{size: int64(size), draining: draining}
-	if draining {
+	r, isDraining := ctx.Value(drainingKey{}).(*replaced)
+	w := &write{size: int64(size), draining: isDraining}
+	if isDraining {
 		w.job = r.job
 		w.replaces = r.credit.Add(-w.size) >= 0
 	}
 	return w
 }
 
-// percent returns the share of a quota that w may fill.
-func (w *write) percent() int64 {
+// rule returns the write's row of the table in rules.go.
+func (w *write) rule() *rule {
 	if w.draining {
-		return drainingPercent
+		return &rules[draining]
 	}
-	return limitPercent
+	return &rules[producer]
 }
 
-// within reports whether q has room for w, whatever the keys hold that it adds to.
-//
-// The server keeps a draining transaction within half of a prefix's reserve, but not of the store's. So here and in
-// allowance, only a prefix takes more from one than its job frees.
+// within reports whether q has room for w without an allowance: w is within its limit, or is exempt as [Replacing]
+// describes.
 func (w *write) within(q client.Quota, to contents) bool {
-	switch {
-	case q.Used+w.size <= share(q, w.percent()):
+	if w.rule().withinLimit(q, w.size) {
 		return true
-	case isStore(q):
-		return false
-	case strings.HasPrefix(w.job.Key, to.name):
-		return true // a job cannot wait for its own queue to drain
 	}
-	return w.replaces && !w.job.Packed && strings.HasPrefix(w.job.Key, q.Prefix)
+	if isStore(q) {
+		return false // Guard.admitWrite applies the store's exemption
+	}
+	toOwnQueue := strings.HasPrefix(w.job.Key, to.name)
+	jobFreesPrefix := !w.job.Packed && strings.HasPrefix(w.job.Key, q.Prefix)
+	return toOwnQueue || (w.replaces && jobFreesPrefix)
 }
 
-// allowance returns what a queue or topic may hold, including w, for w to be admitted beyond its share of q.
-func (w *write) allowance(q client.Quota) int64 {
-	free := (share(q, ceilingPercent) - q.Used) / freeDivisor
-	switch {
-	case isStore(q):
-		return free
-	case w.draining:
-		return max(handOffBytes, w.size) // an empty queue takes a write of any size
+// allowance returns what a queue or topic may hold, including w, for w to be admitted beyond its limit under q.
+func (w *write) allowance(q client.Quota) int64 { return w.rule().allowance(q, w.size) }
+
+// largestAllowance returns the size up to which the holding of w's queue or topic is measured exactly. Later writes use
+// the same measurement, so the size does not depend on the present usage.
+func (w *write) largestAllowance(q client.Quota) int64 {
+	if !isStore(q) {
+		return handOffBytes
 	}
-	return min(handOffBytes, free)
+	// The store's allowance is largest where it begins to apply: at most w.size below the producers' limit.
+	producers := rules[producer].store
+	q.Used = share(q, producers.limit.percent)
+	return producers.allowance(q, w.size) + w.size
 }
 
 // refusal returns the error for a quota that has no room for w.
 func (w *write) refusal(q client.Quota) error {
+	stopPercent := w.rule().under(q).limit.percent
 	if isStore(q) {
 		return fmt.Errorf("%w, and producers stop at %d %% of the quota unless their queue or topic holds less than %d bytes",
-			errFull(q), w.percent(), max(0, w.allowance(q)-w.size))
+			errFull(q), stopPercent, max(0, w.allowance(q)-w.size))
 	}
-	return fmt.Errorf("no room for %d bytes, as producers stop at %d %% of a quota: %w", w.size, w.percent(), errFull(q))
+	return fmt.Errorf("no room for %d bytes, as producers stop at %d %% of a quota: %w", w.size, stopPercent, errFull(q))
 }
 
 // errMeasuring means that the measurement of a holding needs another step.
@@ -139,9 +141,5 @@ func (m *meter) reviseFor(ctx context.Context, w *write, to contents) (again boo
 	if !refused || w.size > w.allowance(q) {
 		return false
 	}
-	largestAllowance := int64(handOffBytes)
-	if isStore(q) {
-		largestAllowance = share(q, ceilingPercent-limitPercent)/freeDivisor + w.size
-	}
-	return m.reviseHolding(ctx, to, largestAllowance)
+	return m.reviseHolding(ctx, to, w.largestAllowance(q))
 }

@@ -191,6 +191,13 @@ func compareWrites(t *testing.T, m *meter, q client.Quota, size int64) (cases in
 		if row.withinLimit(q, size) != (q.Used+size <= oldShare(q, w.oldPercent())) || row.allowance(q, size) != allowance {
 			t.Fatalf("row differs: %+v, %+v", q, w)
 		}
+		largest := int64(oldHandOffBytes)
+		if isStore(q) {
+			largest = oldShare(q, oldCeilingPercent-oldLimitPercent)/oldFreeDivisor + w.size
+		}
+		if w.largestAllowance(q) != largest {
+			t.Fatalf("largest allowance differs: %+v, %+v", q, w)
+		}
 		if w.refusal(q).Error() != w.oldRefusal(q).Error() {
 			t.Fatalf("error differs: %+v, %+v", q, w)
 		}

@@ -79,10 +79,10 @@ func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
 	}
 	n := m.written + r.Unwritten + r.Size
 	for _, q := range m.last.quotas {
-		if r.Kind.fits(q, n) {
+		if rules[r.Kind].withinLimit(q, n) {
 			continue
 		}
-		allowance := r.Kind.allowance(q)
+		allowance := rules[r.Kind].allowance(q, r.Size)
 		if m.reviseHolding(ctx, to, max(progressBytes, allowance)) {
 			return errMeasuring
 		}

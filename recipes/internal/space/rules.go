@@ -172,7 +172,7 @@ func smallJournals(client.Quota, int64) int64 {
 }
 
 // under returns the bounds that apply under q.
-func (r rule) under(q client.Quota) bounds {
+func (r *rule) under(q client.Quota) bounds {
 	if isStore(q) {
 		return r.store
 	}
@@ -180,12 +180,12 @@ func (r rule) under(q client.Quota) bounds {
 }
 
 // withinLimit reports whether q's usage stays within the rule's limit if it grows by size bytes.
-func (r rule) withinLimit(q client.Quota, size int64) bool {
+func (r *rule) withinLimit(q client.Quota, size int64) bool {
 	return r.under(q).limit.covers(q, q.Used+size)
 }
 
 // allowance returns the rule's allowance at q's usage, in bytes. The result can be negative.
-func (r rule) allowance(q client.Quota, writeSize int64) int64 {
+func (r *rule) allowance(q client.Quota, writeSize int64) int64 {
 	if r.loweredAllowance != 0 && isLowered(q) {
 		return r.loweredAllowance
 	}

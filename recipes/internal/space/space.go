@@ -24,7 +24,12 @@ type Job struct {
 	Packed bool // other jobs share its key, which therefore stays
 }
 
-// Replacing is [Draining] for a transaction that ends a job. As many bytes as that has are admitted however full the store is.
+// Replacing is [Draining] for a transaction that ends a job. Some of its writes are exempt from their limit:
+//
+//   - Under the store's quota, writes that together are no larger than the job. The store does not grow.
+//   - Under a prefix's quota, the same writes, if the job is below that prefix and is not packed.
+//   - Under a prefix's quota, all writes to the job's own queue, because a job cannot wait for its own queue to drain.
+//     The server keeps these writes within half of a prefix's reserve. It has no such bound for the store.
 func Replacing(ctx context.Context, job Job) context.Context {
 	r := &replaced{job: job}
 	r.credit.Store(int64(job.Size))
