@@ -3,8 +3,6 @@ package space
 import (
 	"context"
 	"strings"
-
-	"github.com/latchkey-go/latchkey/client"
 )
 
 // Record is data that a consumer can do without.
@@ -18,43 +16,6 @@ type Record struct {
 	Unwritten int64
 	// Prefixes have the consumer's keys that bound such records, if any. The records have room while those hold little.
 	Prefixes []string
-}
-
-// The limits that the table replaces.
-const (
-	limitPercent    = 90
-	failurePercent  = 92
-	drainingPercent = 94
-)
-
-// fits reports whether q has room for n more bytes of a kind.
-func (k Kind) fits(q client.Quota, n int64) bool {
-	used := q.Used + n
-	switch {
-	case k == Detail:
-		return used <= share(q, limitPercent)
-	case k == Retry, k == Letter, k == Blocking && isStore(q):
-		return used <= share(q, failurePercent)
-	case k == Blocking:
-		return used-q.Limit <= reserve(q)/4
-	default:
-		return used-q.Limit <= reserve(q)/8*3
-	}
-}
-
-// allowance returns what a consumer's records of a kind may hold when q has no room for them.
-func (k Kind) allowance(q client.Quota) int64 {
-	switch {
-	case k == Progress, isLowered(q):
-		return progressBytes
-	case k != Retry && isStore(q) && q.Used > share(q, drainingPercent):
-		return fewLettersBytes
-	case k != Retry:
-		return min(max(fewLettersBytes, (q.Limit-q.Used)/freeDivisor), manyLettersBytes)
-	case q.Used-q.Limit <= reserve(q)/4:
-		return smallQueueBytes
-	}
-	return 0
 }
 
 // AdmitRecord returns an error that wraps [client.ErrNoSpace] if a recent measurement leaves no room for r. Otherwise
