@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 )
 
-// No server reports the bytes of a range, so a meter reads it, and only when a write is beyond its share of a quota.
+// No server reports the bytes of a range, so a meter reads it, and only when a write is beyond its limit.
 const (
 	// keyBytes is what Latchkey's quota charges for a key, beyond its name and value.
 	keyBytes = 256

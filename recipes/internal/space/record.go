@@ -5,16 +5,19 @@ import (
 	"strings"
 )
 
-// Record is data that a consumer can do without.
+// Record is data that a consumer can do without when space is short, such as the error text of a failed attempt.
 type Record struct {
+	// Kind selects the record's limit and allowance from the table in rules.go, which also defines these terms.
 	Kind Kind
-	// Size is by how many bytes it grows the store.
+	// Size is by how many bytes the record grows the store.
 	Size int64
-	// Rewritten is how many stored bytes it writes again. On etcd their history takes space, so they hasten the next measurement.
+	// Rewritten is how many stored bytes the record writes again, such as the payload of a retried job. On etcd their
+	// history takes space, so they hasten the next measurement.
 	Rewritten int64
 	// Unwritten is the size of earlier records that were admitted and are not stored yet.
 	Unwritten int64
-	// Prefixes have the consumer's keys that bound such records, if any. The records have room while those hold little.
+	// Prefixes select the keys whose size is compared with the allowance, such as a queue's dead letters. Without
+	// Prefixes, the record is admitted only within its limit.
 	Prefixes []string
 }
 
@@ -33,18 +36,21 @@ func (g *Guard) AdmitRecord(ctx context.Context, r Record) error {
 	return nil
 }
 
-// admitRecord decides on a record, or returns errMeasuring. The lock is held.
+// admitRecord checks a record against each of the meter's quotas. to is the keys below r.Prefixes. admitRecord
+// returns errMeasuring if more of those keys must be read, and is then called again. The caller holds m.lock.
 func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
 	if m.outdated(0) {
 		m.measure(ctx)
 	}
-	n := m.written + r.Unwritten + r.Size
+	growth := m.written + r.Unwritten + r.Size // since the last measurement
 	for _, q := range m.last.quotas {
-		if rules[r.Kind].withinLimit(q, n) {
+		if rules[r.Kind].withinLimit(q, growth) {
 			continue
 		}
 		allowance := rules[r.Kind].allowance(q, r.Size)
-		if m.reviseHolding(ctx, to, max(progressBytes, allowance)) {
+		// Records of other kinds use the same measurement, so it covers at least the largest fixed allowance.
+		unfinished := m.reviseHolding(ctx, to, max(progressBytes, allowance))
+		if unfinished {
 			return errMeasuring
 		}
 		if !m.holdsAtMost(to, allowance-r.Unwritten-r.Size) {

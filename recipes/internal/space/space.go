@@ -13,8 +13,8 @@ import (
 
 type drainingKey struct{}
 
-// Draining returns the context for a transaction that ends a job or a message. What it produces may fill 94 % of the
-// quota: otherwise a backlog at the limit could never move on to the next queue of a pipeline.
+// Draining returns the context for a transaction that ends a job or a message. The jobs and messages that the
+// transaction produces have a higher limit than a producer's: see the row draining in rules.go.
 func Draining(ctx context.Context) context.Context { return Replacing(ctx, Job{}) }
 
 // Job is the job that a transaction ends.
@@ -51,7 +51,7 @@ type Guard struct {
 	store     *meter
 	prefixes  func() (_ *meter, release func())
 	namespace string
-	// Beyond its share, a write depends on all that the queue or topic holds in the store, and on its backlog in a prefix.
+	// Beyond its limit, a write depends on all that the queue or topic holds in the store, and on its backlog in a prefix.
 	all, backlog contents
 }
 
@@ -83,8 +83,8 @@ func newGuard(page pageReader, namespace string, prefixes []string) *Guard {
 	}
 }
 
-// Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of a quota, and
-// the queue or topic does not hold little. For a prefix it wraps a [*client.QuotaError].
+// Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes exceeds both its limit and its
+// allowance under a quota; see rules.go. For a prefix the error wraps a [*client.QuotaError].
 // A refusal always rests on a new measurement; close to the store's limit, Admit waits until that includes the latest writes.
 // It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
 func (g *Guard) Admit(ctx context.Context, size int) error {
