@@ -86,14 +86,14 @@ func (q *core) Stats(ctx context.Context) (Stats, error) {
 // 1,024 keys of jobs it does not count at one revision, and in a queue that a Producer has
 // written to it extrapolates Ready from a sample of the keys. estimated reports the latter. It is a request.
 func (q *core) EstimateStats(ctx context.Context) (st Stats, estimated bool, err error) {
-	counted, estimated, err := q.admin.EstimateStats(ctx, false)
+	counted, estimated, err := q.admin.EstimateStats(ctx)
 	return statsOf(counted), estimated, q.wrap("stats of", err)
 }
 
 // EstimateCounts is EstimateStats without Oldest, StalledSince, CrashedJob and Crashes, so it reads no payload. It is a
 // request.
 func (q *core) EstimateCounts(ctx context.Context) (st Stats, estimated bool, err error) {
-	counted, estimated, err := q.admin.EstimateStats(ctx, true)
+	counted, estimated, err := q.admin.EstimateCounts(ctx)
 	return statsOf(counted), estimated, q.wrap("stats of", err)
 }
 

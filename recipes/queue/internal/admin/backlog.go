@@ -9,93 +9,149 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// countItems counts the jobs as if none were claimed, and finds the oldest.
-func (c *census) countItems(ctx context.Context) error {
-	var future, ready []store.Range
-	for _, n := range c.Config.All() {
-		future = append(future, futureOf(n, c.now))
-		ready = append(ready, store.Range{From: schema.DueOf(n), End: futureOf(n, c.now).From})
-		for lane := range c.Config.Lanes {
-			ready = append(ready, store.Below(schema.LaneOf(n, lane)))
-		}
-	}
-	counts, err := c.getAll(ctx, len(future), func(i int, at client.GetOption) client.Op {
-		return client.OpGet(future[i].From, client.Range(future[i].End), client.CountOnly(), at)
-	})
-	if err != nil {
-		return err
-	}
-	for _, res := range counts {
-		c.Delayed += int(res.Count)
-	}
-	claimsOf := make(map[int]int64)
-	for key := range c.claims {
-		claimsOf[schema.ShardOf(key)]++
-	}
-	heads, err := c.getAll(ctx, len(ready), func(i int, at client.GetOption) client.Op {
-		limit := client.Limit(int64(c.head) + claimsOf[schema.ShardOf(ready[i].From)])
-		return client.OpGet(ready[i].From, client.Range(ready[i].End), client.KeysOnly(), limit, at)
-	})
-	if err != nil {
-		return err
-	}
-	if err := c.findOldest(ctx, heads); err != nil {
-		return err
-	}
-	if c.sample && (c.Config.Packed || c.oldChunk > 0) {
-		return c.estimateReady(ctx, heads)
-	}
-	for i, head := range heads {
-		jobs, err := c.countReady(ctx, ready[i], head)
-		if err != nil {
-			return err
-		}
-		c.Ready += jobs
-	}
-	return nil
+// This file counts a queue's jobs for Stats as if none were claimed; claimed.go corrects the counts.
+//
+// An item is the key of one job, or of a chunk into which a Producer has packed several jobs. A shard has a range of
+// items for each priority, called a lane, and a range of items that are sorted by their due times. Only lanes have chunks.
+//
+// A chunk's key includes its number of jobs, except for an old chunk, which an earlier release wrote. The parameter
+// oldChunkJobs is the number of jobs in an old chunk that the caller has seen, or noOldChunks.
+
+// noOldChunks means that the keys are assumed to show all jobs.
+const noOldChunks = 0
+
+// backlog is the result of a first, bounded read of a queue's items.
+type backlog struct {
+	delayed int    // items that are not due yet
+	heads   []head // for each shard: of the items that are due, and of each lane
 }
 
-// estimateReady adds the jobs of the ranges whose first keys were read to Ready.
-func (c *census) estimateReady(ctx context.Context, heads []*client.GetResult) error {
-	var lanes []*client.GetResult
-	for _, head := range heads {
-		if len(head.KVs) > 0 && schema.DueTime(head.KVs[0].Key) == 0 {
-			lanes = append(lanes, head)
-		} else {
-			c.Ready += int(head.Count) // delayed jobs are not packed
+// head is the start of a range of ready items.
+type head struct {
+	keys store.Range       // the whole range
+	page *client.GetResult // the first keys without their values, and the number of keys in the whole range
+}
+
+// readyCount is a number of ready jobs.
+type readyCount struct {
+	jobs      int
+	estimated bool // jobs was extrapolated from a sample
+}
+
+// readBacklog counts the delayed items, and reads enough of each range of ready items to include headKeys unclaimed items.
+func readBacklog(ctx context.Context, v *view, headKeys int) (backlog, error) {
+	var delayed, ready []store.Range
+	for _, shard := range v.fleet.config.All() {
+		notDue := futureOf(shard, v.now)
+		delayed = append(delayed, notDue)
+		ready = append(ready, store.Range{From: schema.DueOf(shard), End: notDue.From})
+		for lane := range v.fleet.config.Lanes {
+			ready = append(ready, store.Below(schema.LaneOf(shard, lane)))
 		}
 	}
-	totals, exact, err := sequence.Estimate(ctx, c.client, lanes, func(_ int, kv client.KV) int64 {
+
+	at := v.atRevision()
+	counts, err := getAll(ctx, v.client, len(delayed), func(i int) client.Op {
+		return client.OpGet(delayed[i].From, client.Range(delayed[i].End), client.CountOnly(), at)
+	})
+	if err != nil {
+		return backlog{}, err
+	}
+
+	claimsInShard := make(map[int]int)
+	for key := range v.claims {
+		claimsInShard[schema.ShardOf(key)]++
+	}
+	pages, err := getAll(ctx, v.client, len(ready), func(i int) client.Op {
+		limit := headKeys + claimsInShard[schema.ShardOf(ready[i].From)]
+		return client.OpGet(ready[i].From, client.Range(ready[i].End), client.KeysOnly(), client.Limit(int64(limit)), at)
+	})
+	if err != nil {
+		return backlog{}, err
+	}
+
+	b := backlog{heads: make([]head, len(pages))}
+	for i, page := range pages {
+		b.heads[i] = head{keys: ready[i], page: page}
+	}
+	for _, res := range counts {
+		b.delayed += int(res.Count)
+	}
+	return b, nil
+}
+
+// countReady counts the jobs in the heads' ranges exactly.
+func countReady(ctx context.Context, v *view, heads []head, oldChunkJobs int) (readyCount, error) {
+	countRange := countByKeys
+	if oldChunkJobs != noOldChunks {
+		countRange = countByValues
+	}
+	var ready readyCount
+	for _, h := range heads {
+		jobs, err := countRange(ctx, v, h)
+		if err != nil {
+			return readyCount{}, err
+		}
+		ready.jobs += jobs
+	}
+	return ready, nil
+}
+
+// countByKeys counts the jobs in a head's range. It reads more keys only if the rest of the range can have chunks.
+func countByKeys(ctx context.Context, v *view, h head) (jobs int, _ error) {
+	if !h.page.More {
+		for _, kv := range h.page.KVs {
+			jobs += schema.JobsIn(kv.Key)
+		}
+		return jobs, nil
+	}
+	mayHaveChunks := v.fleet.config.Packed && !schema.IsDue(h.page.KVs[0].Key)
+	if mayHaveChunks {
+		return v.reader.CountJobs(ctx, h.keys)
+	}
+	return int(h.page.Count), nil
+}
+
+// countByValues counts the jobs in a head's range by reading every item, as old chunks require.
+func countByValues(ctx context.Context, v *view, h head) (jobs int, _ error) {
+	if h.page.Count == 0 {
+		return 0, nil
+	}
+	for kv, err := range v.reader.Items(ctx, h.keys) {
+		if err != nil {
+			return 0, err
+		}
+		jobs += jobOf(kv, nil, 0).Jobs()
+	}
+	return jobs, nil
+}
+
+// estimateReady is like countReady, but extrapolates the jobs of each lane from a sample of the lane's keys.
+func estimateReady(ctx context.Context, v *view, heads []head, oldChunkJobs int) (readyCount, error) {
+	hasOldChunks := oldChunkJobs != noOldChunks
+	if !v.fleet.config.Packed && !hasOldChunks {
+		return countReady(ctx, v, heads, noOldChunks) // without chunks, the exact count needs no request
+	}
+
+	var ready readyCount
+	var lanes []*client.GetResult
+	for _, h := range heads {
+		mayHaveChunks := len(h.page.KVs) > 0 && schema.DueTime(h.page.KVs[0].Key) == 0
+		if mayHaveChunks {
+			lanes = append(lanes, h.page)
+		} else {
+			ready.jobs += int(h.page.Count)
+		}
+	}
+	jobsByLane, isExact, err := sequence.Estimate(ctx, v.client, lanes, func(_ int, kv client.KV) int64 {
 		if jobs := schema.JobsIn(kv.Key); jobs > 1 {
 			return int64(jobs)
 		}
-		return int64(max(c.oldChunk, 1))
+		return int64(max(oldChunkJobs, 1)) // if one old chunk was seen, each key without a number counts as such a chunk
 	})
-	for _, jobs := range totals {
-		c.Ready += int(jobs)
+	for _, jobs := range jobsByLane {
+		ready.jobs += int(jobs)
 	}
-	c.estimated = !exact || c.oldChunk > 0
-	return err
-}
-
-// countReady counts the jobs of a range whose first keys were read.
-func (c *census) countReady(ctx context.Context, r store.Range, head *client.GetResult) (jobs int, err error) {
-	switch {
-	case c.oldChunk > 0 && head.Count > 0:
-		for kv, err := range c.reader.Items(ctx, r) {
-			if err != nil {
-				return 0, err
-			}
-			jobs += jobOf(kv, nil, 0).Jobs()
-		}
-	case !head.More:
-		for _, kv := range head.KVs {
-			jobs += schema.JobsIn(kv.Key)
-		}
-	case c.Config.Packed && !schema.IsDue(head.KVs[0].Key): // delayed jobs are not packed
-		return c.reader.CountJobs(ctx, r)
-	default:
-		jobs = int(head.Count)
-	}
-	return jobs, nil
+	ready.estimated = !isExact || hasOldChunks
+	return ready, err
 }

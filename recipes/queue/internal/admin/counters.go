@@ -5,33 +5,58 @@ import (
 	"encoding/json"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// readCounters reads the counters and the tallies, whose keys are adjacent.
-func (c *census) readCounters(ctx context.Context) error {
+// reportsMax limits how many of the workers' reports readCounters reads.
+const reportsMax = 1024
+
+// counters describe a queue's failed, moved and expired jobs.
+type counters struct {
+	failed, moved, expired int64           // since the queue was created
+	lastFailure            client.Revision // at which a failed attempt was last counted
+	recent                 store.Report    // the sum of the workers' reports of their recent attempts
+	dead                   int             // the dead letters that exist now
+}
+
+// readCounters reads the stored counters and the workers' reports, and counts the dead letters.
+func readCounters(ctx context.Context, r *store.Reader) (counters, error) {
+	var c counters
 	var reports []store.Report
-	for kv, err := range c.reader.Values(ctx, store.Range{From: schema.FailedPrefix, End: keyrange.PrefixEnd(schema.TallyPrefix)}) {
-		var r store.Report
-		switch n := schema.Counted(kv.Key, kv.Version); {
-		case err != nil:
-			return err
+	// The keys of the reports follow the keys of the counters, so one scan reads both.
+	keys := store.Range{From: schema.FailedPrefix, End: keyrange.PrefixEnd(schema.TallyPrefix)}
+	for kv, err := range r.Values(ctx, keys) {
+		if err != nil {
+			return counters{}, err
+		}
+		switch {
 		case strings.HasPrefix(kv.Key, schema.FailedPrefix):
-			c.Failed += n
+			c.failed += schema.Counted(kv.Key, kv.Version)
 			c.lastFailure = max(c.lastFailure, kv.ModRevision)
 		case strings.HasPrefix(kv.Key, schema.MovedPrefix):
-			c.Moved += n
+			c.moved += schema.Counted(kv.Key, kv.Version)
 		case strings.HasPrefix(kv.Key, schema.ExpiredPrefix):
-			c.Expired += n
-		case json.Unmarshal(kv.Value, &r) == nil:
-			reports = append(reports, r)
+			c.expired += schema.Counted(kv.Key, kv.Version)
+		default:
+			var report store.Report
+			err := json.Unmarshal(kv.Value, &report)
+			if err == nil { // a value that is not a report is skipped
+				reports = append(reports, report)
+			}
 		}
 		if len(reports) == reportsMax {
 			break
 		}
 	}
-	c.Recent = store.Merge(reports)
-	return nil
+	c.recent = store.Merge(reports)
+
+	dead, err := r.Count(ctx, store.Below(schema.DeadPrefix))
+	if err != nil {
+		return counters{}, err
+	}
+	c.dead = dead
+	return c, nil
 }

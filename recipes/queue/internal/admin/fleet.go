@@ -16,28 +16,42 @@ type Worker struct {
 	Shards int
 }
 
-// readFleet reads the configuration, the pause and the workers.
-func (c *census) readFleet(ctx context.Context) error {
-	owned := make(map[string]int)
-	for kv, err := range c.reader.Values(ctx, store.Below(schema.ManagePrefix)) {
+// fleet is a queue's workers, and the settings that they follow.
+type fleet struct {
+	config  schema.Config
+	paused  bool
+	workers []Worker
+}
+
+// readFleet reads the fleet in one scan. It returns store.ErrNoQueue if the queue does not exist.
+func readFleet(ctx context.Context, r *store.Reader) (fleet, error) {
+	var f fleet
+	shardsOf := make(map[string]int) // by the worker's ID
+	for kv, err := range r.Values(ctx, store.Below(schema.ManagePrefix)) {
+		if err != nil {
+			return fleet{}, err
+		}
 		switch {
 		case kv.Key == schema.ConfigKey:
-			c.Config, err = store.ParseConfig(store.KV(kv))
+			f.config, err = store.ParseConfig(store.KV(kv))
+			if err != nil {
+				return fleet{}, err
+			}
 		case kv.Key == schema.PauseKey:
-			c.Paused = true
-		case strings.HasPrefix(kv.Key, schema.TokenPrefix): // which sort before the workers
-			owned[schema.ParseToken(store.KV(kv)).Worker]++
+			f.paused = true
+		case strings.HasPrefix(kv.Key, schema.TokenPrefix):
+			// A token names the owner of one shard. All tokens sort before the workers' keys.
+			owner := schema.ParseToken(store.KV(kv)).Worker
+			shardsOf[owner]++
 		case strings.HasPrefix(kv.Key, schema.WorkerPrefix):
-			w := Worker{ID: schema.Record(kv.Key), Shards: owned[schema.Record(kv.Key)]}
+			id := schema.Record(kv.Key)
+			w := Worker{ID: id, Shards: shardsOf[id]}
 			_ = json.Unmarshal(kv.Value, &w.WorkerInfo) // only for display
-			c.Workers = append(c.Workers, w)
-		}
-		if err != nil {
-			return err
+			f.workers = append(f.workers, w)
 		}
 	}
-	if c.Config.Shards == 0 {
-		return store.ErrNoQueue
+	if f.config.Shards == 0 {
+		return fleet{}, store.ErrNoQueue
 	}
-	return nil
+	return f, nil
 }

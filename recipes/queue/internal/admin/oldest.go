@@ -12,62 +12,91 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// findOldest sets Oldest from the first keys of the ranges that are ready. Jobs in lanes are
-// ordered by their commits, the others by their due times.
-func (c *census) findOldest(ctx context.Context, heads []*client.GetResult) error {
-	if c.keysOnly {
-		return nil
+// oldestJobs are the candidates for Stats.Oldest: the jobs that could run and have waited longest.
+type oldestJobs struct {
+	// jobs has at most two jobs: the first without a due time, and the first with a due time. The keys order the jobs
+	// within each of these classes, but not across them.
+	jobs []Job
+	// oldChunkJobs is the number of jobs in a chunk of an earlier release, whose key lacks that number, if the search
+	// has read such a chunk. countReady and estimateReady need it.
+	oldChunkJobs int
+}
+
+// waitingSince returns the earliest time since which one of the jobs could have run. The time is zero without jobs.
+func (o oldestJobs) waitingSince() time.Time {
+	var earliest time.Time
+	for _, j := range o.jobs {
+		since := time.UnixMilli(max(j.Enqueued, j.Due))
+		if earliest.IsZero() || since.Before(earliest) {
+			earliest = since
+		}
 	}
-	var lanes, due []client.KV
-	for _, head := range heads {
-		for _, kv := range head.KVs {
-			switch claim := c.claims[kv.Key]; {
-			case claim != nil && (claim.due() > c.now || claim.running+claim.Done.Len() >= schema.JobsIn(kv.Key)):
-			case c.dueOf(kv) > 0:
-				due = append(due, kv)
-			default:
-				lanes = append(lanes, kv)
+	return earliest
+}
+
+// findOldest searches the heads, which have the first keys of each range of ready items.
+//
+// A job cannot run behind a claimed job of its group, so the search skips such jobs. Only an item's value names its
+// group. To bound the reads, the search skips at most skipMax items of a class, and then accepts the next item.
+func findOldest(ctx context.Context, v *view, heads []head, skipMax int) (oldestJobs, error) {
+	var oldest oldestJobs
+	firstInGroup := oldestClaimOfEachGroup(v.claimsByAge)
+	withoutDueTime, withDueTime := waitingItems(v, heads)
+	for _, class := range [][]client.KV{withoutDueTime, withDueTime} {
+		for skipped, item := range class {
+			j, err := v.readJob(ctx, item.Key)
+			if errors.Is(err, store.ErrNotFound) {
+				continue
+			}
+			if err != nil {
+				return oldestJobs{}, err
+			}
+			if j.Jobs() > schema.JobsIn(item.Key) {
+				oldest.oldChunkJobs = j.Jobs()
+			}
+			first := firstInGroup[j.Group]
+			waitsForGroup := first != nil && first != j.claim
+			if !waitsForGroup || skipped >= skipMax {
+				oldest.jobs = append(oldest.jobs, j)
+				break
 			}
 		}
 	}
-	slices.SortStableFunc(lanes, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
-	slices.SortStableFunc(due, func(a, b client.KV) int { return cmp.Compare(c.dueOf(a), c.dueOf(b)) })
-	if err := c.firstRunnable(ctx, lanes); err != nil {
-		return err
-	}
-	return c.firstRunnable(ctx, due)
+	return oldest, nil
 }
 
-func (c *census) dueOf(kv client.KV) int64 {
-	if claim := c.claims[kv.Key]; claim != nil {
-		return claim.due()
+// waitingItems returns the items of the heads that have a job waiting to run, the oldest first. Items without a due
+// time are sorted by their creation, and the others by their due times.
+func waitingItems(v *view, heads []head) (withoutDueTime, withDueTime []client.KV) {
+	for _, h := range heads {
+		for _, kv := range h.page.KVs {
+			if c := v.claims[kv.Key]; c != nil && !c.hasWaitingJob(v.now) {
+				continue
+			}
+			if v.dueOf(kv.Key) > 0 {
+				withDueTime = append(withDueTime, kv)
+			} else {
+				withoutDueTime = append(withoutDueTime, kv)
+			}
+		}
 	}
-	return schema.DueTime(kv.Key)
+	slices.SortStableFunc(withoutDueTime, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	slices.SortStableFunc(withDueTime, func(a, b client.KV) int { return cmp.Compare(v.dueOf(a.Key), v.dueOf(b.Key)) })
+	return withoutDueTime, withDueTime
 }
 
-// firstRunnable lowers Oldest to the first of the items that does not wait for its group. If
-// c.head in a row do, the next one stands for all the others.
-func (c *census) firstRunnable(ctx context.Context, items []client.KV) error {
-	for i, item := range items {
-		kv, err := c.reader.Get(ctx, item.Key)
-		if errors.Is(err, store.ErrNotFound) {
-			continue
+// hasWaitingJob reports whether the claimed item is due, and has a job that is neither running nor has ended.
+func (c *claim) hasWaitingJob(now int64) bool {
+	return c.due() <= now && c.running+c.Done.Len() < schema.JobsIn(c.Key)
+}
+
+// oldestClaimOfEachGroup returns the claims that the other jobs of their groups wait for, by the group's name.
+func oldestClaimOfEachGroup(claimsByAge []*claim) map[string]*claim {
+	oldest := make(map[string]*claim)
+	for _, c := range claimsByAge {
+		if c.Group != "" && oldest[c.Group] == nil {
+			oldest[c.Group] = c
 		}
-		if err != nil {
-			return err
-		}
-		j := jobOf(kv, c.claims, c.now)
-		if j.Jobs() > schema.JobsIn(kv.Key) {
-			c.oldChunk = j.Jobs()
-		}
-		if first := c.groups[j.Group]; first != nil && first != j.claim && i < c.head {
-			continue
-		}
-		c.runnable = append(c.runnable, j)
-		if since := time.UnixMilli(max(j.Enqueued, j.Due)); c.Oldest.IsZero() || since.Before(c.Oldest) {
-			c.Oldest = since
-		}
-		break
 	}
-	return nil
+	return oldest
 }

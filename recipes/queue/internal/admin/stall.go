@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,60 +13,84 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// stallSample is how many of the running, the parked and the delayed jobs each are read to find a stall.
+// stallSample limits how many jobs of each class are read to find a stall: running, parked for a backoff, and delayed.
 const stallSample = 8
 
-// findStall sets StalledSince. It reads jobs only if none has succeeded for long enough.
-func (c *census) findStall(ctx context.Context) error {
-	if c.keysOnly || c.Ready+c.Running+c.Delayed+c.Dead+c.Recent.Failed == 0 {
-		return nil
+// stallFinder computes Stats.StalledSince. A queue is stalled if it has had work for some minutes, and no job has
+// succeeded. attempt.StalledSince has the exact rule; stallFinder collects the input: the last success, the burials (jobs
+// that became dead letters) since then, and a sample of the pending jobs.
+type stallFinder struct {
+	view        *view
+	stats       Stats           // complete, except for StalledSince
+	runnable    []Job           // the oldest jobs that could run
+	lastFailure client.Revision // at which a failed attempt was last counted
+}
+
+// find returns when the stall began, or zero if there is no stall. It reads jobs only if the last success is old enough.
+func (f *stallFinder) find(ctx context.Context) (time.Time, error) {
+	jobs := f.stats.Ready + f.stats.Running + f.stats.Delayed + f.stats.Dead
+	if jobs+f.stats.Recent.Failed == 0 {
+		return time.Time{}, nil
 	}
-	success, err := c.lastSuccess(ctx)
-	now, succeeded := time.UnixMilli(c.now), store.ParseSuccess(success.Value)
-	if err != nil || !attempt.StallPossible(now, succeeded) {
-		return err
-	}
-	burials, err := c.burialsAfter(ctx, success.ModRevision)
+	success, err := f.lastSuccess(ctx)
 	if err != nil {
-		return err
+		return time.Time{}, err
 	}
-	delayed, err := c.nextDelayed(ctx)
+	now := time.UnixMilli(f.view.now)
+	succeeded := store.ParseSuccess(success.Value)
+	if !attempt.StallPossible(now, succeeded) {
+		return time.Time{}, nil
+	}
+
+	burials, err := f.burialsAfter(ctx, success.ModRevision)
 	if err != nil {
-		return err
+		return time.Time{}, err
 	}
-	running := c.oldestClaims(func(claim *claim) bool { return claim.running > 0 })
-	parked := c.oldestClaims(func(claim *claim) bool { return claim.NotBefore > 0 })
-	jobs := c.runnable
+	sample, err := f.sampleJobs(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	pending := slices.Concat(burials.Pending(now, succeeded), f.recentFailures().Pending(now, succeeded))
+	starts := make(map[string]map[string]int64) // setStarted's cache
+	for _, j := range sample {
+		if err := setStarted(ctx, f.view.reader, &j, starts); err != nil {
+			return time.Time{}, err
+		}
+		if !f.mayWaitForGroup(j) {
+			pending = append(pending, f.workOf(j))
+		}
+	}
+	return attempt.StalledSince(now, succeeded, pending), nil
+}
+
+// sampleJobs returns the oldest runnable, running and parked jobs, and the delayed jobs that are due first.
+func (f *stallFinder) sampleJobs(ctx context.Context) ([]Job, error) {
+	delayed, err := f.nextDelayed(ctx)
+	if err != nil {
+		return nil, err
+	}
+	running := f.oldestClaims(func(c *claim) bool { return c.running > 0 })
+	parked := f.oldestClaims(func(c *claim) bool { return c.NotBefore > 0 })
+	jobs := f.runnable
 	for _, key := range slices.Concat(running, parked, delayed) {
-		kv, err := c.reader.Get(ctx, key)
+		j, err := f.view.readJob(ctx, key)
 		if errors.Is(err, store.ErrNotFound) {
 			continue
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
-		jobs = append(jobs, jobOf(kv, c.claims, c.now))
+		jobs = append(jobs, j)
 	}
-	pending := slices.Concat(burials.Pending(now, succeeded), c.recentFailures().Pending(now, succeeded))
-	starts := make(map[string]map[string]int64)
-	for _, j := range jobs {
-		if err := setStarted(ctx, c.reader, &j, starts); err != nil {
-			return err
-		}
-		if !c.mayWaitForGroup(j) {
-			pending = append(pending, c.workOf(j))
-		}
-	}
-	c.StalledSince = attempt.StalledSince(now, succeeded, pending)
-	return nil
+	return jobs, nil
 }
 
 // lastSuccess reads schema.SuccessKey. The result is zero if there is none, or a worker does not report its successes.
-func (c *census) lastSuccess(ctx context.Context) (client.KV, error) {
-	if slices.ContainsFunc(c.Workers, func(w Worker) bool { return w.Version < store.ReportsSuccess }) {
+func (f *stallFinder) lastSuccess(ctx context.Context) (client.KV, error) {
+	if slices.ContainsFunc(f.stats.Workers, func(w Worker) bool { return w.Version < store.ReportsSuccess }) {
 		return client.KV{}, nil
 	}
-	kv, err := c.reader.Get(ctx, schema.SuccessKey)
+	kv, err := f.view.reader.Get(ctx, schema.SuccessKey)
 	if errors.Is(err, store.ErrNotFound) {
 		return client.KV{}, nil
 	}
@@ -76,26 +99,26 @@ func (c *census) lastSuccess(ctx context.Context) (client.KV, error) {
 
 // burialsAfter describes the dead letters that were written after the revision of the last success. The server sorts all
 // letters for that, so they are read only if an attempt has failed since.
-func (c *census) burialsAfter(ctx context.Context, success client.Revision) (attempt.Burials, error) {
-	if c.Dead < 2 || c.lastFailure < success {
+func (f *stallFinder) burialsAfter(ctx context.Context, success client.Revision) (attempt.Burials, error) {
+	if f.stats.Dead < 2 || f.lastFailure < success {
 		return attempt.Burials{}, nil
 	}
-	last, err := c.firstDeath(ctx, client.Descending(client.ByCreateRevision), success)
-	if err != nil || time.UnixMilli(c.now).Sub(last) >= attempt.BurialsLast {
+	last, err := f.firstDeath(ctx, client.Descending(client.ByCreateRevision), success)
+	if err != nil || time.UnixMilli(f.view.now).Sub(last) >= attempt.BurialsLast {
 		return attempt.Burials{}, err
 	}
-	first, err := c.firstDeath(ctx, client.Ascending(client.ByCreateRevision), success)
+	first, err := f.firstDeath(ctx, client.Ascending(client.ByCreateRevision), success)
 	if err != nil || first.IsZero() {
 		return attempt.Burials{}, err
 	}
 	return attempt.Burials{Since: first, Last: last, Several: last.After(first)}, nil
 }
 
-// firstDeath returns the time of the first, in an order, of the dead letters that were written after a revision. It is zero
-// if there is none, or the letter has no time.
-func (c *census) firstDeath(ctx context.Context, order client.GetOption, after client.Revision) (time.Time, error) {
-	res, err := c.client.Get(ctx, schema.DeadPrefix, client.Prefix(), client.MinCreateRevision(after+1), order,
-		client.Limit(1), client.AtRevision(c.reader.Revision))
+// firstDeath returns the time of death of the first dead letter, in the given order, that was written after a revision.
+// The time is zero if there is no such letter, or the letter has no time.
+func (f *stallFinder) firstDeath(ctx context.Context, order client.GetOption, after client.Revision) (time.Time, error) {
+	res, err := f.view.client.Get(ctx, schema.DeadPrefix, client.Prefix(), client.MinCreateRevision(after+1), order,
+		client.Limit(1), f.view.atRevision())
 	if err != nil || len(res.KVs) == 0 {
 		return time.Time{}, err
 	}
@@ -107,33 +130,34 @@ func (c *census) firstDeath(ctx context.Context, order client.GetOption, after c
 }
 
 // recentFailures describes the failures that the workers report. They show burials whose letters a limit has deleted.
-func (c *census) recentFailures() attempt.Burials {
-	r := c.Recent
+func (f *stallFinder) recentFailures() attempt.Burials {
+	r := f.stats.Recent
 	return attempt.Burials{Since: r.Since, Last: r.Last, Several: !r.Since.IsZero()}
 }
 
 // oldestClaims returns the keys of the oldest items whose claims are wanted.
-func (c *census) oldestClaims(wanted func(*claim) bool) (keys []string) {
-	for _, claim := range slices.SortedFunc(maps.Values(c.claims), byAge) {
-		if wanted(claim) && len(keys) < stallSample {
-			keys = append(keys, claim.Key)
+func (f *stallFinder) oldestClaims(wanted func(*claim) bool) (keys []string) {
+	for _, c := range f.view.claimsByAge {
+		if wanted(c) && len(keys) < stallSample {
+			keys = append(keys, c.Key)
 		}
 	}
 	return keys
 }
 
 // nextDelayed returns the keys of the delayed items that are due first, unless no job has ever been postponed.
-func (c *census) nextDelayed(ctx context.Context) (keys []string, _ error) {
-	if c.Delayed == 0 || c.Moved == 0 {
+func (f *stallFinder) nextDelayed(ctx context.Context) (keys []string, _ error) {
+	if f.stats.Delayed == 0 || f.stats.Moved == 0 {
 		return nil, nil
 	}
-	shards := c.Config.All()
-	heads, err := c.getAll(ctx, len(shards), func(i int, at client.GetOption) client.Op {
-		future := futureOf(shards[i], c.now)
+	shards := f.stats.Config.All()
+	at := f.view.atRevision()
+	pages, err := getAll(ctx, f.view.client, len(shards), func(i int) client.Op {
+		future := futureOf(shards[i], f.view.now)
 		return client.OpGet(future.From, client.Range(future.End), client.KeysOnly(), client.Limit(stallSample), at)
 	})
-	for _, head := range heads {
-		for _, kv := range head.KVs {
+	for _, page := range pages {
+		for _, kv := range page.KVs {
 			keys = append(keys, kv.Key)
 		}
 	}
@@ -142,12 +166,13 @@ func (c *census) nextDelayed(ctx context.Context) (keys []string, _ error) {
 }
 
 // mayWaitForGroup reports whether the workers may have left a job alone because a delayed job of its group comes first.
-func (c *census) mayWaitForGroup(j Job) bool {
-	return j.Group != "" && j.claim == nil && c.Delayed > 0 && len(c.Workers) > 0
+func (f *stallFinder) mayWaitForGroup(j Job) bool {
+	return j.Group != "" && j.claim == nil && f.stats.Delayed > 0 && len(f.stats.Workers) > 0
 }
 
-// workOf describes a job for the rule. One that is not due yet, and has never run, is pending from a time in the future.
-func (c *census) workOf(j Job) attempt.Pending {
+// workOf describes a job for attempt.StalledSince. A job that is not due yet, and has never run, is pending from a
+// time in the future.
+func (f *stallFinder) workOf(j Job) attempt.Pending {
 	work := attempt.Pending{Since: time.UnixMilli(max(j.Enqueued, schema.DueTime(j.Key)))}
 	if j.Postponed > 0 {
 		work.Postponed = time.UnixMilli(j.Postponed)
@@ -161,7 +186,7 @@ func (c *census) workOf(j Job) attempt.Pending {
 	} else if j.Postponed > 0 {
 		return work // an attempt of a few seconds does not interrupt a stall
 	}
-	for _, w := range c.Workers {
+	for _, w := range f.stats.Workers {
 		if w.ID == j.Worker && w.Abandoned == 0 { // the job of an abandoned handler stays claimed beyond its timeout
 			work.Timeout = time.Duration(cmp.Or(j.Timeout, w.Timeout)) * time.Millisecond
 		}

@@ -10,18 +10,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-const (
-	// headKeys is how many unclaimed items of each lane Stats considers for Oldest, and
-	// estimateHeadKeys how many EstimateStats does.
-	headKeys         = 64
-	estimateHeadKeys = 16
-	// exactKeysMax is up to how many keys of jobs EstimateStats is Stats.
-	exactKeysMax = 1024
-	// reportsMax is how many tallies are read.
-	reportsMax = 1024
-	// crashedMax is how many of the claims that have counted a crash have their items read.
-	crashedMax = 8
-)
+// smallQueueKeys is the number of item keys up to which a queue is counted exactly, even if an estimate would suffice.
+// An item is the key of one job, or of a chunk of several jobs.
+const smallQueueKeys = 1024
 
 // Stats are the counts of a queue. Package queue documents the fields.
 type Stats struct {
@@ -37,78 +28,136 @@ type Stats struct {
 	CrashedJob                    string
 }
 
-// Stats counts the jobs at one revision or, while history is compacted faster than that takes, without one.
-func (a *Admin) Stats(ctx context.Context) (Stats, error) { return a.stats(ctx, false) }
+// Stats counts the jobs exactly, at one revision if possible.
+func (a *Admin) Stats(ctx context.Context) (Stats, error) {
+	return a.readExactly(ctx, readStats)
+}
 
-func (a *Admin) stats(ctx context.Context, keysOnly bool) (Stats, error) {
-	st, err := (&census{client: a.store.Client, reader: a.store.Snapshot(), head: headKeys, keysOnly: keysOnly}).take(ctx)
+// EstimateStats is like Stats, but its cost does not grow with the backlog. estimated reports that Ready was extrapolated.
+func (a *Admin) EstimateStats(ctx context.Context) (_ Stats, estimated bool, _ error) {
+	return a.readWithBoundedCost(ctx, readStats)
+}
+
+// EstimateCounts is like EstimateStats, but reads no item's value. Oldest, StalledSince, Crashes and CrashedJob stay zero.
+func (a *Admin) EstimateCounts(ctx context.Context) (_ Stats, estimated bool, _ error) {
+	return a.readWithBoundedCost(ctx, readCounts)
+}
+
+// readFunc is readStats or readCounts.
+type readFunc func(context.Context, source, precision) (_ Stats, estimated bool, _ error)
+
+// precision says how much of the backlog a readFunc reads.
+type precision struct {
+	headKeys   int // how many keys of unclaimed items are read from the start of each range of ready items
+	countReady func(ctx context.Context, v *view, heads []head, oldChunkJobs int) (readyCount, error)
+}
+
+var (
+	exact   = precision{headKeys: 64, countReady: countReady}
+	sampled = precision{headKeys: 16, countReady: estimateReady}
+)
+
+// readExactly calls read at one revision. If that revision is compacted meanwhile, readExactly starts again, and each
+// request then reads the latest revision.
+func (a *Admin) readExactly(ctx context.Context, read readFunc) (Stats, error) {
+	stats, _, err := read(ctx, snapshotOf(a.store), exact)
 	if errors.Is(err, client.ErrCompacted) {
-		return (&census{client: a.store.Client, reader: a.store.Latest(), head: headKeys, keysOnly: keysOnly}).take(ctx)
+		stats, _, err = read(ctx, latestOf(a.store), exact)
 	}
-	return st, err
+	return stats, err
 }
 
-// EstimateStats is Stats with a bounded cost. estimated reports that Ready was extrapolated. With keysOnly it reads
-// no item, and so finds none of Oldest, StalledSince and Crashes.
-func (a *Admin) EstimateStats(ctx context.Context, keysOnly bool) (st Stats, estimated bool, err error) {
-	c := &census{client: a.store.Client, reader: a.store.Latest(), head: estimateHeadKeys, sample: true, keysOnly: keysOnly}
-	switch keys, err := c.reader.Count(ctx, store.Below(schema.ItemPrefix)); {
-	case err != nil:
-		return st, false, err
-	case keys <= exactKeysMax:
-		st, err = a.stats(ctx, keysOnly)
-		return st, false, err
-	}
-	st, err = c.take(ctx)
-	return st, c.estimated, err
-}
-
-// census is the state of one call of Stats.
-type census struct {
-	Stats
-	client *client.Client
-	reader *store.Reader
-	now    int64
-	claims map[string]*claim // only those whose items exist
-	groups map[string]*claim // each group's oldest claim
-	// runnable has the jobs that findOldest has considered.
-	runnable []Job
-	// oldChunk is the size of a chunk of an earlier release, whose key does not tell it; 0 if none was seen.
-	oldChunk int
-	// lastFailure is the revision at which a failed attempt was last counted.
-	lastFailure client.Revision
-
-	head      int  // unclaimed items to read of each lane
-	sample    bool // extrapolate instead of reading the rest
-	keysOnly  bool // read no item
-	estimated bool // Ready was extrapolated
-}
-
-func (c *census) take(ctx context.Context) (_ Stats, err error) {
-	c.now = time.Now().UnixMilli()
-	if err := c.readFleet(ctx); err != nil {
-		return Stats{}, err
-	}
-	if err := c.readClaims(ctx); err != nil {
-		return Stats{}, err
-	}
-	c.countClaims()
-	if err := c.findCrashed(ctx); err != nil {
-		return Stats{}, err
-	}
-	if err := c.countItems(ctx); err != nil {
-		return Stats{}, err
-	}
-	c.Ready, c.Delayed = max(0, c.Ready), max(0, c.Delayed) // without a revision, claimed items may have gone
-	if err := c.readCounters(ctx); err != nil {
-		return Stats{}, err
-	}
-	c.Dead, err = c.reader.Count(ctx, store.Below(schema.DeadPrefix))
+// readWithBoundedCost reads a small queue exactly, and samples a large queue.
+func (a *Admin) readWithBoundedCost(ctx context.Context, read readFunc) (_ Stats, estimated bool, _ error) {
+	latest := latestOf(a.store)
+	keys, err := latest.reader.Count(ctx, store.Below(schema.ItemPrefix))
 	if err != nil {
-		return Stats{}, err
+		return Stats{}, false, err
 	}
-	if err := c.findStall(ctx); err != nil {
-		return Stats{}, err
+	if keys > smallQueueKeys {
+		return read(ctx, latest, sampled)
 	}
-	return c.Stats, nil
+	stats, err := a.readExactly(ctx, read)
+	return stats, false, err
+}
+
+// readCounts returns the fields of Stats that need no item's value.
+func readCounts(ctx context.Context, from source, p precision) (_ Stats, estimated bool, _ error) {
+	v, err := readView(ctx, from)
+	if err != nil {
+		return Stats{}, false, err
+	}
+	items, err := readBacklog(ctx, v, p.headKeys)
+	if err != nil {
+		return Stats{}, false, err
+	}
+	ready, err := p.countReady(ctx, v, items.heads, noOldChunks)
+	if err != nil {
+		return Stats{}, ready.estimated, err
+	}
+	totals, err := readCounters(ctx, from.reader)
+	if err != nil {
+		return Stats{}, ready.estimated, err
+	}
+	return newStats(v, ready.jobs, items.delayed, totals), ready.estimated, nil
+}
+
+// readStats returns all fields of Stats. It takes the steps of readCounts, and also reads some items' values to find
+// the most crashed job, the oldest job and a stall.
+func readStats(ctx context.Context, from source, p precision) (_ Stats, estimated bool, _ error) {
+	v, err := readView(ctx, from)
+	if err != nil {
+		return Stats{}, false, err
+	}
+	crashed, err := findMostCrashed(ctx, v)
+	if err != nil {
+		return Stats{}, false, err
+	}
+	items, err := readBacklog(ctx, v, p.headKeys)
+	if err != nil {
+		return Stats{}, false, err
+	}
+	oldest, err := findOldest(ctx, v, items.heads, p.headKeys)
+	if err != nil {
+		return Stats{}, false, err
+	}
+	ready, err := p.countReady(ctx, v, items.heads, oldest.oldChunkJobs)
+	if err != nil {
+		return Stats{}, ready.estimated, err
+	}
+	totals, err := readCounters(ctx, from.reader)
+	if err != nil {
+		return Stats{}, ready.estimated, err
+	}
+
+	stats := newStats(v, ready.jobs, items.delayed, totals)
+	stats.Crashes = crashed.crashes
+	stats.CrashedJob = crashed.id
+	stats.Oldest = oldest.waitingSince()
+	stall := stallFinder{view: v, stats: stats, runnable: oldest.jobs, lastFailure: totals.lastFailure}
+	stats.StalledSince, err = stall.find(ctx)
+	if err != nil {
+		return Stats{}, ready.estimated, err
+	}
+	return stats, ready.estimated, nil
+}
+
+// newStats combines the counts. ready and delayed were counted by the items' keys, as if no job were claimed, so
+// newStats corrects them for the claims. Without a fixed revision, a claimed item can end before the keys are counted,
+// which could make a sum negative.
+func newStats(v *view, ready, delayed int, totals counters) Stats {
+	correction := correctionFor(v.claimsByAge, v.now)
+	return Stats{
+		Ready:   max(0, ready+correction.ready),
+		Delayed: max(0, delayed+correction.delayed),
+		Running: correction.running,
+		Dead:    totals.dead,
+		Expired: totals.expired,
+		Failed:  totals.failed,
+		Moved:   totals.moved,
+		Recent:  totals.recent,
+		Paused:  v.fleet.paused,
+		Config:  v.fleet.config,
+		Workers: v.fleet.workers,
+	}
 }

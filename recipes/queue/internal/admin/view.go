@@ -1,65 +1,70 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// readClaims reads the journals, and drops the entries whose items have ended.
-func (c *census) readClaims(ctx context.Context) (err error) {
-	if c.claims, err = readClaims(ctx, c.reader, schema.ClaimPrefix); err != nil {
-		return err
-	}
-	keys := slices.Collect(maps.Keys(c.claims))
-	found, err := c.getAll(ctx, len(keys), func(i int, at client.GetOption) client.Op { return client.OpGet(keys[i], client.KeysOnly(), at) })
-	for i, res := range found {
-		if len(res.KVs) == 0 || int64(res.KVs[0].CreateRevision) != c.claims[keys[i]].Create {
-			delete(c.claims, keys[i])
-		}
-	}
-	return err
+// source reads a queue's keys, either all at one revision or each at the latest.
+type source struct {
+	client *client.Client
+	reader *store.Reader
 }
 
-// getAll executes n reads in few transactions. get makes each of them, at the census's revision.
-func (c *census) getAll(ctx context.Context, n int, get func(i int, at client.GetOption) client.Op) ([]*client.GetResult, error) {
-	at := client.AtRevision(c.reader.Revision)
-	return getAll(ctx, c.client, n, func(i int) client.Op { return get(i, at) })
+// snapshotOf returns a source whose reads are all at the revision of its reader's first read.
+func snapshotOf(s *store.Store) source { return source{client: s.Client, reader: s.Snapshot()} }
+
+// latestOf returns a source that always reads the latest revision.
+func latestOf(s *store.Store) source { return source{client: s.Client, reader: s.Latest()} }
+
+// atRevision returns the option that makes a read through s.client use the same revision as s.reader.
+func (s source) atRevision() client.GetOption { return client.AtRevision(s.reader.Revision) }
+
+// view is the common input of the steps that compute Stats: the time, the workers, and the items that the workers have
+// claimed. The steps do not change a view.
+type view struct {
+	source
+	now         int64 // ms since 1970
+	fleet       fleet
+	claims      map[string]*claim // by the item's key; only claims whose items exist
+	claimsByAge []*claim          // the same claims, the oldest item first
 }
 
-// countClaims corrects what countItems makes of the keys of claimed items.
-func (c *census) countClaims() {
-	slots := make(map[string]int)
-	for _, w := range c.Workers {
-		slots[w.ID] = w.Concurrency
+// readView reads the fleet and the claims.
+func readView(ctx context.Context, from source) (_ *view, err error) {
+	v := &view{source: from, now: time.Now().UnixMilli()}
+	v.fleet, err = readFleet(ctx, from.reader)
+	if err != nil {
+		return nil, err
 	}
-	bucket := func(due int64) *int {
-		if due > c.now {
-			return &c.Delayed
-		}
-		return &c.Ready
+	v.claims, err = readLiveClaims(ctx, from)
+	if err != nil {
+		return nil, err
 	}
-	c.groups = make(map[string]*claim)
-	for _, claim := range slices.SortedFunc(maps.Values(c.claims), byAge) {
-		if claim.Group != "" && c.groups[claim.Group] == nil {
-			c.groups[claim.Group] = claim
-		}
-		left := max(1, schema.JobsIn(claim.Key)-claim.Done.Len())
-		if worker := schema.Record(claim.journal); claim.state(c.now) == Running {
-			claim.running = min(left, slots[worker])
-			slots[worker] -= claim.running
-		}
-		*bucket(schema.DueTime(claim.Key)) -= left + claim.Done.Len()
-		*bucket(claim.due()) += left - claim.running
-		c.Running += claim.running
-	}
+	v.claimsByAge = slices.SortedFunc(maps.Values(v.claims), byAge)
+	assignSlots(v.claimsByAge, v.fleet.workers, v.now)
+	return v, nil
 }
 
-func byAge(a, b *claim) int {
-	return cmp.Or(cmp.Compare(a.Create, b.Create), strings.Compare(a.Key, b.Key))
+// readJob reads an item, and combines it with its claim. The error is store.ErrNotFound if the item no longer exists.
+func (v *view) readJob(ctx context.Context, key string) (Job, error) {
+	kv, err := v.reader.Get(ctx, key)
+	if err != nil {
+		return Job{}, err
+	}
+	return jobOf(kv, v.claims, v.now), nil
+}
+
+// dueOf returns when an item may run, in ms since 1970; 0 if the item never had to wait.
+func (v *view) dueOf(key string) int64 {
+	if c := v.claims[key]; c != nil {
+		return c.due()
+	}
+	return schema.DueTime(key)
 }

@@ -1,0 +1,91 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+)
+
+// This file counts the claimed jobs for Stats. A worker claims an item (one job, or a chunk of jobs) with an entry in
+// its journal. The item's key does not change, so only the claims show which jobs are running.
+
+// readLiveClaims returns the claims whose items still exist, by the items' keys.
+func readLiveClaims(ctx context.Context, from source) (map[string]*claim, error) {
+	claims, err := readClaims(ctx, from.reader, schema.ClaimPrefix)
+	if err != nil {
+		return nil, err
+	}
+	keys := slices.Collect(maps.Keys(claims))
+	at := from.atRevision()
+	items, err := getAll(ctx, from.client, len(keys), func(i int) client.Op {
+		return client.OpGet(keys[i], client.KeysOnly(), at)
+	})
+	if err != nil {
+		return nil, err
+	}
+	for i, key := range keys {
+		found := items[i].KVs
+		exists := len(found) > 0 && int64(found[0].CreateRevision) == claims[key].Create
+		if !exists {
+			delete(claims, key)
+		}
+	}
+	return claims, nil
+}
+
+// byAge orders claims by the creation of their items, the oldest first.
+func byAge(a, b *claim) int {
+	return cmp.Or(cmp.Compare(a.Create, b.Create), strings.Compare(a.Key, b.Key))
+}
+
+// jobsLeft returns how many jobs of the claimed item have not ended. An item that exists counts as at least one job.
+func (c *claim) jobsLeft() int { return max(1, schema.JobsIn(c.Key)-c.Done.Len()) }
+
+// assignSlots sets the field running of each claim. A journal does not distinguish running jobs from prefetched jobs,
+// so a worker's oldest jobs count as running, up to its concurrency. A worker that has died runs no job.
+func assignSlots(claimsByAge []*claim, workers []Worker, now int64) {
+	freeSlots := make(map[string]int)
+	for _, w := range workers {
+		freeSlots[w.ID] = w.Concurrency
+	}
+	for _, c := range claimsByAge {
+		if c.state(now) != Running {
+			continue
+		}
+		worker := schema.Record(c.journal)
+		c.running = min(c.jobsLeft(), freeSlots[worker])
+		freeSlots[worker] -= c.running
+	}
+}
+
+// claimCorrection is what must be added to counts that were taken from the items' keys alone.
+//
+// For example, the key of a chunk of 10 jobs counts as 10 ready jobs. If 3 of them have ended and 2 are running, the
+// correction is -5 ready and +2 running.
+type claimCorrection struct{ ready, delayed, running int }
+
+// correctionFor returns the sum of the claims' corrections.
+func correctionFor(claims []*claim, now int64) claimCorrection {
+	var sum claimCorrection
+	addWaiting := func(due int64, jobs int) {
+		if due > now {
+			sum.delayed += jobs
+		} else {
+			sum.ready += jobs
+		}
+	}
+	for _, c := range claims {
+		// Take back what the key has counted, and count the jobs as the claim describes them.
+		left := c.jobsLeft()
+		countedByKey := left + c.Done.Len()
+		addWaiting(schema.DueTime(c.Key), -countedByKey)
+		addWaiting(c.due(), left-c.running)
+		sum.running += c.running
+	}
+	return sum
+}
