@@ -74,40 +74,40 @@ var rules = [...]rule{
 	Detail: {
 		store:            bounds{limit: percent(90), allowance: lettersInStore},
 		prefix:           bounds{limit: percent(90), allowance: lettersInPrefix},
-		loweredAllowance: progressBytes,
+		loweredAllowance: loweredBytes,
 	},
 	// Retries need space while producers keep the usage at 90 %.
 	Retry: {
 		store:            bounds{limit: percent(92), allowance: smallQueue},
 		prefix:           bounds{limit: percent(92), allowance: smallQueue},
-		loweredAllowance: progressBytes,
+		loweredAllowance: loweredBytes,
 	},
 	// Dead letters also need space above 90 %. They stay after an outage, so they must leave space for draining.
 	Letter: {
 		store:            bounds{limit: percent(92), allowance: lettersInStore},
 		prefix:           bounds{limit: percent(92), allowance: lettersInPrefix},
-		loweredAllowance: progressBytes,
+		loweredAllowance: loweredBytes,
 	},
 	// An application may use its own prefix's reserve to unblock its work. All applications share the store, so there
 	// the limit is that of Letter.
 	Blocking: {
 		store:            bounds{limit: percent(92), allowance: lettersInStore},
 		prefix:           bounds{limit: quotaPlusReserve(1, 4), allowance: lettersInPrefix},
-		loweredAllowance: progressBytes,
+		loweredAllowance: loweredBytes,
 	},
 	// Healthy work frees space, so it must get past failing work even at a full quota. The limit stays below the half
 	// of the reserve that handlers' transactions may use.
 	Urgent: {
 		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: lettersInStore},
 		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: lettersInPrefix},
-		loweredAllowance: progressBytes,
+		loweredAllowance: loweredBytes,
 	},
 	// A worker that cannot record its progress must keep the job or chunk, and claims fewer healthy jobs. So the limit
 	// is that of Urgent.
 	Progress: {
 		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: smallJournals},
 		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: smallJournals},
-		loweredAllowance: progressBytes,
+		loweredAllowance: loweredBytes,
 	},
 }
 
@@ -121,6 +121,7 @@ const (
 	fewLettersBytes  = 32 << 10
 	manyLettersBytes = 2 << 20
 	progressBytes    = 256 << 10
+	loweredBytes     = 256 << 10
 )
 
 // backlogInStore allows a quarter of what is free below 95 % of the quota. The allowance shrinks as the store fills, so
