@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
@@ -22,7 +22,7 @@ const startTime = time.Second
 var needs = []time.Duration{0, stopTime - 100*time.Millisecond, 6 * time.Second, ttl - 500*time.Millisecond, 25 * time.Second}
 
 // overrunWarning matches what the client and the recipes log when a wait for a holder runs out.
-var overrunWarning = regexp.MustCompile(regexp.QuoteMeta(overrun.Message) + "|has not returned|still running one TTL|it is abandoned")
+var overrunWarning = regexp.MustCompile(regexp.QuoteMeta(loglimit.OverrunWarning) + "|has not returned|still running one TTL|it is abandoned")
 
 func TestMain(m *testing.M) {
 	testrun.TempInMemory()

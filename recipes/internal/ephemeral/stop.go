@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 )
 
@@ -46,7 +46,7 @@ func (k *Key) hold(s *client.Session) (stopped <-chan struct{}) {
 func (k *Key) releaseLate(life context.Context, s *client.Session, release func()) {
 	select {
 	case <-k.givenUp:
-		k.cfg.Client.Logger().Warn(overrun.Message, "key", k.cfg.Key, "stop_time", s.StopTime())
+		k.cfg.Client.Logger().Warn(loglimit.OverrunWarning, "key", k.cfg.Key, "stop_time", s.StopTime())
 		release()
 	case <-s.RenewalContext().Done():
 	case <-life.Done(): // the session is another client's

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -55,7 +55,7 @@ func (c *Claim) remove(context.Context) {
 func (c *Claim) awaitHolder() {
 	<-c.stopping.Done()
 	if errors.Is(c.stopping.Err(), context.DeadlineExceeded) {
-		c.spec.Client.Logger().Warn(overrun.Message, "key", c.Key(0), "stop_time", c.spec.Session.StopTime())
+		c.spec.Client.Logger().Warn(loglimit.OverrunWarning, "key", c.Key(0), "stop_time", c.spec.Session.StopTime())
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
@@ -143,7 +143,7 @@ func endHold(s *stage, e end) {
 	} else {
 		s.requireRivalSoon()
 	}
-	require.NotContains(s, s.logged(), overrun.Message)
+	require.NotContains(s, s.logged(), loglimit.OverrunWarning)
 }
 
 // awaitRival checks that the rival gets its turn after the holder's lease and lock delay.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -88,7 +88,7 @@ func TestReconnectedClientKeepsTheHoldOfAFunctionOrHandle(t *testing.T) {
 				s.awaitRival()
 			}
 			s.requireRivalSoon()
-			require.NotContains(s, s.logged(), overrun.Message)
+			require.NotContains(s, s.logged(), loglimit.OverrunWarning)
 		})
 	}
 }
@@ -498,7 +498,7 @@ func TestFunctionThatOutlastsItsLeaseIsLoggedOnce(t *testing.T) {
 			s.holder.cut(time.Hour)
 			s.await("the holder to stop", stopped)
 			require.NoError(s, s.holder.client.Close())
-			require.Equal(s, 1, strings.Count(s.logged(), overrun.Message), s.logged())
+			require.Equal(s, 1, strings.Count(s.logged(), loglimit.OverrunWarning), s.logged())
 		})
 	}
 }
@@ -526,7 +526,7 @@ func TestWaitForAHandleThatRunsOutIsLoggedOnce(t *testing.T) {
 				e.cause(s, s.holder)
 				s.member.Elapse(2 * ttl)
 				require.NoError(s, s.holder.client.Close())
-				require.Equal(s, 1, strings.Count(s.logged(), overrun.Message), s.logged())
+				require.Equal(s, 1, strings.Count(s.logged(), loglimit.OverrunWarning), s.logged())
 			})
 		}
 	}
@@ -551,7 +551,7 @@ func TestWaitThatRunsOutInALiveSessionIsLogged(t *testing.T) {
 			end(s)
 			s.member.Elapse(ttl)
 			require.NoError(s, s.holder.client.Close())
-			require.Equal(s, 1, strings.Count(s.logged(), overrun.Message), s.logged())
+			require.Equal(s, 1, strings.Count(s.logged(), loglimit.OverrunWarning), s.logged())
 		})
 	}
 }
@@ -567,7 +567,7 @@ func TestCloseRemovesARegistrationWithoutAWarningOrDelayingALeader(t *testing.T)
 		s.member.Elapse(retryPause)
 		require.Positive(t, s.rivalCalls.Load())
 		s.await("Close", closed)
-		require.NotContains(t, s.logged(), overrun.Message)
+		require.NotContains(t, s.logged(), loglimit.OverrunWarning)
 	})
 }
 

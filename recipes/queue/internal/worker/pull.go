@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/overrun"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
@@ -78,7 +78,7 @@ func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt
 		release()
 	case session.Err() == nil:
 		// The stop time is over, and the job goes back to the queue.
-		p.log.Warn(overrun.Message, "id", call.ID, "stop_time", session.StopTime())
+		p.log.Warn(loglimit.OverrunWarning, "id", call.ID, "stop_time", session.StopTime())
 		release()
 	case errors.Is(session.Err(), client.ErrSessionExpired):
 		// The client keeps the lease for up to another TTL, so that no other worker starts the job.
