@@ -12,7 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
-	"github.com/latchkey-go/latchkey/internal/giveup"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 )
 
 // closeTimeout bounds each step of Close that waits for the cluster.
@@ -110,7 +110,7 @@ func (co *core) endSessions(sessions []*Session, leases []*renew.Lease) (stuck [
 // Unlike [Client.Close], it counts as a crash for all that the session holds. Closing the default session ends all that
 // recipes hold in it, and logs a warning if there is any.
 func (s *Session) Close(ctx context.Context) error {
-	ctx, cancel := giveup.Beyond(ctx, s.ctx)
+	ctx, cancel := ctxjoin.WithoutCancelFrom(ctx, s.ctx)
 	defer cancel()
 	defer s.beginRevocation()()
 	live := s.Err() == nil

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/giveup"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
@@ -144,7 +144,7 @@ func (g *Gate) awaitStopTime(ctx context.Context) error {
 	if wait == 0 {
 		return nil
 	}
-	ctx, cancel := giveup.Beyond(ctx, g.session.Context())
+	ctx, cancel := ctxjoin.WithoutCancelFrom(ctx, g.session.Context())
 	defer cancel()
 	ctx, cancelLate := lifecycle.GivingUp(ctx, g.session.Context(), g.client) // if ctx has ended for another reason than the loss
 	defer cancelLate()

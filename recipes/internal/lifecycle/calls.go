@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/giveup"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -46,7 +46,7 @@ func GivingUp(ctx, handle context.Context, c *client.Client) (context.Context, c
 	if ctx.Err() != nil && c.Trouble() == nil {
 		return context.WithTimeout(context.WithoutCancel(ctx), min(lateTimeout, c.RequestTimeout()))
 	}
-	return giveup.Beyond(ctx, handle)
+	return ctxjoin.WithoutCancelFrom(ctx, handle)
 }
 
 // Expired reports whether the deadline of ctx has passed, which also ends the context of [Final].

@@ -1,14 +1,15 @@
-// Package giveup lets a call that ends a handle's context be given that context, or one that derives from it.
-package giveup
+package ctxjoin
 
 import (
 	"context"
 	"errors"
 )
 
-// Beyond returns a context with the values, the deadline and the cancellation of ctx, except for a cancellation that
+// This file lets a call that ends a handle's context be given that context, or one that derives from it.
+
+// WithoutCancelFrom returns a context with the values, the deadline and the cancellation of ctx, except for a cancellation that
 // comes from the end of handle. It recognizes that by its cause, so handle must end with a cause of its own.
-func Beyond(ctx, handle context.Context) (context.Context, context.CancelFunc) {
+func WithoutCancelFrom(ctx, handle context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Done() == nil {
 		return ctx, func() {}
 	}

@@ -1,4 +1,4 @@
-package giveup
+package ctxjoin
 
 import (
 	"context"
@@ -16,12 +16,12 @@ var (
 	errSignal   = errors.New("signal")
 )
 
-func TestBeyondOutlastsTheHandleButNotTheDeadline(t *testing.T) {
+func TestWithoutCancelFromOutlastsTheHandleButNotTheDeadline(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		handle, release := context.WithCancelCause(t.Context())
 		derived, cancel := context.WithTimeout(handle, time.Minute)
 		defer cancel()
-		ctx, stop := Beyond(derived, handle)
+		ctx, stop := WithoutCancelFrom(derived, handle)
 		defer stop()
 		began := time.Now()
 		release(errReleased)
@@ -31,17 +31,17 @@ func TestBeyondOutlastsTheHandleButNotTheDeadline(t *testing.T) {
 	})
 }
 
-func TestBeyondEndsWithAnyOtherCancellation(t *testing.T) {
+func TestWithoutCancelFromEndsWithAnyOtherCancellation(t *testing.T) {
 	handle, release := context.WithCancelCause(t.Context())
 	caller, cancel := context.WithCancelCause(t.Context())
-	before, stop := Beyond(caller, handle)
+	before, stop := WithoutCancelFrom(caller, handle)
 	defer stop()
 	release(errReleased)
 	cancel(errSignal)
 	<-before.Done()
 	require.ErrorIs(t, context.Cause(before), errSignal)
 
-	after, stop := Beyond(caller, handle)
+	after, stop := WithoutCancelFrom(caller, handle)
 	defer stop()
 	require.ErrorIs(t, context.Cause(after), errSignal)
 }
