@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/latchkey-go/latchkey/internal/recipekey"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // Codec turns values into bytes and back. It must be safe for concurrent use. Decode may keep or change its input.
@@ -242,7 +242,7 @@ func (t *Typed[T]) commitIf(ctx context.Context, key string, rev Revision, op Op
 // It is a wait.
 func (t *Typed[T]) Watch(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[TypedEvent[T], error] {
 	req := newWatchRequest(key, opts)
-	if _, possible := recipekey.ByName(t.client.ns, key); !req.noDelete && (possible || !req.keys.single()) {
+	if _, possible := layout.MayBeRecipeKey(t.client.ns, key); !req.noDelete && (possible || !req.keys.single()) {
 		req.prev = true // shows whose key was deleted
 	}
 	w := t.client.newWatcher(ctx, key, req)

@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/internal/recipekey"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 // This file keeps the keys of locks and elections out of typed reads, and typed writes away from them. A write is
@@ -25,12 +25,12 @@ const (
 // keyReader reads one key, given with its namespace.
 type keyReader func(key string) (*GetResult, error)
 
-func recipeKV(kv KV) recipekey.KV {
-	return recipekey.KV{Key: kv.Key, Value: kv.Value, Lease: int64(kv.Lease)}
+func recipeKV(kv KV) layout.KV {
+	return layout.KV{Key: kv.Key, Value: kv.Value, Lease: int64(kv.Lease)}
 }
 
-func (t *Typed[T]) filter() recipekey.Filter[T] {
-	return recipekey.Filter[T]{Prefix: t.client.ns, Codec: t.codec}
+func (t *Typed[T]) filter() layout.RecipeFilter[T] {
+	return layout.RecipeFilter[T]{Prefix: t.client.ns, Codec: t.codec}
 }
 
 // reader returns a keyReader that makes a request.
@@ -59,7 +59,7 @@ func (t *Typed[T]) hides(kv KV, within string, read keyReader) (bool, error) {
 	if f.Hides(recipeKV(kv)) {
 		return true, nil
 	}
-	record := recipekey.RecordOf(t.client.ns, recipeKV(kv))
+	record := layout.CandidateRecordKey(t.client.ns, recipeKV(kv))
 	if record == "" || !strings.HasPrefix(record, within) {
 		return false, nil
 	}
@@ -70,7 +70,7 @@ func (t *Typed[T]) hides(kv KV, within string, read keyReader) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return len(res.KVs) > 0 && recipekey.IsRecord("", recipeKV(res.KVs[0])), nil
+	return len(res.KVs) > 0 && layout.IsCandidateRecord("", recipeKV(res.KVs[0])), nil
 }
 
 // found returns the item of a key that was read by its name, or ErrNotFound for one that a list would skip.
@@ -104,7 +104,7 @@ func (t *Typed[T]) checkVisible(key string, value []byte, lease LeaseID) error {
 		return fmt.Errorf("write %q: %w: typed reads skip the names of idempotency markers; use another key", key, ErrInvalid)
 	}
 	f := t.filter()
-	if f.Hides(recipekey.KV{Key: key, Value: value, Lease: int64(lease)}) {
+	if f.Hides(layout.KV{Key: key, Value: value, Lease: int64(lease)}) {
 		return fmt.Errorf("write %q: %w: the key and its value cannot be told from those of a lock or an election, "+
 			"which typed reads skip; use another key, or add a field to the value", key, ErrInvalid)
 	}
@@ -122,7 +122,7 @@ func (t *Typed[T]) checkPut(key string, put *pb.PutRequest) error {
 // needsStored reports whether a write needs the stored key for refusal, and the condition under which it does not after all.
 // put is nil for a deletion.
 func (t *Typed[T]) needsStored(key string, put *pb.PutRequest) (unless Compare, needed bool) {
-	lease, possible := recipekey.ByName(t.client.ns, key)
+	lease, possible := layout.MayBeRecipeKey(t.client.ns, key)
 	if !possible {
 		return Compare{}, false
 	}
@@ -131,7 +131,7 @@ func (t *Typed[T]) needsStored(key string, put *pb.PutRequest) (unless Compare, 
 	}
 	f := t.filter()
 	staysOnLease := put.GetIgnoreLease() || put.GetLease() == lease
-	if staysOnLease && !f.MayHide(recipekey.KV{Key: key, Value: put.Value, Lease: lease}) {
+	if staysOnLease && !f.MayHide(layout.KV{Key: key, Value: put.Value, Lease: lease}) {
 		return Compare{}, false
 	}
 	return Lease(key).NotEqual(LeaseID(lease)), true
@@ -264,7 +264,7 @@ func (e *eventFilter[T]) data(ctx context.Context, events []Event) []Event {
 // cluster cannot tell, the key counts as data.
 func (e *eventFilter[T]) isCandidate(ctx context.Context, kv KV) bool {
 	t := e.typed
-	record := recipekey.RecordOf(t.client.ns, recipeKV(kv))
+	record := layout.CandidateRecordKey(t.client.ns, recipeKV(kv))
 	if record == "" || !e.keys.holds(record) {
 		return false
 	}

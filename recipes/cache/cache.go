@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/recipekey"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -43,7 +43,7 @@ type Cache[T any] struct {
 	window window[T]
 	head   atomic.Pointer[state[T]] // written by run only; never nil
 	// recipes recognizes the keys of locks and elections. Only run and its calls of decode use it.
-	recipes recipekey.Filter[T]
+	recipes layout.RecipeFilter[T]
 	// decoding is when the call of the codec, filters and indexes that is running began;
 	// nil between calls.
 	decoding atomic.Pointer[time.Time]

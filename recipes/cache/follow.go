@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
-	"github.com/latchkey-go/latchkey/internal/recipekey"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -109,7 +109,7 @@ func nextLimit(last []client.KV) int {
 // reset replaces the content with a complete read.
 func (c *Cache[T]) reset(ctx context.Context, u follow.Update) error {
 	was := c.head.Load().view
-	c.recipes = recipekey.Filter[T]{Prefix: c.store.Prefix(), Codec: c.schema.codec}
+	c.recipes = layout.RecipeFilter[T]{Prefix: c.store.Prefix(), Codec: c.schema.codec}
 	for _, kv := range u.KVs {
 		c.recipes.Note(recipeKV(kv))
 	}
@@ -173,8 +173,8 @@ func (c *Cache[T]) entry(kv client.KV) *entry[T] {
 	return c.schema.entry(kv)
 }
 
-func recipeKV(kv client.KV) recipekey.KV {
-	return recipekey.KV{Key: kv.Key, Value: kv.Value, Lease: int64(kv.Lease)}
+func recipeKV(kv client.KV) layout.KV {
+	return layout.KV{Key: kv.Key, Value: kv.Value, Lease: int64(kv.Lease)}
 }
 
 // decode returns what entryOf makes of each key. It runs the user's functions on another

@@ -1,13 +1,11 @@
-package recipekey
+package layout
 
 import (
 	"bytes"
 	"strings"
-
-	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
-// KV is a stored key, named without the prefix of its [Filter].
+// KV is a stored key, named without the prefix of its [RecipeFilter].
 type KV struct {
 	Key   string
 	Value []byte
@@ -20,8 +18,8 @@ type Codec[T any] interface {
 	Decode(b []byte) (T, error)
 }
 
-// Filter recognizes the recipes' keys under a prefix. It is not safe for concurrent use.
-type Filter[T any] struct {
+// RecipeFilter recognizes the recipes' keys under a prefix. It is not safe for concurrent use.
+type RecipeFilter[T any] struct {
 	// Prefix includes the client's namespace.
 	Prefix string
 	Codec  Codec[T]
@@ -30,8 +28,8 @@ type Filter[T any] struct {
 }
 
 // Note remembers kv if it is a candidate's record. Call it for all keys of a read or a revision before Hides.
-func (f *Filter[T]) Note(kv KV) {
-	if kv.Lease == 0 || !IsRecord(f.Prefix, kv) {
+func (f *RecipeFilter[T]) Note(kv KV) {
+	if kv.Lease == 0 || !IsCandidateRecord(f.Prefix, kv) {
 		return
 	}
 	if f.records == nil {
@@ -41,48 +39,48 @@ func (f *Filter[T]) Note(kv KV) {
 }
 
 // Forget undoes Note for a key that was deleted.
-func (f *Filter[T]) Forget(key string) {
+func (f *RecipeFilter[T]) Forget(key string) {
 	if len(f.records) > 0 {
 		delete(f.records, f.Prefix+key)
 	}
 }
 
 // Hides reports whether kv is a recipe's key. It may call the codec.
-func (f *Filter[T]) Hides(kv KV) bool {
+func (f *RecipeFilter[T]) Hides(kv KV) bool {
 	if kv.Lease == 0 {
-		return strings.HasSuffix(kv.Key, layout.LimitSuffix) && limitValue.Match(kv.Value) && !f.mayWrite(kv.Value)
+		return strings.HasSuffix(kv.Key, LimitSuffix) && limitValue.Match(kv.Value) && !f.mayWrite(kv.Value)
 	}
-	if parent, last := layout.Split(f.Prefix + kv.Key); parent != "" && layout.LeaseDigits(last) == layout.ID(kv.Lease) {
-		return f.isLock(kv.Value) || IsRecord(f.Prefix, kv) || f.records[RecordOf(f.Prefix, kv)]
+	if parent, last := Split(f.Prefix + kv.Key); parent != "" && LeaseDigits(last) == ID(kv.Lease) {
+		return f.isLock(kv.Value) || IsCandidateRecord(f.Prefix, kv) || f.records[CandidateRecordKey(f.Prefix, kv)]
 	}
-	for _, kind := range leased {
+	for _, kind := range leasedSuffixes {
 		if strings.HasSuffix(kv.Key, kind.suffix) {
 			return kind.format.matches(kv.Value)
 		}
 	}
-	if isMarker(f.Prefix, kv.Key) {
-		return marker.matches(kv.Value)
+	if isUnhealthyKey(f.Prefix, kv.Key) {
+		return unhealthyFormat.matches(kv.Value)
 	}
-	return isRequest(f.Prefix, kv.Key) && request.matches(kv.Value)
+	return isRequestKey(f.Prefix, kv.Key) && requestFormat.matches(kv.Value)
 }
 
 // MayHide reports whether Hides is true for kv, or would be with a candidate's record under the prefix.
-func (f *Filter[T]) MayHide(kv KV) bool {
-	record := RecordOf(f.Prefix, kv)
+func (f *RecipeFilter[T]) MayHide(kv KV) bool {
+	record := CandidateRecordKey(f.Prefix, kv)
 	return f.Hides(kv) || record != "" && strings.HasPrefix(record, f.Prefix)
 }
 
 // isLock reports whether the value of a key that is named after its lease is a lock's.
-func (f *Filter[T]) isLock(value []byte) bool {
+func (f *RecipeFilter[T]) isLock(value []byte) bool {
 	if len(value) == 0 { // as in etcd
 		return !f.mayWrite(value)
 	}
-	return isContender(value) && (!f.mayWrite(value) || !f.writesLockFields())
+	return isContenderValue(value) && (!f.mayWrite(value) || !f.writesLockFields())
 }
 
 // mayWrite reports whether the codec decodes value and encodes it as the same bytes. For a codec that cannot encode, decoding
 // is enough.
-func (f *Filter[T]) mayWrite(value []byte) bool {
+func (f *RecipeFilter[T]) mayWrite(value []byte) bool {
 	v, err := f.Codec.Decode(bytes.Clone(value))
 	if err != nil {
 		return false
@@ -93,30 +91,30 @@ func (f *Filter[T]) mayWrite(value []byte) bool {
 
 // writesLockFields reports whether the program's type has an owner and only a lock's fields, so that even its empty value
 // resembles a lock's.
-func (f *Filter[T]) writesLockFields() bool {
+func (f *RecipeFilter[T]) writesLockFields() bool {
 	v, err := f.Codec.Decode([]byte("{}"))
 	if err != nil {
 		return false
 	}
 	empty, err := f.Codec.Encode(v)
-	return err == nil && contender.matches(empty)
+	return err == nil && contenderFormat.matches(empty)
 }
 
-// RecordOf returns the key, with the prefix, of the record that kv has if it is a candidate. It returns "" if kv cannot be one.
-func RecordOf(prefix string, kv KV) string {
+// CandidateRecordKey returns the key, with the prefix, of the record that kv has if it is a candidate. It returns "" if kv cannot be one.
+func CandidateRecordKey(prefix string, kv KV) string {
 	if kv.Lease == 0 {
 		return ""
 	}
-	parent, last := layout.Split(prefix + kv.Key)
-	if parent == "" || last != layout.ID(kv.Lease) {
+	parent, last := Split(prefix + kv.Key)
+	if parent == "" || last != ID(kv.Lease) {
 		return ""
 	}
-	return parent + layout.RecordsDir + last
+	return parent + RecordsDir + last
 }
 
-// IsRecord reports whether kv is a candidate's record.
-func IsRecord(prefix string, kv KV) bool {
+// IsCandidateRecord reports whether kv is a candidate's record.
+func IsCandidateRecord(prefix string, kv KV) bool {
 	key := prefix + kv.Key
-	_, last := layout.Split(key)
-	return layout.InDir(key, layout.RecordsDir) && last == layout.ID(kv.Lease) && record.matches(kv.Value)
+	_, last := Split(key)
+	return InDir(key, RecordsDir) && last == ID(kv.Lease) && recordFormat.matches(kv.Value)
 }
