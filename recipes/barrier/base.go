@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -37,7 +37,7 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 	if t.Recipe == double && t.Action {
 		b.err = fmt.Errorf("barrier %q: %w: WithAction; only a cyclic barrier runs an action", name, ErrOption)
 	}
-	if err := naming.CheckContended(ErrName, name); err != nil {
+	if err := layout.CheckBarrierName(ErrName, name); err != nil {
 		b.err = err
 	}
 	return b

@@ -8,9 +8,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -39,7 +39,7 @@ func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	if o.action != nil {
 		warnIgnored(c, name, "WithAction has no effect on a gate; only a cyclic barrier runs an action")
 	}
-	return &Gate{client: c, name: name, session: o.session, err: naming.CheckGate(ErrName, name)}
+	return &Gate{client: c, name: name, session: o.session, err: layout.CheckGateName(ErrName, name)}
 }
 
 // Name returns the gate's name, which is its key.

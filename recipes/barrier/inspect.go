@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // inspectMax limits the participants that Inspect lists.
@@ -46,7 +45,7 @@ type Participant struct {
 // Inspect returns the state of the double barrier, cyclic barrier, phaser or latch with
 // the name, [ErrNotFound] or [ErrName]. It does not take part and writes nothing. It is a request.
 func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
-	if err := naming.CheckContended(ErrName, name); err != nil {
+	if err := layout.CheckBarrierName(ErrName, name); err != nil {
 		return Info{}, err
 	}
 	k := keysOf(name)

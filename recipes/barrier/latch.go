@@ -9,7 +9,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -36,7 +35,7 @@ func NewLatch(c *client.Client, name string) *Latch {
 		client: c, name: name,
 		count: name + layout.LatchCountSuffix, done: name + layout.LatchDoneDir,
 		downs: name + layout.LatchDownsSuffix, open: name + layout.LatchOpenSuffix,
-		err: naming.CheckContended(ErrName, name),
+		err: layout.CheckBarrierName(ErrName, name),
 	}
 }
 
@@ -127,7 +126,7 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if l.err != nil {
 		return 0, l.err
 	}
-	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
+	if err := layout.CheckName(ErrName, id, layout.RequireSegment, layout.RequireMaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
 	if panicstack.DeferredInPanic() {

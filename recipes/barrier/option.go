@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
@@ -66,7 +66,7 @@ func newOptions(o options, opts []Option) options {
 		host, _ := os.Hostname() // only for people to read
 		o.name = fmt.Sprintf("%s/%d", host, os.Getpid())
 	}
-	o.name = naming.Truncate(o.name, memberBytesMax)
+	o.name = layout.TruncateText(o.name, memberBytesMax)
 	return o
 }
 

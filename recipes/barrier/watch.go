@@ -9,11 +9,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -371,7 +371,7 @@ func (sw *sharedWatch) runAction(ctx context.Context, m *member, v *view, return
 	if err != nil {
 		failed := *v.rec
 		failed.Acting = nil
-		failed.Broken = &broken{Reason: naming.Truncate(err.Error(), reasonBytesMax), Action: true}
+		failed.Broken = &broken{Reason: layout.TruncateText(err.Error(), reasonBytesMax), Action: true}
 		next = &failed
 	}
 	// All members wait for this, so even a refusal is retried. The only error is the end of the watch or its client.

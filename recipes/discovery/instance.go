@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // State is an instance's availability.
@@ -125,14 +125,14 @@ func newDirectory[M any](service string) *follow.Directory[Instance[M]] {
 }
 
 func checkService(service string) error {
-	if err := naming.Check(ErrName, service, naming.Path); err != nil {
+	if err := layout.CheckName(ErrName, service, layout.RequirePath); err != nil {
 		return fmt.Errorf("service: %w", err)
 	}
 	return nil
 }
 
 func checkID(id string) error {
-	if err := naming.Check(ErrName, id, naming.Segment); err != nil {
+	if err := layout.CheckName(ErrName, id, layout.RequireSegment); err != nil {
 		return fmt.Errorf("instance id: %w", err)
 	}
 	return nil

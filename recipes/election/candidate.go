@@ -9,7 +9,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Candidate is a participant in an election: the leader or a waiter.
@@ -38,7 +37,7 @@ type Candidate struct {
 // answersTo says that the candidate has the ID, or the key's last part, that was
 // asked for.
 func (c Candidate) answersTo(id string) bool {
-	return id != "" && (c.ID == naming.Truncate(id, identityBytesMax) || strings.HasSuffix(c.Key, "/"+id))
+	return id != "" && (c.ID == layout.TruncateText(id, identityBytesMax) || strings.HasSuffix(c.Key, "/"+id))
 }
 
 // record is what a candidate tells of itself beside its proposal, in a key of

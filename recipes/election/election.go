@@ -11,11 +11,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -49,7 +49,7 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 	e := &Election[T]{
 		client: c, name: name, keys: keys(name), scope: lifecycle.For(c, name), session: o.session,
 		record: record{
-			ID: naming.Truncate(o.identity, identityBytesMax), Digest: naming.Digest(o.identity, identityBytesMax),
+			ID: layout.TruncateText(o.identity, identityBytesMax), Digest: layout.IdentityDigest(o.identity, identityBytesMax),
 			Priority: o.priority, Preempts: o.preempt,
 		},
 	}
@@ -57,7 +57,7 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 		e.health = e.newChecker(o.health)
 	}
 	e.codec, e.err = codecOf[T](o.codec)
-	if err := naming.CheckLock(ErrName, name); err != nil {
+	if err := layout.CheckLockName(ErrName, name); err != nil {
 		e.err = err
 	}
 	e.replaced.Store(o.identity == "")

@@ -10,7 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -55,7 +54,7 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 // inspect is Inspect for a Lock only. With strict, data that stands before the
 // holder is a conflict, as it is for an acquisition.
 func inspect(ctx context.Context, c *client.Client, name string, strict bool) (Info, error) {
-	if err := naming.CheckLock(ErrName, name); err != nil {
+	if err := layout.CheckLockName(ErrName, name); err != nil {
 		return Info{}, err
 	}
 	res, err := c.Get(ctx, name+"/", client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax))

@@ -13,7 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // List reads listPage keys at once without their values, and listBatch contenders at once with them.
@@ -108,7 +107,7 @@ func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys [
 // listed returns the lock of which one of the candidates is a contender, if it is one.
 func listed(kv client.KV) (name string, c Contender, ok bool) {
 	named, ok := layout.ContenderOf(kv.Key, kv.Value, int64(kv.Lease))
-	if !ok || naming.CheckLock(ErrName, named.Name) != nil {
+	if !ok || layout.CheckLockName(ErrName, named.Name) != nil {
 		return "", Contender{}, false
 	}
 	return named.Name, contenderOf(kv), true

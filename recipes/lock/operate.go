@@ -10,7 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -28,7 +27,7 @@ func RequestRelease(ctx context.Context, c *client.Client, name string, r Reques
 	if r.By == "" {
 		r.By = defaultOwner()
 	}
-	r.By, r.Reason = naming.Truncate(r.By, ownerBytesMax), naming.Truncate(r.Reason, ownerBytesMax)
+	r.By, r.Reason = layout.TruncateText(r.By, ownerBytesMax), layout.TruncateText(r.Reason, ownerBytesMax)
 	err := ErrNotHeld
 	for range editTries {
 		info, ierr := Inspect(ctx, c, name)
@@ -116,7 +115,7 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token) er
 
 // find returns the contender with the token.
 func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Contender, error) {
-	if err := naming.CheckLock(ErrName, name); err != nil {
+	if err := layout.CheckLockName(ErrName, name); err != nil {
 		return Contender{}, err
 	}
 	if t == 0 { // as a filter, it would match every key

@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/forever"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 const (
@@ -78,8 +78,8 @@ func newOptions(opts []Option) options {
 	if !o.named {
 		o.owner = defaultOwner()
 	}
-	o.digest = naming.Digest(o.owner, ownerBytesMax)
-	o.owner, o.info = naming.Truncate(o.owner, ownerBytesMax), naming.Truncate(o.info, infoBytesMax)
+	o.digest = layout.IdentityDigest(o.owner, ownerBytesMax)
+	o.owner, o.info = layout.TruncateText(o.owner, ownerBytesMax), layout.TruncateText(o.info, infoBytesMax)
 	return o
 }
 

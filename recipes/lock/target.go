@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -33,7 +32,7 @@ func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []O
 		t.record.OwnerID = ProcessID()
 	}
 	for _, name := range names {
-		t.err = naming.CheckLock(ErrName, name)
+		t.err = layout.CheckLockName(ErrName, name)
 		if t.err != nil {
 			break
 		}

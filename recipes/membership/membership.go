@@ -12,10 +12,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -276,7 +276,7 @@ func decodePeer[M any](id string, value []byte) (Peer[M], error) {
 func prefix(group string) string { return group + "/" }
 
 func checkGroup(group string) error {
-	if err := naming.Check(ErrName, group, naming.Path); err != nil {
+	if err := layout.CheckName(ErrName, group, layout.RequirePath); err != nil {
 		return fmt.Errorf("group: %w", err)
 	}
 	return nil
@@ -284,7 +284,7 @@ func checkGroup(group string) error {
 
 // checkSegment checks the id of a member or the name of an item.
 func checkSegment(what, name string) error {
-	if err := naming.Check(ErrName, name, naming.Segment); err != nil {
+	if err := layout.CheckName(ErrName, name, layout.RequireSegment); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/names"
 )
 
@@ -47,7 +46,7 @@ func TestJoinIsInjectiveAndValid(t *testing.T) {
 	pieces := []string{
 		"", "a", "d", "x", "read", "=", "=64", "+", "~", "/", ":", "*", "%2F", ".limit", "\x00", "\xff", "漢", strings.Repeat("z", 199),
 	}
-	rules := []naming.Rule{naming.Segment, naming.Unreserved, naming.Printable, naming.Without(":*"), naming.MaxBytes(200)}
+	rules := []layout.NameRule{layout.RequireSegment, layout.RequireUnreserved, layout.RequirePrintable, layout.RequireNoneOf(":*"), layout.RequireMaxBytes(200)}
 	errName := errors.New("invalid name")
 	random := rand.New(rand.NewPCG(1, 2))
 	seen := make(map[string]string)
@@ -62,7 +61,7 @@ func TestJoinIsInjectiveAndValid(t *testing.T) {
 			continue
 		}
 		seen[name] = input
-		require.NoError(t, naming.Check(errName, name, rules...))
+		require.NoError(t, layout.CheckName(errName, name, rules...))
 		require.False(t, layout.IsHelperKey(name), name)
 		target, err := url.Parse("latchkey:///" + name)
 		require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/forever"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -114,7 +114,7 @@ func (q *Queue[T]) newCron(ctx context.Context, e Cron[T]) (*cron, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := naming.Check(ErrOption, e.Name, naming.Segment); err != nil {
+	if err := layout.CheckName(ErrOption, e.Name, layout.RequireSegment); err != nil {
 		return nil, err
 	}
 	switch {

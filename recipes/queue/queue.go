@@ -10,7 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/portable"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -114,7 +113,7 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*core,
 }
 
 func checkName(name string) error {
-	return naming.Check(ErrName, name, naming.Path, naming.MaxBytes(nameBytesMax), func(name string) string {
+	return layout.CheckName(ErrName, name, layout.RequirePath, layout.RequireMaxBytes(nameBytesMax), func(name string) string {
 		// Such a queue would be among the keys of another: "mail/x/" has the dead letters of "mail".
 		segments := strings.Split(name, "/")[1:]
 		if i := slices.IndexFunc(segments, layout.IsQueueSection); i >= 0 {

@@ -54,8 +54,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -131,7 +131,7 @@ func (b *builder) Scheme() string { return b.scheme }
 // Build implements resolver.Builder: it starts to watch the service.
 func (b *builder) Build(target resolver.Target, conn resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	service := target.Endpoint()
-	if err := naming.Check(discovery.ErrName, service, naming.Path); err != nil {
+	if err := layout.CheckName(discovery.ErrName, service, layout.RequirePath); err != nil {
 		return nil, fmt.Errorf("discoverygrpc: target %s: %w", target.URL.String(), err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())

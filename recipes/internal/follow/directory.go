@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Directory keeps the decoded records of a prefix, and turns its updates into deltas. A
@@ -95,7 +94,7 @@ func (d *Directory[T]) apply(u Update) Delta[T] {
 // if the key is deleted or is not the directory's.
 func (d *Directory[T]) entryOf(id string, kv *client.KV, was *entry[T]) *entry[T] {
 	switch {
-	case kv == nil || naming.Segment(id) != "":
+	case kv == nil || layout.RequireSegment(id) != "":
 		return nil
 	case was != nil && bytes.Equal(was.raw, kv.Value):
 		return was

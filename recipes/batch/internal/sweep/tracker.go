@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 const (
@@ -97,7 +97,7 @@ func (t *tracker) note(ref store.Ref, id string, err error) {
 	case err == nil:
 		delete(t.problems, ref)
 	case !client.IsTransient(err) || errors.Is(err, client.ErrNoSpace):
-		t.problems[ref] = naming.Truncate(fmt.Sprintf("batch %.64q: %v", id, err), problemBytesMax)
+		t.problems[ref] = layout.TruncateText(fmt.Sprintf("batch %.64q: %v", id, err), problemBytesMax)
 	}
 }
 

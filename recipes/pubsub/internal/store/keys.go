@@ -7,7 +7,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // nameBytesMax limits the name of a topic, group, durable subscription or service.
@@ -16,12 +15,12 @@ const nameBytesMax = 200
 // CheckName checks the name of a topic or service: segments between slashes, without the characters that keys and
 // patterns use.
 func CheckName(name string) error {
-	return naming.Check(ErrName, name, naming.Path, naming.Relative, naming.MaxBytes(nameBytesMax), naming.Without(":*"), naming.Printable)
+	return layout.CheckName(ErrName, name, layout.RequirePath, layout.RequireRelative, layout.RequireMaxBytes(nameBytesMax), layout.RequireNoneOf(":*"), layout.RequirePrintable)
 }
 
 // CheckSegment checks the name of a group or durable subscription, which is one segment.
 func CheckSegment(name string) error {
-	return cmp.Or(naming.Check(ErrName, name, naming.Segment), CheckName(name))
+	return cmp.Or(layout.CheckName(ErrName, name, layout.RequireSegment), CheckName(name))
 }
 
 // Keys are the keys of a topic. Some are prefixes, to which a name or id is appended.

@@ -1,4 +1,4 @@
-package naming
+package layout
 
 import (
 	"crypto/sha256"
@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Truncate returns text as valid UTF-8 of at most limit bytes, so that JSON
+// TruncateText returns text as valid UTF-8 of at most limit bytes, so that JSON
 // stores it unchanged. It never splits a character.
-func Truncate(text string, limit int) string {
+func TruncateText(text string, limit int) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) <= limit {
 		return text
@@ -16,11 +16,11 @@ func Truncate(text string, limit int) string {
 	return strings.ToValidUTF8(text[:limit], "")
 }
 
-// Digest returns the SHA-256 hash of an identity that [Truncate] changes, and ""
+// IdentityDigest returns the SHA-256 hash of an identity that [TruncateText] changes, and ""
 // for any other. Two identities are equal if both their truncated texts and their
 // digests are.
-func Digest(identity string, limit int) string {
-	if Truncate(identity, limit) == identity {
+func IdentityDigest(identity string, limit int) string {
+	if TruncateText(identity, limit) == identity {
 		return ""
 	}
 	sum := sha256.Sum256([]byte(identity))

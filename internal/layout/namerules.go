@@ -1,0 +1,140 @@
+package layout
+
+import (
+	"fmt"
+	"strings"
+)
+
+// This file has the rules that recipes apply to names.
+
+// quotedBytesMax is how much of an invalid name an error quotes.
+const quotedBytesMax = 256
+
+// NameRule returns the requirement that a name breaks, such as `must not contain "/"`,
+// or "" if it breaks none.
+type NameRule func(name string) (broken string)
+
+// CheckName returns nil if the name meets all rules. Otherwise it returns an error
+// that wraps errName, the recipe's ErrName, and states the name and the first rule
+// that it breaks.
+func CheckName(errName error, name string, rules ...NameRule) error {
+	for _, rule := range rules {
+		broken := rule(name)
+		if broken == "" {
+			continue
+		}
+		if len(name) > quotedBytesMax {
+			name = name[:quotedBytesMax] + "..."
+		}
+		return fmt.Errorf("%w: %q %s (names.Join builds a valid name from any text)", errName, name, broken)
+	}
+	return nil
+}
+
+// CheckBarrierName is [CheckName] with the rules for the names of barriers and latches.
+func CheckBarrierName(errName error, name string) error {
+	return CheckName(errName, name, RequirePath, RequireUnreserved)
+}
+
+// CheckLockName is [CheckName] with the rules for the names of locks, semaphores and elections.
+func CheckLockName(errName error, name string) error {
+	return checkSharedWithEtcd(errName, name, "both will hold at once", requireLockPath)
+}
+
+// CheckGateName is [CheckName] with the rules for the names of gates.
+func CheckGateName(errName error, name string) error {
+	return checkSharedWithEtcd(errName, name, "one will pass a gate that the other has closed", RequirePath)
+}
+
+// checkSharedWithEtcd checks the name of a recipe that works with etcd's clients. Those accept every name, so the error
+// also says how to change one that they use.
+func checkSharedWithEtcd(errName error, name, hazard string, path NameRule) error {
+	err := CheckName(errName, name, path, RequireUnreserved)
+	if err == nil || name == "" {
+		return err
+	}
+	return fmt.Errorf("%w; if etcd's clients use this name, stop all of them before you start a program with another name, or %s",
+		err, hazard)
+}
+
+// requireLockPath is [RequirePath], except that the name may end in slashes, as it often does for etcd's clients. The keys of "a/" are
+// below "a/", but have a further slash or begin with a dot there, so "a" takes them for those of a nested name.
+func requireLockPath(name string) string {
+	if strings.Contains(strings.TrimRight(name, "/"), "//") {
+		return `must not contain "//" except at its end`
+	}
+	return RequireNonEmpty(name)
+}
+
+// RequireNonEmpty refuses the empty name.
+func RequireNonEmpty(name string) string {
+	if name == "" {
+		return "must not be empty"
+	}
+	return ""
+}
+
+// RequirePath requires segments between slashes. Only the first segment may be empty.
+func RequirePath(name string) string {
+	switch {
+	case strings.HasSuffix(name, "/"):
+		return `must not end in "/"`
+	case strings.Contains(name, "//"):
+		return `must not contain "//"`
+	}
+	return RequireNonEmpty(name)
+}
+
+// RequireRelative refuses a leading slash.
+func RequireRelative(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return `must not begin with "/"`
+	}
+	return ""
+}
+
+// RequireSegment requires a single segment that is not empty.
+func RequireSegment(name string) string {
+	if strings.Contains(name, "/") {
+		return `must not contain "/"`
+	}
+	return RequireNonEmpty(name)
+}
+
+// RequireUnreserved refuses a last segment that a recipe uses below its own name, see
+// [ReservedBy].
+func RequireUnreserved(name string) string {
+	last := LastSegment(name)
+	if recipe := ReservedBy(last); recipe != "" {
+		return fmt.Sprintf("must not have the last segment %q, which is reserved for the keys of a %s", last, recipe)
+	}
+	return ""
+}
+
+// RequirePrintable refuses ASCII control characters.
+func RequirePrintable(name string) string {
+	if strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		return "must not contain control characters"
+	}
+	return ""
+}
+
+// RequireNoneOf refuses each of the ASCII characters.
+func RequireNoneOf(chars string) NameRule {
+	return func(name string) string {
+		if i := strings.IndexAny(name, chars); i >= 0 {
+			return fmt.Sprintf("must not contain %q", name[i:i+1])
+		}
+		return ""
+	}
+}
+
+// RequireMaxBytes limits the length.
+func RequireMaxBytes(limit int) NameRule {
+	return func(name string) string {
+		if len(name) > limit {
+			return fmt.Sprintf("is %d bytes long; the limit is %d", len(name), limit)
+		}
+		return ""
+	}
+}
