@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
@@ -84,10 +84,10 @@ func locateTopic(ctx context.Context, c *client.Client, key string, e *entry) er
 
 // leasesHidden reports whether some of the keys may have a lease that a keys-only read has omitted.
 func leasesHidden(ctx context.Context, c *client.Client, kvs []client.KV) (bool, error) {
-	if len(kvs) == 0 || keysonly.ShowsLeases(kvs) {
+	if len(kvs) == 0 || paging.ShowsLeases(kvs) {
 		return false, nil
 	}
-	return keysonly.AnyLeased(ctx, c, kvs[0].Key, kvs[len(kvs)-1].Key)
+	return paging.AnyLeased(ctx, c, kvs[0].Key, kvs[len(kvs)-1].Key)
 }
 
 // guardedRead returns an operation that reads a key if it has the form of a recipe's, or

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -86,7 +85,7 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 // candidates returns the keys of a page without values that may be contenders: those that end with their lease. If the
 // page shows no leases, each key that ends with a hexadecimal number may be one.
 func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys []string, err error) {
-	hasLeases := keysonly.ShowsLeases(page)
+	hasLeases := paging.ShowsLeases(page)
 	for _, kv := range page {
 		named, ok := layout.ParseContender(kv.Key)
 		if ok && named.Recipe == layout.Exclusive && (!hasLeases || int64(kv.Lease) == named.Lease) {
@@ -97,7 +96,7 @@ func candidates(ctx context.Context, c *client.Client, page []client.KV) (keys [
 		return keys, nil
 	}
 	// Many such keys are numbered data, unless their range has a lease.
-	leased, err := keysonly.AnyLeased(ctx, c, keys[0], keys[len(keys)-1])
+	leased, err := paging.AnyLeased(ctx, c, keys[0], keys[len(keys)-1])
 	if err != nil || !leased {
 		return nil, err
 	}

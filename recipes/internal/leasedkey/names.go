@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
+	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
@@ -61,7 +61,7 @@ func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
 func JudgeKeysOnly(ctx context.Context, c *client.Client, prefix string, kv client.KV, rev client.Revision) (k Kind, recipe string, err error) {
 	k, recipe = Classify(strings.TrimPrefix(kv.Key, prefix))
 	if k == Contender || recipe == layout.Semaphore {
-		kv, err = keysonly.WithLease(ctx, c, kv, rev)
+		kv, err = paging.ResolveLease(ctx, c, kv, rev)
 		if err != nil {
 			return 0, "", err
 		}

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/clientutil/keysonly"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -51,7 +50,7 @@ func contendedNames(ctx context.Context, c *client.Client, prefix string, recipe
 // contendersIn returns the contended names in a page without values, and a read for each name that the page leaves in
 // doubt.
 func contendersIn(page []client.KV, recipes []string) (names []string, reads []client.Op) {
-	hasLeases := keysonly.ShowsLeases(page)
+	hasLeases := paging.ShowsLeases(page)
 	seen := make(map[string]bool)
 	for _, kv := range page {
 		c, ok := layout.ParseContender(kv.Key)
@@ -77,7 +76,7 @@ func contendersIn(page []client.KV, recipes []string) (names []string, reads []c
 // confirmContenders runs the reads of contendersIn. With an error, it returns the names that it has confirmed so far.
 func confirmContenders(ctx context.Context, c *client.Client, page []client.KV, reads []client.Op) (names []string, _ error) {
 	if len(reads) > contendedBatch { // so many are numbered data, unless their page has a lease
-		leased, err := keysonly.AnyLeased(ctx, c, page[0].Key, page[len(page)-1].Key)
+		leased, err := paging.AnyLeased(ctx, c, page[0].Key, page[len(page)-1].Key)
 		if err != nil || !leased {
 			return nil, err
 		}

@@ -1,12 +1,4 @@
-// Package keysonly finds the leases of keys that were read with client.KeysOnly.
-//
-// etcd 3.7 omits all leases from such a read, so a zero Lease does not prove that a key has none. There are three ways
-// to find out, the cheapest first:
-//
-//  1. [ShowsLeases] needs no request: if one key of a response has a lease, none was omitted.
-//  2. [AnyLeased] can rule out a whole range with one request, which returns no keys.
-//  3. [WithLease] reads one key again. A caller that needs the values of many keys reads them in batches instead.
-package keysonly
+package paging
 
 import (
 	"context"
@@ -14,6 +6,15 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 )
+
+// This file finds the leases of keys that were read with client.KeysOnly.
+//
+// etcd 3.7 omits all leases from such a read, so a zero Lease does not prove that a key has none. There are three ways
+// to find out, the cheapest first:
+//
+//  1. [ShowsLeases] needs no request: if one key of a response has a lease, none was omitted.
+//  2. [AnyLeased] can rule out a whole range with one request, which returns no keys.
+//  3. [ResolveLease] reads one key again. A caller that needs the values of many keys reads them in batches instead.
 
 // ShowsLeases reports whether any of the keys, which are from one response, has a lease. If so, the Lease of each is
 // correct. If not, either they have no leases or the server has omitted them.
@@ -32,9 +33,9 @@ func AnyLeased(ctx context.Context, c *client.Client, first, last string) (bool,
 	return !res.Succeeded, nil
 }
 
-// WithLease returns kv, which was read at rev, with its correct Lease. If kv shows none, the key is read again at rev,
+// ResolveLease returns kv, which was read at rev, with its correct Lease. If kv shows none, the key is read again at rev,
 // with its value. If that read finds no key, kv is returned unchanged.
-func WithLease(ctx context.Context, c *client.Client, kv client.KV, rev client.Revision) (client.KV, error) {
+func ResolveLease(ctx context.Context, c *client.Client, kv client.KV, rev client.Revision) (client.KV, error) {
 	if kv.Lease != 0 {
 		return kv, nil
 	}
