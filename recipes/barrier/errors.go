@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -115,5 +115,5 @@ func markUncertain(err error) error {
 // a call discards its error.
 func refuseInPanic(c *client.Client, name string) error {
 	reporter.For(c, name).Log.Warn("Open or CountDown was refused during a panic; the waiters keep waiting")
-	return panicstack.ErrPanicked
+	return callback.ErrPanicked
 }

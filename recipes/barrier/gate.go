@@ -9,9 +9,9 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -118,7 +118,7 @@ func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
 	}
-	if g.session == nil && panicstack.DeferredInPanic() {
+	if g.session == nil && callback.DeferredInPanic() {
 		return refuseInPanic(g.client, g.name)
 	}
 	err := g.awaitStopTime(ctx)

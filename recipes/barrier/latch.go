@@ -8,8 +8,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -129,7 +129,7 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if err := layout.CheckName(ErrName, id, layout.RequireSegment, layout.RequireMaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
-	if panicstack.DeferredInPanic() {
+	if callback.DeferredInPanic() {
 		return 0, refuseInPanic(l.client, l.name)
 	}
 	ctx, cancel := retry.Bounded(ctx, l.client)

@@ -14,9 +14,9 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -224,7 +224,7 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 //
 // During a panic, a deferred Drain withdraws the instance instead, as Close does.
 func (r *Registration[M]) Drain(ctx context.Context) error {
-	if panicstack.Panicking() {
+	if callback.Panicking() {
 		r.withdraw()
 	}
 	writing, stop := lifecycle.GivingUp(ctx, r.Context(), r.client)
@@ -265,7 +265,7 @@ func drained(value []byte) []byte {
 // During a panic, a deferred Close withdraws the instance instead: watchers report it as lost, and send it no calls. It also
 // stores a failure for the console.
 func (r *Registration[M]) Close(ctx context.Context) error {
-	failed := r.Context().Err() == nil && panicstack.Panicking()
+	failed := r.Context().Err() == nil && callback.Panicking()
 	ctx, cancel := lifecycle.GivingUp(ctx, r.Context(), r.client) // for storing the failure too
 	defer cancel()
 	if failed {
@@ -274,7 +274,7 @@ func (r *Registration[M]) Close(ctx context.Context) error {
 	err := r.key.Remove(ctx)
 	r.stopChecks()
 	if failed && err == nil {
-		lastfailure.Record(ctx, r.client, lastfailure.Service, r.service, panicstack.ErrPanicked)
+		lastfailure.Record(ctx, r.client, lastfailure.Service, r.service, callback.ErrPanicked)
 	}
 	return err
 }

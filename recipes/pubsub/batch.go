@@ -8,7 +8,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
 
@@ -110,7 +109,7 @@ func (b *Batch[T]) Context() context.Context {
 
 // Done marks the batch as handled. Call it before breaking out of the loop. If it is deferred directly, a panic skips it.
 func (b *Batch[T]) Done() {
-	if !panicstack.DeferredInPanic() {
+	if !callback.DeferredInPanic() {
 		b.done = true
 	}
 }

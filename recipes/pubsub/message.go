@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -135,7 +135,7 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 // as handled when the loop asks for the next one. It does nothing after a Tx that was refused. If it is deferred
 // directly, a panic skips it.
 func (m *Msg[T]) Done() {
-	if m.cursor != nil && !panicstack.DeferredInPanic() {
+	if m.cursor != nil && !callback.DeferredInPanic() {
 		m.cursor.Done()
 	}
 }

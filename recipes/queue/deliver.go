@@ -16,7 +16,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
-	"github.com/latchkey-go/latchkey/recipes/internal/panicstack"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
@@ -61,7 +60,7 @@ func (d *Delivery[T]) Context() context.Context { return d.ctx }
 // store refuses a transaction that was resent, the error also matches [client.ErrUncertain]. A transaction that reaches no
 // member within RequestTimeout fails.
 func (d *Delivery[T]) Ack(ctx context.Context) error {
-	if panicstack.DeferredInPanic() {
+	if callback.DeferredInPanic() {
 		return d.Finish(ctx, errAckInPanic)
 	}
 	return d.Finish(ctx, nil)
@@ -74,10 +73,10 @@ func (d *Delivery[T]) Ack(ctx context.Context) error {
 // ctx may be the delivery's own context, or one that has already ended. If Ack, or Finish with nil, is deferred directly,
 // a panic fails the attempt. A deferred function that calls them must check for a panic itself.
 func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
-	if result == nil && panicstack.DeferredInPanic() {
+	if result == nil && callback.DeferredInPanic() {
 		result = errAckInPanic
 	}
-	if result == nil && !d.closed.Load() && panicstack.Panicking() {
+	if result == nil && !d.closed.Load() && callback.Panicking() {
 		d.log.Warn("job is acknowledged during a panic; if its work is not finished, call Finish with an error", "job", d.ID)
 	}
 	result = callback.Checked(result)

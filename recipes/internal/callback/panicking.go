@@ -1,11 +1,12 @@
-// Package panicstack finds out from the call stack whether a panic has started a deferred call. The result depends on the
-// depth of the caller, so moving a call of this package into a helper changes it.
-package panicstack
+package callback
 
 import (
 	"errors"
 	"runtime"
 )
+
+// This file finds out from the call stack whether a panic has started a deferred call. The result depends on the
+// depth of the caller, so moving a call of this package into a helper changes it.
 
 // ErrPanicked is the cause to record if [Panicking] is true. Only recover could read the panic's value.
 var ErrPanicked = errors.New("the program has panicked")
