@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/metrics"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
@@ -118,7 +118,7 @@ func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
 		Node: &s.health, Metrics: s.metrics.Web, Logger: s.log,
-		Versions: web.Versions{Server: api.EtcdVersion, Cluster: api.EtcdClusterVersion, Storage: api.EtcdStorageVersion},
+		Versions: web.Versions{Server: rpcresult.EtcdVersion, Cluster: rpcresult.EtcdClusterVersion, Storage: rpcresult.EtcdStorageVersion},
 		Loaded:   s.loaded, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}

@@ -16,10 +16,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -234,7 +234,7 @@ func TestCheckpointDiffers(t *testing.T) {
 			t.Fatal("it neither serves nor ends")
 		}
 		require.NoError(t, putOn(ctx, good, "later", "v"))
-		require.NotErrorIs(t, putOn(ctx, good, "later", "v"), api.ErrNoSpace)
+		require.NotErrorIs(t, putOn(ctx, good, "later", "v"), rpcresult.ErrNoSpace)
 	})
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -261,12 +261,12 @@ func TestLearnerThatCannotAcknowledgeIsNotPromoted(t *testing.T) {
 
 	d.stall()
 	_, err := leader.cluster.PromoteMember(ctx, learner.ID())
-	require.ErrorIs(t, err, api.ErrLearnerNotReady, "its disk has stalled")
+	require.ErrorIs(t, err, rpcresult.ErrLearnerNotReady, "its disk has stalled")
 	d.resume()
 	require.NoError(t, learner.node.Confirm(ctx))
 
 	learner.Kill()
 	_, err = leader.cluster.PromoteMember(ctx, learner.ID())
-	require.ErrorIs(t, err, api.ErrLearnerNotReady, "it is dead")
+	require.ErrorIs(t, err, rpcresult.ErrLearnerNotReady, "it is dead")
 	require.NoError(t, putOn(ctx, leader, "later", "v"))
 }

@@ -7,11 +7,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/internal/release"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/backup"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -132,8 +132,8 @@ func (m *Member) Status() rpc.Status {
 		FileBytes:       fileBytes,
 		LiveBytes:       m.cfg.State.LiveBytes(),
 		QuotaBytes:      m.cfg.QuotaBytes,
-		EtcdVersion:     api.EtcdVersion,
-		DataVersion:     api.EtcdStorageVersion,
+		EtcdVersion:     rpcresult.EtcdVersion,
+		DataVersion:     rpcresult.EtcdStorageVersion,
 		Learner:         m.Learner(),
 		LatchkeyVersion: release.Version,
 		ClusterVersion:  int(m.cfg.Cluster.Version()),

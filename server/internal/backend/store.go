@@ -7,18 +7,18 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // Log is the replicated log. *node.Node implements it.
 type Log interface {
-	Propose(c state.Command, to api.Completion) (node.Pending, error)
+	Propose(c state.Command, to rpcresult.Completion) (node.Pending, error)
 	Confirm(ctx context.Context) error
-	ConfirmTo(to api.Completion) error
+	ConfirmTo(to rpcresult.Completion) error
 	Flush()
 	Swept(revision int64) (<-chan struct{}, error)
 }
@@ -64,17 +64,17 @@ func (s *Store) ProposeAsMember(ctx context.Context, c state.Command) (proto.Mes
 	case <-pending.Done():
 	case <-ctx.Done():
 	}
-	return nil, api.ErrNoSpace
+	return nil, rpcresult.ErrNoSpace
 }
 
 // ProposeTo is like ProposeAsMember, but does not wait: to gets the outcome, unless ProposeTo fails. Flush must follow.
-func (s *Store) ProposeTo(c state.Command, to api.Completion) error {
+func (s *Store) ProposeTo(c state.Command, to rpcresult.Completion) error {
 	_, _, err := s.submit(c, to)
 	return err
 }
 
 // submit proposes c, or the NOSPACE alarm if c is over the quota. With a nil to, the caller waits on pending.
-func (s *Store) submit(c state.Command, to api.Completion) (pending node.Pending, overQuota bool, err error) {
+func (s *Store) submit(c state.Command, to rpcresult.Completion) (pending node.Pending, overQuota bool, err error) {
 	overQuota, err = s.cfg.Quota.Admit(&c)
 	if err != nil {
 		return nil, false, err
@@ -90,9 +90,9 @@ func (s *Store) submit(c state.Command, to api.Completion) (pending node.Pending
 }
 
 // noSpace replaces the outcome of the alarm with the refusal of the command that has caused it.
-type noSpace struct{ api.Completion }
+type noSpace struct{ rpcresult.Completion }
 
-func (n noSpace) Done(proto.Message, error) { n.Completion.Done(nil, api.ErrNoSpace) }
+func (n noSpace) Done(proto.Message, error) { n.Completion.Done(nil, rpcresult.ErrNoSpace) }
 
 // Flush starts the work of the calls of ProposeTo and ReadTo, as one batch.
 func (s *Store) Flush() { s.cfg.Log.Flush() }
@@ -101,7 +101,7 @@ func (s *Store) Flush() { s.cfg.Log.Flush() }
 func (s *Store) Confirm(ctx context.Context) error { return s.cfg.Log.Confirm(ctx) }
 
 // ReadTo is like Confirm, but does not wait: to gets the outcome, unless ReadTo fails. Flush must follow.
-func (s *Store) ReadTo(to api.Completion) error { return s.cfg.Log.ConfirmTo(to) }
+func (s *Store) ReadTo(to rpcresult.Completion) error { return s.cfg.Log.ConfirmTo(to) }
 
 // Read returns a view with every write that completed before the call.
 func (s *Store) Read(ctx context.Context) (*state.View, error) {

@@ -15,12 +15,12 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -36,7 +36,7 @@ type Node interface {
 	Leading() bool
 	Confirm(ctx context.Context) error
 	Status(ctx context.Context) (replica.Status, error)
-	ProposeInTerm(c state.Command, term uint64, to api.Completion) (node.Pending, error)
+	ProposeInTerm(c state.Command, term uint64, to rpcresult.Completion) (node.Pending, error)
 }
 
 // Leadership moves the leader.

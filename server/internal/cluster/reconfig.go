@@ -17,11 +17,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -90,10 +90,10 @@ func (c *Cluster) mayAdd(learner bool) error {
 	voting, started := voters(c.cfg.Store.Members())
 	// One member may get a second: that is how a lost cluster is rebuilt.
 	if !learner && started < quorum(len(voting)+1) && (started != 1 || len(voting) != 1) {
-		return api.ErrNotEnoughStarted
+		return rpcresult.ErrNotEnoughStarted
 	}
 	if len(voting) > 1 && c.healthy(voting) < quorum(len(voting)+1) {
-		return api.ErrUnhealthy
+		return rpcresult.ErrUnhealthy
 	}
 	return nil
 }
@@ -110,14 +110,14 @@ func (c *Cluster) mayRemove(id uint64) error {
 	}
 	left, started := voters(slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == id }))
 	if started < quorum(len(left)) {
-		return api.ErrNotEnoughStarted
+		return rpcresult.ErrNotEnoughStarted
 	}
 	if _, connected := c.cfg.Transport.Active(id); id != c.cfg.Identity.MemberID && !connected {
 		return nil // the current quorum does not depend on it
 	}
 	voting, _ := voters(members)
 	if c.healthy(voting)-1 < quorum(len(voting)-1) {
-		return api.ErrUnhealthy
+		return rpcresult.ErrUnhealthy
 	}
 	return nil
 }
@@ -128,12 +128,12 @@ const leaderRetry = 20 * time.Millisecond
 // promoteErrors are the errors of peer.CallPromote, by code; 0 is success.
 var promoteErrors = []error{
 	nil, node.ErrNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
-	api.ErrLearnerNotReady, api.ErrNotEnoughStarted, api.ErrTimeout, api.ErrTimeoutLeaderFailed, api.ErrTooManyRequests,
+	rpcresult.ErrLearnerNotReady, rpcresult.ErrNotEnoughStarted, rpcresult.ErrTimeout, rpcresult.ErrTimeoutLeaderFailed, rpcresult.ErrTooManyRequests,
 }
 
 // PromoteMember implements rpc.Membership.
 func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, api.ErrTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, rpcresult.ErrTimeout)
 	defer cancel()
 	body := protowire.AppendVarint(nil, id)
 	members, err := c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) }, c.membersNow)
@@ -148,7 +148,7 @@ func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, e
 func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error), members func(context.Context) ([]*pb.Member, error)) ([]*pb.Member, error) {
 	for lost := false; ; {
 		response, err := ask()
-		lost = lost || err != nil && !errors.Is(err, api.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
+		lost = lost || err != nil && !errors.Is(err, rpcresult.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
 		if err == nil && len(response) > 0 && int(response[0]) < len(promoteErrors) {
 			list := &pb.MemberListResponse{}
 			if err = promoteErrors[response[0]]; err == nil {
@@ -165,7 +165,7 @@ func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error), mem
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		case <-c.stopped.Done():
-			return nil, api.ErrStopped
+			return nil, rpcresult.ErrStopped
 		case <-time.After(leaderRetry):
 		}
 	}
@@ -182,7 +182,7 @@ func (c *Cluster) membersNow(ctx context.Context) ([]*pb.Member, error) {
 func (c *Cluster) promoteOnce(ctx context.Context, body []byte) ([]byte, error) {
 	switch leader := c.cfg.Node.Leader(); leader {
 	case 0:
-		return nil, api.ErrNoLeader
+		return nil, rpcresult.ErrNoLeader
 	case c.cfg.Identity.MemberID:
 		return c.ServePromote(ctx, body)
 	default:
@@ -234,7 +234,7 @@ func (c *Cluster) promote(ctx context.Context, id uint64) (proto.Message, error)
 		return nil, err
 	}
 	if !c.cfg.LooseReconfigCheck && started+1 < quorum(len(voting)+1) {
-		return nil, api.ErrNotEnoughStarted
+		return nil, rpcresult.ErrNotEnoughStarted
 	}
 	return c.commitInTerm(ctx, state.Command{Kind: state.KindMemberPromote, Request: &state.MemberChange{ID: id}}, st.Term)
 }
@@ -244,7 +244,7 @@ func (c *Cluster) promote(ctx context.Context, id uint64) (proto.Message, error)
 // once the log is long.
 func (c *Cluster) checkLearner(ctx context.Context, id, term uint64) error {
 	if _, connected := c.cfg.Transport.Active(id); !connected {
-		return api.ErrLearnerNotReady
+		return rpcresult.ErrLearnerNotReady
 	}
 	noop := state.Command{Kind: state.KindRaise, Request: &pb.AlarmRequest{Action: pb.AlarmRequest_GET}}
 	if _, err := c.commitInTerm(ctx, noop, term); err != nil {
@@ -260,7 +260,7 @@ func (c *Cluster) checkLearner(ctx context.Context, id, term uint64) error {
 		case slices.ContainsFunc(st.Peers, func(p replica.Peer) bool { return p.ID == id && p.Match >= index }) && c.hasStarted(id):
 			return nil
 		case time.Now().After(deadline):
-			return api.ErrLearnerNotReady
+			return rpcresult.ErrLearnerNotReady
 		case !backoff.Sleep(ctx, leaderRetry):
 			return context.Cause(ctx)
 		}
@@ -291,11 +291,11 @@ func (c *Cluster) Learner() bool { return c.learner.Load() }
 // MoveLeader implements rpc.Mover.
 func (c *Cluster) MoveLeader(ctx context.Context, to uint64) error {
 	if !c.cfg.Node.Leading() {
-		return api.ErrNotLeader
+		return rpcresult.ErrNotLeader
 	}
 	voting, _ := voters(c.cfg.Store.Members())
 	if !slices.ContainsFunc(voting, func(m state.Member) bool { return m.ID == to }) {
-		return api.ErrBadLeaderTransferee
+		return rpcresult.ErrBadLeaderTransferee
 	}
 	return c.cfg.Leadership.MoveLeader(ctx, to)
 }
@@ -390,13 +390,13 @@ func newMemberID(urls []string, now time.Time) uint64 {
 // peerURLs checks and sorts URLs as etcd does.
 func peerURLs(raw []string) ([]string, error) {
 	if len(raw) == 0 {
-		return nil, api.ErrMemberBadURLs
+		return nil, rpcresult.ErrMemberBadURLs
 	}
 	urls := make([]string, len(raw))
 	for i, r := range raw {
 		u, err := url.Parse(strings.TrimSpace(r))
 		if err != nil || !endpoint.IsPeer(u) {
-			return nil, api.ErrMemberBadURLs
+			return nil, rpcresult.ErrMemberBadURLs
 		}
 		urls[i] = u.String()
 	}

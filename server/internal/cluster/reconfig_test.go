@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -20,7 +20,7 @@ func TestPromotionWhoseAnswerGotLost(t *testing.T) {
 	current := func(context.Context) ([]*pb.Member, error) { return []*pb.Member{{ID: 1}}, nil }
 	for first, want := range map[error]error{
 		errors.New("the session broke"): nil,
-		api.ErrNoLeader:                 state.ErrMemberNotLearner,
+		rpcresult.ErrNoLeader:           state.ErrMemberNotLearner,
 	} {
 		asked := false
 		members, err := c.promoteBy(t.Context(), func() ([]byte, error) {

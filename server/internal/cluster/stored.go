@@ -8,9 +8,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -62,7 +62,7 @@ func (c *Cluster) awaitStored(ctx context.Context, change voterChange, members [
 		c.majorityApplied(brief, change, urls)
 		return members, nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, api.ErrTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, rpcresult.ErrTimeout)
 	defer cancel()
 	for !c.majorityApplied(ctx, change, urls) {
 		if !backoff.Sleep(ctx, leaderRetry) {

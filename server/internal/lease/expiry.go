@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -91,7 +91,7 @@ func (l *Lessor) proposed(e expiry, err error) {
 	}
 	l.expiries.inFlight--
 	if err != nil {
-		e.uncertain = e.uncertain || !errors.Is(err, node.ErrStale) && !errors.Is(err, api.ErrTooManyRequests)
+		e.uncertain = e.uncertain || !errors.Is(err, node.ErrStale) && !errors.Is(err, rpcresult.ErrTooManyRequests)
 		l.failed(e)
 	} else if l.expiries.backlog {
 		l.expiryTask.Wake()

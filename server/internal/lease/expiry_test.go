@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -21,10 +21,10 @@ type idleNode struct {
 type proposal struct {
 	ids  []int64
 	term uint64
-	api.Completion
+	rpcresult.Completion
 }
 
-func (n *idleNode) ProposeInTerm(c state.Command, term uint64, to api.Completion) (node.Pending, error) {
+func (n *idleNode) ProposeInTerm(c state.Command, term uint64, to rpcresult.Completion) (node.Pending, error) {
 	if n.refuse == nil {
 		n.proposals = append(n.proposals, &proposal{c.Request.(*state.ExpireLeases).IDs, term, to})
 	}
@@ -74,13 +74,13 @@ func TestExpiryProposesManyBatches(t *testing.T) {
 // be there does not: an acknowledged renewal must not be followed by an end that
 // was decided before it. Those leases are proposed again as long as they exist.
 func TestExpiryThatFailed(t *testing.T) {
-	for _, err := range []error{node.ErrStale, api.ErrTooManyRequests} {
+	for _, err := range []error{node.ErrStale, rpcresult.ErrTooManyRequests} {
 		l := idleLessor(2)
 		l.step()[0].Done(nil, err)
 		_, ok := l.clock.Renew(1, time.Now())
 		require.True(t, ok, "%v", err)
 	}
-	for _, err := range []error{api.ErrTimeout, api.ErrTimeoutLeaderFailed} {
+	for _, err := range []error{rpcresult.ErrTimeout, rpcresult.ErrTimeoutLeaderFailed} {
 		l := idleLessor(2)
 		l.step()[0].Done(nil, err)
 		_, ok := l.clock.Renew(1, time.Now())
@@ -105,14 +105,14 @@ func TestExpiryOfAnotherTerm(t *testing.T) {
 	l := idleLessor(1)
 	p := l.step()[0]
 	l.Lead(6)
-	p.Done(nil, api.ErrTimeout)
+	p.Done(nil, rpcresult.ErrTimeout)
 	require.Zero(t, l.expiries)
 }
 
 // Nothing is tried when the loop refuses proposals; the leases are due again.
 func TestExpiryRefused(t *testing.T) {
 	l := idleLessor(1)
-	l.cfg.Node.(*idleNode).refuse = api.ErrTooManyRequests
+	l.cfg.Node.(*idleNode).refuse = rpcresult.ErrTooManyRequests
 	require.Empty(t, l.step())
 	l.cfg.Node.(*idleNode).refuse = nil
 	require.Equal(t, []int64{1}, l.step()[0].ids)

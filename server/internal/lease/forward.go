@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -73,7 +73,7 @@ const leaderRetry = 20 * time.Millisecond
 // ask answers a question about leases: here if this member leads, else by the
 // leader, until the request timeout.
 func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, error) {
-	ctx, cancel := l.cfg.Scheduler.WithTimeout(ctx, l.cfg.RequestTimeout, api.ErrTimeout)
+	ctx, cancel := l.cfg.Scheduler.WithTimeout(ctx, l.cfg.RequestTimeout, rpcresult.ErrTimeout)
 	defer cancel()
 	var body []byte
 	for _, id := range ids {
@@ -87,7 +87,7 @@ func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, 
 			}
 			return nil, fmt.Errorf("malformed answer of the leader to call %d", method)
 		}
-		if errors.Is(err, api.ErrTooManyRequests) || errors.Is(err, api.ErrStopped) {
+		if errors.Is(err, rpcresult.ErrTooManyRequests) || errors.Is(err, rpcresult.ErrStopped) {
 			return nil, err
 		}
 		if err := l.pause(ctx); err != nil {
@@ -101,7 +101,7 @@ func (l *Lessor) pause(ctx context.Context) error {
 	paused, cancel := l.cfg.Scheduler.WithTimeout(ctx, leaderRetry, nil)
 	defer cancel()
 	if l.cfg.Scheduler.Wait(paused, l.cfg.Stopped) == nil {
-		return api.ErrStopped
+		return rpcresult.ErrStopped
 	}
 	return context.Cause(ctx)
 }
@@ -113,7 +113,7 @@ func (l *Lessor) askOnce(ctx context.Context, method byte, body []byte) ([]byte,
 	defer cancel()
 	switch leader := l.cfg.Node.Leader(); leader {
 	case 0:
-		return nil, api.ErrNoLeader
+		return nil, rpcresult.ErrNoLeader
 	case l.cfg.MemberID:
 		return l.ServeCall(ctx, method, body)
 	default:
@@ -147,17 +147,17 @@ func (l *Lessor) Renew(ctx context.Context, id int64) (int64, error) {
 }
 
 // TimeToLive implements rpc.Lessor.
-func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (api.LeaseStatus, error) {
+func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (rpcresult.LeaseStatus, error) {
 	left, err := l.ask(ctx, peer.CallRemaining, id)
 	if err != nil {
-		return api.LeaseStatus{}, err
+		return rpcresult.LeaseStatus{}, err
 	}
 	// The leader answered after it had applied all that was committed; this
 	// member must have as well, before it tells of the lease's keys.
 	if err := l.cfg.Node.Confirm(ctx); err != nil {
-		return api.LeaseStatus{}, err
+		return rpcresult.LeaseStatus{}, err
 	}
-	var st api.LeaseStatus
+	var st rpcresult.LeaseStatus
 	known := false
 	l.cfg.Store.With(func(m *state.Machine) {
 		var info state.LeaseInfo
@@ -167,7 +167,7 @@ func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (api.Lease
 		st.Granted = info.TTL
 	})
 	if left[0] == 0 || !known {
-		return api.LeaseStatus{}, state.ErrLeaseNotFound
+		return rpcresult.LeaseStatus{}, state.ErrLeaseNotFound
 	}
 	st.Remaining = int64(time.Duration(left[0]-1) / time.Second)
 	return st, nil

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -17,7 +17,7 @@ type Node interface {
 	Tenure() context.Context
 	Confirm(ctx context.Context) error
 	ConfirmQuorum(done func(index uint64, err error))
-	ProposeInTerm(c state.Command, term uint64, to api.Completion) (node.Pending, error)
+	ProposeInTerm(c state.Command, term uint64, to rpcresult.Completion) (node.Pending, error)
 }
 
 // Config is everything that a Lessor uses. All fields are required.

@@ -3,7 +3,7 @@ package lease
 import (
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 const (
@@ -80,7 +80,7 @@ func (l *Lessor) complete(r *renewal) {
 		}
 		r.done(r.ttls, nil)
 	case late:
-		r.done(nil, api.ErrTimeout)
+		r.done(nil, rpcresult.ErrTimeout)
 	}
 }
 

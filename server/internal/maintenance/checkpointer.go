@@ -14,10 +14,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/internal/wakeup"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -135,7 +135,7 @@ func (k *Checkpointer) Save(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-k.cfg.Stopped:
-		return api.ErrStopped
+		return rpcresult.ErrStopped
 	}
 	select {
 	case err := <-answer:
@@ -143,7 +143,7 @@ func (k *Checkpointer) Save(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-k.cfg.Stopped:
-		return api.ErrStopped
+		return rpcresult.ErrStopped
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -30,7 +30,7 @@ func (k *Checkpointer) hashKV(ctx context.Context, rev int64) (checkpoint.KVHash
 			return h, err
 		}
 	}
-	return checkpoint.KVHash{}, fmt.Errorf("%w: history is compacted faster than it can be hashed", api.ErrTooManyRequests)
+	return checkpoint.KVHash{}, fmt.Errorf("%w: history is compacted faster than it can be hashed", rpcresult.ErrTooManyRequests)
 }
 
 // keptIn selects the versions at or below the compact revision that etcd hashes: those that can be read at rev, and if
@@ -53,13 +53,13 @@ func keptIn(view *state.View) func(compact, rev int64) (checkpoint.Kept, error) 
 }
 
 // HashKV implements rpc.Custodian.
-func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (api.KVHash, error) {
+func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (rpcresult.KVHash, error) {
 	if h, ok := k.given.at(rev); ok && rev == k.cfg.Store.CompactRevision() {
 		h.Current = k.cfg.Store.Revision()
 		return h, nil
 	}
 	found, err := k.hashKV(ctx, rev)
-	h := api.KVHash(found)
+	h := rpcresult.KVHash(found)
 	if err == nil {
 		k.given.add(h)
 	}
@@ -70,28 +70,28 @@ func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (api.KVHash, error
 // at its revision, because it can no longer be computed.
 type givenHashes struct {
 	mu   sync.Mutex // protects list
-	list []api.KVHash
+	list []rpcresult.KVHash
 }
 
 // givenHashesMax is how many are remembered, as in etcd.
 const givenHashesMax = 10
 
-func (g *givenHashes) add(h api.KVHash) {
+func (g *givenHashes) add(h rpcresult.KVHash) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.list = slices.DeleteFunc(g.list, func(old api.KVHash) bool { return old.Revision == h.Revision })
+	g.list = slices.DeleteFunc(g.list, func(old rpcresult.KVHash) bool { return old.Revision == h.Revision })
 	if len(g.list) == givenHashesMax {
 		g.list = slices.Delete(g.list, 0, 1)
 	}
 	g.list = append(g.list, h)
 }
 
-func (g *givenHashes) at(rev int64) (api.KVHash, bool) {
+func (g *givenHashes) at(rev int64) (rpcresult.KVHash, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	i := slices.IndexFunc(g.list, func(h api.KVHash) bool { return h.Revision == rev })
+	i := slices.IndexFunc(g.list, func(h rpcresult.KVHash) bool { return h.Revision == rev })
 	if i < 0 {
-		return api.KVHash{}, false
+		return rpcresult.KVHash{}, false
 	}
 	return g.list[i], true
 }
@@ -108,7 +108,7 @@ func (k *Checkpointer) Hash(ctx context.Context) (sum uint32, rev int64, err err
 
 // Snapshot implements rpc.Custodian: what was acknowledged before the call is
 // in the copy.
-func (k *Checkpointer) Snapshot(ctx context.Context) (api.Snapshot, error) {
+func (k *Checkpointer) Snapshot(ctx context.Context) (rpcresult.Snapshot, error) {
 	if err := k.Save(ctx); err != nil {
 		return nil, err
 	}

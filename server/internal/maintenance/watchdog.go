@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // handOverCooldown is for how long after a handover a member is slower to make another: if all disks are slow, a new
@@ -24,7 +24,7 @@ var ErrStalled = errors.New("the disk does not answer")
 // WatchdogConfig is everything that a Watchdog uses.
 type WatchdogConfig struct {
 	// HandOver is node.Node.StartHandOver.
-	HandOver func(reason string, done api.Completion)
+	HandOver func(reason string, done rpcresult.Completion)
 	// A WAL write is slow after SlowWrite, and fatal after StallTimeout.
 	SlowWrite, StallTimeout time.Duration
 	Now                     func() time.Time

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/release"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
@@ -106,7 +106,7 @@ func (m *Metrics) collect(e web.Emitter) {
 	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.",
 		flag(m.cfg.Member.Joined()))
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(m.cfg.Member.HasLeader()))
-	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", api.EtcdVersion)
+	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", rpcresult.EtcdVersion)
 	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
 	if free, err := disk.FreeBytes(m.cfg.DataDir); err == nil {
 		e.Gauge("latchkey_disk_free_bytes", "Space that the member may still fill on the file system of its data directory.",

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 	"github.com/latchkey-go/latchkey/server/internal/backup"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
@@ -21,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 	"github.com/latchkey-go/latchkey/server/internal/web"
@@ -88,7 +88,7 @@ func (p *Parts) collectRaft(e web.Emitter, slowApplies int64) {
 	e.Counter("etcd_server_slow_read_indexes_total", "Times that reads have waited half an election timeout for a read index.", float64(raft.Reads.Slow))
 	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(slowApplies))
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(p.MemberID))
-	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1, "cluster_version", strings.TrimSuffix(api.EtcdClusterVersion, ".0"))
+	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1, "cluster_version", strings.TrimSuffix(rpcresult.EtcdClusterVersion, ".0"))
 	e.Gauge("latchkey_cluster_version", "The cluster version: the highest that all members support.", float64(p.Cluster.Version()))
 	e.Gauge("latchkey_raft_term", "The term.", float64(p.Node.Term()))
 	e.Counter("latchkey_checkpoints_installed_total", "Snapshots from the leader that were installed.", float64(p.Installed()))

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -372,7 +372,7 @@ func (a *applier) sweep() {
 // sweepWaitsMax bounds those who wait for a physical compaction.
 const sweepWaitsMax = 1000
 
-var errTooManySweepWaits = fmt.Errorf("%w: %d wait for a physical compaction", api.ErrTooManyRequests, sweepWaitsMax)
+var errTooManySweepWaits = fmt.Errorf("%w: %d wait for a physical compaction", rpcresult.ErrTooManyRequests, sweepWaitsMax)
 
 // swept returns a channel that is closed once the versions that a compaction
 // at revision removes are gone from memory.

@@ -4,8 +4,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"slices"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -29,7 +29,7 @@ func (c Config) WithGuard(g Guard) Config {
 			}
 			fail(failed)
 		}
-		return slices.Repeat([]state.Result{{Err: api.ErrStopped}}, len(commands))
+		return slices.Repeat([]state.Result{{Err: rpcresult.ErrStopped}}, len(commands))
 	}
 	return c
 }

@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // loop owns the replica. Inputs arrive in the mailbox; an iteration takes all of them and hands the resulting work
@@ -114,7 +114,7 @@ func (t *timer) cancel() {
 func (l *loop) enter(in input, queueOnly bool) error {
 	if l.waiting.Add(1) > waitingMax {
 		l.waiting.Add(-1)
-		return api.ErrTooManyRequests
+		return rpcresult.ErrTooManyRequests
 	}
 	l.inbox.add(in)
 	if !queueOnly {
@@ -212,10 +212,10 @@ func (l *loop) deadline() uint64 { return l.ticks + uint64(l.cfg.RequestTimeout/
 func (l *loop) timeOut(o *outcome) {
 	l.failed++
 	if l.r.Status().Leader == 0 {
-		o.finish(nil, api.ErrTimeoutLeaderFailed, l.later)
+		o.finish(nil, rpcresult.ErrTimeoutLeaderFailed, l.later)
 		return
 	}
-	o.finish(nil, api.ErrTimeout, l.later)
+	o.finish(nil, rpcresult.ErrTimeout, l.later)
 }
 
 func (l *loop) feed(in *input) {
@@ -228,7 +228,7 @@ func (l *loop) feed(in *input) {
 		}
 		l.waits.add(&in.propose.outcome, l.deadline())
 		if l.r.Behind() > l.gapMax || l.r.Propose(&in.propose.proposal) != nil {
-			in.propose.finish(nil, api.ErrTooManyRequests, l.later)
+			in.propose.finish(nil, rpcresult.ErrTooManyRequests, l.later)
 		}
 	case in.read != nil:
 		l.startRead(in.read, l.r.Read(in.read))
@@ -256,7 +256,7 @@ func (l *loop) startRead(o *outcome, refused error) {
 	l.waiting.Add(-1)
 	l.waits.add(o, l.deadline())
 	if refused != nil {
-		o.finish(nil, api.ErrTooManyRequests, l.later)
+		o.finish(nil, rpcresult.ErrTooManyRequests, l.later)
 	}
 }
 
@@ -315,7 +315,7 @@ func (l *loop) work() {
 		}
 		for _, p := range w.Unknown {
 			l.failed++
-			p.Value.(*waiter).finish(nil, api.ErrTimeoutLeaderFailed, l.later)
+			p.Value.(*waiter).finish(nil, rpcresult.ErrTimeoutLeaderFailed, l.later)
 		}
 	}
 }
@@ -355,6 +355,6 @@ func (l *loop) retry(p *replica.Proposal) {
 	if w.Abandoned() || w.once {
 		w.finish(nil, ErrStale, l.later) // also frees what is kept for a caller that has gone
 	} else if l.r.Propose(p) != nil {
-		w.finish(nil, api.ErrTooManyRequests, l.later)
+		w.finish(nil, rpcresult.ErrTooManyRequests, l.later)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/testing/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -38,7 +38,7 @@ func TestTooMuchToApply(t *testing.T) {
 			synctest.Wait()
 			if len(p.Done()) > 0 {
 				_, err := p.Wait(t.Context())
-				require.ErrorIs(t, err, api.ErrTooManyRequests)
+				require.ErrorIs(t, err, rpcresult.ErrTooManyRequests)
 				break
 			}
 			taken = append(taken, p)

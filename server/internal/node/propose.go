@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -30,13 +30,13 @@ type Pending interface {
 
 // Propose sends c through the log, again in a later term if a change of leader drops it. With a nil to, the caller
 // waits on the result. Otherwise to gets the outcome, and the caller must call Flush after its last proposal.
-func (n *Node) Propose(c state.Command, to api.Completion) (Pending, error) {
+func (n *Node) Propose(c state.Command, to rpcresult.Completion) (Pending, error) {
 	data, err := c.Encode()
 	if err != nil {
 		return nil, fmt.Errorf("encode command: %w", err)
 	}
 	if len(data) > n.cfg.CommandLimit() {
-		return nil, api.ErrRequestTooLarge
+		return nil, rpcresult.ErrRequestTooLarge
 	}
 	w := newWaiter(c, data, to)
 	w.proposal.Change, w.proposal.Deferrable = confChange(c), n.deferrable(c)
@@ -56,7 +56,7 @@ func (n *Node) ProposeOnce(c state.Command) error {
 
 // ProposeInTerm proposes a command that takes effect in the given term or not at all (ErrStale). It does not run the
 // loop, so the caller may hold a lock that a hook needs. With a nil to, the caller waits on the result.
-func (n *Node) ProposeInTerm(c state.Command, term uint64, to api.Completion) (Pending, error) {
+func (n *Node) ProposeInTerm(c state.Command, term uint64, to rpcresult.Completion) (Pending, error) {
 	data, err := c.Encode()
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (n *Node) Flush() {
 }
 
 // ConfirmTo is Confirm for a caller that does not wait. Flush must follow.
-func (n *Node) ConfirmTo(to api.Completion) error {
+func (n *Node) ConfirmTo(to rpcresult.Completion) error {
 	r := newOutcome(to)
 	return n.loop.enter(input{read: &r}, true)
 }
@@ -148,7 +148,7 @@ func query[T any](ctx context.Context, n *Node, f func(*replica.Replica) T) (res
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	case <-n.stopped.Done():
-		err = api.ErrStopped
+		err = rpcresult.ErrStopped
 	}
 	return result, err
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // transferTimeoutBase, plus two election timeouts, is how long a leader tries to hand over.
@@ -31,9 +31,9 @@ type transfer struct {
 }
 
 // StartHandOver moves leadership to another voter. The outcome is nil once another member leads.
-func (n *Node) StartHandOver(reason string, done api.Completion) { n.handOver(reason, done) }
+func (n *Node) StartHandOver(reason string, done rpcresult.Completion) { n.handOver(reason, done) }
 
-func (n *Node) handOver(reason string, done api.Completion) *outcome {
+func (n *Node) handOver(reason string, done rpcresult.Completion) *outcome {
 	return n.transfer(n.cfg.ID, 0, transferTimeoutBase+2*n.cfg.ElectionTimeout, reason, done)
 }
 
@@ -52,7 +52,7 @@ func (n *Node) HandOverTo(ctx context.Context, to uint64, reason string) {
 func (n *Node) MoveLeader(ctx context.Context, to uint64) error {
 	err := n.await(ctx, n.transfer(0, to, n.cfg.RequestTimeout, "a client asked", nil))
 	if err != nil && ctx.Err() != nil {
-		return api.ErrTimeoutLeaderTransfer
+		return rpcresult.ErrTimeoutLeaderTransfer
 	}
 	return err
 }
@@ -63,7 +63,7 @@ func (n *Node) TakeOver(ctx context.Context, leader uint64) {
 	_ = n.await(ctx, n.transfer(leader, n.cfg.ID, 2*n.cfg.ElectionTimeout, "the leader is being removed", nil)) // it is logged
 }
 
-func (n *Node) transfer(from, to uint64, timeout time.Duration, reason string, done api.Completion) *outcome {
+func (n *Node) transfer(from, to uint64, timeout time.Duration, reason string, done rpcresult.Completion) *outcome {
 	t := &transfer{
 		outcome: newOutcome(done), from: from, to: to, began: n.cfg.Scheduler.Now(), timeout: timeout,
 		attempts: make(map[uint64]int), log: n.cfg.Logger.With("reason", reason),
@@ -86,7 +86,7 @@ func (l *loop) advanceTransfers() {
 			t.finish(nil, nil, l.later)
 		case t.finished.Load(): // its caller has gone
 		case took >= t.timeout:
-			err = api.ErrTimeoutLeaderTransfer
+			err = rpcresult.ErrTimeoutLeaderTransfer
 		case t.to == 0:
 			err = t.toAnyVoter(l.r, st, l.cfg.connected)
 		case t.attempts[t.to] == 0 || st.Role == replica.Leader && st.Transferee == 0:

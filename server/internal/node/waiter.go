@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -17,27 +17,27 @@ import (
 // wait. It is finished once: by the applier, by the loop with a definite error,
 // or by the loop because it took too long.
 type outcome struct {
-	done     chan struct{}  // capacity 1; nil if to is set
-	to       api.Completion // nil if a goroutine waits for done
+	done     chan struct{}        // capacity 1; nil if to is set
+	to       rpcresult.Completion // nil if a goroutine waits for done
 	finished atomic.Bool
 	response proto.Message // set before done
 	err      error         // set before done
 }
 
-func newOutcome(to api.Completion) outcome {
+func newOutcome(to rpcresult.Completion) outcome {
 	if to != nil {
 		return outcome{to: to}
 	}
 	return outcome{done: make(chan struct{}, 1)}
 }
 
-// Callback is an api.Completion whose caller never gives up.
+// Callback is an rpcresult.Completion whose caller never gives up.
 type Callback func(proto.Message, error)
 
-// Done implements api.Completion.
+// Done implements rpcresult.Completion.
 func (f Callback) Done(response proto.Message, err error) { f(response, err) }
 
-// Gone implements api.Completion.
+// Gone implements rpcresult.Completion.
 func (Callback) Gone() bool { return false }
 
 // finish wakes the one who waits, or lists the outcome in later.
@@ -94,7 +94,7 @@ func (n *Node) await(ctx context.Context, o *outcome) error {
 	waiting, cancel := n.cfg.Scheduler.Join(ctx, n.stopped)
 	defer cancel()
 	if n.cfg.Scheduler.Wait(waiting, o.done) != nil {
-		o.finish(nil, cmp.Or(context.Cause(ctx), api.ErrStopped), nil)
+		o.finish(nil, cmp.Or(context.Cause(ctx), rpcresult.ErrStopped), nil)
 		<-o.done
 	}
 	return o.err
@@ -120,7 +120,7 @@ type waiter struct {
 	once bool
 }
 
-func newWaiter(c state.Command, data []byte, to api.Completion) *waiter {
+func newWaiter(c state.Command, data []byte, to rpcresult.Completion) *waiter {
 	w := &waiter{command: c, outcome: newOutcome(to)}
 	w.proposal = replica.Proposal{Data: data, Value: w, Caller: w}
 	return w

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -35,10 +35,10 @@ type Store interface {
 type Async interface {
 	// ProposeTo is Store.Propose for a caller that does not wait: to is told the
 	// outcome, unless ProposeTo itself fails. Flush must follow.
-	ProposeTo(c state.Command, to api.Completion) error
+	ProposeTo(c state.Command, to rpcresult.Completion) error
 	// ReadTo tells to when Store.View has every write that completed anywhere
 	// in the cluster before the call, under the same conditions.
-	ReadTo(to api.Completion) error
+	ReadTo(to rpcresult.Completion) error
 	// Flush starts the work on all that was proposed or is to be read, as one batch.
 	Flush()
 	// TryView is Store.View unless that would wait for the applier.
@@ -53,7 +53,7 @@ type Lessor interface {
 	RenewAll(ctx context.Context, ids []int64) (ttls []int64, err error)
 	// TimeToLive returns the lease's remaining and granted TTL in seconds, and
 	// its keys in order when they are asked for.
-	TimeToLive(ctx context.Context, id int64, keys bool) (api.LeaseStatus, error)
+	TimeToLive(ctx context.Context, id int64, keys bool) (rpcresult.LeaseStatus, error)
 	// Leases lists the ids of all leases known to this member.
 	Leases() []int64
 	// MinTTL is the least TTL in seconds that a grant through this API gets.

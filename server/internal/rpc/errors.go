@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -30,15 +30,15 @@ var wire = []struct{ from, to error }{
 	{state.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
 	{state.ErrCorrupt, rpctypes.ErrGRPCCorrupt},
 	{state.ErrDowngrading, rpctypes.ErrGRPCDowngradeInProcess},
-	{api.ErrTimeout, rpctypes.ErrGRPCTimeout},
-	{api.ErrTimeoutLeaderFailed, rpctypes.ErrGRPCTimeoutDueToLeaderFail},
-	{api.ErrStopped, rpctypes.ErrGRPCStopped},
-	{api.ErrTooManyRequests, rpctypes.ErrGRPCRequestTooManyRequests},
-	{api.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
-	{api.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
+	{rpcresult.ErrTimeout, rpctypes.ErrGRPCTimeout},
+	{rpcresult.ErrTimeoutLeaderFailed, rpctypes.ErrGRPCTimeoutDueToLeaderFail},
+	{rpcresult.ErrStopped, rpctypes.ErrGRPCStopped},
+	{rpcresult.ErrTooManyRequests, rpctypes.ErrGRPCRequestTooManyRequests},
+	{rpcresult.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
+	{rpcresult.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
 	{state.ErrTxnWork, errTxnWork},
 	{state.ErrAllowance, admission.ErrResponseDropped},
-	{api.ErrNoLeader, rpctypes.ErrGRPCNoLeader},
+	{rpcresult.ErrNoLeader, rpctypes.ErrGRPCNoLeader},
 	{state.ErrMemberNotFound, rpctypes.ErrGRPCMemberNotFound},
 	{state.ErrMemberRemoved, rpctypes.ErrGRPCMemberNotFound},
 	{state.ErrMemberExists, rpctypes.ErrGRPCMemberExist},
@@ -46,13 +46,13 @@ var wire = []struct{ from, to error }{
 	{state.ErrMemberNotLearner, rpctypes.ErrGRPCMemberNotLearner},
 	{state.ErrTooManyLearners, rpctypes.ErrGRPCTooManyLearners},
 	{state.ErrLastVoter, rpctypes.ErrMemberNotEnoughStarted},
-	{api.ErrNotEnoughStarted, rpctypes.ErrMemberNotEnoughStarted}, // etcd's client error, so that its code is Unknown
-	{api.ErrMemberBadURLs, rpctypes.ErrGRPCMemberBadURLs},
-	{api.ErrUnhealthy, rpctypes.ErrGRPCUnhealthy},
-	{api.ErrLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
-	{api.ErrNotForLearner, rpctypes.ErrGRPCNotSupportedForLearner},
-	{api.ErrNotLeader, rpctypes.ErrGRPCNotLeader},
-	{api.ErrBadLeaderTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
+	{rpcresult.ErrNotEnoughStarted, rpctypes.ErrMemberNotEnoughStarted}, // etcd's client error, so that its code is Unknown
+	{rpcresult.ErrMemberBadURLs, rpctypes.ErrGRPCMemberBadURLs},
+	{rpcresult.ErrUnhealthy, rpctypes.ErrGRPCUnhealthy},
+	{rpcresult.ErrLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
+	{rpcresult.ErrNotForLearner, rpctypes.ErrGRPCNotSupportedForLearner},
+	{rpcresult.ErrNotLeader, rpctypes.ErrGRPCNotLeader},
+	{rpcresult.ErrBadLeaderTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
 	{state.ErrRootUserNotExist, rpctypes.ErrGRPCRootUserNotExist},
 	{state.ErrRootRoleNotExist, rpctypes.ErrGRPCRootRoleNotExist},
 	{state.ErrUserAlreadyExist, rpctypes.ErrGRPCUserAlreadyExist},

@@ -3,7 +3,7 @@ package rpc
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // renewalsMax is how many renewals of a stream are read ahead, and so how many are made together.
@@ -36,7 +36,7 @@ func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 				return err
 			}
 		case <-leaderless:
-			return wireError(api.ErrNoLeader)
+			return wireError(rpcresult.ErrNoLeader)
 		case <-ctx.Done():
 			return wireError(ctx.Err())
 		}

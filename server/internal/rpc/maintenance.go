@@ -11,7 +11,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -19,7 +19,7 @@ import (
 type Custodian interface {
 	// HashKV hashes the versions up to a revision, 0 for the current one, as
 	// etcd does. state.ErrCompacted, state.ErrFutureRevision.
-	HashKV(ctx context.Context, rev int64) (api.KVHash, error)
+	HashKV(ctx context.Context, rev int64) (rpcresult.KVHash, error)
 	// Hash hashes everything that members have in common, and tells the
 	// revision.
 	Hash(ctx context.Context) (sum uint32, rev int64, err error)
@@ -28,7 +28,7 @@ type Custodian interface {
 	Save(ctx context.Context) error
 	// Snapshot begins a copy of the checkpoint, with all that was applied
 	// before the call. The caller closes it.
-	Snapshot(ctx context.Context) (api.Snapshot, error)
+	Snapshot(ctx context.Context) (rpcresult.Snapshot, error)
 }
 
 // Maintenance serves status, alarms, hashes, snapshots and the announcement of
@@ -82,7 +82,7 @@ func (s *Maintenance) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.Stat
 		DowngradeInfo:    &pb.DowngradeInfo{Enabled: st.Downgrade != "", TargetVersion: st.Downgrade},
 	}
 	if st.Leader == 0 {
-		resp.Errors = append(resp.Errors, "etcdserver: "+api.ErrNoLeader.Error())
+		resp.Errors = append(resp.Errors, "etcdserver: "+rpcresult.ErrNoLeader.Error())
 	}
 	for _, a := range st.Alarms {
 		if a.Affects(resp.Header.MemberId) {

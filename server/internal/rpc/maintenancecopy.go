@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/internal/wakeup"
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 const (
@@ -57,7 +57,7 @@ func (s snapshotSlots) acquire(ctx context.Context) error {
 	case s.taken <- struct{}{}:
 	case s.wanted <- struct{}{}:
 	case <-time.After(snapshotSlotWait):
-		return api.ErrTooManyRequests
+		return rpcresult.ErrTooManyRequests
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -118,7 +118,7 @@ func (s *Maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamin
 	return nil
 }
 
-func sendSnapshot(snap api.Snapshot, w *blobs) error {
+func sendSnapshot(snap rpcresult.Snapshot, w *blobs) error {
 	sum, buffered := sha256.New(), bufio.NewWriterSize(w, snapshotBlobBytes)
 	if _, err := snap.WriteTo(io.MultiWriter(sum, buffered)); err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // zeroSnapshots gives out snapshots of zeros, and counts those that are open.
@@ -26,7 +26,7 @@ type zeroSnapshots struct {
 	open atomic.Int64
 }
 
-func (c *zeroSnapshots) Snapshot(context.Context) (api.Snapshot, error) {
+func (c *zeroSnapshots) Snapshot(context.Context) (rpcresult.Snapshot, error) {
 	c.open.Add(1)
 	return &zeroSnapshot{of: c}, nil
 }

@@ -13,7 +13,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // The refusals of a member that has not joined. Clients decide by the text whether they may send a write to another member.
@@ -55,9 +55,9 @@ func (r Readiness) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, 
 		}
 		return nil, errNotJoined
 	case r.Member.Learner() && !servedByLearner(req):
-		return nil, wireError(api.ErrNotForLearner)
+		return nil, wireError(rpcresult.ErrNotForLearner)
 	case requiresLeader(ctx) && !r.awaitLeader(ctx, false):
-		return nil, wireError(api.ErrNoLeader)
+		return nil, wireError(rpcresult.ErrNoLeader)
 	}
 	return handler(ctx, req)
 }
@@ -71,9 +71,9 @@ func (r Readiness) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	case !snapshot && !r.Member.Joined():
 		return errNotJoined
 	case !snapshot && r.Member.Learner():
-		return wireError(api.ErrNotForLearner)
+		return wireError(rpcresult.ErrNotForLearner)
 	case requiresLeader(ctx) && !r.awaitLeader(ctx, patient):
-		return wireError(api.ErrNoLeader)
+		return wireError(rpcresult.ErrNoLeader)
 	}
 	return handler(srv, stream)
 }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/server/internal/admission"
-	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
@@ -165,9 +165,9 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 		case <-ctx.Done():
 			err = endOf(ctx, nil)
 		case <-leaderless:
-			err = wireError(api.ErrNoLeader)
+			err = wireError(rpcresult.ErrNoLeader)
 		case <-stopping:
-			err = wireError(api.ErrStopped)
+			err = wireError(rpcresult.ErrStopped)
 		}
 		if err != nil {
 			return err

@@ -7,9 +7,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
 
 // startFaults makes each kind of fault happen at random times, as often as the options say.
@@ -75,7 +75,7 @@ func (n *member) transfer() {
 }
 
 // handOver starts a handover that a fault has caused, directly or through the watchdog.
-func (n *member) handOver(reason string, done api.Completion) {
+func (n *member) handOver(reason string, done rpcresult.Completion) {
 	n.handovers++
 	n.driver.StartHandOver(reason, node.Callback(func(response proto.Message, err error) {
 		n.handovers--

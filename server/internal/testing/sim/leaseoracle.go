@@ -8,8 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -203,7 +203,7 @@ func (o *leaseOracle) leastRemaining(c leaseCall, g *grant) int64 {
 }
 
 // checkStatus checks the response of a member to TimeToLive, which is a linearizable read.
-func (o *leaseOracle) checkStatus(n *member, c leaseCall, id int64, status api.LeaseStatus, err error) {
+func (o *leaseOracle) checkStatus(n *member, c leaseCall, id int64, status rpcresult.LeaseStatus, err error) {
 	s := o.s
 	switch g := o.at(id, n.index()); {
 	case errors.Is(err, state.ErrLeaseNotFound) && o.existedThroughout(c, id):

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -121,7 +121,7 @@ type lessorNode struct {
 }
 
 // ProposeInTerm implements lease.Node.
-func (l lessorNode) ProposeInTerm(c state.Command, term uint64, to api.Completion) (node.Pending, error) {
+func (l lessorNode) ProposeInTerm(c state.Command, term uint64, to rpcresult.Completion) (node.Pending, error) {
 	n, s := l.n, l.n.s
 	n.leases.overdue = nil
 	decision := s.oracle.leases.proposing(n, term, c.Request.(*state.ExpireLeases))
@@ -129,7 +129,7 @@ func (l lessorNode) ProposeInTerm(c state.Command, term uint64, to api.Completio
 	refused := s.faulty && s.chance(s.Overload)
 	if refused && s.chance(0.5) { // at once, otherwise by the loop
 		s.oracle.leases.dropped(decision)
-		return nil, api.ErrTooManyRequests
+		return nil, rpcresult.ErrTooManyRequests
 	}
 	n.leases.proposing++
 	observed := node.Callback(func(response proto.Message, err error) {
@@ -145,7 +145,7 @@ func (l lessorNode) ProposeInTerm(c state.Command, term uint64, to api.Completio
 		to.Done(response, s.Mutant.expiryOutcome(err))
 	})
 	if refused {
-		s.afterOn(n, s.around(switchDelay), func() { observed(nil, api.ErrTooManyRequests) })
+		s.afterOn(n, s.around(switchDelay), func() { observed(nil, rpcresult.ErrTooManyRequests) })
 		return nil, nil
 	}
 	if s.Mutant.is(ExpireUnfenced) {

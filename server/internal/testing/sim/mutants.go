@@ -10,10 +10,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
@@ -240,9 +240,9 @@ func (m Mutant) hidesPeers(n *member) bool {
 }
 
 // handOver returns the watchdog's way to hand over.
-func (m Mutant) handOver(n *member) func(string, api.Completion) {
+func (m Mutant) handOver(n *member) func(string, rpcresult.Completion) {
 	if m == StallNotHandedOver {
-		return func(string, api.Completion) {}
+		return func(string, rpcresult.Completion) {}
 	}
 	return n.handOver
 }
@@ -348,7 +348,7 @@ func (m Mutant) backdate(n *member) (back time.Duration) {
 
 // expiryOutcome spoils the outcome of an expiry on its way to the lessor.
 func (m Mutant) expiryOutcome(err error) error {
-	if m == ExpiryRestored && errors.Is(err, api.ErrTimeout) {
+	if m == ExpiryRestored && errors.Is(err, rpcresult.ErrTimeout) {
 		return node.ErrStale
 	}
 	return err

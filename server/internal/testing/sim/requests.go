@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -24,15 +24,15 @@ const (
 
 func outcomeOf(err error) outcome {
 	switch {
-	case errors.Is(err, node.ErrStale), errors.Is(err, api.ErrTooManyRequests):
+	case errors.Is(err, node.ErrStale), errors.Is(err, rpcresult.ErrTooManyRequests):
 		return notApplied
-	case errors.Is(err, api.ErrTimeout), errors.Is(err, api.ErrTimeoutLeaderFailed):
+	case errors.Is(err, rpcresult.ErrTimeout), errors.Is(err, rpcresult.ErrTimeoutLeaderFailed):
 		return unknown
 	}
 	return applied // any other error is the machine's
 }
 
-// request is a write's api.Completion.
+// request is a write's rpcresult.Completion.
 type request struct {
 	n        *member
 	finish   func()
@@ -44,7 +44,7 @@ func (n *member) newRequest(done func(outcome, *state.Result)) *request {
 	return &request{n: n, finish: n.beginRequest(), deadline: never, done: done}
 }
 
-// Done implements api.Completion.
+// Done implements rpcresult.Completion.
 func (r *request) Done(response proto.Message, err error) {
 	r.finish()
 	if response, ok := response.(interface{ GetHeader() *pb.ResponseHeader }); ok {
@@ -53,7 +53,7 @@ func (r *request) Done(response proto.Message, err error) {
 	r.done(outcomeOf(err), &state.Result{Response: response, Err: err})
 }
 
-// Gone implements api.Completion.
+// Gone implements rpcresult.Completion.
 func (r *request) Gone() bool { return r.n.s.now > r.deadline }
 
 func command(kind state.Kind, request any) state.Command {
@@ -97,7 +97,7 @@ func (n *member) proposeAndWait(c state.Command, r *request) {
 		ctx, cancel := context.WithCancelCause(context.Background())
 		defer cancel(nil)
 		if !known() {
-			cancel(api.ErrTimeout)
+			cancel(rpcresult.ErrTimeout)
 		}
 		r.Done(pending.Wait(ctx))
 	})

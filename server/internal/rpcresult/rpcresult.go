@@ -1,6 +1,6 @@
-// Package api has the errors and small types that the parts of a member return to package rpc. It imports no other
+// Package rpcresult has the errors and small types that the parts of a member return to package rpc. It imports no other
 // package of the server, so node, lease, cluster and maintenance need not import the services that call them.
-package api
+package rpcresult
 
 import (
 	"io"
