@@ -1,4 +1,6 @@
-// Package loglimit keeps repeated records from flooding a log. A [Throttle] limits a single log statement.
+// Package loglimit controls the records that the product logs, chiefly so that repeated records do not flood a log.
+// A [Throttle] limits a single log statement. [Detach] keeps a slow handler from blocking its caller, [Essential] marks a
+// record that commands always print, and [OverrunWarning] is a message that several packages log.
 //
 // A [Table] limits the warnings and errors of one client. Records are alike if they have the same message and
 // subject; the subject is the attributes that their logger got from With, such as the name of a queue.
