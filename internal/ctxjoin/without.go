@@ -5,28 +5,34 @@ import (
 	"errors"
 )
 
-// This file lets a call that ends a handle's context be given that context, or one that derives from it.
-
-// WithoutCancelFrom returns a context with the values, the deadline and the cancellation of ctx, except for a cancellation that
-// comes from the end of handle. It recognizes that by its cause, so handle must end with a cause of its own.
-func WithoutCancelFrom(ctx, handle context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Done() == nil {
-		return ctx, func() {}
+// WithoutCancelFrom returns a context with the values, the deadline and the cancellation of parent, except for a
+// cancellation that parent inherits from other. An inherited cancellation is recognized by its cause, so other must end
+// with a distinct cause, not with plain [context.Canceled].
+//
+// WithoutCancelFrom is for a call that itself ends other. For example, session.Close(session.Context()) first cancels the
+// session's context, and then still has to revoke the lease.
+func WithoutCancelFrom(parent, other context.Context) (context.Context, context.CancelFunc) {
+	if parent.Done() == nil {
+		return parent, func() {}
 	}
-	beyond, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
 	forward := func() {
-		cause := context.Cause(ctx)
-		if errors.Is(ctx.Err(), context.Canceled) && !errors.Is(cause, context.Cause(handle)) {
+		cause := context.Cause(parent)
+		if !errors.Is(parent.Err(), context.Canceled) {
+			return // parent is live, or has reached its deadline, for which ctx has its own timer
+		}
+		inherited := errors.Is(cause, context.Cause(other))
+		if !inherited {
 			cancel(cause)
 		}
 	}
-	forward() // AfterFunc would report an earlier cancellation only later
-	stopForwarding := context.AfterFunc(ctx, forward)
+	forward() // if parent is canceled already, cancel ctx before returning: AfterFunc is asynchronous
+	stopForwarding := context.AfterFunc(parent, forward)
 	stopTimer := func() {}
-	if deadline, ok := ctx.Deadline(); ok {
-		beyond, stopTimer = context.WithDeadline(beyond, deadline)
+	if deadline, ok := parent.Deadline(); ok {
+		ctx, stopTimer = context.WithDeadline(ctx, deadline)
 	}
-	return beyond, func() {
+	return ctx, func() {
 		stopForwarding()
 		stopTimer()
 		cancel(nil)
