@@ -99,22 +99,3 @@ func (f *RecipeFilter[T]) writesLockFields() bool {
 	empty, err := f.Codec.Encode(v)
 	return err == nil && contenderFormat.matches(empty)
 }
-
-// CandidateRecordKey returns the key, with the prefix, of the record that kv has if it is a candidate. It returns "" if kv cannot be one.
-func CandidateRecordKey(prefix string, kv KV) string {
-	if kv.Lease == 0 {
-		return ""
-	}
-	parent, last := Split(prefix + kv.Key)
-	if parent == "" || last != ID(kv.Lease) {
-		return ""
-	}
-	return parent + RecordsDir + last
-}
-
-// IsCandidateRecord reports whether kv is a candidate's record.
-func IsCandidateRecord(prefix string, kv KV) bool {
-	key := prefix + kv.Key
-	_, last := Split(key)
-	return InDir(key, RecordsDir) && last == ID(kv.Lease) && recordFormat.matches(kv.Value)
-}

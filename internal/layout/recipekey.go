@@ -1,10 +1,7 @@
 package layout
 
 import (
-	"bytes"
-	"encoding/json"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -21,61 +18,7 @@ import (
 //     the program's codec would write exactly those bytes.
 //   - A program's type may have an owner and only a lock's fields. What its codec would write is then data too.
 
-// objectFormat lists the fields of a JSON object.
-type objectFormat struct{ required, optional []string }
-
-var (
-	contenderFormat = objectFormat{[]string{"owner"}, []string{"id", "info", "request", "broken", "mode", "permits", "limit", "waits", "tries"}}
-	recordFormat    = objectFormat{nil, []string{"id", "digest", "priority", "preempts"}}
-	requestFormat   = objectFormat{nil, []string{"by", "reason", "to"}}
-	unhealthyFormat = objectFormat{[]string{"unhealthy", "error"}, nil}
-
-	// leasedSuffixes are the keys that consist of a recipe's name and a suffix, and have a lease.
-	leasedSuffixes = []struct {
-		suffix string
-		format objectFormat
-	}{
-		{DelaySuffix, objectFormat{[]string{"token", "lease"}, []string{"owner", "digest", "process"}}},
-		{OnceSuffix, objectFormat{[]string{"owner", "at", "period"}, []string{"early", "term"}}},
-		{NextSuffix, objectFormat{[]string{"to", "term"}, []string{"preemptible", "former"}}},
-	}
-
-	requestKey = regexp.MustCompile(regexp.QuoteMeta(RequestsDir) + `[0-9]+(/[0-9a-f-]{36})?$`)
-	limitValue = regexp.MustCompile(`^\{"limit":[0-9]+(,"set":true)?\}$`) // semaphores compare the bytes
-	processID  = regexp.MustCompile(`^"[0-9a-f-]{36}"$`)
-)
-
-// parse returns the fields of value, and whether it has the format.
-func (f objectFormat) parse(value []byte) (fields map[string]json.RawMessage, ok bool) {
-	for _, name := range f.required {
-		if !bytes.Contains(value, []byte(name)) { // saves decoding most of a program's values
-			return nil, false
-		}
-	}
-	if json.Unmarshal(value, &fields) != nil || fields == nil {
-		return nil, false
-	}
-	required := 0
-	for name := range fields {
-		if slices.Contains(f.required, name) {
-			required++
-		} else if !slices.Contains(f.optional, name) {
-			return nil, false
-		}
-	}
-	return fields, required == len(f.required)
-}
-
-func (f objectFormat) matches(value []byte) bool {
-	_, ok := f.parse(value)
-	return ok
-}
-
-// isContenderValue reports whether value is that of a lock's holder or waiter.
-func isContenderValue(value []byte) bool {
-	fields, ok := contenderFormat.parse(value)
-	return ok && (fields["id"] == nil || processID.Match(fields["id"]))
-}
+var requestKey = regexp.MustCompile(regexp.QuoteMeta(RequestsDir) + `[0-9]+(/[0-9a-f-]{36})?$`)
 
 // MayBeRecipeKey reports whether the key, given as a prefix and the rest, has a name that a recipe's key could have. If that is the
 // name of a lease, it returns the lease: the key is a recipe's only while it is attached to it.
@@ -113,4 +56,23 @@ func isRequestKey(prefix, key string) bool {
 func containsDir(prefix, key, dir string) bool {
 	dir = strings.TrimSuffix(dir, "/")
 	return strings.Contains(key, dir) || strings.Contains(prefix, dir)
+}
+
+// CandidateRecordKey returns the key, with the prefix, of the record that kv has if it is a candidate. It returns "" if kv cannot be one.
+func CandidateRecordKey(prefix string, kv KV) string {
+	if kv.Lease == 0 {
+		return ""
+	}
+	parent, last := Split(prefix + kv.Key)
+	if parent == "" || last != ID(kv.Lease) {
+		return ""
+	}
+	return parent + RecordsDir + last
+}
+
+// IsCandidateRecord reports whether kv is a candidate's record.
+func IsCandidateRecord(prefix string, kv KV) bool {
+	key := prefix + kv.Key
+	_, last := Split(key)
+	return InDir(key, RecordsDir) && last == ID(kv.Lease) && recordFormat.matches(kv.Value)
 }
