@@ -1,5 +1,10 @@
-// Package layout owns the names of the recipes' keys. The recipes build their keys from it, and whatever lists, samples or
-// completes names parses keys with it. docs/internals/keys.md has the values and the protocols.
+// Package layout defines how the recipes' keys are named and recognized. docs/internals/keys.md has the values and the
+// protocols.
+//
+//   - A recipe checks with [CheckName] that a user's name fits the layout, and builds its keys from the constants.
+//     [TruncateText] bounds the user's text in their values.
+//   - Code that lists, samples or completes names parses keys, for example with [ContenderOf].
+//   - Typed reads and caches skip the recipes' keys with a [RecipeFilter].
 //
 // Every key may follow a client's namespace, which is any prefix. The name of a lock, semaphore or election is used as it is,
 // also if it ends in a slash: "a/" has the keys "a//<lease>" and "a/.delay".
@@ -27,5 +32,6 @@
 //  1. The constants are stored formats, and never change.
 //  2. [ContenderOf] rejects every key that a recipe names after its lease without holding or waiting with it. Otherwise that key
 //     would be shown as a lock or an election. Package tests/inventory checks this for every option.
-//  3. It does so only if both the name and the value show it, because a user may give a lock or an election any of these names.
+//  3. ContenderOf rejects such a key only if both its name and its value have that recipe's format, because a user may give
+//     a lock or an election any of these names.
 package layout

@@ -5,29 +5,41 @@ import (
 	"strings"
 )
 
-// KV is a stored key, named without the prefix of its [RecipeFilter].
+// KV is a stored key with its value and lease. Key does not include the Prefix of the [RecipeFilter].
 type KV struct {
 	Key   string
 	Value []byte
 	Lease int64
 }
 
-// Codec is how a program stores its values.
+// Codec encodes and decodes the values of the program that uses a [RecipeFilter].
 type Codec[T any] interface {
 	Encode(v T) ([]byte, error)
 	Decode(b []byte) (T, error)
 }
 
-// RecipeFilter recognizes the recipes' keys under a prefix. It is not safe for concurrent use.
+// RecipeFilter separates the keys of locks, semaphores and elections from a program's own data under one prefix, so that
+// typed reads and caches can skip the recipes' keys. It is not safe for concurrent use.
+//
+// A key is a recipe's only if both its name and its value have the recipe's format, because programs also name their own
+// keys after a lease. For example, "jobs/<lease>" is a lock with the value {"owner":"a"}, and data with {"port":80}.
+// Three cases need more evidence:
+//
+//  1. A candidate in an election has a value that the program chose. The filter recognizes the candidate by its record,
+//     the key "<name>.prio/<lease>", which is created and deleted together with the candidate's key.
+//  2. A program could also store the empty value of etcd's locks, or the value of a semaphore's limit, which has no lease.
+//     Such a value is data if the codec would write exactly those bytes.
+//  3. The type T may have the field "owner" and no fields but a lock's. A value that the codec would write is then data,
+//     although the value has a lock's format.
 type RecipeFilter[T any] struct {
-	// Prefix includes the client's namespace.
+	// Prefix precedes the Key of each KV, and includes the client's namespace.
 	Prefix string
 	Codec  Codec[T]
 
-	records map[string]bool // of the candidates, by key with the prefix
+	records map[string]bool // the keys of the candidates' records that Note has seen, with the prefix
 }
 
-// Note remembers kv if it is a candidate's record. Call it for all keys of a read or a revision before Hides.
+// Note remembers kv if it is a candidate's record. Call Note for all keys of a read or a revision before Hides.
 func (f *RecipeFilter[T]) Note(kv KV) {
 	if kv.Lease == 0 || !IsCandidateRecord(f.Prefix, kv) {
 		return
@@ -48,10 +60,13 @@ func (f *RecipeFilter[T]) Forget(key string) {
 // Hides reports whether kv is a recipe's key. It may call the codec.
 func (f *RecipeFilter[T]) Hides(kv KV) bool {
 	if kv.Lease == 0 {
-		return strings.HasSuffix(kv.Key, LimitSuffix) && limitValue.Match(kv.Value) && !f.mayWrite(kv.Value)
+		resemblesLimit := strings.HasSuffix(kv.Key, LimitSuffix) && limitValue.Match(kv.Value)
+		return resemblesLimit && !f.mayWrite(kv.Value) // case 2
 	}
-	if parent, last := Split(f.Prefix + kv.Key); parent != "" && LeaseDigits(last) == ID(kv.Lease) {
-		return f.isLock(kv.Value) || IsCandidateRecord(f.Prefix, kv) || f.records[CandidateRecordKey(f.Prefix, kv)]
+	parent, last := Split(f.Prefix + kv.Key)
+	namedAfterLease := parent != "" && LeaseDigits(last) == ID(kv.Lease)
+	if namedAfterLease {
+		return f.isLock(kv.Value) || IsCandidateRecord(f.Prefix, kv) || f.isCandidate(kv)
 	}
 	for _, kind := range leasedSuffixes {
 		if strings.HasSuffix(kv.Key, kind.suffix) {
@@ -64,22 +79,33 @@ func (f *RecipeFilter[T]) Hides(kv KV) bool {
 	return isRequestKey(f.Prefix, kv.Key) && requestFormat.matches(kv.Value)
 }
 
-// MayHide reports whether Hides is true for kv, or would be with a candidate's record under the prefix.
+// MayHide reports whether Hides is true for kv, or would become true if a candidate's record for kv were stored under the
+// prefix.
 func (f *RecipeFilter[T]) MayHide(kv KV) bool {
 	record := CandidateRecordKey(f.Prefix, kv)
-	return f.Hides(kv) || record != "" && strings.HasPrefix(record, f.Prefix)
+	mayBeCandidate := record != "" && strings.HasPrefix(record, f.Prefix)
+	return f.Hides(kv) || mayBeCandidate
+}
+
+// isCandidate reports whether Note has seen a candidate's record for kv (case 1).
+func (f *RecipeFilter[T]) isCandidate(kv KV) bool {
+	return f.records[CandidateRecordKey(f.Prefix, kv)]
 }
 
 // isLock reports whether the value of a key that is named after its lease is a lock's.
 func (f *RecipeFilter[T]) isLock(value []byte) bool {
-	if len(value) == 0 { // as in etcd
-		return !f.mayWrite(value)
+	if len(value) == 0 {
+		return !f.mayWrite(value) // case 2
 	}
-	return isContenderValue(value) && (!f.mayWrite(value) || !f.writesLockFields())
+	if !isContenderValue(value) {
+		return false
+	}
+	isData := f.mayWrite(value) && f.writesLockFields() // case 3
+	return !isData
 }
 
-// mayWrite reports whether the codec decodes value and encodes it as the same bytes. For a codec that cannot encode, decoding
-// is enough.
+// mayWrite reports whether the program may have written value: the codec decodes value, and encodes the result as the
+// same bytes. For a codec that cannot encode, decoding is enough.
 func (f *RecipeFilter[T]) mayWrite(value []byte) bool {
 	v, err := f.Codec.Decode(bytes.Clone(value))
 	if err != nil {
@@ -89,8 +115,8 @@ func (f *RecipeFilter[T]) mayWrite(value []byte) bool {
 	return err != nil || bytes.Equal(again, value)
 }
 
-// writesLockFields reports whether the program's type has an owner and only a lock's fields, so that even its empty value
-// resembles a lock's.
+// writesLockFields reports whether T has the field "owner" and no fields but a lock's. It finds the fields by encoding an
+// empty T.
 func (f *RecipeFilter[T]) writesLockFields() bool {
 	v, err := f.Codec.Decode([]byte("{}"))
 	if err != nil {

@@ -5,18 +5,15 @@ import (
 	"strings"
 )
 
-// This file has the rules that recipes apply to names.
-
 // quotedBytesMax is how much of an invalid name an error quotes.
 const quotedBytesMax = 256
 
-// NameRule returns the requirement that a name breaks, such as `must not contain "/"`,
-// or "" if it breaks none.
+// NameRule is one requirement for the name that a user gives to a recipe, such as a lock or a queue. A rule returns "" for
+// a valid name, and otherwise the broken requirement, such as `must not contain "/"`.
 type NameRule func(name string) (broken string)
 
-// CheckName returns nil if the name meets all rules. Otherwise it returns an error
-// that wraps errName, the recipe's ErrName, and states the name and the first rule
-// that it breaks.
+// CheckName returns nil if the name meets all rules. Otherwise the error wraps errName, the recipe's ErrName, and states
+// the name and the first broken rule.
 func CheckName(errName error, name string, rules ...NameRule) error {
 	for _, rule := range rules {
 		broken := rule(name)
@@ -46,10 +43,11 @@ func CheckGateName(errName error, name string) error {
 	return checkSharedWithEtcd(errName, name, "one will pass a gate that the other has closed", RequirePath)
 }
 
-// checkSharedWithEtcd checks the name of a recipe that works with etcd's clients. Those accept every name, so the error
-// also says how to change one that they use.
-func checkSharedWithEtcd(errName error, name, hazard string, path NameRule) error {
-	err := CheckName(errName, name, path, RequireUnreserved)
+// checkSharedWithEtcd checks the name of a recipe that etcd's clients may use at the same time. Those clients accept every
+// name, so a refused name may be in use, and the error also says how to change the name safely. hazard is what goes wrong
+// if the old and the new name are in use together.
+func checkSharedWithEtcd(errName error, name, hazard string, pathRule NameRule) error {
+	err := CheckName(errName, name, pathRule, RequireUnreserved)
 	if err == nil || name == "" {
 		return err
 	}
@@ -57,8 +55,10 @@ func checkSharedWithEtcd(errName error, name, hazard string, path NameRule) erro
 		err, hazard)
 }
 
-// requireLockPath is [RequirePath], except that the name may end in slashes, as it often does for etcd's clients. The keys of "a/" are
-// below "a/", but have a further slash or begin with a dot there, so "a" takes them for those of a nested name.
+// requireLockPath is [RequirePath], except that the name may end in slashes, as names for etcd's clients often do.
+//
+// The locks "a" and "a/" remain independent. The keys of "a/", such as "a//<lease>" and "a/.delay", do not have the form
+// "a/<lease>", so the lock "a" ignores them as it ignores the keys of "a/b".
 func requireLockPath(name string) string {
 	if strings.Contains(strings.TrimRight(name, "/"), "//") {
 		return `must not contain "//" except at its end`
@@ -74,7 +74,8 @@ func RequireNonEmpty(name string) string {
 	return ""
 }
 
-// RequirePath requires segments between slashes. Only the first segment may be empty.
+// RequirePath requires segments that are separated by single slashes, as in "a", "a/b" or "/a/b". It refuses "", "a/" and
+// "a//b".
 func RequirePath(name string) string {
 	switch {
 	case strings.HasSuffix(name, "/"):
@@ -101,8 +102,8 @@ func RequireSegment(name string) string {
 	return RequireNonEmpty(name)
 }
 
-// RequireUnreserved refuses a last segment that a recipe uses below its own name, see
-// [ReservedBy].
+// RequireUnreserved refuses a last segment that a recipe uses below its own name; see [ReservedBy]. For example, the keys
+// of a lock "a/read" would be among the readers of the read-write lock "a".
 func RequireUnreserved(name string) string {
 	last := LastSegment(name)
 	if recipe := ReservedBy(last); recipe != "" {
@@ -119,7 +120,7 @@ func RequirePrintable(name string) string {
 	return ""
 }
 
-// RequireNoneOf refuses each of the ASCII characters.
+// RequireNoneOf returns a rule that refuses a name with any of chars, which must be ASCII.
 func RequireNoneOf(chars string) NameRule {
 	return func(name string) string {
 		if i := strings.IndexAny(name, chars); i >= 0 {
@@ -129,7 +130,7 @@ func RequireNoneOf(chars string) NameRule {
 	}
 }
 
-// RequireMaxBytes limits the length.
+// RequireMaxBytes returns a rule that refuses a name of more than limit bytes.
 func RequireMaxBytes(limit int) NameRule {
 	return func(name string) string {
 		if len(name) > limit {

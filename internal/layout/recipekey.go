@@ -6,22 +6,20 @@ import (
 	"strings"
 )
 
-// This file tells the keys of locks, semaphores and elections from a program's own, for typed values and caches.
-// docs/internals/keys.md has the formats.
-//
-// A key is a recipe's only if both its name and its value show it: programs also name their own keys after a lease. Three cases
-// need more:
-//
-//   - A candidate's value is the program's. Its key is recognized by the record "<name>.prio/<lease>", which is created and
-//     deleted with it.
-//   - The empty value of etcd's locks, and a semaphore's limit, which has no lease, could be a program's too. They are data if
-//     the program's codec would write exactly those bytes.
-//   - A program's type may have an owner and only a lock's fields. What its codec would write is then data too.
-
+// requestKey matches the key of a request to release a lock, "<name>.req/<token>", and the key of a request to step
+// down as leader, "<name>.req/<term>/<id>".
 var requestKey = regexp.MustCompile(regexp.QuoteMeta(RequestsDir) + `[0-9]+(/[0-9a-f-]{36})?$`)
 
-// MayBeRecipeKey reports whether the key, given as a prefix and the rest, has a name that a recipe's key could have. If that is the
-// name of a lease, it returns the lease: the key is a recipe's only while it is attached to it.
+// MayBeRecipeKey reports, from the name alone, whether prefix+key may belong to a lock, a semaphore or an election.
+// [RecipeFilter.Hides] decides with the value.
+//
+// If the key is named after a lease, MayBeRecipeKey also returns that lease. The key is then a recipe's only while it is
+// attached to that lease. For example:
+//
+//	key               lease        possible
+//	"jobs/1a2b3c4d"   0x1a2b3c4d   true
+//	"jobs.limit"      0            true
+//	"jobs/nightly"    0            false
 func MayBeRecipeKey(prefix, key string) (lease int64, possible bool) {
 	_, last := Split(key)
 	if strings.HasSuffix(last, LimitSuffix) || isRequestKey(prefix, key) || isUnhealthyKey(prefix, key) {
@@ -33,7 +31,8 @@ func MayBeRecipeKey(prefix, key string) (lease int64, possible bool) {
 		}
 	}
 	digits := LeaseDigits(last)
-	if len(digits) < LeaseDigitsMin || strings.Trim(digits, "0123456789abcdef") != "" {
+	resemblesLease := len(digits) >= LeaseDigitsMin && strings.Trim(digits, "0123456789abcdef") == ""
+	if !resemblesLease {
 		return 0, false
 	}
 	lease, err := strconv.ParseInt(digits, 16, 64)
@@ -43,22 +42,27 @@ func MayBeRecipeKey(prefix, key string) (lease int64, possible bool) {
 	return lease, true
 }
 
-// isUnhealthyKey reports whether a key has the name of an unhealthy candidate's or instance's, "<name>.unhealthy/<id>".
+// isUnhealthyKey reports whether prefix+key has the form "<name>.unhealthy/<id>", which marks a candidate or a service
+// instance whose health check fails.
 func isUnhealthyKey(prefix, key string) bool {
 	return containsDir(prefix, key, UnhealthyDir) && InDir(prefix+key, UnhealthyDir)
 }
 
+// isRequestKey reports whether prefix+key matches requestKey.
 func isRequestKey(prefix, key string) bool {
 	return containsDir(prefix, key, RequestsDir) && requestKey.MatchString(prefix+key)
 }
 
-// containsDir reports whether the prefix or the key has the name of a directory. It saves joining them for most keys.
+// containsDir reports whether prefix or key contains dir, ignoring the slash at the end of dir. This cheap test rules out
+// most keys before the caller concatenates prefix and key.
 func containsDir(prefix, key, dir string) bool {
 	dir = strings.TrimSuffix(dir, "/")
 	return strings.Contains(key, dir) || strings.Contains(prefix, dir)
 }
 
-// CandidateRecordKey returns the key, with the prefix, of the record that kv has if it is a candidate. It returns "" if kv cannot be one.
+// CandidateRecordKey returns the key of the record that exists if kv is a candidate in an election: the candidate
+// "<name>/<lease>" has the record "<name>.prio/<lease>". The result includes the prefix. The result is "" if kv cannot be
+// a candidate, because kv is not named after its own lease.
 func CandidateRecordKey(prefix string, kv KV) string {
 	if kv.Lease == 0 {
 		return ""
@@ -70,9 +74,10 @@ func CandidateRecordKey(prefix string, kv KV) string {
 	return parent + RecordsDir + last
 }
 
-// IsCandidateRecord reports whether kv is a candidate's record.
+// IsCandidateRecord reports whether kv has the name, the lease and the value of a candidate's record.
 func IsCandidateRecord(prefix string, kv KV) bool {
 	key := prefix + kv.Key
 	_, last := Split(key)
-	return InDir(key, RecordsDir) && last == ID(kv.Lease) && recordFormat.matches(kv.Value)
+	hasRecordName := InDir(key, RecordsDir) && last == ID(kv.Lease)
+	return hasRecordName && recordFormat.matches(kv.Value)
 }

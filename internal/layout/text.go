@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// TruncateText returns text as valid UTF-8 of at most limit bytes, so that JSON
-// stores it unchanged. It never splits a character.
+// TruncateText prepares a user's text, such as a lock's owner or an error message, for a stored value. The result is valid
+// UTF-8 of at most limit bytes, so that JSON stores it unchanged. No character is split.
 func TruncateText(text string, limit int) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) <= limit {
@@ -16,9 +16,9 @@ func TruncateText(text string, limit int) string {
 	return strings.ToValidUTF8(text[:limit], "")
 }
 
-// IdentityDigest returns the SHA-256 hash of an identity that [TruncateText] changes, and ""
-// for any other. Two identities are equal if both their truncated texts and their
-// digests are.
+// IdentityDigest distinguishes identities, such as the owners of locks, that [TruncateText] would make equal. It returns
+// the SHA-256 hash of an identity that TruncateText changes, and "" for any other identity. Two identities are equal if
+// they have the same truncated text and the same digest.
 func IdentityDigest(identity string, limit int) string {
 	if TruncateText(identity, limit) == identity {
 		return ""

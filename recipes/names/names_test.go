@@ -46,7 +46,9 @@ func TestJoinIsInjectiveAndValid(t *testing.T) {
 	pieces := []string{
 		"", "a", "d", "x", "read", "=", "=64", "+", "~", "/", ":", "*", "%2F", ".limit", "\x00", "\xff", "漢", strings.Repeat("z", 199),
 	}
-	rules := []layout.NameRule{layout.RequireSegment, layout.RequireUnreserved, layout.RequirePrintable, layout.RequireNoneOf(":*"), layout.RequireMaxBytes(200)}
+	rules := []layout.NameRule{
+		layout.RequireSegment, layout.RequireUnreserved, layout.RequirePrintable, layout.RequireNoneOf(":*"), layout.RequireMaxBytes(200),
+	}
 	errName := errors.New("invalid name")
 	random := rand.New(rand.NewPCG(1, 2))
 	seen := make(map[string]string)

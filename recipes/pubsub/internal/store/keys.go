@@ -15,7 +15,8 @@ const nameBytesMax = 200
 // CheckName checks the name of a topic or service: segments between slashes, without the characters that keys and
 // patterns use.
 func CheckName(name string) error {
-	return layout.CheckName(ErrName, name, layout.RequirePath, layout.RequireRelative, layout.RequireMaxBytes(nameBytesMax), layout.RequireNoneOf(":*"), layout.RequirePrintable)
+	return layout.CheckName(ErrName, name, layout.RequirePath, layout.RequireRelative, layout.RequireMaxBytes(nameBytesMax),
+		layout.RequireNoneOf(":*"), layout.RequirePrintable)
 }
 
 // CheckSegment checks the name of a group or durable subscription, which is one segment.
