@@ -2,6 +2,7 @@
 //
 // A [Scan] decides where each page starts and at which revision it is read. Its [Reader] sends the request, and so
 // owns the page's length and any retry. A [Pager] chooses that length for values that may be large.
+// A page that was read with client.KeysOnly may lack its leases: see [ShowsLeases], [AnyLeased] and [ResolveLease].
 //
 //	scan := paging.Scan{From: "a/", End: keyrange.PrefixEnd("a/"), Read: paging.Get(c, client.Limit(100))}
 //	for kv, err := range scan.KVs(ctx) {
