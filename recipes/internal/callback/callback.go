@@ -1,5 +1,9 @@
-// Package callback runs users' functions so that a panic, runtime.Goexit or a
-// hang cannot take a recipe's goroutine with it.
+// Package callback protects the recipes from users' code that does not return normally.
+//
+//   - When a recipe calls a user's function, [Guard], [Start] and [Run] turn a panic or runtime.Goexit into an error.
+//     [Within] and [Limited] also stop waiting for a function that hangs.
+//   - When a user's code calls a recipe, [Panicking] and [DeferredInPanic] detect a deferred call during a panic, which the
+//     recipe must not take for a success.
 package callback
 
 import (

@@ -5,24 +5,32 @@ import (
 	"runtime"
 )
 
-// This file finds out from the call stack whether a panic has started a deferred call. The result depends on the
-// depth of the caller, so moving a call of this package into a helper changes it.
+// A user's "defer d.Ack(ctx)" also runs during a panic, and must not report success then. recover would detect the panic,
+// but would also stop it. So this file looks in the call stack for the runtime's function that runs the deferred calls.
+//
+// The results depend on the depth of the caller, so moving a call of these functions into a helper can change its result.
+// Inlining has no effect, because runtime.Callers counts inlined calls too.
 
-// ErrPanicked is the cause to record if [Panicking] is true. Only recover could read the panic's value.
+// ErrPanicked is the cause to record if [Panicking] is true. Unlike a [PanicError], it lacks the panic's value, which only
+// recover can read.
 var ErrPanicked = errors.New("the program has panicked")
 
-// framesMax limits the calls between a deferred function and Panicking.
-const framesMax = 16
+const (
+	// panicFunction is the runtime's function that runs the deferred calls during a panic.
+	panicFunction = "runtime.gopanic"
+	// framesMax is how many stack frames Panicking searches for panicFunction.
+	framesMax = 16
+)
 
-// Panicking reports whether its caller runs in a deferred call that a panic has started, also if that call has recovered.
-// It does not affect the panic.
+// Panicking reports whether its caller runs within a deferred call that a panic has started, even if the deferred call has
+// recovered since. Panicking does not affect the panic.
 func Panicking() bool {
 	var callers [framesMax]uintptr
-	n := runtime.Callers(2, callers[:]) // without Callers and Panicking
+	n := runtime.Callers(2, callers[:]) // skips Callers and Panicking
 	frames := runtime.CallersFrames(callers[:n])
 	for {
 		frame, more := frames.Next()
-		if frame.Function == "runtime.gopanic" {
+		if frame.Function == panicFunction {
 			return true
 		}
 		if !more {
@@ -31,11 +39,16 @@ func Panicking() bool {
 	}
 }
 
-// DeferredInPanic reports whether its caller is itself a deferred call that a panic has started, as in "defer d.Ack(ctx)".
-// Unlike [Panicking], it is false within a deferred function, which may have recovered and chosen to make the call.
+// DeferredInPanic reports whether its caller is itself a deferred call that a panic has started. The result is false if a
+// user's deferred function makes the call, because that function may have recovered and chosen to go on. For example,
+// during a panic the method Ack gets these results:
+//
+//	                                DeferredInPanic   Panicking
+//	defer d.Ack(ctx)                true              true
+//	defer func() { d.Ack(ctx) }()   false             true
 func DeferredInPanic() bool {
 	var callers [1]uintptr
-	n := runtime.Callers(3, callers[:]) // without Callers, DeferredInPanic and its caller
+	n := runtime.Callers(3, callers[:]) // skips Callers, DeferredInPanic and its caller
 	frame, _ := runtime.CallersFrames(callers[:n]).Next()
-	return frame.Function == "runtime.gopanic"
+	return frame.Function == panicFunction
 }
