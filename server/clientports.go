@@ -118,8 +118,10 @@ func grpcOptions(cfg Config, budget *admission.Budget) []grpc.ServerOption {
 func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
 		Node: &s.health, Metrics: s.metrics.Web, Logger: s.log,
-		Versions: web.Versions{Server: rpcresult.EtcdVersion, Cluster: rpcresult.EtcdClusterVersion, Storage: rpcresult.EtcdStorageVersion},
-		Loaded:   s.loaded, Ready: s.ready,
+		Versions: web.Versions{
+			Server: rpcresult.EtcdVersion, Cluster: rpcresult.EtcdClusterVersion, Storage: rpcresult.EtcdStorageVersion,
+		},
+		Loaded: s.loaded, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {

@@ -128,7 +128,8 @@ const leaderRetry = 20 * time.Millisecond
 // promoteErrors are the errors of peer.CallPromote, by code; 0 is success.
 var promoteErrors = []error{
 	nil, node.ErrNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
-	rpcresult.ErrLearnerNotReady, rpcresult.ErrNotEnoughStarted, rpcresult.ErrTimeout, rpcresult.ErrTimeoutLeaderFailed, rpcresult.ErrTooManyRequests,
+	rpcresult.ErrLearnerNotReady, rpcresult.ErrNotEnoughStarted,
+	rpcresult.ErrTimeout, rpcresult.ErrTimeoutLeaderFailed, rpcresult.ErrTooManyRequests,
 }
 
 // PromoteMember implements rpc.Membership.

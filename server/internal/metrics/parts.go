@@ -88,7 +88,8 @@ func (p *Parts) collectRaft(e web.Emitter, slowApplies int64) {
 	e.Counter("etcd_server_slow_read_indexes_total", "Times that reads have waited half an election timeout for a read index.", float64(raft.Reads.Slow))
 	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(slowApplies))
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(p.MemberID))
-	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1, "cluster_version", strings.TrimSuffix(rpcresult.EtcdClusterVersion, ".0"))
+	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1,
+		"cluster_version", strings.TrimSuffix(rpcresult.EtcdClusterVersion, ".0"))
 	e.Gauge("latchkey_cluster_version", "The cluster version: the highest that all members support.", float64(p.Cluster.Version()))
 	e.Gauge("latchkey_raft_term", "The term.", float64(p.Node.Term()))
 	e.Counter("latchkey_checkpoints_installed_total", "Snapshots from the leader that were installed.", float64(p.Installed()))

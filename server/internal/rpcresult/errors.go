@@ -24,13 +24,13 @@ var (
 var (
 	// ErrMemberBadURLs: a peer URL is invalid.
 	ErrMemberBadURLs = errors.New("given member URLs are invalid")
-	// ErrNotEnoughStarted: with the change, the started members would be no quorum.
+	// ErrNotEnoughStarted: with the change, the started members would not form a quorum.
 	ErrNotEnoughStarted = errors.New("re-configuration failed due to not enough started members")
-	// ErrUnhealthy: with the change, the connected members might be no quorum.
+	// ErrUnhealthy: with the change, the connected members might not form a quorum.
 	ErrUnhealthy = errors.New("unhealthy cluster")
 	// ErrLearnerNotReady: the learner is down, or too far behind to be promoted.
 	ErrLearnerNotReady = errors.New("can only promote a learner member which is in sync with leader")
-	// ErrNotForLearner: learners do not serve this.
+	// ErrNotForLearner: learners do not serve this request.
 	ErrNotForLearner = errors.New("rpc not supported for learner")
 )
 
@@ -38,8 +38,8 @@ var (
 var (
 	// ErrNotLeader: another member leads.
 	ErrNotLeader = errors.New("not leader")
-	// ErrBadLeaderTransferee: the target is no voting member.
+	// ErrBadLeaderTransferee: the target is not a voting member.
 	ErrBadLeaderTransferee = errors.New("bad leader transferee")
-	// ErrTimeoutLeaderTransfer: the target does not lead in time. It may later.
+	// ErrTimeoutLeaderTransfer: the target has not become the leader in time, but still may.
 	ErrTimeoutLeaderTransfer = errors.New("etcdserver: request timed out, leader transfer took too long")
 )
