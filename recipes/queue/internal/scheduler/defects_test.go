@@ -115,7 +115,7 @@ func (d defect) tamperWithScheduler(x *Scheduler) {
 
 // settle is Job.Settle with the defect.
 func (d defect) settle(j Job, e End) {
-	e.Free = e.Free || d == stickyRetry // which does not record the worker
+	e.NoFailure = e.NoFailure || d == stickyRetry // which does not record the worker
 	j.Settle(e)
 	if d == lostBackoff {
 		j.claim.NotBefore = 0

@@ -21,23 +21,23 @@ const (
 
 // End describes how a run has ended.
 type End struct {
-	Kind     EndKind
-	At       int64          // ms since 1970, of a Retry
-	Free     bool           // this Retry or Dead does not count as a failure
-	Failures int            // earlier attempts in the same slot that have failed
-	Repeats  int            // see Item.Repeats; with those of this run
-	Hung     bool           // an abandoned call of this Retry is still running
-	TimedOut int64          // after how many ms the last attempt has timed out; 0 if it has not
-	Error    string         // of the last failure
-	History  schema.History // with the failed attempts of this run
-	Result   []byte         // to keep for Item.Result seconds; nil for none
-	Awaited  bool           // a caller waits until the end is stored
-	Unstored bool           // the store has no room for this Retry, so only the Memory keeps it
+	Kind      EndKind
+	At        int64          // ms since 1970, of a Retry
+	NoFailure bool           // this Retry or Dead does not count as a failure
+	Failures  int            // earlier attempts in the same slot that have failed
+	Repeats   int            // see Item.Repeats; with those of this run
+	Hung      bool           // an abandoned call of this Retry is still running
+	TimedOut  int64          // after how many ms the last attempt has timed out; 0 if it has not
+	Error     string         // of the last failure
+	History   schema.History // with the failed attempts of this run
+	Result    []byte         // to keep for Item.Result seconds; nil for none
+	Awaited   bool           // a caller waits until the end is stored
+	Unstored  bool           // the store has no room for this Retry, so only the Memory keeps it
 }
 
 // failures returns how many failed attempts the end adds.
 func (e End) failures() int {
-	if !e.Free && (e.Kind == Retry || e.Kind == Dead) {
+	if !e.NoFailure && (e.Kind == Retry || e.Kind == Dead) {
 		return e.Failures + 1
 	}
 	return e.Failures

@@ -198,7 +198,7 @@ func (w *simWorker) start(s *Shard) {
 	var p Plan
 	s.planDrops(&p)
 	for _, j := range p.Bury {
-		j.Settle(End{Kind: Dead, Free: true, Error: "killed workers"})
+		j.Settle(End{Kind: Dead, NoFailure: true, Error: "killed workers"})
 	}
 	for _, j := range p.Expire {
 		w.seen.Expired++

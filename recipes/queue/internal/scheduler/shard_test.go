@@ -353,7 +353,7 @@ func TestExpiresUnstarted(t *testing.T) {
 	require.Len(t, jobs, 2)
 	for _, j := range jobs {
 		require.True(t, j.Item().Expired(5))
-		j.Settle(End{Kind: Retry, Free: true, At: 3})
+		j.Settle(End{Kind: Retry, NoFailure: true, At: 3})
 	}
 	quiesce(st, s, 0)
 	s.env.clock.set(5)

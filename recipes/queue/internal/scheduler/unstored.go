@@ -250,7 +250,7 @@ func (s *Shard) unpackHeld(c *claim) {
 		case due == 0:
 			s.endPart(j, End{Kind: Return})
 		default:
-			s.endPart(j, End{Kind: Retry, At: due, Free: true})
+			s.endPart(j, End{Kind: Retry, At: due, NoFailure: true})
 		}
 	}
 }

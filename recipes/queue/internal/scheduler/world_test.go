@@ -272,7 +272,7 @@ func (n *node) step() {
 		}
 		k.buried = true
 		delete(n.tasks, k.id)
-		j.Settle(End{Kind: Dead, Free: true})
+		j.Settle(End{Kind: Dead, NoFailure: true})
 		n.later(0, func() {})
 	}
 	n.send(p.Requests)
@@ -371,7 +371,7 @@ func (n *node) outcome(k *task) End {
 		if k.runs > 100 {
 			n.fail("%s starves", k.awaits.id)
 		}
-		return End{Kind: Retry, Free: true, At: n.now + 100}
+		return End{Kind: Retry, NoFailure: true, At: n.now + 100}
 	case k.hangs:
 		k.hangs = false
 		n.hung++

@@ -19,14 +19,14 @@ type assembly struct {
 	store   *store.Store
 	queue   *store.Queue
 
-	scheduler *scheduler.Scheduler
-	life      *lifetime
-	mailbox   *mailbox
-	watcher   *watcher
-	phases    *phases
-	recorder  *recorder
-	fullStore *fullStore
-	sender    *sender
+	scheduler   *scheduler.Scheduler
+	life        *lifetime
+	mailbox     *mailbox
+	watcher     *watcher
+	phases      *phases
+	recorder    *recorder
+	spacePolicy *spacePolicy
+	sender      *sender
 }
 
 // newMember builds a member, whose run must be called. ctx is the context of Run.
@@ -42,7 +42,7 @@ func newMember(ctx context.Context, w *Worker, session *client.Session, queue *s
 	a.watcher = &watcher{client: a.store.Client, epoch: queue.Epoch, life: a.life, loop: a.mailbox}
 	a.phases = a.newPhases()
 	a.recorder = a.newRecorder()
-	a.fullStore = a.newFullStore(memory)
+	a.spacePolicy = a.newSpacePolicy(memory)
 	a.sender = a.newSender()
 
 	late := &lateDeliveries{}
@@ -94,8 +94,8 @@ func (a *assembly) newRecorder() *recorder {
 	}}
 }
 
-func (a *assembly) newFullStore(memory *memory) *fullStore {
-	return &fullStore{conf: fullStoreConfig{
+func (a *assembly) newSpacePolicy(memory *memory) *spacePolicy {
+	return &spacePolicy{conf: spacePolicyConfig{
 		ctx:       a.life.requests,
 		guard:     a.worker.space,
 		memory:    memory,
@@ -144,7 +144,7 @@ func (a *assembly) newInvoker() *invoker {
 		session:       a.session,
 		timeout:       a.worker.conf.Timeout,
 		gate:          a.worker.gate,
-		resultNeedsTx: a.fullStore.resultNeedsTx,
+		resultNeedsTx: a.spacePolicy.resultNeedsTx,
 		commit:        committer.commit,
 	}
 }
@@ -156,11 +156,11 @@ func (a *assembly) newExecutor(mode mode) *executor {
 		mode:     mode,
 		judge: &judge{
 			policy:      attempt.Policy{MaxAttempts: a.worker.conf.MaxAttempts, Backoff: a.worker.conf.Backoff},
-			admitLetter: a.fullStore.admitLetter,
+			admitLetter: a.spacePolicy.admitLetter,
 			countRepeat: a.recorder.countRepeat,
 		},
 		recorder: a.recorder,
-		space:    a.fullStore,
+		space:    a.spacePolicy,
 		hung:     &hungRetries{loop: a.mailbox, read: a.sender.read, phase: a.phases.phase, paused: a.scheduler.Paused},
 		observe:  a.scheduler.Observe,
 	}
@@ -171,7 +171,7 @@ func (a *assembly) newRunner(mode mode) *runner {
 		life:      a.life,
 		loop:      a.mailbox,
 		slots:     a.worker.slots,
-		space:     a.fullStore,
+		space:     a.spacePolicy,
 		recorder:  a.recorder,
 		startable: mode.startable,
 		execute:   a.newExecutor(mode).start,
@@ -225,7 +225,7 @@ func (a *assembly) newUpkeep(presence *presence, runner *runner, mode mode) *upk
 			a.store.Tally.Upkeep,
 			starts.upkeep,
 			func(now time.Time) { mode.reportStall(now, runner) },
-			a.fullStore.upkeep,
+			a.spacePolicy.upkeep,
 			func(time.Time) { recorder.reportExpired() },
 		},
 	}}
@@ -243,6 +243,6 @@ func (a *assembly) newLoop(runner *runner, upkeep *upkeep) *eventLoop {
 		upkeep:    upkeep,
 		recorder:  a.recorder,
 		gate:      a.worker.gate,
-		room:      a.fullStore.room,
+		room:      a.spacePolicy.room,
 	}
 }

@@ -31,7 +31,7 @@
 //	executor.go, judge.go, hung.go       a job's goroutine: its attempts, and the choice of its end
 //	invoker.go, attempt.go, commit.go    one call of a handler, and its transaction
 //	mode.go, pull.go, ack.go, inuse.go   how Jobs and Receive differ from Run
-//	fullstore.go                         what is left unstored when the store is nearly full
+//	spacepolicy.go                         what is left unstored when the store is nearly full
 //	memory.go, delayed.go                what the client keeps from member to member
 //	upkeep.go, starts.go                 periodic work
 //	recorder.go                          the log, the hooks and the stored counters
@@ -44,7 +44,7 @@
 //  3. The runner gives the job a slot. The executor starts the job's goroutine, which calls the handler.
 //  4. If the handler has used a transaction, the committer commits it together with the job's completion. While the store
 //     is full, only the commit is repeated. After a conflict, Run calls the handler again, and Ack returns the error.
-//  5. Otherwise the judge chooses the job's end, and fullStore reduces that end to what has room. The runner passes
+//  5. Otherwise the judge chooses the job's end, and spacePolicy reduces that end to what has room. The runner passes
 //     the end to the scheduler, and the completer writes it.
 //
 // # The end of a member

@@ -8,9 +8,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// executorSpace is what an executor needs of [fullStore].
+// executorSpace is what an executor needs of [spacePolicy].
 type executorSpace interface {
-	fit(j *job, end *scheduler.End, history schema.History)
+	fitEnd(j *job, end *scheduler.End, history schema.History)
 	releaseRecords(*job)
 }
 
@@ -46,13 +46,13 @@ func (e endedAttempt) endedByTx() bool {
 }
 
 // is reports whether the job has an end of a kind to store.
-func (e endedAttempt) is(kind scheduler.EndKind) bool {
+func (e endedAttempt) hasKind(kind scheduler.EndKind) bool {
 	return e.end != nil && e.end.Kind == kind
 }
 
 // failedByTimeout reports whether the attempt counts as a failure, and has timed out.
 func (e endedAttempt) failedByTimeout() bool {
-	return e.end != nil && !e.end.Free && errors.Is(e.err, ErrTimeout)
+	return e.end != nil && !e.end.NoFailure && errors.Is(e.err, ErrTimeout)
 }
 
 // finishFunc takes a job back from its goroutine. It is called on the loop.
@@ -69,7 +69,7 @@ func (e *executor) start(j *job, finish finishFunc) {
 func (e *executor) run(j *job, a *Attempt, finish finishFunc) {
 	for {
 		ended := e.makeAttempt(j, a)
-		mayRetryInSlot := ended.is(scheduler.Retry) && j.slot.Hung()
+		mayRetryInSlot := ended.hasKind(scheduler.Retry) && j.slot.Hung()
 		if !mayRetryInSlot {
 			e.loop.send(func() {
 				e.endAttempt(ended)
@@ -128,7 +128,7 @@ func (e *executor) makeAttempt(j *job, a *Attempt) endedAttempt {
 		ended.end.TimedOut = max(1, ended.took.Milliseconds())
 	}
 	history := e.recorder.countAttempt(j, ended)
-	e.space.fit(j, ended.end, history)
+	e.space.fitEnd(j, ended.end, history)
 	return ended
 }
 

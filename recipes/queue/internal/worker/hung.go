@@ -69,10 +69,10 @@ func (h *hungRetries) exists(j *job) bool {
 // of the worker. It is called on the loop, while the job's goroutine waits.
 func countFailureInSlot(j *job, retry *scheduler.End) {
 	j.item.LastError = cmp.Or(retry.Error, j.item.LastError)
-	if retry.Free {
+	if retry.NoFailure {
 		return // the attempt counts no failure
 	}
-	retry.Free = true // if the retry is stored after all, it must not count the failure again
+	retry.NoFailure = true // if the retry is stored after all, it must not count the failure again
 	j.item.Failures++
 	j.pendingFailures++
 	if retry.Unstored {

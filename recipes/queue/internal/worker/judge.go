@@ -58,10 +58,10 @@ func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.
 	}
 	countsFailure := verdict.Kind == attempt.Failed && !interrupted
 	return scheduler.End{
-		Kind:  scheduler.Retry,
-		Error: verdict.Err.Error(),
-		At:    time.Now().Add(verdict.Delay).UnixMilli(),
-		Free:  !countsFailure,
+		Kind:      scheduler.Retry,
+		Error:     verdict.Err.Error(),
+		At:        time.Now().Add(verdict.Delay).UnixMilli(),
+		NoFailure: !countsFailure,
 	}
 }
 

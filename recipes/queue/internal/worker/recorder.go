@@ -53,7 +53,7 @@ func (r *recorder) reportAttempt(j *job, ended endedAttempt, span report.Span) {
 	log := r.conf.queue.Log
 	outcome := outcomeOf(j, ended)
 	record := report.Attempt{Span: span, ID: j.item.Job, Number: j.attemptNumber(), Outcome: outcome, Err: ended.err}
-	returnedByWorker := ended.is(scheduler.Return) && !errors.Is(ended.err, ErrReturned)
+	returnedByWorker := ended.hasKind(scheduler.Return) && !errors.Is(ended.err, ErrReturned)
 	if outcome == hooks.Lost || returnedByWorker {
 		record.Interruption = context.Cause(j.ctx)
 	}
@@ -95,18 +95,18 @@ func outcomeOf(j *job, ended endedAttempt) hooks.Outcome {
 		return hooks.Canceled
 
 	// In Client.Close the cause also matches ErrClaimLost, but the member still stores the job's end.
-	case errors.Is(cause, client.ErrClosed) && ended.is(scheduler.Done):
+	case errors.Is(cause, client.ErrClosed) && ended.hasKind(scheduler.Done):
 		return hooks.OK
 	case errors.Is(cause, client.ErrClosed):
 		return hooks.Returned
 
 	case errors.Is(cause, ErrClaimLost), attempt.IsLost(ended.err, ErrClaimLost):
 		return hooks.Lost
-	case ended.is(scheduler.Done):
+	case ended.hasKind(scheduler.Done):
 		return hooks.OK
-	case ended.is(scheduler.Dead):
+	case ended.hasKind(scheduler.Dead):
 		return hooks.Dead
-	case ended.is(scheduler.Retry) && !ended.end.Free:
+	case ended.hasKind(scheduler.Retry) && !ended.end.NoFailure:
 		return hooks.Retry
 	default: // no failure is counted, as after Snooze or the drain timeout
 		return hooks.Returned

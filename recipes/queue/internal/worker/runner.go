@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
-// runnerSpace is what a runner needs of [fullStore].
+// runnerSpace is what a runner needs of [spacePolicy].
 type runnerSpace interface {
 	prepare(*job)
 	canStoreRetry(*job) bool
@@ -132,7 +132,7 @@ func (r *runner) passOn(j *job) {
 	defer j.cancel(nil)
 	due := time.Now().Add(attempt.RepeatDelay(j.item.Repeats))
 	r.conf.recorder.countRepeat(j, errHangsHere)
-	j.claim.Settle(scheduler.End{Kind: scheduler.Retry, At: due.UnixMilli(), Free: true, Hung: true, Repeats: j.item.Repeats})
+	j.claim.Settle(scheduler.End{Kind: scheduler.Retry, At: due.UnixMilli(), NoFailure: true, Hung: true, Repeats: j.item.Repeats})
 	r.conf.loop.wake.Notify() // the next step writes the retry, and starts another job instead
 }
 
@@ -143,7 +143,7 @@ func (r *runner) bury(claim scheduler.Job) {
 	err := fmt.Errorf("%d workers died while holding the job", j.item.Crashes)
 	r.conf.recorder.reportCrashLimit(j, err)
 	r.conf.buried()
-	claim.Settle(scheduler.End{Kind: scheduler.Dead, Free: true, Error: err.Error(), Result: j.encodeResult(nil, err)})
+	claim.Settle(scheduler.End{Kind: scheduler.Dead, NoFailure: true, Error: err.Error(), Result: j.encodeResult(nil, err)})
 }
 
 // expire deletes a job that did not start within its TTL.

@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"sync/atomic"
-	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -27,14 +26,14 @@ const (
 	omittedError = "see the worker's log"
 )
 
-// spaceGuard is what fullStore needs of a [space.Guard].
+// spaceGuard is what spacePolicy needs of a [space.Guard].
 type spaceGuard interface {
 	AdmitRecord(context.Context, space.Record) error
 	HasQuota(ctx context.Context, size int) bool
 }
 
-// fullStoreConfig is what fullStore needs.
-type fullStoreConfig struct {
+// spacePolicyConfig is what spacePolicy needs.
+type spacePolicyConfig struct {
 	ctx     context.Context // of the member's requests
 	guard   spaceGuard
 	memory  *memory // shared by the client's workers of the queue
@@ -45,10 +44,10 @@ type fullStoreConfig struct {
 	measuring *singleTask
 }
 
-// fullStore decides what a member leaves unstored when the store, or a prefix with a quota, is nearly full. Successes free
+// spacePolicy decides what a member leaves unstored when the store, or a prefix with a quota, is nearly full. Successes free
 // space, so the records of failures must not take the space that successes need.
 //
-// fullStore chooses the kind of each record. The table in package space has the limit of each kind.
+// spacePolicy chooses the kind of each record. The table in package space has the limit of each kind.
 //
 //	record                               kind                      without room
 //	error and history of a retry         Detail                    left out
@@ -62,56 +61,56 @@ type fullStoreConfig struct {
 // Claims, completions and handlers' transactions cannot be left out. They use the store's reserve, and wait if that is full too.
 //
 // The methods are called on the job's goroutine, unless their comments name the loop.
-type fullStore struct {
-	conf fullStoreConfig
+type spacePolicy struct {
+	conf spacePolicyConfig
 
 	// unwritten is the size of the records that were admitted but are not stored yet, so that no measurement includes them.
 	unwritten atomic.Int64
 }
 
-// jobSpace is what fullStore knows about a job.
+// jobSpace is what spacePolicy knows about a job.
 type jobSpace struct {
-	retryIsFree bool  // storing a retry takes no more space than giving the job back
-	retryBytes  int64 // by how much a retry grows the store, without its error and history
-	workers     int64 // the number of the queue's workers when the job started
-	unwritten   int64 // the job's part of fullStore.unwritten
+	retryNeedsNoSpace bool  // storing a retry takes no more space than giving the job back
+	retryBytes        int64 // by how much a retry grows the store, without its error and history
+	workers           int64 // the number of the queue's workers when the job started
+	unwritten         int64 // the job's part of spacePolicy.unwritten
 }
 
 // prepare copies what the job's goroutine will need from the scheduler. It is called on the loop.
-func (f *fullStore) prepare(j *job) {
+func (p *spacePolicy) prepare(j *job) {
 	j.space = jobSpace{
-		retryIsFree: j.claim.RetryIsFree(),
-		retryBytes:  j.claim.RetryBytes(j.item),
-		workers:     int64(f.conf.workers()),
+		retryNeedsNoSpace: j.claim.RetryIsFree(),
+		retryBytes:        j.claim.RetryBytes(j.item),
+		workers:           int64(p.conf.workers()),
 	}
 }
 
-// fit reduces the end of an attempt to what has room. history is the job's history with that attempt. end is nil if the
+// fitEnd reduces the end of an attempt to what has room. history is the job's history with that attempt. end is nil if the
 // job has no end to store.
-func (f *fullStore) fit(j *job, end *scheduler.End, history schema.History) {
+func (p *spacePolicy) fitEnd(j *job, end *scheduler.End, history schema.History) {
 	switch {
 	case end == nil:
 	case end.Kind == scheduler.Dead:
-		f.fitDetails(j, end, history)
+		p.fitDetails(j, end, history)
 	case end.Kind == scheduler.Retry:
-		f.fitDetails(j, end, history)
-		f.fitRetry(j, end)
+		p.fitDetails(j, end, history)
+		p.fitRetry(j, end)
 	}
 	// From the first refused retry until there is room again, the room is measured after every attempt.
 	retryRefused := end != nil && end.Unstored
-	if retryRefused || f.room() != scheduler.RoomForAll {
-		f.measureRoom(f.conf.ctx)
+	if retryRefused || p.room() != scheduler.RoomForAll {
+		p.measureRoom(p.conf.ctx)
 	}
 }
 
 // fitDetails keeps the error and the history of a failed attempt if they have room.
-func (f *fullStore) fitDetails(j *job, end *scheduler.End, history schema.History) {
+func (p *spacePolicy) fitDetails(j *job, end *scheduler.End, history schema.History) {
 	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
 	if end.Kind == scheduler.Dead {
 		details.Kind = space.Letter
 		details.Prefixes = []string{schema.DeadPrefix}
 	}
-	err := f.admit(j, details)
+	err := p.admit(j, details)
 	if err == nil {
 		j.item.History = history
 		return
@@ -127,16 +126,16 @@ func (f *fullStore) fitDetails(j *job, end *scheduler.End, history schema.Histor
 }
 
 // fitRetry marks a retry as unstored if it has no room.
-func (f *fullStore) fitRetry(j *job, end *scheduler.End) {
-	if j.space.retryIsFree {
+func (p *spacePolicy) fitRetry(j *job, end *scheduler.End) {
+	if j.space.retryNeedsNoSpace {
 		return
 	}
-	err := f.admitRetry(j)
+	err := p.admitRetry(j)
 	if err == nil {
 		return
 	}
 	end.Unstored = true
-	f.conf.subject.Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
+	p.conf.subject.Blocked("no room to store retries; this process keeps their attempts and delays in memory", err, "error", err)
 	if end.TimedOut > 0 {
 		excuseTimeout(j, end)
 	}
@@ -146,13 +145,13 @@ func (f *fullStore) fitRetry(j *job, end *scheduler.End) {
 // other workers cannot see unstored retries, so the job could use up its attempts here before one of them tries it.
 func excuseTimeout(j *job, end *scheduler.End) {
 	if j.space.workers > 1 && j.item.Repeats < excusedTimeouts {
-		end.Free = true
+		end.NoFailure = true
 		j.item.Repeats++
 	}
 }
 
 // admitRetry returns an error if the job's retry has no room.
-func (f *fullStore) admitRetry(j *job) error {
+func (p *spacePolicy) admitRetry(j *job) error {
 	record := space.Record{
 		Kind:      space.Retry,
 		Size:      j.space.retryBytes,
@@ -167,19 +166,19 @@ func (f *fullStore) admitRetry(j *job) error {
 		// A job with a TTL needs a record in any case, which says that the job has started and must no longer expire.
 		record.Kind = space.Urgent
 	}
-	err := f.admit(j, record)
+	err := p.admit(j, record)
 	if err == nil {
 		return nil
 	}
-	refusals := f.conf.memory.refusals.Add(1)
+	refusals := p.conf.memory.refusals.Add(1)
 	if refusals > urgentRetries {
 		return err
 	}
-	return f.admit(j, space.Record{Kind: space.Urgent, Size: record.Size, Rewritten: record.Rewritten})
+	return p.admit(j, space.Record{Kind: space.Urgent, Size: record.Size, Rewritten: record.Rewritten})
 }
 
 // admitLetter logs and returns an error if the job's dead letter has no room.
-func (f *fullStore) admitLetter(j *job, dead attempt.Verdict) error {
+func (p *spacePolicy) admitLetter(j *job, dead attempt.Verdict) error {
 	letter := space.Record{Kind: space.Letter, Prefixes: []string{schema.DeadPrefix}}
 	if dead.Discarded {
 		letter.Kind = space.Blocking // the handler has asked not to get the job again
@@ -193,74 +192,43 @@ func (f *fullStore) admitLetter(j *job, dead attempt.Verdict) error {
 	if letter.Size == 0 {
 		return nil // the letter only replaces the job's key
 	}
-	err := f.admit(j, letter)
+	err := p.admit(j, letter)
 	if err != nil {
-		attempt.ReportNoRoomForLetter(f.conf.subject, err)
+		attempt.ReportNoRoomForLetter(p.conf.subject, err)
 	}
 	return err
 }
 
 // admit returns an error if a record has no room. An admitted record counts as unwritten until releaseRecords.
-func (f *fullStore) admit(j *job, record space.Record) error {
+func (p *spacePolicy) admit(j *job, record space.Record) error {
 	// When all jobs fail, as in the outage of a database, each other worker has about as much unwritten as this one.
-	own := f.unwritten.Load()
+	own := p.unwritten.Load()
 	others := min(own*(j.space.workers-1), othersUnwrittenMax)
 	record.Unwritten = own + others
-	err := f.conf.guard.AdmitRecord(f.conf.ctx, record)
+	err := p.conf.guard.AdmitRecord(p.conf.ctx, record)
 	if err != nil {
 		return err
 	}
 	j.space.unwritten += record.Size
-	f.unwritten.Add(record.Size)
+	p.unwritten.Add(record.Size)
 	return nil
 }
 
 // releaseRecords stops counting the job's records as unwritten. It is called on the loop, while no attempt of the job runs.
-func (f *fullStore) releaseRecords(j *job) {
-	f.unwritten.Add(-j.space.unwritten)
+func (p *spacePolicy) releaseRecords(j *job) {
+	p.unwritten.Add(-j.space.unwritten)
 	j.space.unwritten = 0
 }
 
 // resultNeedsTx reports whether a success must be stored by the handler's transaction, because the result is larger
 // than the job and so grows a prefix with a quota. Such transactions may use only half of the reserve, which leaves the
 // rest for claims and completions.
-func (f *fullStore) resultNeedsTx(ctx context.Context, j *job, a *Attempt) bool {
+func (p *spacePolicy) resultNeedsTx(ctx context.Context, j *job, a *Attempt) bool {
 	grows := j.keepsResult() && len(a.Result) > len(j.item.Payload)
-	return grows && f.conf.guard.HasQuota(ctx, len(a.Result))
+	return grows && p.conf.guard.HasQuota(ctx, len(a.Result))
 }
 
 // canStoreRetry estimates, without a request, whether a retry of the job has room. It is called on the loop.
-func (f *fullStore) canStoreRetry(j *job) bool {
-	return j.space.retryBytes == 0 || f.room() != scheduler.NoRoom
-}
-
-// room returns the result of the last measureRoom. Any goroutine may call it.
-func (f *fullStore) room() scheduler.Room {
-	return f.conf.memory.lastRoom()
-}
-
-// measureRoom finds out which records have room. The scheduler cannot ask for itself, because it does no I/O.
-func (f *fullStore) measureRoom(ctx context.Context) {
-	progress := space.Record{Kind: space.Progress, Size: progressBytes, Prefixes: []string{schema.ClaimPrefix}}
-	err := f.conf.guard.AdmitRecord(ctx, progress)
-	if err != nil {
-		f.conf.subject.Blocked("no room to set aside jobs that fail; others may wait for them", err, "error", err)
-		f.conf.memory.setRoom(scheduler.NoRoom)
-		return
-	}
-	err = f.conf.guard.AdmitRecord(ctx, space.Record{Kind: space.Detail}) // the kind with the lowest limit
-	if err != nil {
-		f.conf.memory.setRoom(scheduler.RoomForProgress)
-		return
-	}
-	f.conf.memory.setRoom(scheduler.RoomForAll)
-}
-
-// upkeep forgets old unstored retries. While room is short it also measures again, so that the member notices new space
-// even if no attempt ends. It is called on the loop.
-func (f *fullStore) upkeep(now time.Time) {
-	f.conf.memory.prune(now)
-	if f.room() != scheduler.RoomForAll {
-		f.conf.measuring.start(f.measureRoom)
-	}
+func (p *spacePolicy) canStoreRetry(j *job) bool {
+	return j.space.retryBytes == 0 || p.room() != scheduler.NoRoom
 }
