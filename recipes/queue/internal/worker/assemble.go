@@ -18,6 +18,7 @@ type assembly struct {
 	session *client.Session
 	store   *store.Store
 	queue   *store.Queue
+	memory  *memory
 
 	scheduler   *scheduler.Scheduler
 	life        *lifetime
@@ -25,6 +26,7 @@ type assembly struct {
 	watcher     *watcher
 	phases      *phases
 	recorder    *recorder
+	room        *roomGauge
 	spacePolicy *spacePolicy
 	sender      *sender
 }
@@ -35,14 +37,15 @@ func newMember(ctx context.Context, w *Worker, session *client.Session, queue *s
 	memory, releaseMemory := holdMemory(w.conf.Store.Client, queue)
 	memory.prune(time.Now()) // the member of a Receive may end before its first upkeep
 
-	a := &assembly{worker: w, id: w.newMemberID(), session: session, store: w.conf.Store, queue: queue}
-	a.scheduler = a.newScheduler(delayed, memory)
+	a := &assembly{worker: w, id: w.newMemberID(), session: session, store: w.conf.Store, queue: queue, memory: memory}
+	a.scheduler = a.newScheduler(delayed)
 	a.life = newLifetime(ctx)
 	a.mailbox = newMailbox(w.wake, a.life.requests.Done())
 	a.watcher = &watcher{client: a.store.Client, epoch: queue.Epoch, life: a.life, loop: a.mailbox}
 	a.phases = a.newPhases()
 	a.recorder = a.newRecorder()
-	a.spacePolicy = a.newSpacePolicy(memory)
+	a.room = a.newRoomGauge()
+	a.spacePolicy = a.newSpacePolicy()
 	a.sender = a.newSender()
 
 	late := &lateDeliveries{}
@@ -67,11 +70,11 @@ func newMember(ctx context.Context, w *Worker, session *client.Session, queue *s
 	}
 }
 
-func (a *assembly) newScheduler(delayed *scheduler.DelayedGroups, memory *memory) *scheduler.Scheduler {
+func (a *assembly) newScheduler(delayed *scheduler.DelayedGroups) *scheduler.Scheduler {
 	conf := a.worker.conf.Scheduler
 	conf.ID = a.id
 	conf.Delayed = delayed
-	conf.Memory = memory
+	conf.Memory = a.memory
 	conf.Limits.Lanes = a.queue.Lanes
 	return scheduler.New(conf)
 }
@@ -94,14 +97,23 @@ func (a *assembly) newRecorder() *recorder {
 	}}
 }
 
-func (a *assembly) newSpacePolicy(memory *memory) *spacePolicy {
+func (a *assembly) newRoomGauge() *roomGauge {
+	return &roomGauge{
+		guard:   a.worker.space,
+		memory:  a.memory,
+		subject: a.store.Subject(),
+		task:    &singleTask{life: a.life, loop: a.mailbox},
+	}
+}
+
+func (a *assembly) newSpacePolicy() *spacePolicy {
 	return &spacePolicy{conf: spacePolicyConfig{
-		ctx:       a.life.requests,
-		guard:     a.worker.space,
-		memory:    memory,
-		subject:   a.store.Subject(),
-		workers:   a.scheduler.Workers,
-		measuring: &singleTask{life: a.life, loop: a.mailbox},
+		ctx:            a.life.requests,
+		guard:          a.worker.space,
+		room:           a.room,
+		subject:        a.store.Subject(),
+		workers:        a.scheduler.Workers,
+		refusedRetries: &a.memory.refusals,
 	}}
 }
 
@@ -168,15 +180,15 @@ func (a *assembly) newExecutor(mode mode) *executor {
 
 func (a *assembly) newRunner(mode mode) *runner {
 	return newRunner(runnerConfig{
-		life:      a.life,
-		loop:      a.mailbox,
-		slots:     a.worker.slots,
-		space:     a.spacePolicy,
-		recorder:  a.recorder,
-		startable: mode.startable,
-		execute:   a.newExecutor(mode).start,
-		buried:    a.worker.noteDeadLetter,
-		lost:      a.worker.conf.Lost,
+		life:         a.life,
+		loop:         a.mailbox,
+		slots:        a.worker.slots,
+		space:        a.spacePolicy,
+		recorder:     a.recorder,
+		startable:    mode.startable,
+		execute:      a.newExecutor(mode).start,
+		onDeadLetter: a.worker.noteDeadLetter,
+		onJobsLost:   a.worker.conf.Lost,
 	})
 }
 
@@ -225,7 +237,8 @@ func (a *assembly) newUpkeep(presence *presence, runner *runner, mode mode) *upk
 			a.store.Tally.Upkeep,
 			starts.upkeep,
 			func(now time.Time) { mode.reportStall(now, runner) },
-			a.spacePolicy.upkeep,
+			a.memory.prune,
+			a.room.upkeep,
 			func(time.Time) { recorder.reportExpired() },
 		},
 	}}
@@ -243,6 +256,6 @@ func (a *assembly) newLoop(runner *runner, upkeep *upkeep) *eventLoop {
 		upkeep:    upkeep,
 		recorder:  a.recorder,
 		gate:      a.worker.gate,
-		room:      a.spacePolicy.room,
+		room:      a.room.last,
 	}
 }

@@ -41,7 +41,7 @@ func (c *committer) commit(j *job, a *Attempt) (ended bool, err error) {
 		put.TTL = j.item.Result
 		ops = append(ops, put)
 	}
-	err = retry.Do(c.ctx, func() error { return assignLeases(c.ctx, c.store.Leases, ops, false) })
+	err = retry.Do(c.ctx, func() error { return assignLeases(c.ctx, c.store.Leases, ops, reuseLeases) })
 	if err != nil {
 		c.noteRefused(j)
 		return false, err
@@ -118,7 +118,7 @@ func (c *committer) replaceResultLease(a *Attempt, ops []schema.Op, commitErr er
 		return commitErr
 	}
 	a.leaseReplaced = true
-	err := assignLeases(c.ctx, c.store.Leases, ops, true)
+	err := assignLeases(c.ctx, c.store.Leases, ops, replaceLeases)
 	if err != nil {
 		return commitErr
 	}
@@ -126,7 +126,7 @@ func (c *committer) replaceResultLease(a *Attempt, ops []schema.Op, commitErr er
 }
 
 // resolve reads the job's keys to learn what a failed commit means: an earlier request was executed, the job was
-// cancelled, or the job has not ended. It returns the results of commit.
+// cancelled, or the job has not ended. Its results are those of [committer.commit].
 func (c *committer) resolve(j *job, commitErr error, resent bool) (ended bool, err error) {
 	if resent {
 		c.loop.call(j.claim.MarkTxResent)
@@ -145,12 +145,13 @@ func (c *committer) resolve(j *job, commitErr error, resent bool) (ended bool, e
 	item := response.Results[1].First()
 	cancelled := response.Results[2].First().Key != ""
 
-	c.loop.call(func() { ended = j.claim.TxDone(scheduler.Unguarded, response.Revision, journal, item) })
+	ended = c.noteUnknown(j, response.Revision, journal, item)
 	if !ended {
 		return c.awaitFence(j, commitErr)
 	}
-	// The job is gone. Its handler can have completed it only by a request without a response. For a job that is not
-	// packed, that includes the requests of earlier transactions, which awaitFence does not stop.
+	// The job is gone: either a commit whose response was lost has completed the job, or a user has cancelled the job.
+	// For a packed job only this transaction can have committed, because awaitFence has invalidated the earlier ones. For
+	// other jobs, a delayed request of an earlier transaction can have committed too.
 	mayHaveCommitted := resent || (j.txResent && !j.packed)
 	if mayHaveCommitted && !cancelled {
 		return true, nil
@@ -158,11 +159,11 @@ func (c *committer) resolve(j *job, commitErr error, resent bool) (ended bool, e
 	return true, ErrCancelled
 }
 
-// awaitFence returns the results of commit for a transaction that has not been executed so far.
+// awaitFence waits until no delayed request can complete a packed job. For other jobs it does not wait. Its results are
+// those of [committer.commit].
 //
-// A request without a response may still arrive. For a packed job, which shares its key with others, the scheduler
-// therefore rewrites the journal, so that the guard of such a request fails. awaitFence waits for that write. If the
-// delayed request was faster, the commit has succeeded after all.
+// The scheduler rewrites the journal, which makes the guard of a delayed request fail. If the delayed request arrives
+// before that write, the commit has succeeded after all.
 func (c *committer) awaitFence(j *job, commitErr error) (ended bool, err error) {
 	c.loop.await(func() (fenced bool) {
 		fenced, ended = j.claim.TxFenced()
@@ -182,4 +183,11 @@ func (c *committer) noteCommitted(j *job, revision client.Revision) {
 // noteRefused notifies the scheduler that the transaction's last request was not executed.
 func (c *committer) noteRefused(j *job) {
 	c.loop.call(func() { j.claim.TxDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}) })
+}
+
+// noteUnknown notifies the scheduler that the transaction's outcome is unknown. The scheduler decides whether the job has
+// ended from the journal and the job's key, as they were read at a revision.
+func (c *committer) noteUnknown(j *job, revision int64, journal, item schema.KV) (ended bool) {
+	c.loop.call(func() { ended = j.claim.TxDone(scheduler.Unguarded, revision, journal, item) })
+	return ended
 }

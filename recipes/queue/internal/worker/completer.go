@@ -158,6 +158,12 @@ func (c *completer) write(ctx context.Context, batch []*scheduler.Request) error
 	return nil
 }
 
+// The values of the last argument of assignLeases.
+const (
+	reuseLeases   = false
+	replaceLeases = true
+)
+
 // assignLeases gives the puts of results their leases. If replace is set, the leases that they had are not used again.
 func assignLeases(ctx context.Context, pool *leasepool.Pool, ops []schema.Op, replace bool) (err error) {
 	for i := 0; i < len(ops) && err == nil; i++ {

@@ -5,10 +5,16 @@
 //   - A [Worker] is one call of Run, Jobs or Receive. The fleet is all workers of a queue.
 //   - A member is a Worker during one session. After a lost session, the Worker joins the fleet again as a new member.
 //   - The loop is the goroutine of [Worker.Run]. A task is a background goroutine of a member, such as a watch.
-//   - A claim is a member's stored right to run a job. A slot is the permission to run one job at a time in a Worker.
+//   - An item is the key of one job, or of a chunk of several jobs, which are then called packed. A queue's items are
+//     divided into shards.
+//   - A claim is a member's right to run an item's jobs. A journal is the key that lists a member's claims in one shard.
+//   - A slot is the permission to run one job. A Worker has as many slots as its concurrency.
 //   - A job's end is what is stored after its run: a completion, a retry, a dead letter, or its return to the queue.
 //   - A failure uses up one of a job's attempts. A repeat does not, and follows a conflict, for example.
 //   - A handler hangs, and its call is abandoned, if it has not returned some time after its context ended.
+//   - A worker that adopts the jobs of a vanished member counts a crash for each. An acquittal is a key that cancels such
+//     a crash, because the process has survived.
+//   - The reserve is space above the store's quota, which workers may use to finish jobs.
 //
 // # Parts
 //
@@ -31,7 +37,7 @@
 //	executor.go, judge.go, hung.go       a job's goroutine: its attempts, and the choice of its end
 //	invoker.go, attempt.go, commit.go    one call of a handler, and its transaction
 //	mode.go, pull.go, ack.go, inuse.go   how Jobs and Receive differ from Run
-//	spacepolicy.go                         what is left unstored when the store is nearly full
+//	spacepolicy.go, room.go              what is left unstored when the store is nearly full
 //	memory.go, delayed.go                what the client keeps from member to member
 //	upkeep.go, starts.go                 periodic work
 //	recorder.go                          the log, the hooks and the stored counters
@@ -65,9 +71,9 @@
 //     request is marked as resent.
 //  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member leaves
 //     the job to the other workers. If there are none, or the job has hung in one of them too, the member keeps the claim
-//     and makes the next attempts in that slot, unless the member is stopping.
+//     and makes the next attempts in that slot, unless the member is draining.
 //  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by the rate limits.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
-//  7. A member works for one incarnation of the queue, and ends when the queue is deleted or the cluster is replaced. Only
-//     the slots, the acquittals and that incarnation's memory outlive the member.
+//  7. A member ends when the queue is deleted or the cluster is replaced. The slots and the acquittals outlive a member.
+//     The unstored retries and the known delayed jobs do too, but never pass to a queue that was created again.
 package worker

@@ -13,7 +13,8 @@ var (
 	ErrTimeout   = errors.New("job timed out")
 )
 
-// ErrReturned is the error of a handler that gives its job back. That is no failed attempt, unless it has timed out.
+// ErrReturned is the error of a handler that gives its job back. Returning a job does not count as a failure, unless the
+// attempt has already timed out.
 var ErrReturned = errors.New("job was returned to the queue")
 
 // errExpired is the error in the result of an expired job.

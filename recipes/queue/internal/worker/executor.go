@@ -45,7 +45,7 @@ func (e endedAttempt) endedByTx() bool {
 	return e.end == nil
 }
 
-// is reports whether the job has an end of a kind to store.
+// hasKind reports whether e.end is set and has the given kind.
 func (e endedAttempt) hasKind(kind scheduler.EndKind) bool {
 	return e.end != nil && e.end.Kind == kind
 }
@@ -112,7 +112,7 @@ func (e *executor) makeAttempt(j *job, a *Attempt) endedAttempt {
 
 	ended := endedAttempt{attempt: a}
 	if endedByTx {
-		ended.err = result.Refused
+		ended.err = result.Refused // nil after a commit, or ErrCancelled
 	} else {
 		verdict := e.judge.verdict(j, result)
 		ended.err = verdict.Err
@@ -125,9 +125,13 @@ func (e *executor) makeAttempt(j *job, a *Attempt) endedAttempt {
 
 	ended.took = time.Since(a.began)
 	if ended.failedByTimeout() {
-		ended.end.TimedOut = max(1, ended.took.Milliseconds())
+		ended.end.TimedOut = max(1, ended.took.Milliseconds()) // at least 1 ms, because 0 means no timeout
 	}
-	history := e.recorder.countAttempt(j, ended)
+	history := j.item.History
+	failed := e.recorder.countAttempt(j, ended)
+	if failed {
+		history = history.With(e.recorder.historyEntry(ended))
+	}
 	e.space.fitEnd(j, ended.end, history)
 	return ended
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// hungRetries decides where a job is retried whose handler hangs, that is, has not returned after its context ended.
+// hungRetries decides which worker retries a job while the job's handler hangs: the handler's context has ended, but
+// the handler has not returned.
 //
 // Such a job is left to the other workers if it has hung in none of them, because this process may be at fault. If there
 // are no others, or the job has hung in one of them too, the member keeps the claim and makes the next attempts in the
@@ -36,7 +37,7 @@ func (h *hungRetries) await(j *job, due time.Time) bool {
 
 // staysInSlot reports whether the job is still to be retried in its slot. It is called on the loop.
 func (h *hungRetries) staysInSlot(j *job) bool {
-	if h.phase() == stopping || j.ctx.Err() != nil {
+	if h.phase() == draining || j.ctx.Err() != nil {
 		return false
 	}
 	return j.slot.Hung() && !j.claim.BelongsElsewhere()
@@ -58,15 +59,21 @@ func (h *hungRetries) awaitBackoff(j *job, backoff time.Duration) (stays bool) {
 	return stays
 }
 
-// exists reads whether the job's key still exists. On a full store, Cancel deletes a job without notifying its worker.
+// exists reads whether the job's key still exists, and returns false if the read fails. The read is needed because on a
+// full store, Cancel deletes a job without notifying its worker.
 func (h *hungRetries) exists(j *job) bool {
 	response, err := h.read(schema.Txn{Then: []schema.Op{schema.Get(j.item.Key)}})
 	return err == nil && response.Results[0].First().Create == j.item.Create
 }
 
-// countFailureInSlot counts a failed attempt after which the job may stay in its slot. A failure is normally stored with
-// the retry, but this retry may never be stored. So the failure is added to the job's claim, where it survives a crash
-// of the worker. It is called on the loop, while the job's goroutine waits.
+// countFailureInSlot counts a failed attempt after which the job may stay in its slot. It is called on the loop, while the
+// job's goroutine waits.
+//
+// A failure is normally stored with its retry, but a retry in the slot is not stored. So the failure is added to two counts:
+//
+//   - j.item.Failures is the total, which the retry policy uses.
+//   - j.pendingFailures is the part that the scheduler does not have yet. That part is written to the job's claim, where it
+//     survives a crash. If the store is full or other jobs share the claim, it is stored later, with the job's end.
 func countFailureInSlot(j *job, retry *scheduler.End) {
 	j.item.LastError = cmp.Or(retry.Error, j.item.LastError)
 	if retry.NoFailure {
@@ -78,7 +85,6 @@ func countFailureInSlot(j *job, retry *scheduler.End) {
 	if retry.Unstored {
 		return // the store is full
 	}
-	// The scheduler refuses if other jobs share the claim. The pending failures are then stored with the job's end.
 	accepted := j.claim.StoreFailures(j.pendingFailures, retry.Error, j.item.History)
 	if accepted {
 		j.pendingFailures = 0

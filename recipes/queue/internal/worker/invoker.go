@@ -13,7 +13,7 @@ import (
 type invoker struct {
 	session *client.Session
 	timeout time.Duration // of jobs that do not have their own; 0 for none
-	// gate pauses all handlers of the client while a message that may crash the process is handled alone.
+	// gate is shared with the client's topic consumers. They pause all handlers to find out which message crashes the process.
 	gate *attempt.Gate
 	// resultNeedsTx reports whether the job's result must be stored by a transaction, even if the handler has used none.
 	resultNeedsTx func(ctx context.Context, j *job, a *Attempt) bool

@@ -40,8 +40,9 @@ func (j *job) attemptNumber() int {
 	return j.item.Failures + j.item.Crashes + 1
 }
 
-// interrupted reports whether an attempt has returned err while the worker was stopping or had lost the claim. Such an
-// attempt is no failure. A timeout is a failure all the same, and a user's cancellation is no interruption.
+// interrupted reports whether the worker has ended the job's context: at the end of a drain, in Client.Close, or because the
+// claim is lost. The attempt's error, err, then does not count as a failure. A timeout or a user's cancellation is not an
+// interruption.
 func (j *job) interrupted(err error) bool {
 	cause := context.Cause(j.ctx)
 	return cause != nil && !errors.Is(cause, ErrCancelled) && !errors.Is(err, ErrTimeout)

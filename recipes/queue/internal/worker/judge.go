@@ -48,8 +48,9 @@ func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.
 	}
 	givenBack := errors.Is(verdict.Err, ErrReturned) && !errors.Is(verdict.Err, ErrTimeout)
 	interrupted := j.interrupted(verdict.Err)
+	requeueNow := givenBack || (interrupted && !keepsDelay(j.ctx, verdict))
 	switch {
-	case givenBack, interrupted && !keepsDelay(j.ctx, verdict):
+	case requeueNow:
 		return scheduler.End{Kind: scheduler.Return} // any worker may run the job at once
 	case verdict.Kind == attempt.Dead:
 		return deadLetter(j, a, verdict.Err)
@@ -65,8 +66,8 @@ func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.
 	}
 }
 
-// keepsDelay reports whether a handler whose ctx was interrupted has asked for a delay for another reason. For example,
-// Retry(errThrottled, time.Hour) keeps its delay during a deploy, and Retry(ctx.Err(), time.Hour) does not.
+// keepsDelay reports whether an interrupted handler has asked for a delay, with an error other than the interruption itself.
+// For example, Retry(errThrottled, time.Hour) keeps its delay during a deploy, and Retry(ctx.Err(), time.Hour) does not.
 func keepsDelay(ctx context.Context, verdict attempt.Verdict) bool {
 	if !verdict.Requested {
 		return false

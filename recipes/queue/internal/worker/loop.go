@@ -28,7 +28,7 @@ type eventLoop struct {
 	feeds     *shardFeeds
 	upkeep    *upkeep
 	recorder  *recorder
-	// gate pauses all handlers of the client while a message that may crash the process is handled alone.
+	// gate is shared with the client's topic consumers. They pause all handlers to find out which message crashes the process.
 	gate *attempt.Gate
 	// room returns what the store had room for when that was last measured.
 	room func() scheduler.Room

@@ -51,8 +51,8 @@ func (m *member) run(ctx context.Context) (err error) {
 
 // end ends the member, after a drain, an abort or a failed join. err is nil after a drain. end returns the result of run.
 func (m *member) end(err error) error {
-	// 1. Wait for the jobs that an abort has interrupted. Their results are not stored, so other workers adopt those jobs
-	//    and count a crash for each. Keys called acquittals take these crashes back; the urgent ones are written meanwhile.
+	// 1. Wait for the jobs that an abort has interrupted. Other workers will adopt those jobs and count a crash for each,
+	//    unless a key called an acquittal cancels the crash. During the wait, write the acquittals that are urgent.
 	stopAcquitting := m.acquitter.writeInBackground(m.queue, m.urgentAcquittals())
 	m.runner.close()
 	written := stopAcquitting()
@@ -77,7 +77,7 @@ func (m *member) end(err error) error {
 	// 7. Let Client.Close revoke the session's lease.
 	m.unblockClose()
 
-	// 8. Release what the client keeps for the queue's next member: unstored retries and known delayed jobs.
+	// 8. Drop the member's references to the unstored retries and delayed jobs. The client keeps both for the next member.
 	m.releaseMemory()
 	m.releaseDelayed()
 	return err
@@ -94,8 +94,8 @@ func (m *member) urgentAcquittals() []string {
 
 // withSessionError replaces err by client.ErrSessionLost if the end of the session has ended the member.
 //
-// That error is transient, so Run asks for a new session, and the response shows whether the client was closed for
-// good. The session's own error may be permanent, and is therefore included only as text.
+// ErrSessionLost is transient, so Run requests a new session; that request fails if the client is closed. The session's
+// own error is not wrapped, because a permanent error would stop Run's retries.
 func (m *member) withSessionError(err error) error {
 	failedWithSession := err != nil && m.session.Err() != nil
 	if failedWithSession || lifecycle.Closing(m.session) {
@@ -108,6 +108,7 @@ func (m *member) withSessionError(err error) error {
 // for the callers of Jobs and Receive that still work on the member's jobs.
 func (m *member) deleteRemains() {
 	if m.session.LeaseContext().Err() != nil {
-		m.presence.leaveLostSession(m.late.ended(m.session))
+		callersDone := m.late.ended(m.session)
+		m.presence.leaveLostSession(callersDone)
 	}
 }

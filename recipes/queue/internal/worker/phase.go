@@ -6,8 +6,8 @@ import (
 
 // phase says how far a member is on the way to an orderly end. It only moves forward:
 //
-//	working ──► draining ──► stopping
-//	   └────────────────────────▲
+//	working ──► finishing ──► draining
+//	   └─────────────────────────▲
 //
 // In the last two phases, the loop returns as soon as all jobs have ended and the shards are released. An abort makes
 // the loop return in any phase.
@@ -16,17 +16,17 @@ type phase uint8
 const (
 	// working claims jobs and starts them.
 	working phase = iota
-	// draining starts no more jobs, and lets the running jobs take any time. Receive is in this phase once it has enough jobs.
-	draining
-	// stopping is draining with a time limit, after the end of Run's context or in Client.Close. When the drain timeout
+	// finishing starts no more jobs, and lets the running jobs take any time. Receive is in this phase once it has enough jobs.
+	finishing
+	// draining is like finishing, but has a time limit, after the end of Run's context or in Client.Close. When the drain timeout
 	// has passed, the handlers are interrupted.
-	stopping
+	draining
 )
 
 // phasesConfig is what phases needs.
 type phasesConfig struct {
-	enough       <-chan struct{} // closed to enter draining; see Config.Enough
-	stop         <-chan struct{} // closed to enter stopping
+	enough       <-chan struct{} // closed to enter finishing; see Config.Enough
+	stop         <-chan struct{} // closed to enter draining
 	endDrain     <-chan struct{} // see Config.EndDrain
 	drainTimeout time.Duration
 }
@@ -51,10 +51,10 @@ func newPhases(conf phasesConfig) *phases {
 func (p *phases) advance() {
 	select {
 	case <-p.enough:
-		p.current = draining
+		p.current = finishing
 		p.enough = nil
 	case <-p.stop:
-		p.current = stopping
+		p.current = draining
 		p.enough = nil
 		p.stop = nil
 		p.endDrain = p.conf.endDrain

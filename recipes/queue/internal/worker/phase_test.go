@@ -19,13 +19,13 @@ func TestDrainTimeoutCountsFromTheStop(t *testing.T) {
 
 		close(enough)
 		p.advance()
-		require.Equal(t, draining, p.phase())
+		require.Equal(t, finishing, p.phase())
 		time.Sleep(time.Hour)
 
 		close(stop)
 		stopped := time.Now()
 		p.advance()
-		require.Equal(t, stopping, p.phase())
+		require.Equal(t, draining, p.phase())
 		time.Sleep(time.Second)
 		p.advance()
 		<-p.drainTimedOut
@@ -34,7 +34,7 @@ func TestDrainTimeoutCountsFromTheStop(t *testing.T) {
 }
 
 // Receive closes enough when it returns, which can be after its context has ended.
-func TestStoppingIsTheLastPhase(t *testing.T) {
+func TestDrainingIsTheLastPhase(t *testing.T) {
 	enough := make(chan struct{})
 	stop := make(chan struct{})
 	p := newPhases(phasesConfig{enough: enough, stop: stop})
@@ -42,5 +42,5 @@ func TestStoppingIsTheLastPhase(t *testing.T) {
 	p.advance()
 	close(enough)
 	p.advance()
-	require.Equal(t, stopping, p.phase())
+	require.Equal(t, draining, p.phase())
 }

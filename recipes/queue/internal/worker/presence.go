@@ -52,15 +52,19 @@ const (
 	keyCreated
 )
 
-// join creates the worker key, and starts a task that keeps its value up to date.
+// join creates the worker key, and starts a task that keeps its value up to date. The same request initializes the time of
+// the queue's last success, from which a stall is measured, if the queue has no such time yet.
 func (p *presence) join(ctx context.Context) error {
 	since := time.Now().UTC()
 	notFenced := []client.Compare{client.Missing(p.fenceKey())}
 	put := p.putWorkerKey(since)
 	ops := []client.Op{put}
 	err := retry.Do(ctx, func() error {
-		_, err := p.conf.queue.Write(ctx, client.OpTxn(notFenced, ops, nil), store.InitSuccess(time.Now()))
-		ops = []client.Op{put, p.putFenceKey()} // a retry also fences the requests before it
+		createKey := client.OpTxn(notFenced, ops, nil)
+		initLastSuccess := store.InitSuccess(time.Now())
+		_, err := p.conf.queue.Write(ctx, createKey, initLastSuccess)
+		// From the second try on, also create the fence key. A delayed earlier request then fails notFenced.
+		ops = []client.Op{put, p.putFenceKey()}
 		return err
 	})
 	if errors.Is(err, client.ErrUncertain) {
@@ -81,7 +85,7 @@ func (p *presence) putWorkerKey(since time.Time) client.Op {
 	return p.putWithLease(schema.WorkerKey(p.conf.id), info.Encode())
 }
 
-// fenceKey is stored among the keys of the producers.
+// fenceKey has the form of a producer's key, which fences that producer's delayed requests in a similar way.
 func (p *presence) fenceKey() string {
 	return schema.ProducerKey(p.conf.id)
 }
@@ -123,8 +127,8 @@ func (p *presence) writeIfPresent(put client.Op) error {
 	return err
 }
 
-// leave deletes the worker key and the starts key. It waits for RequestTimeout at most. If the deletion takes longer or
-// is refused, it continues in the background until the session's lease ends.
+// leave deletes the worker key and the starts key, and waits for RequestTimeout at most. A slow or refused deletion
+// continues in the background until the session's lease ends.
 func (p *presence) leave() {
 	ctx := p.conf.session.LeaseContext()
 	deleteKeys := func() error { return p.deleteKeys(ctx) }

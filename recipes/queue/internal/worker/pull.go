@@ -30,7 +30,7 @@ func (p *pullMode) startable(freeSlots int) int {
 	return min(freeSlots, int(p.wanted.Load()))
 }
 
-// attemptBegan takes a job that starts off the wanted ones, and lets Ack wait for the attempt's result.
+// attemptBegan decrements wanted at a job's first attempt, and prepares the result that Ack waits for.
 func (p *pullMode) attemptBegan(a *Attempt) {
 	if a.first {
 		p.wanted.Add(-1)
@@ -57,8 +57,9 @@ func (p *pullMode) invoke(ctx context.Context, j *job, a *Attempt) (result attem
 
 // deliver is the [callFunc] of pullMode. It holds the session, so that the client keeps the lease while the caller has the job.
 //
-// If the job's context ends first, the handler returns an InUseError at once, and deliver gives the caller the session's
-// stop time to finish. Waiting inside the handler would make each delivery that the caller has dropped a hanging handler.
+// If the job's context ends before Ack, the handler returns an InUseError. deliver then waits for the caller for up to
+// the session's stop time, which is a grace period. The handler does not do this waiting: if the caller never finished
+// the delivery, the handler would count as hanging.
 func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt.Call) error {
 	session := call.Session
 	release, err := session.Hold()
@@ -84,7 +85,7 @@ func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt
 		// The client keeps the lease for up to another TTL, so that no other worker starts the job.
 		p.late.add(session, inUse.Finished, release)
 	default:
-		// The session is closed. Close waits no longer, and logs the holds that were not released.
+		// The lease is given up, as in Close. release is deliberately not called, so that the session logs the unfinished hold.
 	}
 	return err
 }

@@ -27,7 +27,7 @@ type recorderConfig struct {
 }
 
 // recorder makes what happens to a member's jobs visible: in the log, in the client's hooks, which feed metrics and
-// traces, and in the tally, which has the stored counters that the console shows. It decides nothing.
+// traces, and in the tally, which has the stored counters that the console shows. Only countRepeat changes a job.
 //
 // countExpired and reportExpired are called on the loop. The other methods are safe for concurrent use with different jobs.
 type recorder struct {
@@ -63,26 +63,29 @@ func (r *recorder) reportAttempt(j *job, ended endedAttempt, span report.Span) {
 	report.Jobs.Ended(log, record)
 }
 
-// countAttempt counts a success or a failure in the tally. It returns the job's history of failures, with this attempt
-// added if it has failed.
-func (r *recorder) countAttempt(j *job, ended endedAttempt) schema.History {
-	began := ended.attempt.began
-	endedAt := began.Add(ended.took)
+// countAttempt counts a success or a failure in the tally. Other outcomes, such as a Snooze, are not counted.
+func (r *recorder) countAttempt(j *job, ended endedAttempt) (failed bool) {
+	endedAt := ended.attempt.began.Add(ended.took)
 	if ended.err == nil {
 		r.conf.tally.Succeed(endedAt, time.UnixMilli(j.item.Enqueued))
-		return j.item.History
+		return false
 	}
 	outcome := outcomeOf(j, ended)
 	if outcome != hooks.Retry && outcome != hooks.Dead {
-		return j.item.History
+		return false
 	}
 	r.conf.tally.Fail(endedAt, j.item.Job, ended.end.Error)
-	return j.item.History.With(schema.Attempt{
-		Started: began.UnixMilli(),
+	return true
+}
+
+// historyEntry describes a failed attempt for the job's stored history.
+func (r *recorder) historyEntry(ended endedAttempt) schema.Attempt {
+	return schema.Attempt{
+		Started: ended.attempt.began.UnixMilli(),
 		Took:    ended.took.Milliseconds(),
 		Worker:  fmt.Sprintf("%s:%d", r.conf.host, os.Getpid()),
 		Error:   ended.end.Error,
-	})
+	}
 }
 
 // outcomeOf classifies an attempt for the hooks.

@@ -30,10 +30,10 @@ type runnerConfig struct {
 	startable func(freeSlots int) int
 	// execute starts the goroutine that makes the job's attempts. The last event of that goroutine calls finish.
 	execute func(j *job, finish finishFunc)
-	// buried is called for each dead letter.
-	buried func()
-	// lost is Config.Lost.
-	lost func(jobs int)
+	// onDeadLetter is called for each dead letter.
+	onDeadLetter func()
+	// onJobsLost, if set, is called with the number of jobs that were running when the member was aborted.
+	onJobsLost func(jobs int)
 }
 
 // runner keeps a member's running jobs. Only the loop uses it. A job passes through three of its methods:
@@ -85,7 +85,7 @@ func (r *runner) apply(plan *scheduler.Plan) {
 	for _, claim := range plan.Start {
 		r.start(claim)
 	}
-	for _, claim := range plan.Restart {
+	for _, claim := range plan.Restart { // running jobs whose handlers the rate limits allow to be called again
 		if j := r.jobs[claim]; j != nil {
 			j.admitted = true // ends job.awaitRateLimits
 		}
@@ -122,7 +122,8 @@ func (r *runner) start(claim scheduler.Job) {
 	r.conf.execute(j, r.finish)
 }
 
-// shouldPassOn reports whether an earlier call of the job's handler still hangs here, and another worker can try the job.
+// shouldPassOn reports whether an earlier call of the job's handler still hangs here, another worker can try the job, and
+// the store has room for the retry.
 func (r *runner) shouldPassOn(j *job) bool {
 	return r.conf.slots.hangs(j.item.Job) && j.claim.BelongsElsewhere() && r.conf.space.canStoreRetry(j)
 }
@@ -142,7 +143,7 @@ func (r *runner) bury(claim scheduler.Job) {
 	defer j.cancel(nil)
 	err := fmt.Errorf("%d workers died while holding the job", j.item.Crashes)
 	r.conf.recorder.reportCrashLimit(j, err)
-	r.conf.buried()
+	r.conf.onDeadLetter()
 	claim.Settle(scheduler.End{Kind: scheduler.Dead, NoFailure: true, Error: err.Error(), Result: j.encodeResult(nil, err)})
 }
 
@@ -168,7 +169,8 @@ func (r *runner) finish(j *job, last endedAttempt) {
 	j.lastAttempt = last.attempt
 	ack := &last.attempt.ack
 
-	// A caller of Ack may wait with the handler's context, so that context must outlast the slot.
+	// Releasing the slot would cancel the handler's context, but a caller of Ack may be waiting with that context. So take
+	// over the cancel function, and call it when Ack has its result.
 	cancelCall := j.slot.KeepContext()
 	ack.afterResult(func() {
 		cancelCall()
@@ -177,6 +179,7 @@ func (r *runner) finish(j *job, last endedAttempt) {
 	hung := j.slot.Hung()
 	r.conf.slots.release(j.item.Job, j.slot)
 
+	// Whichever of finish and remove runs last releases the space that was reserved for the job's failure.
 	alreadyRemoved := r.jobs[j.claim] != j
 	if alreadyRemoved {
 		r.conf.space.releaseRecords(j)
@@ -203,7 +206,7 @@ func (r *runner) settle(j *job, end scheduler.End, hung bool) {
 		end.Error = j.item.LastError // a returned job has no error of its own to store with those failures
 	}
 	if end.Kind == scheduler.Dead {
-		r.conf.buried()
+		r.conf.onDeadLetter()
 	}
 	nothingToAwait := j.claim.Settle(end)
 	if nothingToAwait {
@@ -237,8 +240,8 @@ func (r *runner) remove(claim scheduler.Job, lost error) {
 // close waits for the goroutines of the jobs, and removes all jobs as lost. It is called after the loop has returned,
 // and runs the events of those goroutines in place of the loop.
 func (r *runner) close() {
-	if r.goroutines > 0 && r.conf.lost != nil {
-		r.conf.lost(r.goroutines)
+	if r.goroutines > 0 && r.conf.onJobsLost != nil {
+		r.conf.onJobsLost(r.goroutines)
 	}
 	r.conf.loop.checkWaiters()
 	for r.goroutines > 0 {

@@ -11,22 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-const (
-	// othersUnwrittenMax limits the bytes of records that the other workers are assumed to be writing.
-	othersUnwrittenMax = 256 << 10
-	// progressBytes is what an attempt is charged, while room is short, for the key that may have to record its chunk's
-	// progress. Several attempts share that key.
-	progressBytes = scheduler.KeyBytes / 4
-	// urgentRetries is how many of a client's first retries without room get the higher limit of space.Urgent. Otherwise a
-	// process that ends after a few jobs would meet the same failing jobs at each start.
-	urgentRetries = 8
-	// excusedTimeouts is the count of repeats up to which excuseTimeout applies.
-	excusedTimeouts = 2
-	// omittedError replaces a stored error when the error of a later attempt has no room.
-	omittedError = "see the worker's log"
-)
-
-// spaceGuard is what spacePolicy needs of a [space.Guard].
+// spaceGuard is what spacePolicy and roomGauge need of a [space.Guard].
 type spaceGuard interface {
 	AdmitRecord(context.Context, space.Record) error
 	HasQuota(ctx context.Context, size int) bool
@@ -36,35 +21,33 @@ type spaceGuard interface {
 type spacePolicyConfig struct {
 	ctx     context.Context // of the member's requests
 	guard   spaceGuard
-	memory  *memory // shared by the client's workers of the queue
+	room    *roomGauge
 	subject report.Subject
 	// workers returns the number of the queue's workers. It is called on the loop.
 	workers func() int
-	// measuring runs the periodic measurement of the room.
-	measuring *singleTask
+	// refusedRetries counts the retries without room, over all the client's workers of the queue.
+	refusedRetries *atomic.Int64
 }
 
-// spacePolicy decides what a member leaves unstored when the store, or a prefix with a quota, is nearly full. Successes free
-// space, so the records of failures must not take the space that successes need.
+// spacePolicy decides what a member leaves unstored when the store, or a prefix with a quota, is nearly full.
 //
-// spacePolicy chooses the kind of each record. The table in package space has the limit of each kind.
+// Successes free space, so failures must not take the space that successes need. Whatever a failure adds to the store is
+// called a record. spacePolicy gives each record a kind and a size, and package space admits or refuses the record by its
+// table of limits. After a refusal:
 //
-//	record                               kind                      without room
-//	error and history of a retry         Detail                    left out
-//	error and history of a dead letter   Letter                    left out
-//	retry                                Retry, or Urgent          kept in the client's memory
-//	dead letter that needs a new key     Letter, or Blocking       the job is retried instead
-//	progress of a chunk                  Progress                  the scheduler keeps the claim
+//   - An error text and the history of attempts are left out.
+//   - A retry is kept only in the client's memory.
+//   - A dead letter is not made, and the job is retried instead.
 //
-// A chunk is one key with several jobs, which are called packed. A packed job needs a new key when it fails.
-//
-// Claims, completions and handlers' transactions cannot be left out. They use the store's reserve, and wait if that is full too.
+// Claims, completions and handlers' transactions cannot be left out. They use the store's reserve, and wait if the reserve
+// is full too.
 //
 // The methods are called on the job's goroutine, unless their comments name the loop.
 type spacePolicy struct {
 	conf spacePolicyConfig
 
-	// unwritten is the size of the records that were admitted but are not stored yet, so that no measurement includes them.
+	// unwritten is the size of the records that were admitted but are not stored yet. The store's measured usage lacks
+	// these bytes, so admit adds them.
 	unwritten atomic.Int64
 }
 
@@ -85,8 +68,8 @@ func (p *spacePolicy) prepare(j *job) {
 	}
 }
 
-// fitEnd reduces the end of an attempt to what has room. history is the job's history with that attempt. end is nil if the
-// job has no end to store.
+// fitEnd changes the end of a failed attempt so that the end stores only what has room. It is called after every attempt,
+// with a nil end if nothing is to be stored. history is the job's history, including this attempt.
 func (p *spacePolicy) fitEnd(j *job, end *scheduler.End, history schema.History) {
 	switch {
 	case end == nil:
@@ -96,14 +79,16 @@ func (p *spacePolicy) fitEnd(j *job, end *scheduler.End, history schema.History)
 		p.fitDetails(j, end, history)
 		p.fitRetry(j, end)
 	}
-	// From the first refused retry until there is room again, the room is measured after every attempt.
 	retryRefused := end != nil && end.Unstored
-	if retryRefused || p.room() != scheduler.RoomForAll {
-		p.measureRoom(p.conf.ctx)
+	if retryRefused || p.conf.room.short() {
+		p.conf.room.measure(p.conf.ctx)
 	}
 }
 
-// fitDetails keeps the error and the history of a failed attempt if they have room.
+// omittedError is stored in place of an error that has no room.
+const omittedError = "see the worker's log"
+
+// fitDetails gives the job its new history, if the history and the attempt's error have room. Otherwise it leaves both out.
 func (p *spacePolicy) fitDetails(j *job, end *scheduler.End, history schema.History) {
 	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
 	if end.Kind == scheduler.Dead {
@@ -115,7 +100,8 @@ func (p *spacePolicy) fitDetails(j *job, end *scheduler.End, history schema.Hist
 		j.item.History = history
 		return
 	}
-	// An end without an error keeps the job's stored error. That would mislead if this attempt has failed differently.
+	// An empty end.Error leaves the previous attempt's error in the store. If this attempt's error differs, the previous
+	// error would mislead, so a short placeholder replaces it.
 	stored := j.item.LastError
 	storedIsOutdated := stored != "" && stored != end.Error && stored != end.StoredError()
 	if storedIsOutdated && end.Error != "" {
@@ -141,14 +127,23 @@ func (p *spacePolicy) fitRetry(j *job, end *scheduler.End) {
 	}
 }
 
-// excuseTimeout keeps a job's first unstored timeouts from counting as failures. The cause may be in this worker. But the
-// other workers cannot see unstored retries, so the job could use up its attempts here before one of them tries it.
+// excusedTimeouts limits excuseTimeout: the job must have had fewer repeats than this, of any cause.
+const excusedTimeouts = 2
+
+// excuseTimeout counts a timeout whose retry has no room as a repeat instead of a failure.
+//
+// The timeout may be this worker's fault. A stored retry would send the job to another worker, but the other workers cannot
+// see an unstored retry. So the job could use up all its attempts here.
 func excuseTimeout(j *job, end *scheduler.End) {
 	if j.space.workers > 1 && j.item.Repeats < excusedTimeouts {
 		end.NoFailure = true
 		j.item.Repeats++
 	}
 }
+
+// The first urgentRetries refused retries of a client are tried again with the higher limit of space.Urgent. Otherwise a
+// process that exits after a few jobs would forget its retries, and meet the same failing jobs at each start.
+const urgentRetries = 8
 
 // admitRetry returns an error if the job's retry has no room.
 func (p *spacePolicy) admitRetry(j *job) error {
@@ -159,18 +154,19 @@ func (p *spacePolicy) admitRetry(j *job) error {
 		Prefixes:  []string{schema.ItemPrefix},
 	}
 	if j.packed {
-		// The job's new key can later become a dead letter without another check, so the dead letters count too.
+		// The retry moves the job from its chunk to a key of its own. admitLetter lets such a key become a dead letter
+		// without a check, so the size of the dead letters is checked here.
 		record.Prefixes = append(record.Prefixes, schema.DeadPrefix)
 	}
 	if j.item.Expires != 0 {
-		// A job with a TTL needs a record in any case, which says that the job has started and must no longer expire.
+		// A refusal would save no space: another record would have to say that the job has started, and no longer expires.
 		record.Kind = space.Urgent
 	}
 	err := p.admit(j, record)
 	if err == nil {
 		return nil
 	}
-	refusals := p.conf.memory.refusals.Add(1)
+	refusals := p.conf.refusedRetries.Add(1)
 	if refusals > urgentRetries {
 		return err
 	}
@@ -184,7 +180,7 @@ func (p *spacePolicy) admitLetter(j *job, dead attempt.Verdict) error {
 		letter.Kind = space.Blocking // the handler has asked not to get the job again
 	}
 	if j.packed {
-		letter.Size += j.space.retryBytes // a new key, as for a retry
+		letter.Size += j.space.retryBytes // the job leaves its chunk and needs a key, as for a retry
 	}
 	if j.keepsResult() {
 		letter.Size += scheduler.KeyBytes + int64(min(len(dead.Err.Error()), resultErrorMax))
@@ -198,6 +194,9 @@ func (p *spacePolicy) admitLetter(j *job, dead attempt.Verdict) error {
 	}
 	return err
 }
+
+// othersUnwrittenMax limits the bytes of records that the other workers are assumed to be writing.
+const othersUnwrittenMax = 256 << 10
 
 // admit returns an error if a record has no room. An admitted record counts as unwritten until releaseRecords.
 func (p *spacePolicy) admit(j *job, record space.Record) error {
@@ -230,5 +229,5 @@ func (p *spacePolicy) resultNeedsTx(ctx context.Context, j *job, a *Attempt) boo
 
 // canStoreRetry estimates, without a request, whether a retry of the job has room. It is called on the loop.
 func (p *spacePolicy) canStoreRetry(j *job) bool {
-	return j.space.retryBytes == 0 || p.room() != scheduler.NoRoom
+	return j.space.retryBytes == 0 || p.conf.room.last() != scheduler.NoRoom
 }

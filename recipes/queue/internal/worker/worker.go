@@ -30,7 +30,7 @@ type Config struct {
 	Store *store.Store
 	// Client has the hooks, and the namespace of the handlers' transactions.
 	Client *client.Client
-	// Session is that of the store's configuration, if it has one. Its loss ends the worker.
+	// Session is the session that the user has supplied, or nil. Its loss ends the worker.
 	Session *client.Session
 	// Scheduler lacks the ID, Delayed, Memory and the number of lanes, which each member sets.
 	Scheduler    scheduler.Config
@@ -48,8 +48,8 @@ type Config struct {
 
 	// Pull starts jobs only as [Worker.Want] asks for them.
 	Pull bool
-	// Enough is set for Receive, and closed when that has its jobs. The worker then stops claiming. Such a worker is
-	// transient: see [scheduler.TransientID].
+	// Enough is set by Receive, which closes the channel when it has enough jobs. The worker then stops claiming. Such a
+	// worker is transient: see [scheduler.TransientID].
 	Enough <-chan struct{}
 	// EndDrain, if set, ends a drain before its timeout when the channel is closed.
 	EndDrain <-chan struct{}
