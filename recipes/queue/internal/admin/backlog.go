@@ -14,16 +14,18 @@ import (
 // An item is the key of one job, or of a chunk into which a Producer has packed several jobs. A shard has a range of
 // items for each priority, called a lane, and a range of items that are sorted by their due times. Only lanes have chunks.
 //
-// A chunk's key includes its number of jobs, except for an old chunk, which an earlier release wrote. The parameter
-// oldChunkJobs is the number of jobs in an old chunk that the caller has seen, or noOldChunks.
+// A chunk's key includes its number of jobs, so jobs are normally counted from keys alone. The key of a legacy chunk,
+// which an earlier release wrote, lacks that number. If findOldest has happened to read a legacy chunk, the parameter
+// legacyChunkSize is that chunk's number of jobs. An exact count then reads every value, and an estimate assumes that
+// size for each key without a number.
 
-// noOldChunks means that the keys are assumed to show all jobs.
-const noOldChunks = 0
+// noLegacyChunks is the legacyChunkSize if no legacy chunk was seen.
+const noLegacyChunks = 0
 
 // backlog is the result of a first, bounded read of a queue's items.
 type backlog struct {
 	delayed int    // items that are not due yet
-	heads   []head // for each shard: of the items that are due, and of each lane
+	heads   []head // each shard has one head for its due items, and one for each lane
 }
 
 // head is the start of a range of ready items.
@@ -80,10 +82,10 @@ func readBacklog(ctx context.Context, v *view, headKeys int) (backlog, error) {
 	return b, nil
 }
 
-// countReady counts the jobs in the heads' ranges exactly.
-func countReady(ctx context.Context, v *view, heads []head, oldChunkJobs int) (readyCount, error) {
+// countReadyExactly counts the jobs in the heads' ranges exactly.
+func countReadyExactly(ctx context.Context, v *view, heads []head, legacyChunkSize int) (readyCount, error) {
 	countRange := countByKeys
-	if oldChunkJobs != noOldChunks {
+	if legacyChunkSize != noLegacyChunks {
 		countRange = countByValues
 	}
 	var ready readyCount
@@ -105,14 +107,15 @@ func countByKeys(ctx context.Context, v *view, h head) (jobs int, _ error) {
 		}
 		return jobs, nil
 	}
-	mayHaveChunks := v.fleet.config.Packed && !schema.IsDue(h.page.KVs[0].Key)
+	isLane := !schema.IsDue(h.page.KVs[0].Key) // the keys of a lane have no due time
+	mayHaveChunks := v.fleet.config.Packed && isLane
 	if mayHaveChunks {
 		return v.reader.CountJobs(ctx, h.keys)
 	}
 	return int(h.page.Count), nil
 }
 
-// countByValues counts the jobs in a head's range by reading every item, as old chunks require.
+// countByValues counts the jobs in a head's range by reading every item, as legacy chunks require.
 func countByValues(ctx context.Context, v *view, h head) (jobs int, _ error) {
 	if h.page.Count == 0 {
 		return 0, nil
@@ -121,23 +124,24 @@ func countByValues(ctx context.Context, v *view, h head) (jobs int, _ error) {
 		if err != nil {
 			return 0, err
 		}
-		jobs += jobOf(kv, nil, 0).Jobs()
+		decoded := jobOf(kv, nil, 0) // the count depends on neither the claim nor the time
+		jobs += decoded.Jobs()
 	}
 	return jobs, nil
 }
 
-// estimateReady is like countReady, but extrapolates the jobs of each lane from a sample of the lane's keys.
-func estimateReady(ctx context.Context, v *view, heads []head, oldChunkJobs int) (readyCount, error) {
-	hasOldChunks := oldChunkJobs != noOldChunks
-	if !v.fleet.config.Packed && !hasOldChunks {
-		return countReady(ctx, v, heads, noOldChunks) // without chunks, the exact count needs no request
+// estimateReady is like countReadyExactly, but extrapolates the jobs of each lane from a sample of the lane's keys.
+func estimateReady(ctx context.Context, v *view, heads []head, legacyChunkSize int) (readyCount, error) {
+	hasLegacyChunks := legacyChunkSize != noLegacyChunks
+	if !v.fleet.config.Packed && !hasLegacyChunks {
+		return countReadyExactly(ctx, v, heads, noLegacyChunks) // without chunks, the exact count needs no request
 	}
 
 	var ready readyCount
 	var lanes []*client.GetResult
 	for _, h := range heads {
-		mayHaveChunks := len(h.page.KVs) > 0 && schema.DueTime(h.page.KVs[0].Key) == 0
-		if mayHaveChunks {
+		isLaneWithItems := len(h.page.KVs) > 0 && schema.DueTime(h.page.KVs[0].Key) == 0
+		if isLaneWithItems {
 			lanes = append(lanes, h.page)
 		} else {
 			ready.jobs += int(h.page.Count)
@@ -147,11 +151,11 @@ func estimateReady(ctx context.Context, v *view, heads []head, oldChunkJobs int)
 		if jobs := schema.JobsIn(kv.Key); jobs > 1 {
 			return int64(jobs)
 		}
-		return int64(max(oldChunkJobs, 1)) // if one old chunk was seen, each key without a number counts as such a chunk
+		return int64(max(legacyChunkSize, 1))
 	})
 	for _, jobs := range jobsByLane {
 		ready.jobs += int(jobs)
 	}
-	ready.estimated = !isExact || hasOldChunks
+	ready.estimated = !isExact || hasLegacyChunks
 	return ready, err
 }

@@ -46,9 +46,10 @@ func byAge(a, b *claim) int {
 // jobsLeft returns how many jobs of the claimed item have not ended. An item that exists counts as at least one job.
 func (c *claim) jobsLeft() int { return max(1, schema.JobsIn(c.Key)-c.Done.Len()) }
 
-// assignSlots sets the field running of each claim. A journal does not distinguish running jobs from prefetched jobs,
-// so a worker's oldest jobs count as running, up to its concurrency. A worker that has died runs no job.
-func assignSlots(claimsByAge []*claim, workers []Worker, now int64) {
+// estimateRunning sets claim.running, the number of a claim's jobs that count as running. A journal does not distinguish
+// running jobs from prefetched jobs, so a worker's oldest jobs count as running, up to its concurrency. A worker that has
+// died runs no job.
+func estimateRunning(claimsByAge []*claim, workers []Worker, now int64) {
 	freeSlots := make(map[string]int)
 	for _, w := range workers {
 		freeSlots[w.ID] = w.Concurrency
@@ -57,7 +58,7 @@ func assignSlots(claimsByAge []*claim, workers []Worker, now int64) {
 		if c.state(now) != Running {
 			continue
 		}
-		worker := schema.Record(c.journal)
+		worker := schema.Record(c.journal) // the last segment of a journal's key is its worker's ID
 		c.running = min(c.jobsLeft(), freeSlots[worker])
 		freeSlots[worker] -= c.running
 	}

@@ -3,6 +3,9 @@
 // A job's state is in two places: its item, and the entry of a journal if a worker has claimed it or given it back. The
 // entry also says which jobs of a chunk have ended.
 //
+// An item is the key of one job, or of a chunk of several jobs. A journal is a key that lists one worker's claims in a
+// shard. A parked journal has no worker, and keeps a claim that was given back.
+//
 // The invariants:
 //
 //  1. A call changes one incarnation of the queue, and only items that still have the create revision that it has read.

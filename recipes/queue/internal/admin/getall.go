@@ -6,7 +6,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// getAll executes n reads in as few transactions as possible, and returns their results in order. get builds read i.
+// getAll executes n reads in transactions of up to itemsPerTxn reads, and returns their results in order. get builds read i.
 func getAll(ctx context.Context, c *client.Client, n int, get func(i int) client.Op) (out []*client.GetResult, _ error) {
 	for len(out) < n {
 		txn := c.Txn()

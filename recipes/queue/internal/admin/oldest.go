@@ -17,9 +17,9 @@ type oldestJobs struct {
 	// jobs has at most two jobs: the first without a due time, and the first with a due time. The keys order the jobs
 	// within each of these classes, but not across them.
 	jobs []Job
-	// oldChunkJobs is the number of jobs in a chunk of an earlier release, whose key lacks that number, if the search
-	// has read such a chunk. countReady and estimateReady need it.
-	oldChunkJobs int
+	// legacyChunkSize is the number of jobs in a chunk of an earlier release, whose key lacks that number, if the search
+	// has read such a chunk. countReadyExactly and estimateReady need it.
+	legacyChunkSize int
 }
 
 // waitingSince returns the earliest time since which one of the jobs could have run. The time is zero without jobs.
@@ -36,8 +36,11 @@ func (o oldestJobs) waitingSince() time.Time {
 
 // findOldest searches the heads, which have the first keys of each range of ready items.
 //
-// A job cannot run behind a claimed job of its group, so the search skips such jobs. Only an item's value names its
-// group. To bound the reads, the search skips at most skipMax items of a class, and then accepts the next item.
+// Jobs with the same group name run in order, so the search skips a job that waits for a claimed job of its group. Only
+// an item's value names its group. To bound the reads, the search skips at most skipMax items of a class, and then
+// accepts the next item.
+//
+// Since findOldest reads values, it also notices legacy chunks; see backlog.go.
 func findOldest(ctx context.Context, v *view, heads []head, skipMax int) (oldestJobs, error) {
 	var oldest oldestJobs
 	firstInGroup := oldestClaimOfEachGroup(v.claimsByAge)
@@ -52,10 +55,10 @@ func findOldest(ctx context.Context, v *view, heads []head, skipMax int) (oldest
 				return oldestJobs{}, err
 			}
 			if j.Jobs() > schema.JobsIn(item.Key) {
-				oldest.oldChunkJobs = j.Jobs()
+				oldest.legacyChunkSize = j.Jobs()
 			}
-			first := firstInGroup[j.Group]
-			waitsForGroup := first != nil && first != j.claim
+			groupHead := firstInGroup[j.Group]
+			waitsForGroup := groupHead != nil && groupHead != j.claim
 			if !waitsForGroup || skipped >= skipMax {
 				oldest.jobs = append(oldest.jobs, j)
 				break

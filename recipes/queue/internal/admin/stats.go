@@ -49,11 +49,11 @@ type readFunc func(context.Context, source, precision) (_ Stats, estimated bool,
 // precision says how much of the backlog a readFunc reads.
 type precision struct {
 	headKeys   int // how many keys of unclaimed items are read from the start of each range of ready items
-	countReady func(ctx context.Context, v *view, heads []head, oldChunkJobs int) (readyCount, error)
+	countReady func(ctx context.Context, v *view, heads []head, legacyChunkSize int) (readyCount, error)
 }
 
 var (
-	exact   = precision{headKeys: 64, countReady: countReady}
+	exact   = precision{headKeys: 64, countReady: countReadyExactly}
 	sampled = precision{headKeys: 16, countReady: estimateReady}
 )
 
@@ -91,7 +91,7 @@ func readCounts(ctx context.Context, from source, p precision) (_ Stats, estimat
 	if err != nil {
 		return Stats{}, false, err
 	}
-	ready, err := p.countReady(ctx, v, items.heads, noOldChunks)
+	ready, err := p.countReady(ctx, v, items.heads, noLegacyChunks)
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
@@ -121,7 +121,7 @@ func readStats(ctx context.Context, from source, p precision) (_ Stats, estimate
 	if err != nil {
 		return Stats{}, false, err
 	}
-	ready, err := p.countReady(ctx, v, items.heads, oldest.oldChunkJobs)
+	ready, err := p.countReady(ctx, v, items.heads, oldest.legacyChunkSize)
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}

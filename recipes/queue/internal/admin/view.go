@@ -48,7 +48,7 @@ func readView(ctx context.Context, from source) (_ *view, err error) {
 		return nil, err
 	}
 	v.claimsByAge = slices.SortedFunc(maps.Values(v.claims), byAge)
-	assignSlots(v.claimsByAge, v.fleet.workers, v.now)
+	estimateRunning(v.claimsByAge, v.fleet.workers, v.now)
 	return v, nil
 }
 
