@@ -1,16 +1,13 @@
 package group
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
 // ErrLeft is a handler's result that leaves the messages to the next owner, and counts no attempt.
@@ -75,62 +72,3 @@ func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 func (call *Call) commit(ctx context.Context, ds []*delivery, fn attempt.TxFunc) error {
 	return call.committer.commit(ctx, &call.commitState, ds, fn)
 }
-
-// Message is a message of a Call.
-type Message struct {
-	*store.Message
-	Attempt   int // from 1
-	Crashes   int
-	LastError string
-
-	call    *Call
-	index   int             // in call.Messages
-	refusal attempt.Refusal // of Message.Commit
-	guard   attempt.Refusal // the failed guard of Message.Commit
-}
-
-// Commit runs fn in a transaction that also stores the message as handled.
-func (m *Message) Commit(ctx context.Context, fn attempt.TxFunc) error {
-	err := m.refusal.Track(fn, func(fn attempt.TxFunc) error {
-		if err := m.checkOrder(); err != nil {
-			return err
-		}
-		return m.call.commit(ctx, m.call.deliveries[m.index:m.index+1], fn)
-	})
-	if errors.Is(err, client.ErrGuardFailed) {
-		m.guard.Set(err)
-	}
-	return err
-}
-
-// blocksKey returns the error of a transaction after which the message will be delivered again, or nil.
-func (m *Message) blocksKey() error {
-	call := m.call
-	if call.failed.Load() && !call.committer.handled(call.deliveries[m.index]) {
-		return cmp.Or(m.refusal.Err(), m.guard.Err())
-	}
-	return m.refusal.Err()
-}
-
-// checkOrder returns an error if the transaction of an earlier message of the batch with the same key will be repeated.
-func (m *Message) checkOrder() error {
-	for i := range m.index {
-		earlier := &m.call.Messages[i]
-		if err := earlier.blocksKey(); err != nil && m.Key != "" && earlier.Key == m.Key {
-			// err is not wrapped: the handler must not mistake the earlier message's failed guard for this message's.
-			return fmt.Errorf("message %s has the same key and comes first: %s", earlier.Offset, err.Error())
-		}
-	}
-	return nil
-}
-
-// Done marks the message as handled, unless its call was abandoned or its transaction refused.
-func (m *Message) Done() {
-	call := m.call
-	if !call.commitState.abandoned() && m.refused() == nil && m.checkOrder() == nil {
-		call.committer.markHandled(call.deliveries[m.index])
-	}
-}
-
-// refused returns the refusal of the message's transaction, or else that of its batch.
-func (m *Message) refused() error { return cmp.Or(m.refusal.Err(), m.call.refusal.Err()) }
