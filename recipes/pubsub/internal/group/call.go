@@ -15,9 +15,13 @@ var ErrLeft = errors.New("messages are left to the next owner")
 
 // Call is one call of the handler. Through the Call and its Messages, the handler can commit messages before it returns.
 //
-// A handler may ignore the error of a commit, so the Call remembers two kinds of errors. A refusal means that the
-// handler's transaction could not be committed: the message stays unhandled even if the handler returns nil. A failed
-// guard (client.ErrGuardFailed) means that the handler's own condition for the transaction was false.
+// A handler may ignore the error of a commit and return nil. What follows depends on the error, so the Call remembers it:
+//
+//   - A refusal is a failure that the handler has not chosen, such as a conflict or an outage. The message is delivered again.
+//   - An error that the transaction's function has made itself means that the handler skips the message, which counts as handled.
+//   - A failed guard (client.ErrGuardFailed) is a condition of the handler that was false, and skips the message likewise.
+//     But if the transaction was for several messages, it is unknown which of them the guard concerns. So the messages
+//     that the handler has not marked as done are delivered again.
 type Call struct {
 	// Messages are in order and of one partition. There are several only in a batch.
 	Messages []Message
@@ -31,16 +35,15 @@ type Call struct {
 	span          report.Span
 	attemptNumber int // of the first message
 
-	refusal attempt.Refusal // of Call.Commit
-	guard   attempt.Refusal // the failed guard of Call.Commit, if there are several messages
-	failed  atomic.Bool     // see Fail
+	refusal  attempt.Refusal // of Call.Commit
+	guardErr attempt.Refusal // the failed guard of Call.Commit, if there are several messages
+	failed   atomic.Bool     // see Fail
 }
 
-// Fail records that a batch will be delivered again, while its handler still runs.
+// Fail records that the handler has called Batch.Fail, so the batch's unhandled messages will be delivered again.
 func (call *Call) Fail() { call.failed.Store(true) }
 
-// refused returns the first refusal among the messages that are not committed, or nil. A failed guard of a whole batch
-// may concern only one message, so it counts as a refusal for every message that the handler has not marked as handled.
+// refused returns the first commit error for which a message of the call must be delivered again, or nil.
 func (call *Call) refused() error {
 	for i := range call.Messages {
 		if call.committer.committed(call.deliveries[i]) {
@@ -49,7 +52,7 @@ func (call *Call) refused() error {
 		if err := call.Messages[i].refused(); err != nil {
 			return err
 		}
-		if err := call.guard.Err(); err != nil && !call.committer.handled(call.deliveries[i]) {
+		if err := call.guardErr.Err(); err != nil && !call.committer.handled(call.deliveries[i]) {
 			return err
 		}
 	}
@@ -59,11 +62,13 @@ func (call *Call) refused() error {
 // Commit runs fn in a transaction that also stores all messages of the call as handled.
 func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 	err := call.refusal.Track(fn, func(fn attempt.TxFunc) error { return call.commit(ctx, call.deliveries, fn) })
-	if errors.Is(err, attempt.ErrHandled) { // perhaps only some messages are, and the others must be delivered again
+	if errors.Is(err, attempt.ErrHandled) {
+		// At least one message was already committed, so the transaction did not run. Track does not count that as a
+		// refusal, but the other messages must be delivered again.
 		call.refusal.Set(err)
 	}
 	if len(call.Messages) > 1 && errors.Is(err, client.ErrGuardFailed) {
-		call.guard.Set(err)
+		call.guardErr.Set(err)
 	}
 	return err
 }

@@ -29,7 +29,7 @@ type commitState struct {
 func (s *commitState) abandoned() bool { return s.phase.Load() == callAbandoned }
 
 // committer records the messages that a handler finishes while it still runs: in a transaction together with the
-// handler's own writes, or without one. It is all that a [Call] can reach of the consumer. A committer is immutable and
+// handler's own writes, or without one. It is the only part of the consumer that a [Call] holds. A committer is immutable and
 // safe for concurrent use.
 type committer struct {
 	life    *lifetime
@@ -62,7 +62,7 @@ func (c *committer) commitOnce(ctx context.Context, state *commitState, ds []*de
 	began := time.Now()
 	beganInTime := ctx.Err() == nil
 	if err := c.cursor.lock(ctx); err != nil {
-		state.starved.Store(beganInTime)
+		state.starved.Store(beganInTime) // ctx has ended during the wait, unless it had ended before
 		return err
 	}
 	defer c.cursor.unlock()
@@ -82,7 +82,8 @@ func (c *committer) commitOnce(ctx context.Context, state *commitState, ds []*de
 
 	err := c.cursor.update(ctx, ds, fn)
 	timedOut := err != nil && beganInTime && ctx.Err() != nil
-	state.starved.Store(timedOut && lockWait > time.Since(began)/2)
+	mostlyWaited := timedOut && lockWait > time.Since(began)/2
+	state.starved.Store(mostlyWaited)
 	switch {
 	case err == nil:
 		c.tracker.doneByCommit(ds...)

@@ -116,8 +116,8 @@
 //
 // Locks are taken from left to right. No goroutine holds both the turn and dispatcher.mu, and only the turn is held
 // during a request or a wait. A marked call takes its permissions without any of these locks, in this order: the
-// client's turn for last calls if it is one, probation, a slot, the client's gate. It holds no slot while it waits for
-// the client's turn or for probation.
+// client's last-call lock (last calls only), a probation permit, a slot, and the client's attempt.Gate. The call holds no
+// slot while it waits for the first two.
 //
 // # Invariants
 //

@@ -37,9 +37,9 @@ type invoker struct {
 	gate         *attempt.Gate // shared by all handlers of the client
 	committer    *committer
 
-	// load sets Call.Messages. It returns false if a message cannot be read.
+	// load is [loader.load]. It sets Call.Messages. It returns false if a message cannot be read.
 	load func(context.Context, *Call) bool
-	// reportStart reports the start of a call, and returns the handler's context.
+	// reportStart is [reporter.start]. It reports the start of a call, and returns the handler's context.
 	reportStart func(*Call) context.Context
 	// recordDuration records the duration of a call that has returned.
 	recordDuration func(time.Duration)

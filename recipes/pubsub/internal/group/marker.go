@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
-// crashMarks adds a crash to the messages in the next writes of the cursor, and removes that crash again. The tracker
-// implements it.
+// crashMarks is what a marker needs of the tracker. Between mark and unmark, each write of the cursor stores one extra crash
+// for the messages.
 type crashMarks interface {
 	mark([]*delivery)
 	unmark([]*delivery, redelivery.Plan)
@@ -19,6 +19,12 @@ type crashMarks interface {
 // marker finds out which message crashes the process. A dying process cannot record the cause, so the call of a
 // suspected message is marked: the cursor stores a crash before the handler starts, and the crash is removed when the
 // call ends. Other calls go straight to the invoker. Package redelivery has the rules that the comments name.
+//
+// The more a message is suspected, the fewer calls may run beside its call. The [redelivery.Plan] says which apply:
+//
+//	starts alone   no other marked call of the member starts at about the same time
+//	runs alone     no other marked call of the member runs meanwhile
+//	last call      one more crash makes the message a dead letter, so all other handlers of the client pause
 //
 // A marker is immutable, and runs on the goroutine that serves the messages.
 type marker struct {
@@ -56,7 +62,7 @@ func (m *marker) callAsPlanned(ds []*delivery) (*Call, error) {
 // lastCalls lets the last calls of a client's groups run one at a time.
 type lastCalls struct {
 	once sync.Once
-	turn chan struct{} // capacity 1: full while a last call has the turn
+	lock chan struct{} // capacity 1: full while a last call holds the lock
 }
 
 // lastCall is markedCall for a message that has crashed before, and that one more crash would make a dead letter. The
@@ -64,14 +70,15 @@ type lastCalls struct {
 func (m *marker) lastCall(d *delivery, plan redelivery.Plan) (*Call, error) {
 	m.freeSlot(d)
 	calls := client.Local[lastCalls](m.client)
-	calls.once.Do(func() { calls.turn = make(chan struct{}, 1) })
+	calls.once.Do(func() { calls.lock = make(chan struct{}, 1) })
 	select {
-	case calls.turn <- struct{}{}:
+	case calls.lock <- struct{}{}:
 	case <-m.life.reading.Done():
 		return &Call{}, ErrLeft
 	}
-	endTurn := attempt.ReleaseWithin(redelivery.LastCallLimit(d.timeout), func() { <-calls.turn })
-	defer endTurn()
+	// The lock is released after a time limit at the latest, in case the handler hangs.
+	unlock := attempt.ReleaseWithin(redelivery.LastCallLimit(d.timeout), func() { <-calls.lock })
+	defer unlock()
 	isolate := func() (leave func()) { return m.gate.Isolate(m.life.reading, redelivery.IsolationLimit(d.timeout)) }
 	return m.markedCall([]*delivery{d}, plan, isolate)
 }
@@ -89,18 +96,19 @@ func (m *marker) markedCall(ds []*delivery, plan redelivery.Plan, enterGate func
 
 	leaveGate := func() {}
 	defer func() { leaveGate() }() // only after the mark is removed
-	storeMark := func() error {
+	// The invoker runs enterGateAndMark once the call has a slot, or never if the consumer stops first.
+	enterGateAndMark := func() error {
 		leaveGate = enterGate()
 		if m.life.stopped() {
 			return ErrLeft
 		}
 		permit.start(ds[0].timeout)
 		m.marks.mark(ds)
-		return m.cursor.commit(nil)
+		return m.cursor.commit(nil) // writes the cursor, with the mark
 	}
-	call, err := m.invoker.call(ds, storeMark)
+	call, err := m.invoker.call(ds, enterGateAndMark)
 
-	if permit.started() { // storeMark has marked the messages
+	if permit.started() { // enterGateAndMark has marked the messages
 		m.marks.unmark(ds, plan)
 		if plan.Alone() && m.life.failure() == nil {
 			// Remove the stored mark before the next marked call starts. An error has already failed the consumer.

@@ -18,10 +18,10 @@ type Message struct {
 	Crashes   int
 	LastError string
 
-	call    *Call
-	index   int             // in call.Messages
-	refusal attempt.Refusal // of Message.Commit
-	guard   attempt.Refusal // the failed guard of Message.Commit
+	call     *Call
+	index    int             // in call.Messages
+	refusal  attempt.Refusal // of Message.Commit
+	guardErr attempt.Refusal // the failed guard of Message.Commit
 }
 
 // Commit runs fn in a transaction that also stores the message as handled.
@@ -33,25 +33,28 @@ func (m *Message) Commit(ctx context.Context, fn attempt.TxFunc) error {
 		return m.call.commit(ctx, m.call.deliveries[m.index:m.index+1], fn)
 	})
 	if errors.Is(err, client.ErrGuardFailed) {
-		m.guard.Set(err)
+		m.guardErr.Set(err)
 	}
 	return err
 }
 
-// blocksKey returns the error of a transaction after which the message will be delivered again, or nil.
-func (m *Message) blocksKey() error {
+// redeliveryCause returns the error of m.Commit for which m will be delivered again, or nil. A failed guard normally skips
+// the message, but not after Call.Fail.
+func (m *Message) redeliveryCause() error {
 	call := m.call
 	if call.failed.Load() && !call.committer.handled(call.deliveries[m.index]) {
-		return cmp.Or(m.refusal.Err(), m.guard.Err())
+		return cmp.Or(m.refusal.Err(), m.guardErr.Err())
 	}
 	return m.refusal.Err()
 }
 
-// checkOrder returns an error if the transaction of an earlier message of the batch with the same key will be repeated.
+// checkOrder returns an error if m must not finish yet, because an earlier message of the batch has the same key, and will
+// be delivered again after a failed commit.
 func (m *Message) checkOrder() error {
 	for i := range m.index {
 		earlier := &m.call.Messages[i]
-		if err := earlier.blocksKey(); err != nil && m.Key != "" && earlier.Key == m.Key {
+		err := earlier.redeliveryCause()
+		if err != nil && m.Key != "" && earlier.Key == m.Key {
 			// err is not wrapped: the handler must not mistake the earlier message's failed guard for this message's.
 			return fmt.Errorf("message %s has the same key and comes first: %s", earlier.Offset, err.Error())
 		}
@@ -59,7 +62,8 @@ func (m *Message) checkOrder() error {
 	return nil
 }
 
-// Done marks the message as handled, unless its call was abandoned or its transaction refused.
+// Done marks the message as handled. It does nothing if the call was abandoned, the message's transaction was refused, or
+// an earlier message with the same key will be delivered again.
 func (m *Message) Done() {
 	call := m.call
 	if !call.commitState.abandoned() && m.refused() == nil && m.checkOrder() == nil {

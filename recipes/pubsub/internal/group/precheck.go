@@ -26,25 +26,25 @@ type precheck struct {
 	sleep func(*delivery, time.Duration) bool
 	// setLeaving records whether the message waits for another member. A leaving message starts a handover of the partition.
 	setLeaving func(d *delivery, leaving bool)
-	// clearRejoined removes the message's crashes whose members have joined again, and so had only lost their sessions.
+	// A lost session looks like a crash. clearRejoined removes each of the message's crashes whose member has since joined again.
 	clearRejoined func(*delivery)
 }
 
 // await returns nil when the handler may be called for the message, and ErrLeft if the consumer stops first. Any other
 // error is the result of the attempt, which fails without a call.
 func (p *precheck) await(d *delivery) error {
-	if err := p.awaitCrashes(d); err != nil {
+	if err := p.applyCrashRules(d); err != nil {
 		return err
 	}
 	if err := p.awaitSuccessor(d); err != nil {
 		return err
 	}
-	return p.awaitHangs(d)
+	return p.applyHangRules(d)
 }
 
-// awaitCrashes waits until a message's crashes allow a call. If the message has too many crashes, awaitCrashes returns
+// applyCrashRules waits until a message's crashes allow a call. If the message has too many crashes, applyCrashRules returns
 // an error that makes the message a dead letter (rule crash-limit). It returns ErrLeft if the consumer stops.
-func (p *precheck) awaitCrashes(d *delivery) error {
+func (p *precheck) applyCrashRules(d *delivery) error {
 	policy := p.rules.crashes
 	p.clearRejoined(d)
 	if wait := policy.RejoinWait(d.crashes); wait > 0 {
@@ -102,10 +102,10 @@ func (p *precheck) awaitSuccessor(d *delivery) error {
 	return nil
 }
 
-// awaitHangs waits until a message's hanging calls, which were abandoned and have not returned, allow another call in
+// applyHangRules waits until a message's hanging calls, which were abandoned and have not returned, allow another call in
 // this member. It returns errHanging if the attempt fails without a call (rule hang-fail). It returns ErrLeft if the
 // consumer stops, as it does to pass the message to another member.
-func (p *precheck) awaitHangs(d *delivery) error {
+func (p *precheck) applyHangRules(d *delivery) error {
 	began := time.Now()
 	for p.rules.hangsAnywhere(d) {
 		switch redelivery.AfterHangs(p.rules.peers(), p.slots.describe(), p.rules.describe(d), time.Since(began)) {

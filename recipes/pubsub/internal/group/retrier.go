@@ -34,12 +34,12 @@ type retrier struct {
 	reporter *reporter
 	letters  *letterWriter
 
-	// precheck waits until the message's earlier crashes, timeouts and hangs allow a call. It returns ErrLeft if the
+	// precheck is [precheck.await]. It waits until the message's earlier crashes, timeouts and hangs allow a call. It returns ErrLeft if the
 	// consumer stops. Any other error fails the attempt without a call.
 	precheck func(*delivery) error
-	// callHandler calls the handler once, and returns its result. The Call is never nil.
+	// callHandler is [marker.callAsPlanned]. It calls the handler once, and returns its result. The Call is never nil.
 	callHandler func([]*delivery) (*Call, error)
-	// skipHandler returns the Call with which to report an attempt that fails without the handler.
+	// skipHandler is [invoker.skipHandler]. It returns the Call with which to report an attempt that fails without the handler.
 	skipHandler func(*delivery) *Call
 }
 
@@ -79,13 +79,17 @@ func (r *retrier) handleOne(d *delivery) bool {
 	var letterSize int64 // the space that is reserved for the dead letter
 	defer func() { r.letters.release(letterSize) }()
 	pause := r.inheritedPause(d)
-	for r.pause(d, pause) && !r.tracker.handled(d) {
+	for {
+		proceed := r.awaitAttempt(d, pause)
+		if !proceed || r.tracker.handled(d) {
+			break
+		}
 		call, err := r.attempt(d)
 		v := r.judge([]*delivery{d}, call, err)
-		noRoomForLetter := false
+		hasRoom := true
 		if v.Kind == attempt.Dead && !r.interrupted(err) {
 			v, letterSize = r.letters.admit(d, v)
-			noRoomForLetter = v.Kind != attempt.Dead
+			hasRoom = v.Kind == attempt.Dead // without room, admit turns the verdict into a failed attempt
 		}
 		r.reporter.end(call, v)
 		if v.Kind == attempt.Done || r.interrupted(err) {
@@ -94,7 +98,7 @@ func (r *retrier) handleOne(d *delivery) bool {
 		r.record(d, v)
 		// Without room for the dead letter, a cursor write after each attempt would use more space than the letter.
 		// Only the first failure is then stored, because Lag needs it.
-		if !noRoomForLetter || d.failures == 1 {
+		if hasRoom || d.failures == 1 {
 			r.tracker.storeSoon()
 		}
 		if v.Kind == attempt.Dead {
@@ -125,10 +129,10 @@ func (r *retrier) inheritedPause(d *delivery) time.Duration {
 	return 0
 }
 
-// pause waits before an attempt. It returns false if the consumer stops.
-func (r *retrier) pause(d *delivery, pause time.Duration) bool {
+// awaitAttempt waits for the pause before an attempt. It returns false if the consumer stops.
+func (r *retrier) awaitAttempt(d *delivery, pause time.Duration) bool {
 	if d.attempted || d.failures > 0 || pause > 0 {
-		r.tracker.setFailing(d.queue)
+		r.tracker.setFailing(d.queue) // lets the window drop the contents of the messages that wait behind d
 	}
 	if r.life.stopped() {
 		return false
@@ -148,7 +152,7 @@ func (r *retrier) attempt(d *delivery) (*Call, error) {
 	return r.callHandler([]*delivery{d})
 }
 
-// judge decides what the result of a call means, and marks its messages as handled if it has succeeded.
+// judge decides what the result of a call means, and records a success.
 func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 	if r.tracker.handled(ds...) { // by a transaction, whatever the handler has returned
 		err = nil
@@ -158,11 +162,16 @@ func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 	result.Repeats = past.repeats
 	v := r.policy.Judge(result)
 	if v.Kind == attempt.Done {
-		r.tracker.succeed(ds...)
-		r.queues.grow()
-		r.letters.noteSuccess(ds[len(ds)-1])
+		r.recordSuccess(ds)
 	}
 	return v
+}
+
+// recordSuccess marks messages as handled. A success also lets batches grow, and gives dead letters a higher limit of space.
+func (r *retrier) recordSuccess(ds []*delivery) {
+	r.tracker.succeed(ds...)
+	r.queues.grow()
+	r.letters.noteSuccess(ds[len(ds)-1])
 }
 
 // record adds the verdict on an attempt that has not succeeded to the message's history.
@@ -170,6 +179,7 @@ func (r *retrier) record(d *delivery, v attempt.Verdict) {
 	if v.Kind == attempt.Repeated {
 		r.reporter.countRepeat(d, v.Err)
 	}
+	// A message that is buried for its crashes has had no call, so it counts no failure.
 	buriedForFailure := v.Kind == attempt.Dead && !r.crashes.Buries(d.crashes)
 	failed := v.Kind == attempt.Failed || buriedForFailure
 	r.tracker.recordAttempt(d, v, failed)
