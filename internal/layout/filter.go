@@ -22,15 +22,15 @@ type Codec[T any] interface {
 // typed reads and caches can skip the recipes' keys. It is not safe for concurrent use.
 //
 // A key is a recipe's only if both its name and its value have the recipe's format, because programs also name their own
-// keys after a lease. For example, "jobs/<lease>" is a lock with the value {"owner":"a"}, and data with {"port":80}.
-// Three cases need more evidence:
+// keys after a lease. For example, "jobs/<lease>" is a lock if its value is {"owner":"a"}, but data if its value is
+// {"port":80}. Three cases need more evidence:
 //
 //  1. A candidate in an election has a value that the program chose. The filter recognizes the candidate by its record,
 //     the key "<name>.prio/<lease>", which is created and deleted together with the candidate's key.
-//  2. A program could also store the empty value of etcd's locks, or the value of a semaphore's limit, which has no lease.
-//     Such a value is data if the codec would write exactly those bytes.
-//  3. The type T may have the field "owner" and no fields but a lock's. A value that the codec would write is then data,
-//     although the value has a lock's format.
+//  2. Two values are ambiguous: the empty value, which etcd's locks have, and a semaphore's limit, whose key has no lease.
+//     Either is data if decoding and encoding the value gives the same bytes.
+//  3. The type T may look like a lock's value: T has the field "owner", and a lock has all of T's other fields too. A value
+//     in a lock's format is then data if decoding and encoding the value gives the same bytes.
 type RecipeFilter[T any] struct {
 	// Prefix precedes the Key of each KV, and includes the client's namespace.
 	Prefix string
@@ -61,7 +61,7 @@ func (f *RecipeFilter[T]) Forget(key string) {
 func (f *RecipeFilter[T]) Hides(kv KV) bool {
 	if kv.Lease == 0 {
 		resemblesLimit := strings.HasSuffix(kv.Key, LimitSuffix) && limitValue.Match(kv.Value)
-		return resemblesLimit && !f.mayWrite(kv.Value) // case 2
+		return resemblesLimit && !f.roundTrips(kv.Value) // case 2
 	}
 	parent, last := Split(f.Prefix + kv.Key)
 	namedAfterLease := parent != "" && LeaseDigits(last) == ID(kv.Lease)
@@ -95,18 +95,18 @@ func (f *RecipeFilter[T]) isCandidate(kv KV) bool {
 // isLock reports whether the value of a key that is named after its lease is a lock's.
 func (f *RecipeFilter[T]) isLock(value []byte) bool {
 	if len(value) == 0 {
-		return !f.mayWrite(value) // case 2
+		return !f.roundTrips(value) // case 2
 	}
 	if !isContenderValue(value) {
 		return false
 	}
-	isData := f.mayWrite(value) && f.writesLockFields() // case 3
+	isData := f.roundTrips(value) && f.writesLockFields() // case 3
 	return !isData
 }
 
-// mayWrite reports whether the program may have written value: the codec decodes value, and encodes the result as the
+// roundTrips reports whether the program may have written value: the codec decodes value, and encodes the result as the
 // same bytes. For a codec that cannot encode, decoding is enough.
-func (f *RecipeFilter[T]) mayWrite(value []byte) bool {
+func (f *RecipeFilter[T]) roundTrips(value []byte) bool {
 	v, err := f.Codec.Decode(bytes.Clone(value))
 	if err != nil {
 		return false
@@ -115,8 +115,7 @@ func (f *RecipeFilter[T]) mayWrite(value []byte) bool {
 	return err != nil || bytes.Equal(again, value)
 }
 
-// writesLockFields reports whether T has the field "owner" and no fields but a lock's. It finds the fields by encoding an
-// empty T.
+// writesLockFields reports whether T looks like a lock's value (case 3). It finds T's fields by encoding an empty T.
 func (f *RecipeFilter[T]) writesLockFields() bool {
 	v, err := f.Codec.Decode([]byte("{}"))
 	if err != nil {
