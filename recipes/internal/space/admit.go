@@ -57,9 +57,10 @@ func (w *write) allowance(q client.Quota) int64 { return w.rule().allowance(q, w
 // the same measurement, so the size does not depend on the present usage.
 func (w *write) largestAllowance(q client.Quota) int64 {
 	if !isStore(q) {
-		return handOffBytes
+		return prefixBacklogBytes
 	}
 	// The store's allowance is largest where it begins to apply: at most w.size below the producers' limit.
+	// That is (95 % - 90 %) / 4 of the quota, plus w.size.
 	producers := rules[producer].store
 	q.Used = share(q, producers.limit.percent)
 	return producers.allowance(q, w.size) + w.size

@@ -27,12 +27,12 @@
 //	record                                          Kind       if it is refused
 //	error and history of a job's retry              Detail     they are left out
 //	a job's retry or Snooze                         Retry      it is kept in the client's memory
-//	  the first one of a job with a TTL             Urgent     the same
+//	  the first one of a job with a TTL             Urgent     it is kept in the client's memory
 //	error and history of a job's dead letter        Letter     the error is only logged
 //	dead letter of a packed job, or with a result   Letter     the handler is called again
-//	  after Discard                                 Blocking   the same
-//	a message's dead letter                         Blocking   the same, and the message's key waits
-//	  after Discard, or while others succeed        Urgent     the same
+//	  after Discard                                 Blocking   the handler is called again
+//	a message's dead letter                         Blocking   the handler is called again, and the message's key waits
+//	  after Discard, or while others succeed        Urgent     the handler is called again, and the message's key waits
 //	which jobs of a chunk have succeeded            Progress   the worker keeps the chunk
 //	that a job with a TTL has started               Progress   the worker keeps the job
 //

@@ -52,7 +52,7 @@ func TestProducersWithoutAQuotaRarelyAsk(t *testing.T) {
 func TestDrainingAtAFullPrefix(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		quotas := fakeQuotas{rows: []client.Quota{{Prefix: "a/", Used: 900, Limit: 1000}}}
-		ctx, h := t.Context(), quotas.holder().hold(1, handOffBytes)
+		ctx, h := t.Context(), quotas.holder().hold(1, prefixBacklogBytes)
 		require.NoError(t, h.Admit(Draining(ctx), 40))
 		require.ErrorIs(t, h.Admit(Draining(ctx), 41), client.ErrNoSpace)
 		require.NoError(t, h.Admit(Replacing(ctx, Job{Key: "a/job", Size: 500}), 500))
@@ -65,10 +65,10 @@ func TestDrainingAtAFullPrefix(t *testing.T) {
 		<-time.After(maxAge)
 		require.ErrorIs(t, h.Admit(ctx, 13), client.ErrNoSpace)
 		require.NoError(t, h.Admit(ctx, 12), "a quarter of what is free below 95 %")
-		admission, err := h.AdmitStaged(Draining(ctx), handOffBytes)
+		admission, err := h.AdmitStaged(Draining(ctx), prefixBacklogBytes)
 		require.NoError(t, err)
 		require.NoError(t, admission(ctx))
-		h.hold(1, handOffBytes)
+		h.hold(1, prefixBacklogBytes)
 		require.NoError(t, admission(ctx), "a repeated commit keeps its room")
 		require.ErrorIs(t, h.Admit(Draining(ctx), 41), client.ErrNoSpace)
 	})

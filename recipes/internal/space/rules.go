@@ -8,7 +8,8 @@ import "github.com/latchkey-go/latchkey/client"
 //     their present size: client.Quota.Used.
 //   - The reserve is space above a quota, in which a Latchkey server still accepts the writes of consumers and locks.
 //     The reserve is a tenth of the quota, and at least 4 MiB.
-//   - A limit is the usage up to which a kind of write is always admitted.
+//   - A limit is the usage up to which a kind of write is always admitted. It is derived from the quota, and is not
+//     the field Quota.Limit.
 //   - A holding is the size of the writer's own keys. For a producer or a draining transaction, these are the keys of
 //     the receiving queue or topic; under a prefix's quota, only its backlog. For a record, they are the keys below
 //     [Record.Prefixes].
@@ -61,52 +62,54 @@ type bounds struct {
 var rules = [...]rule{
 	// Producers stop first, so that a backlog leaves space for its consumers, for locks and for other applications.
 	producer: {
-		store:  bounds{limit: percent(90), allowance: backlogInStore},
-		prefix: bounds{limit: percent(90), allowance: backlogInPrefix},
+		store:  bounds{limit: percent(90), allowance: storeBacklogAllowance},
+		prefix: bounds{limit: percent(90), allowance: prefixBacklogAllowance},
 	},
 	// A backlog at the producers' limit must be able to move on to the next queue of a pipeline. The limit stays below
-	// 95 %, where a NOSPACE alarm clears. A write that replaces its job can be exempt from this row; see [Replacing].
+	// 95 %, where a NOSPACE alarm clears. A write that is no larger than the job which its transaction deletes can be
+	// exempt from this row; see [Replacing].
 	draining: {
-		store:  bounds{limit: percent(94), allowance: backlogInStore},
-		prefix: bounds{limit: percent(94), allowance: handOff},
+		store:  bounds{limit: percent(94), allowance: storeBacklogAllowance},
+		prefix: bounds{limit: percent(94), allowance: pipelineAllowance},
 	},
 	// Details are the first records to be left out: no job depends on them, and the worker's log has the error.
+	// Workers pass no Prefixes with a Detail, so in practice only the limit applies.
 	Detail: {
-		store:            bounds{limit: percent(90), allowance: lettersInStore},
-		prefix:           bounds{limit: percent(90), allowance: lettersInPrefix},
+		store:            bounds{limit: percent(90), allowance: storeLetterAllowance},
+		prefix:           bounds{limit: percent(90), allowance: prefixLetterAllowance},
 		loweredAllowance: loweredBytes,
 	},
 	// Retries need space while producers keep the usage at 90 %.
 	Retry: {
-		store:            bounds{limit: percent(92), allowance: smallQueue},
-		prefix:           bounds{limit: percent(92), allowance: smallQueue},
+		store:            bounds{limit: percent(92), allowance: retryAllowance},
+		prefix:           bounds{limit: percent(92), allowance: retryAllowance},
 		loweredAllowance: loweredBytes,
 	},
 	// Dead letters also need space above 90 %. They stay after an outage, so they must leave space for draining.
 	Letter: {
-		store:            bounds{limit: percent(92), allowance: lettersInStore},
-		prefix:           bounds{limit: percent(92), allowance: lettersInPrefix},
+		store:            bounds{limit: percent(92), allowance: storeLetterAllowance},
+		prefix:           bounds{limit: percent(92), allowance: prefixLetterAllowance},
 		loweredAllowance: loweredBytes,
 	},
 	// An application may use its own prefix's reserve to unblock its work. All applications share the store, so there
 	// the limit is that of Letter.
 	Blocking: {
-		store:            bounds{limit: percent(92), allowance: lettersInStore},
-		prefix:           bounds{limit: quotaPlusReserve(1, 4), allowance: lettersInPrefix},
+		store:            bounds{limit: percent(92), allowance: storeLetterAllowance},
+		prefix:           bounds{limit: quotaPlusReserve(1, 4), allowance: prefixLetterAllowance},
 		loweredAllowance: loweredBytes,
 	},
-	// Healthy work frees space, so it must get past failing work even at a full quota. The limit stays below the half
-	// of the reserve that handlers' transactions may use.
+	// Healthy work frees space, so it must get past failing work even at a full quota. The limit stays below half
+	// of the reserve, which handlers' transactions may use in a prefix.
 	Urgent: {
-		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: lettersInStore},
-		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: lettersInPrefix},
+		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: storeLetterAllowance},
+		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: prefixLetterAllowance},
 		loweredAllowance: loweredBytes,
 	},
 	// A worker that cannot record its progress must keep the job or chunk, and claims fewer healthy jobs. So the limit
 	// is that of Urgent.
 	Progress: {
-		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: smallJournals},
-		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: smallJournals},
+		store:            bounds{limit: quotaPlusReserve(3, 8), allowance: progressAllowance},
+		prefix:           bounds{limit: quotaPlusReserve(3, 8), allowance: progressAllowance},
 		loweredAllowance: loweredBytes,
 	},
 }
@@ -116,59 +119,59 @@ const (
 	ceilingPercent = 95 // of a quota; producers have no allowance from this usage on
 	freeDivisor    = 4  // one holding may take a quarter of the free space
 
-	handOffBytes     = 256 << 10
-	smallQueueBytes  = 128 << 10
-	fewLettersBytes  = 32 << 10
-	manyLettersBytes = 2 << 20
-	progressBytes    = 256 << 10
-	loweredBytes     = 256 << 10
+	prefixBacklogBytes = 256 << 10
+	smallQueueBytes    = 128 << 10
+	fewLettersBytes    = 32 << 10
+	manyLettersBytes   = 2 << 20
+	progressBytes      = 256 << 10
+	loweredBytes       = 256 << 10
 )
 
-// backlogInStore allows a quarter of what is free below 95 % of the quota. The allowance shrinks as the store fills, so
+// storeBacklogAllowance allows a quarter of what is free below 95 % of the quota. The allowance shrinks as the store fills, so
 // the largest queues and topics are refused first, and all together stay below 95 %.
-func backlogInStore(q client.Quota, _ int64) int64 {
+func storeBacklogAllowance(q client.Quota, _ int64) int64 {
 	free := share(q, ceilingPercent) - q.Used
 	return free / freeDivisor
 }
 
-// backlogInPrefix allows the same as backlogInStore, but at most 256 KiB.
-func backlogInPrefix(q client.Quota, writeSize int64) int64 {
-	return min(handOffBytes, backlogInStore(q, writeSize))
+// prefixBacklogAllowance allows the same as storeBacklogAllowance, but at most 256 KiB.
+func prefixBacklogAllowance(q client.Quota, writeSize int64) int64 {
+	return min(prefixBacklogBytes, storeBacklogAllowance(q, writeSize))
 }
 
-// handOff allows a backlog of 256 KiB at any usage, or one write of any size to an empty queue or topic. A pipeline thus
-// moves at the pace of its next stage, and does not fill the reserve. The store has no such allowance, because the
-// server keeps a draining transaction within half of the reserve only in a prefix.
-func handOff(_ client.Quota, writeSize int64) int64 {
-	return max(handOffBytes, writeSize)
+// pipelineAllowance allows a backlog of 256 KiB at any usage, or one write of any size to an empty queue or topic. A pipeline thus
+// moves at the pace of its next stage, and does not fill the reserve. This is safe under a prefix's quota, where the
+// server limits draining transactions to half of the reserve. The store's quota has no such bound.
+func pipelineAllowance(_ client.Quota, writeSize int64) int64 {
+	return max(prefixBacklogBytes, writeSize)
 }
 
-// smallQueue allows 128 KiB until a quarter of the reserve is used, and nothing beyond that.
-func smallQueue(q client.Quota, _ int64) int64 {
+// retryAllowance allows 128 KiB until a quarter of the reserve is used, and nothing beyond that.
+func retryAllowance(q client.Quota, _ int64) int64 {
 	if quotaPlusReserve(1, 4).covers(q, q.Used) {
 		return smallQueueBytes
 	}
 	return 0
 }
 
-// lettersInPrefix allows a quarter of what is free below the quota. The allowance is at least 32 KiB, so that a few
+// prefixLetterAllowance allows a quarter of what is free below the quota. The allowance is at least 32 KiB, so that a few
 // failures are always stored, and at most 2 MiB, because a consumer reads the dead letters to measure them.
-func lettersInPrefix(q client.Quota, _ int64) int64 {
+func prefixLetterAllowance(q client.Quota, _ int64) int64 {
 	free := q.Limit - q.Used
 	return min(max(fewLettersBytes, free/freeDivisor), manyLettersBytes)
 }
 
-// lettersInStore allows the same as lettersInPrefix up to 94 % of the quota, and 32 KiB beyond that. More dead letters
+// storeLetterAllowance allows the same as prefixLetterAllowance up to 94 % of the quota, and 32 KiB beyond that. More dead letters
 // would take the store to 95 %, where the producers and pipelines of all applications stop.
-func lettersInStore(q client.Quota, writeSize int64) int64 {
+func storeLetterAllowance(q client.Quota, writeSize int64) int64 {
 	if percent(94).covers(q, q.Used) {
-		return lettersInPrefix(q, writeSize)
+		return prefixLetterAllowance(q, writeSize)
 	}
 	return fewLettersBytes
 }
 
-// smallJournals allows 256 KiB at any usage, for the journals in which a queue's workers record their progress.
-func smallJournals(client.Quota, int64) int64 {
+// progressAllowance allows 256 KiB at any usage, for the journals in which a queue's workers record their progress.
+func progressAllowance(client.Quota, int64) int64 {
 	return progressBytes
 }
 

@@ -26,7 +26,8 @@ type Job struct {
 
 // Replacing is [Draining] for a transaction that ends a job. Some of its writes are exempt from their limit:
 //
-//   - Under the store's quota, writes that together are no larger than the job. The store does not grow.
+//   - Under the store's quota, writes that together are no larger than the job. The job's deletion frees as much; for a
+//     packed job, only when its chunk ends.
 //   - Under a prefix's quota, the same writes, if the job is below that prefix and is not packed.
 //   - Under a prefix's quota, all writes to the job's own queue, because a job cannot wait for its own queue to drain.
 //     The server keeps these writes within half of a prefix's reserve. It has no such bound for the store.
@@ -78,7 +79,7 @@ func newGuard(page pageReader, namespace string, prefixes []string) *Guard {
 	return &Guard{
 		namespace: namespace,
 		all:       contents{name: name, page: page, prefixes: prefixes, age: maxAge},
-		// A pipeline moves by handOffBytes for each measurement. The size of a message omits its key.
+		// A pipeline moves by prefixBacklogBytes for each measurement. The size of a message omits its key.
 		backlog: contents{name: name, page: page, prefixes: prefixes[:1], age: lag, overhead: keyBytes},
 	}
 }
