@@ -16,7 +16,7 @@
 //     quota of its prefix too, it fails at once with that error, and raises no alarm. A command that was granted the
 //     reserve passes. So does one that exceeds only its prefix's quota: it is refused when it is applied.
 //  4. The node sends the proposal through the log. If the node refuses it at once, the caller gets that error.
-//  5. The caller gets the response when this member has applied the command. After step 3 it gets api.ErrNoSpace,
+//  5. The caller gets the response when this member has applied the command. After step 3 it gets rpcresult.ErrNoSpace,
 //     whatever the outcome of the alarm, and also if its context ends first.
 //
 // [Store.Propose] takes all steps. [Store.ProposeAsMember] and [Store.ProposeTo] begin at step 2.
