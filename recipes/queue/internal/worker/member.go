@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -51,36 +52,50 @@ func (m *member) run(ctx context.Context) (err error) {
 
 // end ends the member, after a drain, an abort or a failed join. err is nil after a drain. end returns the result of run.
 func (m *member) end(err error) error {
-	// 1. Wait for the jobs that an abort has interrupted. Other workers will adopt those jobs and count a crash for each,
-	//    unless a key called an acquittal cancels the crash. During the wait, write the acquittals that are urgent.
+	runAll(
+		// 1. Wait for the jobs that an abort has interrupted.
+		m.awaitJobs,
+
+		// 2. Report the jobs that have expired since the last upkeep.
+		m.recorder.reportExpired,
+
+		// 3. Decide the result. A session that ends after this point is not the reason for the member's end.
+		func() { err = m.withSessionError(err) },
+		m.unfollowSession,
+
+		// 4. Stop the watches and requests, and wait for their goroutines.
+		m.life.close,
+
+		//  5. Delete the worker key. This is needed after an error too: the session may live on, and the other workers
+		//     adopt the member's claims only when that key is gone.
+		m.presence.leave,
+
+		// 6. Let Client.Close revoke the session's lease.
+		m.unblockClose,
+
+		// 7. Drop the references to the unstored retries and the delayed jobs. The client keeps both for the next member.
+		m.releaseMemory,
+		m.releaseDelayed,
+	)
+	return err
+}
+
+// runAll calls the steps in order. The later steps run even if an earlier step panics, for example in a user's hook.
+func runAll(steps ...func()) {
+	for _, step := range slices.Backward(steps) {
+		defer step()
+	}
+}
+
+// awaitJobs waits for the goroutines of the interrupted jobs.
+//
+// Other workers will adopt those jobs and count a crash for each, unless a key called an acquittal cancels the crash.
+// Urgent acquittals are written during the wait, and the next member writes the rest.
+func (m *member) awaitJobs() {
 	stopAcquitting := m.acquitter.writeInBackground(m.queue, m.urgentAcquittals())
 	m.runner.close()
 	written := stopAcquitting()
-
-	// 2. Leave the other acquittals to the next member.
 	m.acquitter.setPending(m.scheduler.Acquittals(), written)
-
-	// 3. Report the jobs that have expired since the last upkeep.
-	m.recorder.reportExpired()
-
-	// 4. Decide the result. A session that ends after this point is not the reason for the member's end.
-	err = m.withSessionError(err)
-	m.unfollowSession()
-
-	// 5. Stop the watches and requests, and wait for their goroutines.
-	m.life.close()
-
-	// 6. Delete the worker key. After an error too, because the session may live on, and the other workers adopt the
-	//    member's claims only when that key is gone.
-	m.presence.leave()
-
-	// 7. Let Client.Close revoke the session's lease.
-	m.unblockClose()
-
-	// 8. Drop the member's references to the unstored retries and delayed jobs. The client keeps both for the next member.
-	m.releaseMemory()
-	m.releaseDelayed()
-	return err
 }
 
 // urgentAcquittals returns the acquittals that cannot wait for the next member. The client keeps the lease of an expired
@@ -104,7 +119,7 @@ func (m *member) withSessionError(err error) error {
 	return err
 }
 
-// deleteRemains deletes the keys that step 6 of end could not delete because the session was lost. The deletion waits
+// deleteRemains deletes the keys that step 5 of end could not delete because the session was lost. The deletion waits
 // for the callers of Jobs and Receive that still work on the member's jobs.
 func (m *member) deleteRemains() {
 	if m.session.LeaseContext().Err() != nil {
