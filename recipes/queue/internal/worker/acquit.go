@@ -20,9 +20,9 @@ const (
 
 // acquitter tells the other workers that this process has survived the end of a member.
 //
-// A worker that adopts the jobs of a vanished member counts a crash for each, and too many crashes make a dead letter.
-// But the member may only have lost its session, for example in a network outage. Its process then writes one key for
-// each job, called an acquittal, which takes that crash back.
+// A worker that adopts the jobs of a vanished member counts a crash for each job that may have been running, and too many
+// crashes make a dead letter. But the member may only have lost its session, for example in a network outage. Its process
+// then writes a key called an acquittal for each claimed job or chunk, which cancels that crash.
 //
 // An acquitter outlives the members of its Worker. Only the goroutine of Run uses it.
 type acquitter struct {

@@ -60,7 +60,7 @@ func newMember(ctx context.Context, w *Worker, session *client.Session, queue *s
 		life:           a.life,
 		presence:       presence,
 		fleet:          a.newFleetFeed(runner),
-		loop:           a.newLoop(runner, upkeep),
+		eventLoop:      a.newLoop(runner, upkeep),
 		runner:         runner,
 		recorder:       a.recorder,
 		acquitter:      w.acquitter,
@@ -90,7 +90,7 @@ func (a *assembly) newPhases() *phases {
 
 func (a *assembly) newRecorder() *recorder {
 	return &recorder{conf: recorderConfig{
-		queue:        a.store.Subject(),
+		subject:      a.store.Subject(),
 		tally:        a.store.Tally,
 		host:         a.worker.host,
 		drainTimeout: a.worker.conf.DrainTimeout,
@@ -157,7 +157,7 @@ func (a *assembly) newInvoker() *invoker {
 		timeout:       a.worker.conf.Timeout,
 		gate:          a.worker.gate,
 		resultNeedsTx: a.spacePolicy.resultNeedsTx,
-		commit:        committer.commit,
+		committer:     committer,
 	}
 }
 
@@ -224,23 +224,19 @@ func (a *assembly) newFleetFeed(runner *runner) *fleetFeed {
 }
 
 func (a *assembly) newUpkeep(presence *presence, runner *runner, mode mode) *upkeep {
-	recorder := a.recorder
-	starts := &startTimes{jobs: runner, publish: presence.publishStarts, loop: a.mailbox}
 	return &upkeep{conf: upkeepConfig{
-		scheduler:   a.scheduler,
-		subject:     a.store.Subject(),
-		phase:       a.phases.phase,
-		revision:    a.worker.conf.Client.Seen,
-		latestQueue: a.store.Last,
-		removing:    &singleTask{life: a.life, loop: a.mailbox},
-		periodic: []func(time.Time){
-			a.store.Tally.Upkeep,
-			starts.upkeep,
-			func(now time.Time) { mode.reportStall(now, runner) },
-			a.memory.prune,
-			a.room.upkeep,
-			func(time.Time) { recorder.reportExpired() },
-		},
+		scheduler:     a.scheduler,
+		subject:       a.store.Subject(),
+		phase:         a.phases.phase,
+		revision:      a.worker.conf.Client.Seen,
+		latestQueue:   a.store.Last,
+		removing:      &singleTask{life: a.life, loop: a.mailbox},
+		tally:         a.store.Tally,
+		starts:        &startTimes{jobs: runner, publish: presence.publishStarts, loop: a.mailbox},
+		memory:        a.memory,
+		room:          a.room,
+		reportStall:   func(now time.Time) { mode.reportStall(now, runner) },
+		reportExpired: a.recorder.reportExpired,
 	}}
 }
 

@@ -57,11 +57,12 @@
 //
 // When Run's context ends, the member drains: it starts no more jobs, gives back its other claims, and stores the ends of
 // the running jobs. After the drain timeout it interrupts the handlers. A handler that then returns an error counts no
-// failure. Client.Close causes a drain whose handlers are interrupted at once.
+// failure, unless it has timed out. Jobs and Receive can end a drain early; see Config.EndDrain.
+// Client.Close causes a drain whose handlers are interrupted at once.
 //
 // A lost session, a deleted queue or a permanent error aborts the member: it interrupts the handlers and stores no more
-// ends, not even those of successes. The workers that adopt its jobs count a crash for each. If the process survives and
-// joins again, it takes those crashes back.
+// ends, not even those of successes. The workers that adopt its jobs count a crash for each job that may have been running.
+// If the process survives and joins again, it takes those crashes back.
 //
 // # Invariants
 //
@@ -74,6 +75,6 @@
 //     and makes the next attempts in that slot, unless the member is draining.
 //  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by the rate limits.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
-//  7. A member ends when the queue is deleted or the cluster is replaced. The slots and the acquittals outlive a member.
+//  7. A member ends when the queue is deleted or the cluster is replaced. The Worker's state outlives a member.
 //     The unstored retries and the known delayed jobs do too, but never pass to a queue that was created again.
 package worker

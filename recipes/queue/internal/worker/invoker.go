@@ -17,8 +17,7 @@ type invoker struct {
 	gate *attempt.Gate
 	// resultNeedsTx reports whether the job's result must be stored by a transaction, even if the handler has used none.
 	resultNeedsTx func(ctx context.Context, j *job, a *Attempt) bool
-	// commit is [committer.commit].
-	commit func(j *job, a *Attempt) (ended bool, err error)
+	committer     *committer
 }
 
 // callFunc runs a prepared call of a handler in a slot, and returns the handler's error. Each mode has its own.
@@ -40,7 +39,7 @@ func (i *invoker) invoke(ctx context.Context, j *job, a *Attempt, call callFunc)
 	if a.tx == nil {
 		return attempt.Result{}, false
 	}
-	endedByTx, err = i.commit(j, a)
+	endedByTx, err = i.committer.commit(j, a)
 	return attempt.Result{Refused: err}, endedByTx
 }
 

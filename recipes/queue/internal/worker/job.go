@@ -15,7 +15,7 @@ import (
 // its attempts on a goroutine of its own.
 type job struct {
 	// These do not change.
-	claim  scheduler.Job // the scheduler's handle; its methods are for the loop
+	claim  scheduler.Job // the scheduler's handle; its methods, except JournalKey, are for the loop
 	packed bool          // the job shares its key with other jobs, in a chunk
 	ctx    context.Context
 	cancel context.CancelCauseFunc

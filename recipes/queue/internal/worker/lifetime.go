@@ -17,8 +17,10 @@ import (
 //
 //	context    when it ends                       ended by
 //	work       the member drains                  the end of Run's context, or Client.Close
-//	handlers   the running jobs are interrupted   the drain timeout, Client.Close, or abort
-//	requests   nothing more is read or written    abort
+//	handlers   the running jobs are interrupted   the drain timeout, Config.EndDrain, Client.Close, or abort
+//	requests   the watches and requests stop      abort
+//
+// close ends all three.
 type lifetime struct {
 	work       context.Context
 	cancelWork context.CancelFunc

@@ -22,7 +22,7 @@ type member struct {
 
 	presence  *presence
 	fleet     *fleetFeed
-	loop      *eventLoop
+	eventLoop *eventLoop
 	runner    *runner
 	recorder  *recorder
 	acquitter *acquitter
@@ -47,7 +47,7 @@ func (m *member) run(ctx context.Context) (err error) {
 		return err
 	}
 	m.fleet.start()
-	return m.loop.run()
+	return m.eventLoop.run()
 }
 
 // end ends the member, after a drain, an abort or a failed join. err is nil after a drain. end returns the result of run.

@@ -10,13 +10,13 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// mode has everything in which the two ways to consume a queue differ:
+// mode makes the decisions in which the two ways to consume a queue differ:
 //
 //	                                 pushMode (Run)                pullMode (Jobs and Receive)
 //	a job starts                     when a slot is free           when the caller also wants a job
 //	the handler                      is the user's function        delivers the job to the caller, and waits for Ack
 //	after a transaction's conflict   the handler is called again   Ack returns the error, and the job is retried
-//	while the job's handler hangs    a retry calls it once more    a retry fails without a delivery
+//	while the job's handler hangs    a retry may call it again     a retry fails without a delivery
 //	the write of the job's end       is not waited for             is waited for by Ack
 //
 // invoke and txRefused are called on the job's goroutine, and the other methods on the loop.
@@ -27,7 +27,7 @@ type mode interface {
 	attemptBegan(a *Attempt)
 	// invoke calls the handler and commits its transaction. The results are those of [invoker.invoke].
 	invoke(ctx context.Context, j *job, a *Attempt) (result attempt.Result, endedByTx bool)
-	// txRefused is called after invoke if the handler's transaction did not commit.
+	// txRefused is called after invoke if the handler's transaction was refused, and the job has not ended.
 	txRefused(j *job, a *Attempt, err error)
 	// attemptEnded is called last.
 	attemptEnded(a *Attempt)

@@ -30,7 +30,7 @@ type presenceConfig struct {
 
 // presence writes the keys that show a member to the other workers and to operators. All have the session's lease:
 //
-//   - The worker key says that the member is alive. While it exists, no other worker takes the member's shards and claims.
+//   - The worker key says that the member is alive. While it exists, no other worker adopts the member's claims.
 //   - The starts key has the start times of long attempts.
 //   - The fence key exists only if a request of join has failed. Such a request may be delayed, arrive after leave, and
 //     create a worker key that nobody deletes. So join's requests have the condition that the fence key is missing.

@@ -59,7 +59,8 @@ func (p *pullMode) invoke(ctx context.Context, j *job, a *Attempt) (result attem
 //
 // If the job's context ends before Ack, the handler returns an InUseError. deliver then waits for the caller for up to
 // the session's stop time, which is a grace period. The handler does not do this waiting: if the caller never finished
-// the delivery, the handler would count as hanging.
+// the delivery, the handler would count as hanging. The handler waits only where that is intended: after a timeout, and
+// in Jobs after the end of the session.
 func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt.Call) error {
 	session := call.Session
 	release, err := session.Hold()

@@ -20,7 +20,7 @@ var reporter = &report.Recipe{Name: hooks.Queue}
 
 // recorderConfig is what a recorder needs.
 type recorderConfig struct {
-	queue        report.Subject // has the queue's name, its log, and the client with the hooks
+	subject      report.Subject // has the queue's name, its log, and the client with the hooks
 	tally        *store.Tally
 	host         string
 	drainTimeout time.Duration
@@ -39,18 +39,18 @@ type recorder struct {
 
 // beginSpan reports the start of an attempt to the hooks. It returns the job's context, as the hooks have extended it.
 func (r *recorder) beginSpan(j *job) (context.Context, report.Span) {
-	queue := &r.conf.queue
-	if !report.On(queue.Client) {
+	subject := &r.conf.subject
+	if !report.On(subject.Client) {
 		return j.ctx, report.Span{}
 	}
 	message := hooks.Message{ID: j.item.Job, Header: j.item.Header, Sent: time.UnixMilli(j.item.Enqueued), Attempt: j.attemptNumber()}
-	activity := hooks.Activity{Kind: hooks.Process, Name: queue.Name, Messages: []hooks.Message{message}}
-	return reporter.Begin(j.ctx, queue.Client, activity)
+	activity := hooks.Activity{Kind: hooks.Process, Name: subject.Name, Messages: []hooks.Message{message}}
+	return reporter.Begin(j.ctx, subject.Client, activity)
 }
 
 // reportAttempt reports the end of an attempt to the hooks and the log.
 func (r *recorder) reportAttempt(j *job, ended endedAttempt, span report.Span) {
-	log := r.conf.queue.Log
+	log := r.conf.subject.Log
 	outcome := outcomeOf(j, ended)
 	record := report.Attempt{Span: span, ID: j.item.Job, Number: j.attemptNumber(), Outcome: outcome, Err: ended.err}
 	returnedByWorker := ended.hasKind(scheduler.Return) && !errors.Is(ended.err, ErrReturned)
@@ -120,7 +120,7 @@ func outcomeOf(j *job, ended endedAttempt) hooks.Outcome {
 // using up one of the job's attempts, for example after a conflict.
 func (r *recorder) countRepeat(j *job, cause error) {
 	j.item.Repeats++
-	repeats := attempt.Repeats{Consumer: r.conf.queue}
+	repeats := attempt.Repeats{Consumer: r.conf.subject}
 	repeats.Report(j.item.Job, j.item.Repeats, cause)
 	r.conf.tally.Fail(time.Now(), j.item.Job, cause.Error())
 }
@@ -133,13 +133,13 @@ func (r *recorder) countMoved(jobs int) {
 // reportEarlierCrashes warns at the start of a job whose earlier worker has died. That worker could not log anything.
 func (r *recorder) reportEarlierCrashes(j *job) {
 	if j.item.Crashes > 0 {
-		r.conf.queue.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
+		r.conf.subject.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
 	}
 }
 
 // reportCrashLimit reports a job that becomes a dead letter because too many of its workers have died.
 func (r *recorder) reportCrashLimit(j *job, err error) {
-	r.conf.queue.Log.Error("job exceeded the crash limit; moving it to the dead letters", "job", j.item.Job, "crashes", j.item.Crashes)
+	r.conf.subject.Log.Error("job exceeded the crash limit; moving it to the dead letters", "job", j.item.Job, "crashes", j.item.Crashes)
 	_, span := r.beginSpan(j)
 	span.EndAs(hooks.Dead, err)
 	r.conf.tally.Fail(time.Now(), j.item.Job, err.Error())
@@ -156,9 +156,9 @@ func (r *recorder) reportExpired() {
 	if r.expired == 0 {
 		return
 	}
-	queue := &r.conf.queue
-	drop := hooks.Drop{Recipe: hooks.Queue, Name: queue.Name, Reason: hooks.Expired, Count: r.expired}
-	report.Drop(queue.Client.Hooks(), queue.Log, drop, "deleted jobs that did not start within their TTL", "last", r.lastExpired)
+	subject := &r.conf.subject
+	drop := hooks.Drop{Recipe: hooks.Queue, Name: subject.Name, Reason: hooks.Expired, Count: r.expired}
+	report.Drop(subject.Client.Hooks(), subject.Log, drop, "deleted jobs that did not start within their TTL", "last", r.lastExpired)
 	r.expired = 0
 }
 
@@ -166,7 +166,7 @@ func (r *recorder) reportExpired() {
 // that never finishes because it takes longer than the time between two deploys.
 func (r *recorder) reportDrainTimeout(jobs int) {
 	if jobs > 0 && r.conf.drainTimeout > 0 {
-		r.conf.queue.Log.Warn("drain timeout has passed; interrupted jobs run again", "jobs", jobs, "timeout", r.conf.drainTimeout)
+		r.conf.subject.Log.Warn("drain timeout has passed; interrupted jobs run again", "jobs", jobs, "timeout", r.conf.drainTimeout)
 	}
 }
 
@@ -181,5 +181,5 @@ func (r *recorder) reportWaitForSpace(refusals int, err error) {
 		message = "prefix is full; the worker waits for space"
 		details = append(details, "prefix", full.Prefix, "used", full.Used, "limit", full.Limit)
 	}
-	r.conf.queue.Blocked(message, err, details...)
+	r.conf.subject.Blocked(message, err, details...)
 }

@@ -2,7 +2,6 @@ package worker
 
 import (
 	"context"
-	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
@@ -55,7 +54,7 @@ func (g *roomGauge) measure(ctx context.Context) {
 }
 
 // upkeep lets the member notice new space even if no attempt ends. It is called on the loop.
-func (g *roomGauge) upkeep(time.Time) {
+func (g *roomGauge) upkeep() {
 	if g.short() {
 		g.task.start(g.measure)
 	}

@@ -28,7 +28,7 @@ type runnerConfig struct {
 	recorder *recorder
 	// startable returns how many jobs may start if so many slots are free.
 	startable func(freeSlots int) int
-	// execute starts the goroutine that makes the job's attempts. The last event of that goroutine calls finish.
+	// execute is [executor.start]. It starts the job's goroutine, whose last event calls finish.
 	execute func(j *job, finish finishFunc)
 	// onDeadLetter is called for each dead letter.
 	onDeadLetter func()
@@ -44,7 +44,7 @@ type runnerConfig struct {
 type runner struct {
 	conf runnerConfig
 
-	jobs       map[scheduler.Job]*job // between start and remove
+	jobs       map[scheduler.Job]*job // from start or expire until remove
 	goroutines int                    // the number of jobs between start and finish
 }
 
@@ -214,7 +214,7 @@ func (r *runner) settle(j *job, end scheduler.End, hung bool) {
 	}
 }
 
-// remove forgets a job. lost is nil if the job's end is stored, and otherwise matches ErrClaimLost.
+// remove forgets a job. lost is nil if the job's end is stored or need not be awaited, and otherwise matches ErrClaimLost.
 func (r *runner) remove(claim scheduler.Job, lost error) {
 	j := r.jobs[claim]
 	if j == nil {

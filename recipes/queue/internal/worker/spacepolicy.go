@@ -40,7 +40,7 @@ type spacePolicyConfig struct {
 //   - A dead letter is not made, and the job is retried instead.
 //
 // Claims, completions and handlers' transactions cannot be left out. They use the store's reserve, and wait if the reserve
-// is full too.
+// is full too; see [completer.run] and [committer.send].
 //
 // The methods are called on the job's goroutine, unless their comments name the loop.
 type spacePolicy struct {

@@ -35,8 +35,14 @@ type upkeepConfig struct {
 	latestQueue func() *store.Queue
 	// removing runs the removal of old shards.
 	removing *singleTask
-	// periodic is the periodic work of the member's other parts. None of it may block.
-	periodic []func(now time.Time)
+
+	// The other parts that have periodic work. None of that work blocks.
+	tally         *store.Tally
+	starts        *startTimes
+	memory        *memory
+	room          *roomGauge
+	reportStall   func(now time.Time)
+	reportExpired func()
 }
 
 // upkeep does a member's periodic work. The loop calls run every upkeepInterval.
@@ -57,10 +63,13 @@ type sample struct {
 func (u *upkeep) run(now time.Time) {
 	u.round++
 	u.sampleRevision(now)
-	u.conf.scheduler.Upkeep()
-	for _, work := range u.conf.periodic {
-		work(now)
-	}
+	u.conf.scheduler.Upkeep() // removes empty journals
+	u.conf.tally.Upkeep(now)  // stores the time of the last success
+	u.conf.starts.upkeep(now) // stores the start times of long attempts
+	u.conf.reportStall(now)   // warns about deliveries that are never finished
+	u.conf.memory.prune(now)  // forgets old unstored retries
+	u.conf.room.upkeep()      // measures a nearly full store again
+	u.conf.reportExpired()
 	u.sweep(now)
 	u.removeOldShards()
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
-	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
 // sweepLog is an upkeepScheduler that keeps the revisions of the sweeps.
@@ -23,12 +22,13 @@ func TestMarksStayAMinuteBehind(t *testing.T) {
 	var second int64 // also the revision at that time
 	var sweeps sweepLog
 	u := &upkeep{conf: upkeepConfig{
-		scheduler:   &sweeps,
-		revision:    func() client.Revision { return client.Revision(second) },
-		latestQueue: func() *store.Queue { return &store.Queue{} },
+		scheduler: &sweeps,
+		revision:  func() client.Revision { return client.Revision(second) },
 	}}
 	for second = 1; second <= 75; second++ {
-		u.run(time.Unix(second, 0))
+		now := time.Unix(second, 0)
+		u.sampleRevision(now)
+		u.sweep(now)
 	}
 	require.Equal(t, []int64{1, 7, 13}, sweeps.revisions, "at the seconds 62, 68 and 74")
 }
