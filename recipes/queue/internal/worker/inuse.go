@@ -2,10 +2,13 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
 // InUseError is what the handler of a pulling worker returns when the job's context has ended while the caller has the job.
@@ -68,4 +71,40 @@ func (e *InUseError) await(stopTime time.Duration) bool {
 	default:
 		return false
 	}
+}
+
+// deliver is the [callFunc] of pullMode. It holds the session, so that the client keeps the lease while the caller has the job.
+//
+// If the job's context ends before Ack, the handler returns an InUseError. deliver then waits for the caller for up to
+// the session's stop time, which is a grace period. The handler does not do this waiting: if the caller never finished
+// the delivery, the handler would count as hanging. The handler waits only where that is intended: after a timeout, and
+// in Jobs after the end of the session.
+func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt.Call) error {
+	session := call.Session
+	release, err := session.Hold()
+	if err != nil {
+		return slot.Call(ctx, call) // the session has ended, so Call returns the reason and does not call the handler
+	}
+	err = slot.Call(ctx, call)
+	inUse, callerHasJob := errors.AsType[*InUseError](err)
+	if !callerHasJob {
+		release()
+		return err
+	}
+
+	finished := inUse.await(session.StopTime())
+	switch {
+	case finished:
+		release()
+	case session.Err() == nil:
+		// The stop time is over, and the job goes back to the queue.
+		p.log.Warn(loglimit.OverrunWarning, "id", call.ID, "stop_time", session.StopTime())
+		release()
+	case errors.Is(session.Err(), client.ErrSessionExpired):
+		// The client keeps the lease for up to another TTL, so that no other worker starts the job.
+		p.late.add(session, inUse.Finished, release)
+	default:
+		// The lease is given up, as in Close. release is deliberately not called, so that the session logs the unfinished hold.
+	}
+	return err
 }

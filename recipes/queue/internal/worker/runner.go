@@ -7,7 +7,6 @@ import (
 	"maps"
 	"time"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
@@ -160,99 +159,5 @@ func (r *runner) expire(claim scheduler.Job) {
 func (r *runner) cancel(claim scheduler.Job) {
 	if j := r.jobs[claim]; j != nil {
 		j.cancel(ErrCancelled)
-	}
-}
-
-// finish takes a job back from its goroutine, after the job's last attempt in this worker.
-func (r *runner) finish(j *job, last endedAttempt) {
-	r.goroutines--
-	j.lastAttempt = last.attempt
-	ack := &last.attempt.ack
-
-	// Releasing the slot would cancel the handler's context, but a caller of Ack may be waiting with that context. So take
-	// over the cancel function, and call it when Ack has its result.
-	cancelCall := j.slot.KeepContext()
-	ack.afterResult(func() {
-		cancelCall()
-		j.cancel(nil)
-	})
-	hung := j.slot.Hung()
-	r.conf.slots.release(j.item.Job, j.slot)
-
-	// Whichever of finish and remove runs last releases the space that was reserved for the job's failure.
-	alreadyRemoved := r.jobs[j.claim] != j
-	if alreadyRemoved {
-		r.conf.space.releaseRecords(j)
-	}
-	switch {
-	case last.endedByTx():
-		ack.setResult(last.err)
-	case j.claim.Over() || r.conf.life.aborted():
-		ack.setResult(ErrClaimLost)
-		r.remove(j.claim, ErrClaimLost)
-	default:
-		r.settle(j, *last.end, hung)
-	}
-}
-
-// settle adds the job's counts to its end, and passes the end to the scheduler. hung says that its handler still hangs.
-func (r *runner) settle(j *job, end scheduler.End, hung bool) {
-	end.History = j.item.History
-	end.Failures = j.pendingFailures
-	end.Repeats = j.item.Repeats
-	end.Hung = hung && end.Kind == scheduler.Retry
-	end.Awaited = j.lastAttempt.ack.expected()
-	if end.Kind == scheduler.Return && j.pendingFailures > 0 {
-		end.Error = j.item.LastError // a returned job has no error of its own to store with those failures
-	}
-	if end.Kind == scheduler.Dead {
-		r.conf.onDeadLetter()
-	}
-	nothingToAwait := j.claim.Settle(end)
-	if nothingToAwait {
-		r.remove(j.claim, nil)
-	}
-}
-
-// remove forgets a job. lost is nil if the job's end is stored or need not be awaited, and otherwise matches ErrClaimLost.
-func (r *runner) remove(claim scheduler.Job, lost error) {
-	j := r.jobs[claim]
-	if j == nil {
-		return
-	}
-	delete(r.jobs, claim)
-	if lost != nil {
-		j.cancel(lost)
-	} else if j.expired {
-		r.conf.recorder.countExpired(j)
-	}
-	if j.lastAttempt == nil {
-		return // the job has never run, or finish is still to come
-	}
-	r.conf.space.releaseRecords(j)
-	var result error
-	if lost != nil {
-		result = fmt.Errorf("%w: %w", client.ErrUncertain, lost) // the end was being written, and may be stored
-	}
-	j.lastAttempt.ack.setResult(result)
-}
-
-// close waits for the goroutines of the jobs, and removes all jobs as lost. It is called after the loop has returned,
-// and runs the events of those goroutines in place of the loop.
-func (r *runner) close() {
-	if r.goroutines > 0 && r.conf.onJobsLost != nil {
-		r.conf.onJobsLost(r.goroutines)
-	}
-	r.conf.loop.checkWaiters()
-	for r.goroutines > 0 {
-		r.conf.loop.runNext()
-		r.conf.loop.checkWaiters()
-	}
-	lost := context.Cause(r.conf.life.requests)
-	if lost == nil {
-		lost = ErrClaimLost
-	}
-	for claim := range r.jobs {
-		r.remove(claim, lost)
 	}
 }
