@@ -37,7 +37,8 @@
 //	that a job with a TTL has started               Progress   the worker keeps the job
 //
 // A handler is called again after its backoff, and at least 10 s. A worker that keeps a chunk or job claims fewer
-// others.
+// others. A stored retry gives a packed job a key of its own. Unless the job keeps a result, its dead letter then only
+// replaces that key, and is never refused.
 //
 // The allowance of a record is compared with the size of these keys:
 //

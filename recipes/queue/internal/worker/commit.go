@@ -19,7 +19,7 @@ import (
 //
 // The scheduler supplies a guard: conditions that hold only while this member has the claim and the job has not ended.
 // The guard makes it safe to resend a request whose response was lost. But the resent request then fails if the first
-// one was executed, so such a failure is resolved by reading the job's keys.
+// one was executed, so such a failure is resolved by reading the job's keys; see resolve.go.
 type committer struct {
 	ctx   context.Context // of the member's requests
 	store *store.Store
@@ -37,7 +37,7 @@ func (c *committer) commit(j *job, a *Attempt) (ended bool, err error) {
 		return false, ErrClaimLost
 	}
 	if result := j.encodeResult(a.Result, nil); result != nil {
-		put := schema.Put(schema.ResultKey(j.item.Job), result)
+		put := schema.Put(schema.ResultKey(j.id()), result)
 		put.TTL = j.item.Result
 		ops = append(ops, put)
 	}

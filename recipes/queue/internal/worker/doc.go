@@ -33,9 +33,11 @@
 //	presence.go, acquit.go               the keys that show a member to the fleet
 //	fleet.go, feeds.go, watch.go         the watches of the fleet's keys and of the shards
 //	sender.go, completer.go              the scheduler's reads and writes
-//	runner.go, job.go, slots.go          the running jobs, on the loop
+//	runner.go, finish.go, slots.go       the running jobs, on the loop
+//	job.go                               the state of a running job
 //	executor.go, judge.go, hung.go       a job's goroutine: its attempts, and the choice of its end
-//	invoker.go, attempt.go, commit.go    one call of a handler, and its transaction
+//	invoker.go, attempt.go               one call of a handler
+//	commit.go, resolve.go                the handler's transaction
 //	mode.go, pull.go, ack.go, inuse.go   how Jobs and Receive differ from Run
 //	spacepolicy.go, room.go              what is left unstored when the store is nearly full
 //	memory.go, delayed.go                what the client keeps from member to member
@@ -62,7 +64,8 @@
 //
 // A lost session, a deleted queue or a permanent error aborts the member: it interrupts the handlers and stores no more
 // ends, not even those of successes. The workers that adopt its jobs count a crash for each job that may have been running.
-// If the process survives and joins again, it takes those crashes back.
+// If the process survives and joins again, it takes those crashes back. Another worker that starts a job before then sees
+// the crash in the job's counts.
 //
 // # Invariants
 //

@@ -8,6 +8,14 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
+// This file has the last two steps of a job in the [runner]. finish follows the job's last attempt, and remove follows:
+//
+//   - when the job's end is stored, which is the normal case;
+//   - at once, if the scheduler will not report a write: the job was given back or cancelled, or its retry has no room;
+//   - when the claim is lost, which can be before finish.
+//
+// With Jobs and Receive, the user's call of Ack waits meanwhile, and gets its result through the attempt's ack.
+
 // finish takes a job back from its goroutine, after the job's last attempt in this worker.
 func (r *runner) finish(j *job, last endedAttempt) {
 	r.goroutines--
@@ -22,7 +30,7 @@ func (r *runner) finish(j *job, last endedAttempt) {
 		j.cancel(nil)
 	})
 	hung := j.slot.Hung()
-	r.conf.slots.release(j.item.Job, j.slot)
+	r.conf.slots.release(j.id(), j.slot)
 
 	// Whichever of finish and remove runs last releases the space that was reserved for the job's failure.
 	alreadyRemoved := r.jobs[j.claim] != j
@@ -48,18 +56,19 @@ func (r *runner) settle(j *job, end scheduler.End, hung bool) {
 	end.Hung = hung && end.Kind == scheduler.Retry
 	end.Awaited = j.lastAttempt.ack.expected()
 	if end.Kind == scheduler.Return && j.pendingFailures > 0 {
-		end.Error = j.item.LastError // a returned job has no error of its own to store with those failures
+		// Earlier attempts in this slot have failed, and are stored now. A Return has no error, so use the last of theirs.
+		end.Error = j.item.LastError
 	}
 	if end.Kind == scheduler.Dead {
 		r.conf.onDeadLetter()
 	}
-	nothingToAwait := j.claim.Settle(end)
-	if nothingToAwait {
+	noReportFollows := j.claim.Settle(end)
+	if noReportFollows {
 		r.remove(j.claim, nil)
 	}
 }
 
-// remove forgets a job. lost is nil if the job's end is stored or need not be awaited, and otherwise matches ErrClaimLost.
+// remove forgets a job. lost is nil unless the claim is lost, and then matches ErrClaimLost.
 func (r *runner) remove(claim scheduler.Job, lost error) {
 	j := r.jobs[claim]
 	if j == nil {

@@ -76,9 +76,8 @@ func (e *InUseError) await(stopTime time.Duration) bool {
 // deliver is the [callFunc] of pullMode. It holds the session, so that the client keeps the lease while the caller has the job.
 //
 // If the job's context ends before Ack, the handler returns an InUseError. deliver then waits for the caller for up to
-// the session's stop time, which is a grace period. The handler does not do this waiting: if the caller never finished
-// the delivery, the handler would count as hanging. The handler waits only where that is intended: after a timeout, and
-// in Jobs after the end of the session.
+// the session's stop time, which is a grace period. That wait is outside slot.Call, so that a delivery which is never
+// finished does not count as a hanging call.
 func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt.Call) error {
 	session := call.Session
 	release, err := session.Hold()

@@ -56,7 +56,7 @@ func (i *invoker) callHandler(ctx context.Context, j *job, a *Attempt, call call
 
 	ownTimeout := time.Duration(j.item.Timeout) * time.Millisecond
 	return call(ctx, j.slot, attempt.Call{
-		ID:      j.item.Job,
+		ID:      j.id(),
 		Timeout: cmp.Or(ownTimeout, i.timeout),
 		Session: i.session,
 		Handler: func(ctx context.Context) error {

@@ -25,7 +25,7 @@ type job struct {
 	slot            *attempt.Slot
 	space           jobSpace
 	pendingFailures int  // failed attempts that the scheduler does not know yet; see countFailureInSlot
-	txResent        bool // a request of one of the job's transactions has had no response
+	anyTxResent     bool // a request of one of the job's transactions has had no response
 
 	// The loop owns these.
 	began       time.Time // when the current attempt began
@@ -33,6 +33,11 @@ type job struct {
 	admitted    bool      // the rate limits allow another call of the handler; see awaitRateLimits
 	expired     bool      // the job is being deleted without an attempt, because its TTL has passed
 	lastAttempt *Attempt  // set when the job's goroutine has finished
+}
+
+// id returns the job's ID, as users see it.
+func (j *job) id() string {
+	return j.item.Job
 }
 
 // attemptNumber returns the number of the current attempt, from 1. The crash of a worker counts as an attempt.

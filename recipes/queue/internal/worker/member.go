@@ -98,8 +98,10 @@ func (m *member) awaitJobs() {
 	m.acquitter.setPending(m.scheduler.Acquittals(), written)
 }
 
-// urgentAcquittals returns the acquittals that cannot wait for the next member. The client keeps the lease of an expired
-// session only while handlers run. So other workers may adopt the jobs as soon as the last handler has returned.
+// urgentAcquittals returns the acquittals that cannot wait for the next member.
+//
+// A session can expire in the client while its lease still exists in the store. The client revokes that lease when the
+// last handler has returned, and other workers then adopt the jobs at once. So the acquittals must be written before.
 func (m *member) urgentAcquittals() []string {
 	if m.runner.running() > 0 && errors.Is(m.session.Err(), client.ErrSessionExpired) {
 		return m.scheduler.Acquittals()
@@ -119,8 +121,9 @@ func (m *member) withSessionError(err error) error {
 	return err
 }
 
-// deleteRemains deletes the keys that step 5 of end could not delete because the session was lost. The deletion waits
-// for the callers of Jobs and Receive that still work on the member's jobs.
+// deleteRemains makes up for step 5 of end, which deletes nothing if the session is lost. The Worker calls deleteRemains
+// before its next member joins, or when Run returns. The deletion waits for the callers of Jobs and Receive that still
+// work on the member's jobs.
 func (m *member) deleteRemains() {
 	if m.session.LeaseContext().Err() != nil {
 		callersDone := m.late.ended(m.session)

@@ -56,7 +56,7 @@ func (p *pullMode) invoke(ctx context.Context, j *job, a *Attempt) (result attem
 
 // txRefused makes Ack return the transaction's error.
 func (p *pullMode) txRefused(j *job, a *Attempt, err error) {
-	if j.txResent && !errors.Is(err, client.ErrUncertain) {
+	if j.anyTxResent && !errors.Is(err, client.ErrUncertain) {
 		err = fmt.Errorf("%w: %w", client.ErrUncertain, err) // the request without a response may still be executed
 	}
 	p.loop.call(func() { a.ack.setResult(err) })

@@ -43,7 +43,7 @@ func (r *recorder) beginSpan(j *job) (context.Context, report.Span) {
 	if !report.On(subject.Client) {
 		return j.ctx, report.Span{}
 	}
-	message := hooks.Message{ID: j.item.Job, Header: j.item.Header, Sent: time.UnixMilli(j.item.Enqueued), Attempt: j.attemptNumber()}
+	message := hooks.Message{ID: j.id(), Header: j.item.Header, Sent: time.UnixMilli(j.item.Enqueued), Attempt: j.attemptNumber()}
 	activity := hooks.Activity{Kind: hooks.Process, Name: subject.Name, Messages: []hooks.Message{message}}
 	return reporter.Begin(j.ctx, subject.Client, activity)
 }
@@ -52,13 +52,13 @@ func (r *recorder) beginSpan(j *job) (context.Context, report.Span) {
 func (r *recorder) reportAttempt(j *job, ended endedAttempt, span report.Span) {
 	log := r.conf.subject.Log
 	outcome := outcomeOf(j, ended)
-	record := report.Attempt{Span: span, ID: j.item.Job, Number: j.attemptNumber(), Outcome: outcome, Err: ended.err}
+	record := report.Attempt{Span: span, ID: j.id(), Number: j.attemptNumber(), Outcome: outcome, Err: ended.err}
 	returnedByWorker := ended.hasKind(scheduler.Return) && !errors.Is(ended.err, ErrReturned)
 	if outcome == hooks.Lost || returnedByWorker {
 		record.Interruption = context.Cause(j.ctx)
 	}
 	if outcome == hooks.Dead {
-		log.Warn("job has failed; moving it to the dead letters", "job", j.item.Job, "failures", j.item.Failures+1, "error", report.Text(ended.err))
+		log.Warn("job has failed; moving it to the dead letters", "job", j.id(), "failures", j.item.Failures+1, "error", report.Text(ended.err))
 	}
 	report.Jobs.Ended(log, record)
 }
@@ -74,7 +74,7 @@ func (r *recorder) countAttempt(j *job, ended endedAttempt) (failed bool) {
 	if outcome != hooks.Retry && outcome != hooks.Dead {
 		return false
 	}
-	r.conf.tally.Fail(endedAt, j.item.Job, ended.end.Error)
+	r.conf.tally.Fail(endedAt, j.id(), ended.end.Error)
 	return true
 }
 
@@ -121,8 +121,8 @@ func outcomeOf(j *job, ended endedAttempt) hooks.Outcome {
 func (r *recorder) countRepeat(j *job, cause error) {
 	j.item.Repeats++
 	repeats := attempt.Repeats{Consumer: r.conf.subject}
-	repeats.Report(j.item.Job, j.item.Repeats, cause)
-	r.conf.tally.Fail(time.Now(), j.item.Job, cause.Error())
+	repeats.Report(j.id(), j.item.Repeats, cause)
+	r.conf.tally.Fail(time.Now(), j.id(), cause.Error())
 }
 
 // countMoved counts jobs whose keys are deleted without a success, as for a retry.
@@ -133,22 +133,22 @@ func (r *recorder) countMoved(jobs int) {
 // reportEarlierCrashes warns at the start of a job whose earlier worker has died. That worker could not log anything.
 func (r *recorder) reportEarlierCrashes(j *job) {
 	if j.item.Crashes > 0 {
-		r.conf.subject.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
+		r.conf.subject.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.id(), "crashes", j.item.Crashes)
 	}
 }
 
 // reportCrashLimit reports a job that becomes a dead letter because too many of its workers have died.
 func (r *recorder) reportCrashLimit(j *job, err error) {
-	r.conf.subject.Log.Error("job exceeded the crash limit; moving it to the dead letters", "job", j.item.Job, "crashes", j.item.Crashes)
+	r.conf.subject.Log.Error("job exceeded the crash limit; moving it to the dead letters", "job", j.id(), "crashes", j.item.Crashes)
 	_, span := r.beginSpan(j)
 	span.EndAs(hooks.Dead, err)
-	r.conf.tally.Fail(time.Now(), j.item.Job, err.Error())
+	r.conf.tally.Fail(time.Now(), j.id(), err.Error())
 }
 
 // countExpired counts a job that was deleted because it did not start within its TTL.
 func (r *recorder) countExpired(j *job) {
 	r.expired++
-	r.lastExpired = j.item.Job
+	r.lastExpired = j.id()
 }
 
 // reportExpired makes one report for all jobs that countExpired has counted since the last report.

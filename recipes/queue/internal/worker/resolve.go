@@ -5,19 +5,28 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
+// This file finds out whether a job has ended although its commit has returned an error. There are two such cases:
+//
+//   - A request was executed, but its response was lost. The resent request then fails its guard, because the job is gone.
+//   - A user has cancelled the job, which fails the guard too.
+//
+// A request without a response may also be delayed, and be executed later. By then the handler may have been called again,
+// with a new transaction. The guards let at most one of a job's transactions commit.
+
 // resolve reads the job's keys to learn what a failed commit means: an earlier request was executed, the job was
 // cancelled, or the job has not ended. Its results are those of [committer.commit].
-func (c *committer) resolve(j *job, commitErr error, resent bool) (ended bool, err error) {
-	if resent {
+func (c *committer) resolve(j *job, commitErr error, thisTxResent bool) (ended bool, err error) {
+	if thisTxResent {
 		c.loop.call(j.claim.MarkTxResent)
-		j.txResent = true
+		j.anyTxResent = true
 	}
 	response, err := c.read(schema.Txn{Then: []schema.Op{
 		schema.Get(j.claim.JournalKey()), // lists the member's claims
 		schema.Get(j.item.Key),
-		schema.Get(schema.CancelKey(j.item.Job)),
+		schema.Get(schema.CancelKey(j.id())),
 	}})
 	if err != nil {
+		// Treat the transaction as refused. That is safe: if it was executed, no later end of the job passes its guard.
 		c.noteRefused(j)
 		return c.awaitFence(j, commitErr)
 	}
@@ -25,14 +34,14 @@ func (c *committer) resolve(j *job, commitErr error, resent bool) (ended bool, e
 	item := response.Results[1].First()
 	cancelled := response.Results[2].First().Key != ""
 
-	ended = c.noteUnknown(j, response.Revision, journal, item)
+	ended = c.noteUnguarded(j, response.Revision, journal, item)
 	if !ended {
 		return c.awaitFence(j, commitErr)
 	}
 	// The job is gone: either a commit whose response was lost has completed the job, or a user has cancelled the job.
 	// For a packed job only this transaction can have committed, because awaitFence has invalidated the earlier ones. For
 	// other jobs, a delayed request of an earlier transaction can have committed too.
-	mayHaveCommitted := resent || (j.txResent && !j.packed)
+	mayHaveCommitted := thisTxResent || (j.anyTxResent && !j.packed)
 	if mayHaveCommitted && !cancelled {
 		return true, nil
 	}
@@ -55,9 +64,9 @@ func (c *committer) awaitFence(j *job, commitErr error) (ended bool, err error) 
 	return false, commitErr
 }
 
-// noteUnknown notifies the scheduler that the transaction's outcome is unknown. The scheduler decides whether the job has
-// ended from the journal and the job's key, as they were read at a revision.
-func (c *committer) noteUnknown(j *job, revision int64, journal, item schema.KV) (ended bool) {
+// noteUnguarded notifies the scheduler that the guard has failed, or that a request was resent. The scheduler decides
+// whether the job has ended from the journal and the job's key, as they were read at a revision.
+func (c *committer) noteUnguarded(j *job, revision int64, journal, item schema.KV) (ended bool) {
 	c.loop.call(func() { ended = j.claim.TxDone(scheduler.Unguarded, revision, journal, item) })
 	return ended
 }

@@ -39,7 +39,9 @@ type runnerConfig struct {
 //
 //  1. start gives the job a slot and a goroutine.
 //  2. finish frees the slot, and passes the job's end to the scheduler, which has the end written.
-//  3. remove forgets the job when its end is stored. If the claim is lost, remove can come before finish.
+//  3. remove forgets the job, normally when its end is stored.
+//
+// finish.go has the last two steps. The scheduler names a job by a handle, scheduler.Job, which is called its claim here.
 type runner struct {
 	conf runnerConfig
 
@@ -115,7 +117,7 @@ func (r *runner) start(claim scheduler.Job) {
 		return
 	}
 	r.conf.recorder.reportEarlierCrashes(j)
-	j.slot = r.conf.slots.acquire(j.item.Job)
+	j.slot = r.conf.slots.acquire(j.id())
 	r.jobs[claim] = j
 	r.goroutines++
 	r.conf.execute(j, r.finish)
@@ -124,7 +126,7 @@ func (r *runner) start(claim scheduler.Job) {
 // shouldPassOn reports whether an earlier call of the job's handler still hangs here, another worker can try the job, and
 // the store has room for the retry.
 func (r *runner) shouldPassOn(j *job) bool {
-	return r.conf.slots.hangs(j.item.Job) && j.claim.BelongsElsewhere() && r.conf.space.canStoreRetry(j)
+	return r.conf.slots.hangs(j.id()) && j.claim.BelongsElsewhere() && r.conf.space.canStoreRetry(j)
 }
 
 // passOn leaves a job to the other workers, as a retry that counts no failure.

@@ -53,7 +53,7 @@ type spacePolicy struct {
 
 // jobSpace is what spacePolicy knows about a job.
 type jobSpace struct {
-	retryNeedsNoSpace bool  // storing a retry takes no more space than giving the job back
+	retryNeedsNoSpace bool  // a retry only rewrites a stored one, as in an ordered group, and so is never refused
 	retryBytes        int64 // by how much a retry grows the store, without its error and history
 	workers           int64 // the number of the queue's workers when the job started
 	unwritten         int64 // the job's part of spacePolicy.unwritten
@@ -79,6 +79,7 @@ func (p *spacePolicy) fitEnd(j *job, end *scheduler.End, history schema.History)
 		p.fitDetails(j, end, history)
 		p.fitRetry(j, end)
 	}
+	// Measure after a refusal, and then for as long as room is short, so that the scheduler notices freed space.
 	retryRefused := end != nil && end.Unstored
 	if retryRefused || p.conf.room.short() {
 		p.conf.room.measure(p.conf.ctx)
@@ -102,9 +103,10 @@ func (p *spacePolicy) fitDetails(j *job, end *scheduler.End, history schema.Hist
 	}
 	// An empty end.Error leaves the previous attempt's error in the store. If this attempt's error differs, the previous
 	// error would mislead, so a short placeholder replaces it.
-	stored := j.item.LastError
-	storedIsOutdated := stored != "" && stored != end.Error && stored != end.StoredError()
-	if storedIsOutdated && end.Error != "" {
+	previous := j.item.LastError
+	truncated := end.StoredError()
+	sameError := previous == end.Error || previous == truncated
+	if previous != "" && end.Error != "" && !sameError {
 		end.Error = omittedError
 	} else {
 		end.Error = ""
@@ -155,7 +157,7 @@ func (p *spacePolicy) admitRetry(j *job) error {
 	}
 	if j.packed {
 		// The retry moves the job from its chunk to a key of its own. admitLetter lets such a key become a dead letter
-		// without a check, so the size of the dead letters is checked here.
+		// without a check, so the dead letters count towards the retry's allowance.
 		record.Prefixes = append(record.Prefixes, schema.DeadPrefix)
 	}
 	if j.item.Expires != 0 {

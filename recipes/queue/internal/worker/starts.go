@@ -37,7 +37,7 @@ func (s *startTimes) upkeep(now time.Time) {
 	}
 	starts := make(map[string]int64) // by job ID, in ms since 1970
 	for _, j := range long {
-		starts[j.item.Job] = j.began.UnixMilli()
+		starts[j.id()] = j.began.UnixMilli()
 		j.startStored = true
 	}
 	value, _ := json.Marshal(starts) // cannot fail
