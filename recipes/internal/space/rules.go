@@ -127,8 +127,8 @@ const (
 	loweredBytes       = 256 << 10
 )
 
-// storeBacklogAllowance allows a quarter of what is free below 95 % of the quota. The allowance shrinks as the store fills, so
-// the largest queues and topics are refused first, and all together stay below 95 %.
+// storeBacklogAllowance allows a quarter of what is free below 95 % of the quota. The allowance shrinks as the store
+// fills, so the largest queues and topics are refused first, and all together stay below 95 %.
 func storeBacklogAllowance(q client.Quota, _ int64) int64 {
 	free := share(q, ceilingPercent) - q.Used
 	return free / freeDivisor
@@ -139,9 +139,9 @@ func prefixBacklogAllowance(q client.Quota, writeSize int64) int64 {
 	return min(prefixBacklogBytes, storeBacklogAllowance(q, writeSize))
 }
 
-// pipelineAllowance allows a backlog of 256 KiB at any usage, or one write of any size to an empty queue or topic. A pipeline thus
-// moves at the pace of its next stage, and does not fill the reserve. This is safe under a prefix's quota, where the
-// server limits draining transactions to half of the reserve. The store's quota has no such bound.
+// pipelineAllowance allows a backlog of 256 KiB at any usage, or one write of any size to an empty queue or topic. A
+// pipeline thus moves at the pace of its next stage, and does not fill the reserve. This is safe under a prefix's
+// quota, where the server limits draining transactions to half of the reserve. The store's quota has no such bound.
 func pipelineAllowance(_ client.Quota, writeSize int64) int64 {
 	return max(prefixBacklogBytes, writeSize)
 }
@@ -161,8 +161,8 @@ func prefixLetterAllowance(q client.Quota, _ int64) int64 {
 	return min(max(fewLettersBytes, free/freeDivisor), manyLettersBytes)
 }
 
-// storeLetterAllowance allows the same as prefixLetterAllowance up to 94 % of the quota, and 32 KiB beyond that. More dead letters
-// would take the store to 95 %, where the producers and pipelines of all applications stop.
+// storeLetterAllowance allows the same as prefixLetterAllowance up to 94 % of the quota, and 32 KiB beyond that. More
+// dead letters would take the store to 95 %, where the producers and pipelines of all applications stop.
 func storeLetterAllowance(q client.Quota, writeSize int64) int64 {
 	if percent(94).covers(q, q.Used) {
 		return prefixLetterAllowance(q, writeSize)

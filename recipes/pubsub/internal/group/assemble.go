@@ -7,7 +7,10 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 )
 
-// newConsumer returns a consumer that stops when ctx ends. Unless token is zero, it continues with that claim.
+// newConsumer builds the consumer of one partition, which stops when ctx ends.
+//
+// token is zero if the consumer must claim the partition. Otherwise the member already has the partition's owner key,
+// and token is that key's create revision.
 func newConsumer(ctx context.Context, shared *runState, self *membership, partition int, token client.Revision) *consumer {
 	conf := &shared.conf
 	c := &consumer{conf: conf, self: self, partition: partition, token: token}
@@ -67,7 +70,7 @@ func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
 		committer:      &committer{life: c.life, tracker: c.tracker, cursor: c.cursor, countRepeat: reporter.countRepeat},
 		load:           loader.load,
 		reportStart:    reporter.start,
-		recordDuration: shared.slots.load.returned,
+		recordDuration: shared.slots.load.returned, // tracks the slowest recent call
 		addHangs:       func(d *delivery, n int) { shared.slots.hangs.add(rules.id(d), n) },
 	}
 	marker := &marker{
@@ -113,7 +116,7 @@ func (c *consumer) newLetterWriter(shared *runState, loader *loader) *letterWrit
 		keys:       c.self.keys,
 		policy:     shared.policy,
 		log:        c.conf.Log,
-		subject:    shared.repeats.Consumer,
+		subject:    shared.repeats.Consumer, // names the group in the log and the hooks
 		space:      shared.space,
 		failureRun: &shared.failureRun,
 		unwritten:  &shared.unwritten,

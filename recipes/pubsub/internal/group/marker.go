@@ -96,7 +96,8 @@ func (m *marker) markedCall(ds []*delivery, plan redelivery.Plan, enterGate func
 
 	leaveGate := func() {}
 	defer func() { leaveGate() }() // only after the mark is removed
-	// The invoker runs enterGateAndMark once the call has a slot, or never if the consumer stops first.
+	// The invoker runs enterGateAndMark once the call has a slot, or never if the consumer stops first or a message cannot
+	// be read.
 	enterGateAndMark := func() error {
 		leaveGate = enterGate()
 		if m.life.stopped() {

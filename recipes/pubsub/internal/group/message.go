@@ -63,7 +63,7 @@ func (m *Message) checkOrder() error {
 }
 
 // Done marks the message as handled. It does nothing if the call was abandoned, the message's transaction was refused, or
-// an earlier message with the same key will be delivered again.
+// an earlier message with the same key will be delivered again after a failed commit.
 func (m *Message) Done() {
 	call := m.call
 	if !call.commitState.abandoned() && m.refused() == nil && m.checkOrder() == nil {

@@ -26,7 +26,8 @@ type precheck struct {
 	sleep func(*delivery, time.Duration) bool
 	// setLeaving records whether the message waits for another member. A leaving message starts a handover of the partition.
 	setLeaving func(d *delivery, leaving bool)
-	// A lost session looks like a crash. clearRejoined removes each of the message's crashes whose member has since joined again.
+	// A lost session looks like a crash. clearRejoined removes each of the message's crashes whose member has since joined
+	// again.
 	clearRejoined func(*delivery)
 }
 

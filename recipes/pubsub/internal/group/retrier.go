@@ -34,8 +34,8 @@ type retrier struct {
 	reporter *reporter
 	letters  *letterWriter
 
-	// precheck is [precheck.await]. It waits until the message's earlier crashes, timeouts and hangs allow a call. It returns ErrLeft if the
-	// consumer stops. Any other error fails the attempt without a call.
+	// precheck is [precheck.await]. It waits until the message's earlier crashes, timeouts and hangs allow a call. It
+	// returns ErrLeft if the consumer stops. Any other error fails the attempt without a call.
 	precheck func(*delivery) error
 	// callHandler is [marker.callAsPlanned]. It calls the handler once, and returns its result. The Call is never nil.
 	callHandler func([]*delivery) (*Call, error)

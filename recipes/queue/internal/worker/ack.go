@@ -9,7 +9,7 @@ import (
 )
 
 // ack carries the result of storing a pulled job's end to the caller of Ack or Finish. The zero value is for an attempt
-// of Run, whose result nobody waits for. All methods but wait are called on the loop.
+// of Run, where no caller waits. All methods but wait are called on the loop.
 type ack struct {
 	done   chan struct{} // closed when result is set; nil if no result is expected
 	result error

@@ -51,7 +51,8 @@
 //     the next transaction.
 //  3. The runner gives the job a slot. The executor starts the job's goroutine, which calls the handler.
 //  4. If the handler has used a transaction, the committer commits it together with the job's completion. While the store
-//     is full, only the commit is repeated. After a conflict, Run calls the handler again, and Ack returns the error.
+//     is full, only the commit is repeated. After a conflict, Run calls the handler again. With Jobs and Receive,
+//     Ack returns the error, and the job is delivered again.
 //  5. Otherwise the judge chooses the job's end, and spacePolicy reduces that end to what has room. The runner passes
 //     the end to the scheduler, and the completer writes it.
 //
@@ -75,7 +76,8 @@
 //     request is marked as resent.
 //  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member leaves
 //     the job to the other workers. If there are none, or the job has hung in one of them too, the member keeps the claim
-//     and makes the next attempts in that slot, unless the member is draining.
+//     and makes the next attempts in that slot, unless the member is draining. Those attempts fail without a call while
+//     two calls hang in the slot, or with Jobs and Receive one.
 //  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by the rate limits.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
 //  7. A member ends when the queue is deleted or the cluster is replaced. The Worker's state outlives a member.

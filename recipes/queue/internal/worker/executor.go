@@ -112,7 +112,7 @@ func (e *executor) makeAttempt(j *job, a *Attempt) endedAttempt {
 
 	ended := endedAttempt{attempt: a}
 	if endedByTx {
-		ended.err = result.Refused // nil after a commit, or ErrCancelled
+		ended.err = result.Refused // nil if the transaction has committed; ErrCancelled if the job was cancelled
 	} else {
 		verdict := e.judge.verdict(j, result)
 		ended.err = verdict.Err

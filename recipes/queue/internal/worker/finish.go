@@ -8,7 +8,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
-// This file has the last two steps of a job in the [runner]. finish follows the job's last attempt, and remove follows:
+// This file has the last two steps of a job in the [runner]. finish runs when the job's goroutine ends. remove runs in
+// one of three cases:
 //
 //   - when the job's end is stored, which is the normal case;
 //   - at once, if the scheduler will not report a write: the job was given back or cancelled, or its retry has no room;
@@ -38,7 +39,7 @@ func (r *runner) finish(j *job, last endedAttempt) {
 		r.conf.space.releaseRecords(j)
 	}
 	switch {
-	case last.endedByTx():
+	case last.endedByTx(): // the committer has notified the scheduler, whose plan removes the job
 		ack.setResult(last.err)
 	case j.claim.Over() || r.conf.life.aborted():
 		ack.setResult(ErrClaimLost)
@@ -56,7 +57,7 @@ func (r *runner) settle(j *job, end scheduler.End, hung bool) {
 	end.Hung = hung && end.Kind == scheduler.Retry
 	end.Awaited = j.lastAttempt.ack.expected()
 	if end.Kind == scheduler.Return && j.pendingFailures > 0 {
-		// Earlier attempts in this slot have failed, and are stored now. A Return has no error, so use the last of theirs.
+		// The job returns to the queue with failures that are not stored yet. Store the last failure's error with them.
 		end.Error = j.item.LastError
 	}
 	if end.Kind == scheduler.Dead {

@@ -73,7 +73,7 @@ func (h *hungRetries) exists(j *job) bool {
 //
 //   - j.item.Failures is the total, which the retry policy uses.
 //   - j.pendingFailures is the part that the scheduler does not have yet. That part is written to the job's claim, where it
-//     survives a crash. If the store is full or other jobs share the claim, it is stored later, with the job's end.
+//     survives a crash. If the store is full or other jobs share the claim, that part is stored with the job's end.
 func countFailureInSlot(j *job, retry *scheduler.End) {
 	j.item.LastError = cmp.Or(retry.Error, j.item.LastError)
 	if retry.NoFailure {

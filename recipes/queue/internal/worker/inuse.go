@@ -73,7 +73,8 @@ func (e *InUseError) await(stopTime time.Duration) bool {
 	}
 }
 
-// deliver is the [callFunc] of pullMode. It holds the session, so that the client keeps the lease while the caller has the job.
+// deliver is the [callFunc] of pullMode. It holds the session, so that the client keeps the lease while the caller has
+// the job.
 //
 // If the job's context ends before Ack, the handler returns an InUseError. deliver then waits for the caller for up to
 // the session's stop time, which is a grace period. That wait is outside slot.Call, so that a delivery which is never

@@ -26,7 +26,7 @@ type member struct {
 	runner    *runner
 	recorder  *recorder
 	acquitter *acquitter
-	late      *lateDeliveries
+	late      *lateDeliveries // the jobs that callers of Jobs and Receive still hold after the loss of the session
 
 	// end calls these.
 	unfollowSession func()
@@ -66,8 +66,7 @@ func (m *member) end(err error) error {
 		// 4. Stop the watches and requests, and wait for their goroutines.
 		m.life.close,
 
-		//  5. Delete the worker key. This is needed after an error too: the session may live on, and the other workers
-		//     adopt the member's claims only when that key is gone.
+		// 5. Delete the worker key, also after an error: until then, no other worker adopts the member's claims.
 		m.presence.leave,
 
 		// 6. Let Client.Close revoke the session's lease.
@@ -80,7 +79,8 @@ func (m *member) end(err error) error {
 	return err
 }
 
-// runAll calls the steps in order. The later steps run even if an earlier step panics, for example in a user's hook.
+// runAll calls the steps in order. The later steps run even if an earlier step panics or calls runtime.Goexit, for
+// example in a user's hook.
 func runAll(steps ...func()) {
 	for _, step := range slices.Backward(steps) {
 		defer step()
@@ -101,7 +101,8 @@ func (m *member) awaitJobs() {
 // urgentAcquittals returns the acquittals that cannot wait for the next member.
 //
 // A session can expire in the client while its lease still exists in the store. The client revokes that lease when the
-// last handler has returned, and other workers then adopt the jobs at once. So the acquittals must be written before.
+// last handler has returned, and other workers then adopt the jobs at once. So the acquittals must be written while
+// handlers still run.
 func (m *member) urgentAcquittals() []string {
 	if m.runner.running() > 0 && errors.Is(m.session.Err(), client.ErrSessionExpired) {
 		return m.scheduler.Acquittals()
@@ -109,7 +110,8 @@ func (m *member) urgentAcquittals() []string {
 	return nil
 }
 
-// withSessionError replaces err by client.ErrSessionLost if the end of the session has ended the member.
+// withSessionError returns client.ErrSessionLost in place of err in two cases: the member has failed and its session has
+// ended, or the client is closing, even if the member has drained.
 //
 // ErrSessionLost is transient, so Run requests a new session; that request fails if the client is closed. The session's
 // own error is not wrapped, because a permanent error would stop Run's retries.
@@ -122,8 +124,8 @@ func (m *member) withSessionError(err error) error {
 }
 
 // deleteRemains makes up for step 5 of end, which deletes nothing if the session is lost. The Worker calls deleteRemains
-// before its next member joins, or when Run returns. The deletion waits for the callers of Jobs and Receive that still
-// work on the member's jobs.
+// before its next member joins, or when Run returns. deleteRemains does not block: the worker key is deleted in the
+// background, when the late deliveries are finished.
 func (m *member) deleteRemains() {
 	if m.session.LeaseContext().Err() != nil {
 		callersDone := m.late.ended(m.session)

@@ -18,8 +18,8 @@ const (
 	working phase = iota
 	// finishing starts no more jobs, and lets the running jobs take any time. Receive is in this phase once it has enough jobs.
 	finishing
-	// draining is like finishing, but has a time limit, after the end of Run's context or in Client.Close. When the drain timeout
-	// has passed, the handlers are interrupted.
+	// draining is like finishing, but has a time limit, after the end of Run's context or in Client.Close. When the drain
+	// timeout has passed, the handlers are interrupted.
 	draining
 )
 

@@ -33,7 +33,7 @@ type presenceConfig struct {
 //   - The worker key says that the member is alive. While it exists, no other worker adopts the member's claims.
 //   - The starts key has the start times of long attempts.
 //   - The fence key exists only if a request of join has failed. Such a request may be delayed, arrive after leave, and
-//     create a worker key that nobody deletes. So join's requests have the condition that the fence key is missing.
+//     create a worker key that is never deleted. So join's requests have the condition that the fence key is missing.
 //
 // Its methods are called on the loop's goroutine.
 type presence struct {

@@ -11,7 +11,12 @@ import (
 //   - A user has cancelled the job, which fails the guard too.
 //
 // A request without a response may also be delayed, and be executed later. By then the handler may have been called again,
-// with a new transaction. The guards let at most one of a job's transactions commit.
+// with a new transaction. The guards let at most one of a job's transactions commit:
+//
+//   - A job with its own key is completed by deleting that key, and its guard requires the key. So the first commit stops
+//     all others.
+//   - A packed job shares its key, and is completed by a write of the member's journal. Its guard requires an unchanged
+//     journal. The scheduler must know the journal's value, so it stops delayed requests with another write, the fence.
 
 // resolve reads the job's keys to learn what a failed commit means: an earlier request was executed, the job was
 // cancelled, or the job has not ended. Its results are those of [committer.commit].
@@ -34,7 +39,7 @@ func (c *committer) resolve(j *job, commitErr error, thisTxResent bool) (ended b
 	item := response.Results[1].First()
 	cancelled := response.Results[2].First().Key != ""
 
-	ended = c.noteUnguarded(j, response.Revision, journal, item)
+	ended = c.decideFromKeys(j, response.Revision, journal, item)
 	if !ended {
 		return c.awaitFence(j, commitErr)
 	}
@@ -48,11 +53,8 @@ func (c *committer) resolve(j *job, commitErr error, thisTxResent bool) (ended b
 	return true, ErrCancelled
 }
 
-// awaitFence waits until no delayed request can complete a packed job. For other jobs it does not wait. Its results are
-// those of [committer.commit].
-//
-// The scheduler rewrites the journal, which makes the guard of a delayed request fail. If the delayed request arrives
-// before that write, the commit has succeeded after all.
+// awaitFence waits until the fence is written. If a delayed request arrives before the fence, the commit has succeeded
+// after all. For a job that is not packed, TxFenced is true at once. The results are those of [committer.commit].
 func (c *committer) awaitFence(j *job, commitErr error) (ended bool, err error) {
 	c.loop.await(func() (fenced bool) {
 		fenced, ended = j.claim.TxFenced()
@@ -64,9 +66,9 @@ func (c *committer) awaitFence(j *job, commitErr error) (ended bool, err error) 
 	return false, commitErr
 }
 
-// noteUnguarded notifies the scheduler that the guard has failed, or that a request was resent. The scheduler decides
-// whether the job has ended from the journal and the job's key, as they were read at a revision.
-func (c *committer) noteUnguarded(j *job, revision int64, journal, item schema.KV) (ended bool) {
+// decideFromKeys has the scheduler decide whether the job has ended, from the journal and the job's key as they were read
+// at a revision.
+func (c *committer) decideFromKeys(j *job, revision int64, journal, item schema.KV) (ended bool) {
 	c.loop.call(func() { ended = j.claim.TxDone(scheduler.Unguarded, revision, journal, item) })
 	return ended
 }

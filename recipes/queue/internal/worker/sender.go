@@ -43,7 +43,7 @@ func newSender(conf senderConfig) *sender {
 		full:    conf.reportFull,
 		respond: s.respond,
 		wake:    wakeup.New(),
-		// A stopping member waits for space only as long as it waits for its handlers.
+		// A draining member waits for space only as long as it waits for its handlers.
 		waitForSpace: func() bool { return conf.life.handlers.Err() == nil },
 	}
 	return s

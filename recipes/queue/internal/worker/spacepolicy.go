@@ -143,8 +143,9 @@ func excuseTimeout(j *job, end *scheduler.End) {
 	}
 }
 
-// The first urgentRetries refused retries of a client are tried again with the higher limit of space.Urgent. Otherwise a
-// process that exits after a few jobs would forget its retries, and meet the same failing jobs at each start.
+// The first urgentRetries refused retries of a client in one queue are tried again with the higher limit of
+// space.Urgent. Otherwise a process that exits after a few jobs would forget its retries, and meet the same failing
+// jobs at each start.
 const urgentRetries = 8
 
 // admitRetry returns an error if the job's retry has no room.
