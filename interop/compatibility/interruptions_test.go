@@ -119,8 +119,8 @@ func fillEventMemory(r *streamRig) {
 	r.elapse(5 * time.Second)
 }
 
-// The reasons under "Interrupted streams" in docs/etcd.md, against what programs keep open with clientv3, over JSON, and
-// with Latchkey's client.
+// The reasons under "Interrupted streams" in docs/internals/clients.md, against what programs keep open with clientv3,
+// over JSON, and with Latchkey's client.
 func TestClientsRecoverFromInterruptions(t *testing.T) {
 	for _, row := range interruptions {
 		t.Run(row.name, func(t *testing.T) {

@@ -62,7 +62,7 @@ var reasons = map[reason]string{
 
 // A difference that the differential test tolerates is one that the manual lists.
 func TestToleratedDifferencesAreInTheManual(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/etcd.md")
+	manual, err := os.ReadFile("../../docs/internals/clients.md")
 	require.NoError(t, err)
 	for r := range reasons {
 		require.True(t, strings.Contains(string(manual), "\n| "+string(r)+" |"), "no row for %q", r)
