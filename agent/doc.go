@@ -1,5 +1,5 @@
 // Package agent serves queues, topics, locks and elections over HTTP, for programs in any language. "latchkey agent"
-// runs it as a sidecar. [docs/agent.md] describes the routes, and GET /v1/openapi.json returns their OpenAPI document.
+// runs it as a sidecar. [docs/agent.md] shows the tasks, and GET /v1/openapi.json returns the exact protocol.
 //
 //	a := agent.New(c, agent.Config{})
 //	server := &http.Server{Addr: "127.0.0.1:2391", Handler: a}
@@ -76,6 +76,12 @@
 //
 // etcd gives a re-created cluster the same id. A subscriber that resumes there is told of the gap only if the revisions
 // show it.
+//
+// # Logs
+//
+// The agent logs to the client's logger. It logs failed requests, except those of the types held, duplicate and
+// unavailable: the first of each type, and then a count each minute. It also logs a caller with release=explicit that has
+// not finished within the stop time after a loss.
 //
 // [docs/agent.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/agent.md
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
