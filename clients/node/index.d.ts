@@ -8,6 +8,12 @@ export interface AgentOptions {
   /**
    * The path of a PEM file with the only CAs to trust, for an https URL. It is read again for each new connection.
    * Default: $LATCHKEY_AGENT_CACERT, or else the system's roots, $SSL_CERT_FILE and $NODE_EXTRA_CA_CERTS.
+   *
+   * The system's roots are the file that update-ca-certificates writes, or Node's bundled roots if there is no such file. The
+   * macOS keychain and the Windows store are not read.
+   *
+   * A certificate that is untrusted, expired or for another host makes a call reject with Refused. If the Agent has connected
+   * before, the error is Unavailable instead, and workers report it and keep trying.
    */
   cacert?: string;
   /** Limits an enqueue, a publish and a release, with their repetitions. Default: 30 s. */
@@ -16,7 +22,12 @@ export interface AgentOptions {
   onError?: (error: Error) => void;
 }
 
-/** Something that is held while a callback runs. */
+/**
+ * Something that is held while a callback runs. This machine's clock need not agree with the agent's.
+ *
+ * A killed program keeps what it holds for up to 10 s, or 15 s if the agent has a longer --ttl. A program that blocks the event
+ * loop for 20 s loses its locks and leaderships. A handler that blocks keeps its job until the job's timeout, or else for 30 minutes.
+ */
 export interface Holding {
   /** Aborts with Lost when the hold is lost, the agent is silent or the callback has ended, before another caller can have it. */
   readonly signal: AbortSignal;
@@ -29,7 +40,13 @@ export interface Holding {
   readonly check: () => void;
 }
 
-/** Each Hold and Delivery that an Agent passes to a callback also has this. */
+/**
+ * Each Hold and Delivery that an Agent passes to a callback also has this. A named function that calls `confirm` takes a
+ * `Delivery<T> & Confirmable` or a `Hold & Confirmable`.
+ *
+ * The agent promises a hold for 6 to 8 s at a time, and a blocked program cannot read the next promise. After blocking that long,
+ * `check`, `signal.aborted` and any call that is given `signal` give the hold up, unless `confirm` was awaited first.
+ */
 export interface Confirmable {
   /** Is `check` for code that may have blocked the event loop: it first reads what the agent has sent. It rejects with Lost. */
   readonly confirm: () => Promise<void>;
@@ -139,7 +156,12 @@ export class Agent {
   enqueue(queue: string, value: unknown, options?: EnqueueOptions): Promise<string>;
   /** Publishes a message like enqueue, and returns its offset. */
   publish(topic: string, value: unknown, options?: PublishOptions): Promise<string>;
-  /** Calls the handler for each job, through any outage. */
+  /**
+   * Calls the handler for each job, through any outage.
+   *
+   * A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
+   * handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.
+   */
   work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, ConfirmingHandler<T>>): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
   consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, ConfirmingHandler<T>>): Promise<void>;

@@ -22,6 +22,33 @@ class Agent(BaseAgent):
     http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. timeout limits an enqueue, a publish and a release,
     with their repetitions. cacert is a PEM file with the CA of the agent's certificate; the default is
     $LATCHKEY_AGENT_CACERT, or else the system's roots.
+
+    TLS:
+
+    - The CA file replaces the system's roots, and is read for each new connection. From 3.13, Python requires keyUsage in a CA.
+    - A certificate that is untrusted, expired or for another host raises Refused. If the Agent has connected before, the error
+      is Unavailable instead, so workers wait for a renewal.
+
+    Locks, leaderships and jobs:
+
+    - A background thread keeps each of them. This machine's clock need not agree with the agent's.
+    - A killed program keeps them for up to 10 s, or 15 s if the agent has a longer --ttl.
+    - A program that keeps the GIL for 20 s loses its locks and leaderships. A handler that keeps the GIL keeps its job until
+      the job's timeout, or else for 30 minutes.
+
+    Forks and pickling, as by uWSGI, Gunicorn and multiprocessing:
+
+    - Each process makes its own connections. A pickled Agent contains its token.
+    - A lock, leadership or job stays with its process, and cannot be pickled. In a forked child, check raises Lost, a release
+      does nothing, and lost never changes. So the parent must stop a child that works for it.
+    - A subscription continues in both processes, and each process gets every message.
+    - With https, a child can inherit a lock of OpenSSL from another thread, and hang. The client prevents that for its
+      handshakes, but not for a thread's start or end. Fork before the first call, or use the start method spawn or forkserver.
+    - A child that is forked under asyncio needs its own event loop, and must end with os._exit, as the children of
+      multiprocessing do. Otherwise the child closes the inherited loop, and no thread can wake the parent's loop any more.
+    - After os.fork, the child closes the inherited connections at once. After a fork in C, as in uWSGI, the child closes them
+      when it first uses the client. If the parent dies before then, its connections stay open. The agent then treats the parent
+      as a caller that hangs, and frees the parent's locks and jobs later.
     """
 
     def lock(self, name: str, *, wait: float | None = None) -> Hold:
@@ -59,7 +86,11 @@ class Agent(BaseAgent):
     def work(self, queue: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None) -> None:
         """Calls handler for each job, through any outage, until stop is set and the running calls have returned.
 
-        A return completes the job. An exception fails the attempt; see also Discard and Retry.
+        A return completes the job. An exception fails the attempt; see also Discard and Retry. A handler that returns a
+        concurrent.futures.Future completes its job at once, and the client warns once.
+
+        A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
+        handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.
         """
         self._work(_requests.work(queue), handler, concurrency, Stop(stop))
 

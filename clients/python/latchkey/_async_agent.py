@@ -27,7 +27,38 @@ ADDS_MAX = 64  # enqueues and publishes that are sent at once
 class AsyncAgent(BaseAgent):
     """Agent for asyncio, with the same arguments and errors. Any call may be canceled.
 
-    Tasks and event loops may share it, and it may be forked or pickled. It needs no closing.
+    Tasks and event loops may share it, and it may be forked or pickled by the rules of Agent. It needs no closing.
+
+    Use async with for lock and lead, await for enqueue, publish, work, consume and a hold's release, and async for over
+    subscribe. stop, lost and stopping are asyncio.Events. check needs no await.
+
+    What a cancellation does:
+
+    - A wait for a lock or leadership ends at the agent, and nothing stays held.
+    - A block releases its lock or leadership when the body has ended, including its finally clauses.
+    - work and consume cancel their handlers and await them. The jobs go back without counting an attempt. To let the handlers
+      finish, set stop instead.
+    - An enqueue or publish may have been applied. To repeat it safely, give both calls the same idempotency_key.
+    - A read of a subscription loses nothing. The next read continues after the last message.
+    - A canceled task waits at most 0.5 s for the agent. The release then continues in the background, and for 2 s at the
+      program's exit.
+
+    A loss cancels the task that entered the block:
+
+    - Code can swallow the cancellation, as asyncio.wait_for sometimes does before Python 3.12. So call check in loops.
+    - As with asyncio.timeout, do not keep a block open across a generator's yield, except in a context manager.
+    - Before Python 3.11, asyncio does not count cancellations. A task that is canceled just as it loses its hold gets Lost.
+    - On Python 3.11 and 3.12, a body that has caught the failure of a TaskGroup can get CancelledError instead of Lost.
+
+    Limits:
+
+    - Each wait has a connection and a thread, and each hold or running job has a second thread. None of them uses the loop's
+      executor. They share the GIL with the loop, so thousands of calls or hundreds of cancellations at once delay the loop.
+    - Beyond the agent's --max-requests (1,024), a call repeats its request as in an outage. It raises Unavailable if its wait
+      or timeout ends.
+    - Near ulimit -n, a wait for a lock or leadership behaves in the same way, to leave a sixteenth of the descriptors to holders.
+    - At most 64 enqueues and publishes are sent at once. Others wait, within their timeout.
+    - After the process was paused, check blocks the loop for at most 2 s, until the hold is confirmed or lost.
     """
 
     def __init__(
@@ -73,6 +104,7 @@ class AsyncAgent(BaseAgent):
         """Runs handler as a task for each job, through any outage, until stop is set and the running handlers have returned.
 
         A return completes the job. An exception fails the attempt; see also Discard and Retry. A loss cancels the handler.
+        If the handler returns a concurrent.futures.Future, the job ends when that future does.
         Canceling this call cancels the handlers, waits for them, and gives their jobs back without counting an attempt.
         """
         await self._await_work(_requests.work(queue), handler, concurrency, stop)

@@ -120,7 +120,7 @@ class AsyncHold(AsyncHolding):
 
 
 class AsyncBlock:
-    """What AsyncAgent.lock and lead return. Use it in one async with statement."""
+    """What AsyncAgent.lock and lead return. Use it in one async with statement: a second entry raises Refused."""
 
     # Set by __aenter__:
     _key: _BlockKey

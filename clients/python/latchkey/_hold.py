@@ -171,7 +171,10 @@ class Holding:
 
 
 class Hold:
-    """A lock or leadership. It has at most one with block, and leaving that releases it."""
+    """A lock or leadership. It has at most one with block, and leaving that releases it.
+
+    Call Agent.lock or Agent.lead for each block. Entering a Hold a second time raises Refused, or Lost if it has ended.
+    """
 
     token: int
     """The fencing token, which is larger than that of every earlier holder."""
@@ -189,7 +192,10 @@ class Hold:
         weakref.finalize(self, _report_dropped, self._holding).atexit = False
 
     def check(self) -> None:
-        """Raises Lost unless it is still held. Call it before each side effect."""
+        """Raises Lost unless it is still held. Call it before each side effect.
+
+        After the process was paused, it blocks for at most 2 s, until the hold is confirmed or lost.
+        """
         self._holding.check()
 
     def release(self) -> None:
