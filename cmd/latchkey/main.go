@@ -30,6 +30,202 @@
 //   - Commands: on Linux, a command that runs under a lease, and its process group, are gone before that lease expires.
 //     [What is not promised] lists the exceptions.
 //
+// # Exact rules
+//
+// The sections below have the rules that [docs/cli.md] and [docs/signals.md] leave out. In them, "the command" is the
+// user's program, and a worker is "queue work" or "topic work".
+//
+// # Input
+//
+//   - Lines (queue push --lines, topic pub, txn, passwords) are read as they arrive, and end with LF, CRLF or CR. A byte
+//     order mark is dropped, and UTF-16 with such a mark is converted. Queues and topics skip blank lines, and keep spaces.
+//   - A value given as "-" is read byte for byte: in put, mk, update, --swap-with-value, --with-value, queue push, topic
+//     pub and elect. Only one value can be "-". To store a dash, use "printf - | latchkey put KEY -". In names, ids and
+//     labels, a dash is only a dash.
+//   - A number or JSON given as "-" is read like lines, without the white space around it: in counter add, counter set,
+//     semaphore limit and --meta.
+//   - Lists, such as --endpoints, are split at commas. Spaces, quotes and empty items are dropped.
+//   - Numbers are decimal, even with leading zeros. In a flag, 0x begins a hexadecimal number.
+//   - "quota set" and every flag or setting that ends in -bytes take a size. Its unit may be in upper or lower case: KiB,
+//     MiB, GiB, TiB, Ki, Mi, Gi, Ti, KB, MB, GB or TB.
+//   - In a duration, a day has 24 hours. The --ttl of a key also takes a number of seconds.
+//   - The --rate of "rate wait" is permits a second, as in 10 or 0.5, or permits in a period, as in 100/m or 1/15m. The
+//     period is s, m, h, d or a duration.
+//   - White space and a pair of quotes around an environment variable's value are dropped. They are kept in a password,
+//     and in a member's path that exists with them.
+//
+// Empty input for a job, a message or a transaction gets a warning. So does an empty --lease or --ttl of a key.
+//
+// A flag that cannot take effect is refused with exit code 2, before anything changes:
+//
+//   - a negative number or duration;
+//   - 0 where that has no meaning: --concurrency, --weight, the --ttl of a lock;
+//   - an empty --unique, or an empty filter of "queue purge";
+//   - flags that contradict each other or an argument.
+//
+// As an exception, a negative --wait, --grace, --drain or --snooze counts as 0, so that a script can pass the time that
+// is left until a deadline.
+//
+// Connection flags may come before or after the name of a subcommand. --write-out and --command-timeout are etcdctl's
+// names for --output and --timeout. etcdctl's --dial-timeout, --keepalive-time and --keepalive-timeout have no effect.
+//
+// # Output
+//
+// Keys and values go to a pipe or file byte for byte. On a terminal, and in tables and lists, text with control
+// characters is quoted.
+//
+// If standard error is a terminal, a long-running subcommand shows its step, its bytes and the elapsed time in one line,
+// which is erased at the end. Shell completion asks the cluster for at most a second, or for --timeout. It offers at most
+// 500 names, and prints no errors.
+//
+// # Long commands
+//
+// These rules apply to "endpoint hashkv", "compact --physical", "defrag" and "snapshot save":
+//
+//   - They fail within seconds if the member exits, or does not respond to a first status request or to a health check.
+//   - A --timeout that the user gives limits each request.
+//   - A snapshot may pause for 30 s, or for --timeout if that is longer. Without the flag, that limit applies only after
+//     the snapshot's first byte.
+//   - If only a member's disk hangs, they wait until the member exits on a stalled WAL write. That happens only after a
+//     write to the cluster.
+//
+// # Waits
+//
+// When --wait expires, latchkey exits with 124, and its error says what it was waiting for. --wait=0 succeeds in these
+// cases:
+//
+//	lock, rwlock, semaphore  the lock or the permits are free, as with --try
+//	elect                    there is no leader, or the leader has the same --identity
+//	barrier enter            this is the last party; otherwise it does not join
+//	barrier wait             the gate is open
+//	batch wait               the batch has succeeded; an open batch is first swept for a second
+//	rate wait                the key has the permits, as with --try
+//
+// --wait limits only the wait for other clients, and each request has --timeout. So a short wait never fails on a free
+// lock, and in an outage the wait can last up to --timeout longer. If the cluster is unavailable from the start, latchkey
+// fails after --timeout. The exit code is then 125, or 1 for "barrier wait", "batch wait" and "rate wait".
+//
+// If an outage ends the session during the wait, lock, rwlock and semaphore join the wait queue again, at its end.
+// "barrier enter" exits with 125, because its party counts as lost.
+//
+// If "lock --once-per" cannot start the command, it exits with 126 or 127 and frees the period. Hosts that were skipped
+// in that moment do not try again. With --try or --wait, it exits with 124 if a run is due but the lock is still held,
+// and the period stays free.
+//
+// # Outages
+//
+// When renewals fail, the command gets SIGTERM one stop time before the lease can expire. That stop time has two parts.
+// The time from SIGTERM to SIGKILL is --grace, but at most a third of --ttl. The time for SIGKILL to take effect is a
+// twentieth of --ttl, but at most 250 ms. Workers with --url have the client's default stop time instead. While "barrier
+// enter" only waits, before or after its command, it needs no grace, and survives an outage of 8 s with default flags.
+//
+// If the cluster is back before SIGKILL, latchkey renews the lease while the command stops. The command then gets its
+// --grace, but at most --ttl. Under "barrier enter" it gets its --grace in full.
+//
+// After an outage, a worker's jobs and messages run again even if their commands ended during the outage. If the worker
+// was draining, or had started its last job of --max, each of its running jobs can count a crash. A crash raises
+// LATCHKEY_JOB_ATTEMPT, but does not count towards --attempts.
+//
+// Workers, elect, "service register", "topic sub", "barrier wait" and the subcommands that watch log an outage and its
+// end on standard error.
+//
+// # Process groups
+//
+// timeout(1) and shells with job control create process groups of their own. When the command is stopped, or its first
+// process dies of a signal, these groups get SIGTERM once the command's own group is empty. They get SIGKILL together
+// with that group. The lock or job is released after they have ended. If the first process ends by itself, these groups
+// keep running.
+//
+// Latchkey searches /proc for such groups at short intervals, and before it passes on a signal. A group escapes if it has
+// not been found yet when latchkey is killed, or when the group loses its parent. A group that begins after the command's
+// first process has ended is never found.
+//
+// A second process, command-watchdog, sends SIGKILL when latchkey cannot. It needs /proc. If latchkey is killed, the
+// kernel kills the command's first process before the watchdog kills the others.
+//
+// exec-watch and "counter next" hold no lease, and leave background processes running after a normal end. Ctrl-Z suspends
+// their command with latchkey.
+//
+// On macOS, latchkey signals and waits for only the first process. Nothing stops that process if latchkey is killed or
+// gets SIGSTOP. After Ctrl-Z, the process resumes for a moment even if the lease has expired. On Windows, latchkey stops
+// only the first process, without warning, at the end of the grace. Nothing stops that process if latchkey is killed.
+//
+// # Signals
+//
+// The stop signals are SIGINT, SIGTERM, SIGQUIT and SIGHUP. Under nohup, SIGHUP stays ignored.
+//
+//   - Stop signals within one second count as one, because timeout(1) sends its signal twice. A SIGHUP that stops nothing
+//     counts each time.
+//   - A later stop signal is passed on at once. For a worker or render, it ends the drain instead, and one more signal
+//     kills the command.
+//   - While no command runs, a stop signal makes latchkey clean up and exit, and a later one kills latchkey. Only render
+//     treats SIGHUP differently: it reads the template again, unless it has --once.
+//   - exec-watch ends with its command after any stop signal.
+//   - A worker's command uses no attempt if a signal to the worker stops it, or if it dies of the signal that is stopping
+//     the worker. A worker exits with 128 + N after signal N, and with 0 after --max jobs, even if they failed.
+//   - "service register" passes SIGHUP on and stays registered, unless a drain has begun. If different stop signals come
+//     within a second, as with systemd's SendSIGHUP, it drains in full and passes on the first that is not SIGHUP.
+//   - The drain of "service register" is never undone. If the command survives SIGQUIT, as a JVM does, send that signal to
+//     the command itself. If the command fails without a stop signal or a drain, watchers see the instance as lost.
+//
+// # Terminals
+//
+// After Ctrl-C or a SIGINT from another program, latchkey cleans up and then dies of SIGINT, so that the calling script
+// ends too. This also holds if the standard streams are redirected. In three cases latchkey exits with its usual code
+// instead, and the script goes on:
+//
+//   - The code is 0, as for "latchkey server".
+//   - There is no controlling terminal, or latchkey is a script's background job.
+//   - Latchkey is outside the terminal's foreground process group, as under timeout(1) or under another latchkey in a
+//     script, and the code is not 130.
+//
+// At a prompt, a command whose input and output are the terminal gets Ctrl-C alone, so $? is the command's own code. In a
+// script or pipeline, the command gets the terminal when it first reads the terminal or changes its settings.
+//
+// # Pipes
+//
+// A worker's commands and the check of render write through latchkey, so a failed write does not fail them. The check of
+// render waits for a slow reader. If its output cannot be written, render reports that and goes on. Other commands, and
+// the reload of render, get latchkey's own streams. A descriptor that is closed at the start (>&-) counts as /dev/null.
+//
+// If a worker's standard output is still unread at a job's timeout, the worker frees the job. The job has timed out if its
+// command was still running; otherwise the exit code decides. The worker keeps the output, and starts no command until
+// that output is read. Running commands go on, and after the last of them the worker gives back all work that it holds.
+//
+// If the output is still unread at the end of the drain, the worker gives back each job whose command was still running.
+// For other jobs, the exit code decides. The worker reports the output as lost, and exits.
+//
+// When a write to standard output fails:
+//
+//   - Standard error names each job or message whose output could not be written.
+//   - A command that has written nothing is done. A command that fails or is stopped is treated as usual.
+//   - Any other job or message becomes a dead letter, to which limits such as --dead-max-count apply. So each restart of a
+//     worker on a full disk makes up to --concurrency dead letters.
+//   - If the worker cannot store the dead letter before it leaves, as with "topic work --drain=0", the work runs again.
+//
+// On Linux, a worker or a subcommand that streams notices at once that its output has lost its reader, even while it is
+// idle. A worker still exits with 0 if --max jobs are done and all output was written. exec-watch exits with 141 after the
+// running command has ended. "topic sub" warns if it prints into a pipe with --durable or --group.
+//
+// A daemon that a worker's command starts needs streams of its own, because the command's pipes are closed after its end.
+// Processes that outlive the first one, such as the tee of "exec > >(tee log)", have --grace to end. Time in which their
+// output waits for its reader does not count, but a timeout, a lost job or the end of the drain still stops them.
+//
+// Before latchkey exits, it waits for the readers of standard output and standard error. After a signal and the drain, it
+// waits at most a second for each.
+//
+// # The agent's TLS
+//
+// "latchkey agent" serves TLS 1.2 and 1.3, without HTTP/2 or client certificates, and not on a Unix socket. --listen-cert
+// is a PEM file with the certificate followed by any intermediate ones, and --listen-key is a PEM key without a passphrase.
+// After both files are replaced, the next connection gets the new certificate. While a file is unreadable or the two do not
+// match, the agent logs an error and serves the old pair.
+//
+// The agent logs the first failed handshake, and then a count each minute. It does not log a caller that only disconnects.
+// A caller that rejects the certificate may do just that, so look for the reason in the caller's own error.
+//
+// [docs/cli.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/cli.md
+// [docs/signals.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/signals.md
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [What is not promised]: https://github.com/latchkey-go/latchkey/blob/main/docs/commands.md#what-is-not-promised
 package main
