@@ -17,9 +17,18 @@ import (
 )
 
 // Backups configures the snapshots that a member writes by itself. Its zero value writes none.
+//
+// The files are named NAME-TIME-OWNER-NUMBER.db, where OWNER stands for the member and its cluster's identity. Among the
+// files of one owner, the highest NUMBER is the newest, even if the clock has jumped. A snapshot is verified before it
+// gets its name.
+//
+// A member writes its first backup once it has joined. When a backup fails, the member logs "backup failed", keeps the
+// old files, and retries every minute. A backup fails in these cases:
+//   - The directory is missing or full. On the data directory's file system, backups leave 64 MiB free.
+//   - The member has no quorum, or its data is corrupt. So stale or corrupt data never replaces a good backup.
 type Backups struct {
 	// Dir takes the *.db files. The member creates it at its start, but not its parents. Members may share it: each deletes only its own
-	// files, and none that were written before a restore or a forced start. A failed backup is logged and retried.
+	// files, and none that were written before a restore or a forced start.
 	Dir string
 	// Interval is the time between two backups, at least 100ms. Default one hour.
 	Interval time.Duration

@@ -35,17 +35,22 @@ type Config struct {
 
 	// ListenClientURLs and ListenPeerURLs are the addresses to listen on, such
 	// as "http://127.0.0.1:2379"; port 0 takes a free one. Defaults
-	// http://127.0.0.1:2379 and http://127.0.0.1:2380.
+	// http://127.0.0.1:2379 and http://127.0.0.1:2380. A URL may also name a Unix
+	// socket, such as "unix:///run/latchkey.sock".
 	ListenClientURLs, ListenPeerURLs []string
 	// AdvertiseClientURLs and AdvertisePeerURLs are what others are told to
 	// connect to. Default: what the member listens on.
+	//
+	// A member has 1s to resolve a peer's name and connect, so a first nameserver that
+	// does not respond prevents new connections. Use addresses or a local caching resolver.
 	AdvertiseClientURLs, AdvertisePeerURLs []string
 
 	// InitialCluster lists the members of a new cluster as
 	// "name=peer-url,name=peer-url"; a member with two peer URLs is listed
 	// twice. Default: this member alone. When the data directory is empty
 	// it must be the same on every member. Later it only names further peers
-	// to ask for the member list if none of the known ones responds.
+	// to ask for the member list if none of the known ones responds. The log line
+	// "current membership" shows the actual members.
 	InitialCluster string
 	// InitialClusterState is "new" or "existing". Default "new".
 	InitialClusterState string
@@ -57,7 +62,8 @@ type Config struct {
 	HeartbeatInterval time.Duration
 	// ElectionTimeout is how long a follower waits for a leader before it
 	// campaigns; each wait is drawn between once and twice this. Default 200ms;
-	// at least five times HeartbeatInterval, at most 50s.
+	// at least five times HeartbeatInterval, at most 50s. After failed elections
+	// the timeout doubles, up to 3.2s.
 	ElectionTimeout time.Duration
 
 	// QuotaBytes limits keys and values, each key counted with 256 bytes more,
@@ -115,7 +121,7 @@ type Config struct {
 }
 
 // Auth configures authentication. Whether it is enabled is part of the cluster's
-// replicated state, which AuthEnable changes.
+// replicated state, which AuthEnable changes. The package's documentation has the rules for tokens and logins.
 type Auth struct {
 	// Token is "simple", or "jwt" with etcd's options, as in
 	// "jwt,sign-method=RS256,pub-key=app.pub,priv-key=app.key,ttl=5m". Default
@@ -181,11 +187,14 @@ type Membership struct {
 	MaxLearners int
 	// ForceNewCluster makes this member the only one of a cluster with a new identity, keeping its data: the last
 	// resort when a majority is permanently lost. As after Restore, the revision jumps and all history is compacted.
-	// Start returns ErrClusterAlive if a quorum of the old members responds. Set it for one Start only: a retry
-	// acts as soon as the other members are down, and their newer writes are lost.
+	// etcd's cluster id stays the same.
+	//
+	// Start returns ErrClusterAlive if a quorum of the old members responds. A peer counts even if its certificate has
+	// expired or has an unknown CA. The check cannot see members that are down or cut off, so set ForceNewCluster for one
+	// Start only: a retry acts as soon as the other members are down, and their newer writes are lost.
 	//
 	// It has no effect if the last Start had it too and the cluster has other members. To force again, first start
-	// without it, or delete the file member/FORCED in DataDir.
+	// without it until the member logs "member started", or delete the file member/FORCED in DataDir.
 	ForceNewCluster bool
 	// WaitForAllFounders keeps an empty member from founding a cluster until all members of InitialCluster have responded
 	// that they are empty too. Default: a majority suffices, so emptied members that reach no survivor found an empty cluster.
@@ -229,7 +238,9 @@ type Checks struct {
 	// serves.
 	InitialCorrupt bool
 	// StallTimeout is how long one sync of the WAL may take before the member
-	// ends. Default 30s, at least two election timeouts.
+	// ends. Default 30s, at least two election timeouts. A leader whose WAL stalls
+	// steps down earlier, after about 1s. Lease renewals need a quorum but no disk,
+	// so a stalled disk expires no lease.
 	StallTimeout time.Duration
 
 	every    time.Duration // between the members' own checks; checkInterval, except in tests

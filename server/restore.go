@@ -44,7 +44,10 @@ type RestoreConfig struct {
 	// 10 µs since 2026, so that a second restore of the snapshot repeats none either. A bump above the default that would
 	// pass the clock is refused, and the default adds next to nothing to a revision that already follows it. From 10¹⁴ on,
 	// the clock is the Unix time in microseconds; see
-	// https://github.com/latchkey-go/latchkey/blob/main/docs/upgrade.md.
+	// https://github.com/latchkey-go/latchkey/blob/main/CHANGELOG.md#after-a-recovery-with-030.
+	//
+	// A bump below the default is added exactly, and the clock is not used. Use one only if no client has seen a revision
+	// above the result. A member that starts empty does not know the bump, and uses the clock if it becomes the first leader.
 	BumpRevision int64
 }
 
@@ -74,7 +77,9 @@ type Restored struct {
 // Restore creates the data directory of a new member from a snapshot. DataDir
 // must not exist, or be empty. The directory of the member appears by one
 // rename: after an error or a crash there is none, and Restore can be repeated.
-// If it had begun to write, Start founds no empty cluster in that directory.
+// If it had begun to write, Start founds no empty cluster in that directory:
+// the entry restoring.member stays there until a Restore succeeds. A file is checked
+// before DataDir is touched. Do not leave one data directory inside another.
 //
 // IDs are computed as for a new cluster, from the token and a digest of the
 // snapshot. So the cluster is a new one even if the token is that of the

@@ -15,6 +15,10 @@ import (
 // TLS says how connections of one kind, of clients or of members, are secured.
 // Its zero value is no TLS. Certificate, key, CA and revocation list are read
 // again when their files change, without a restart.
+//
+// Every certificate that the peers' CA has signed is accepted as a member's, unless AllowedCN, AllowedHostnames or
+// AllowedURIs limits them. A member warns at its start if authentication is enabled and every client's certificate would
+// be accepted as a member's.
 type TLS struct {
 	// CertFile and KeyFile are this member's certificate chain and key, as PEM.
 	CertFile, KeyFile string
@@ -25,8 +29,18 @@ type TLS struct {
 	TrustedCAFile string
 	// ClientCertAuth requires and verifies a certificate on incoming connections.
 	// Setting TrustedCAFile, CRLFile, AllowedCN or AllowedHostnames does so too.
+	// Only ClientCertAuth also makes a client certificate's common name its user name.
 	ClientCertAuth bool
-	// CRLFile lists revoked certificates, as PEM or DER.
+	// CRLFile holds one or more version 2 revocation lists, all in PEM or all in DER. Their signatures and dates are not
+	// checked, and other text in the file is ignored. Without a crlnumber setting, "openssl ca -gencrl" can write a
+	// version 1 list, which is unusable.
+	//
+	// A client's or member's own certificate is revoked if any list has its serial number, as in etcd. A CA is revoked only
+	// by a list whose issuer has the name of that CA's issuer, so give the CAs different names.
+	//
+	// An unusable list makes Start fail. A running member logs the cause and the remedy once, and keeps its last good list;
+	// it loads no new certificate, key or CA until the list is repaired. A new list takes effect even while a certificate,
+	// key or CA file is unusable. Until a changed CA file is in force, the earlier revocations stay too.
 	CRLFile string
 	// AllowedCN and AllowedHostnames, if not empty, list the common names, and
 	// the names in the certificate, of which the other side must present one.
@@ -38,10 +52,12 @@ type TLS struct {
 	// certificates.
 	AllowedURIs []string
 	// SkipClientSANVerification accepts members whose certificate does not
-	// name the address that they connect from.
+	// name the address that they connect from. Without it, a wildcard covers an
+	// address only if it matches the name that a reverse lookup gives.
 	SkipClientSANVerification bool
 	// Auto generates a self-signed certificate, valid for SelfSignedYears, in the
-	// data directory. It encrypts; it proves nothing about the other side.
+	// data directory. It encrypts; it proves nothing about the other side, unless
+	// a client trusts the file fixtures/client/cert.pem from that directory.
 	Auto bool
 	// SelfSignedYears is how long the certificate of Auto is valid. Default 1.
 	SelfSignedYears int
