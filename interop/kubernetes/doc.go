@@ -13,4 +13,12 @@
 //
 // The nodes share an internal network. They have added capabilities but are not privileged, and their /proc/sys is
 // read-only. testdata/cluster has the settings with which the components run so.
+//
+// # Not covered
+//
+//   - Helm 3, Argo CD, the Prometheus Operator, and versions of Kubernetes other than 1.36. The test uses Helm 4.
+//   - Network volumes, enlarging a real volume, and a registry. The volumes are local, and the images are imported.
+//   - Network policies, cgroup v2, draining a node, and recovering more than three members.
+//   - With TLS, everything but founding, replacing a member, restoring and the console.
+//   - An API server with more than a small cluster's data. This one stores its six nodes in one member.
 package kubernetes

@@ -19,4 +19,12 @@
 // version, and the .rpm from itself. A fourth machine writes while packages are upgraded and removed.
 //
 // After each step, every member must have exactly the acknowledged writes, or after a restore those of the snapshot.
+//
+// # Not covered
+//
+//   - Block devices, SELinux, AppArmor, and versions of systemd other than Debian 12's.
+//   - MemoryMax= and MemoryHigh=. Other tests read memory limits from files of their own.
+//   - The .rpm on a distribution that uses rpm: Debian's rpm installs and removes it here.
+//   - The packages and the image for arm64, whose files are only inspected.
+//   - Growing, shrinking, a rollback through a snapshot, and users. Other tests run those steps without systemd.
 package systemd
