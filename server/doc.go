@@ -12,7 +12,7 @@
 //
 // # Guarantees
 //
-// These add to the guarantees of the store. [docs/guarantees.md] has their assumptions and exceptions.
+// These add to the guarantees of the store. [docs/guarantees.md] has their assumptions.
 //
 // Members:
 //   - Former members: a removed member, or one that lost data, does not take part again.
@@ -61,6 +61,18 @@
 //     caller may delete.
 //   - Revoked tokens: a password change or a deletion revokes that user's tokens for every call and stream, and no
 //     other user's.
+//
+// Not guaranteed:
+//   - That a renewed lease was not just revoked. A leader that is more than 100 ms behind in applying writes may
+//     acknowledge such a renewal, as etcd 3.7 does. The renewal of a lease that the leader does not know yet waits, and
+//     delays the stream's later renewals.
+//   - That a renewal describes the newest lease of a reused id. Such a leader may respond for the earlier lease: with that
+//     lease's TTL, or, if that lease has expired, that there is no lease. The new lease still lasts the TTL of its own
+//     grant. Give each lease a new id, as Latchkey's clients do, or let the server choose.
+//   - A quorum after concurrent membership changes, or after a crash during one. See "Changes of members".
+//   - Detection of lost data on a member that reaches no other member at its start, or never published its addresses.
+//   - Detection of zeroed sectors in the WAL's last batch. They look like a crash during the write, so the member logs a
+//     torn tail and drops the batch.
 //
 // # Memory
 //
