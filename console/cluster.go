@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
-// The thresholds for members; docs/console.md lists them. Those of backups and certificates
+// The thresholds for members; the package comment lists them. Those of backups and certificates
 // are the ones in deploy/prometheus/alerts.yaml.
 const (
 	quotaWarning        = 0.8

@@ -7,17 +7,135 @@
 //	mux.Handle("/admin/latchkey/", ui)
 //
 // It shows what c can see, so a client with a namespace limits it to that namespace.
-// [docs/console.md] describes the pages and the safety rules.
+// [docs/console.md] is the guide to its tasks and its safe deployment.
 //
 // This package is part of the core, and has no extras. See [Core and extras].
+//
+// # Pages
+//
+// The URL has a page's whole state, and "?namespace=shop/" limits any page to a namespace. The keys 1 to 9 and b open a
+// section. Updates pause while the pointer or the focus is in a table with actions, so that no row moves. Everything
+// works without JavaScript, except live updates and ticking a whole page at once.
+//
+//   - Searches: a search also finds text that JSON has escaped, so "Müller" finds "M\u00fcller". One page reads at most
+//     10,000 rows or 32 MiB, for at most 2 seconds. A search of jobs covers all states until a tab is chosen, and
+//     "kind:" matches a queue.Task or any JSON object with a "kind". A search of messages or their dead letters looks
+//     in the value, the key, the header values and the error.
+//   - Jobs: a delayed job is marked "retrying" if it has failed, and otherwise "scheduled". The jobs of a dead worker
+//     count as ready, but are listed under Running until another worker takes them over.
+//   - Order: messages are listed oldest first. Dead letters are listed newest first, but redriven oldest first, which
+//     keeps the order of each key.
+//   - Batches: a set's page lists 50 open and 50 ended batches, and any other batch can be opened by its ID. A batch's
+//     page lists its first 50 failed jobs. The counts are those of the last sweep, and the console does not sweep.
+//   - Namespaces: the overview and /metrics cover all namespaces, including those that are created later. A prefix
+//     without a queue or topic is not listed as a namespace, but can be opened as one. The root's pages list locks,
+//     elections, barriers and services under their full names: the lock "db" in "shop/" is "shop/db" there.
+//   - Gates: a closed gate is an ordinary empty key, so it is listed under Keys and not under Barriers.
+//   - Outages: the overview and the Cluster page work without a quorum, even if the console starts during the outage.
+//     /metrics responds with 503 while the cluster is unreachable or has no quorum.
+//
+// # Thresholds
+//
+// The overview says "Nothing needs attention" only if it has read the member list, every member, the alarms, the
+// storage, and the recipes of every namespace. It reports these findings, at fixed thresholds:
+//
+//   - Cluster: a lost quorum or leader, or an alarm.
+//   - Storage: a store or a prefix at 80% of its quota, or a store that will be full within a day. A visitor sees the
+//     quotas of the keys that it may read or write, and root sees all quotas.
+//   - Members: one that does not respond, has no leader, is over 1,000 log entries behind, was added and has not
+//     started, or is a learner.
+//   - Backups: a member with --backup-dir that has no backup yet, or none from the last two intervals.
+//   - Certificates: less than 14 days left, so a certificate with a shorter life is always reported. The finding is
+//     critical from 2 days. etcd reports neither backups nor certificates, which a note says.
+//   - Stalls: five minutes in which work was due, running, snoozed or becoming dead letters, and none succeeded. A stall
+//     is not reported while a job or message runs within a longer timeout. It is also not reported if another finding
+//     names its cause, such as a paused queue or a missing worker.
+//   - Failing jobs: failed attempts in the last minute, with the commonest error. The finding is critical from 10
+//     failures without a success. After that minute, a queue is reported if one of its first 32 delayed jobs is a retry.
+//   - Crashing jobs: a job that two or more workers held when they died, until the job ends or fails. One job of each
+//     queue is reported. A single crash is not reported, because it counts for every job of that worker.
+//   - Queues and consumer groups: abandoned handlers, dead letters, or work without a worker or consumer. A consumer
+//     group is also reported for blocked partitions, and for messages that wait for a retry.
+//   - Losses: expired jobs, or messages that retention deleted before a consumer group or durable subscription read them.
+//     A loss is a warning for a minute, and then a note for 15 minutes. Losses from before the console's start or the
+//     visitor's login count as new.
+//   - Backlogs: a backlog or lag of 100 or more that has grown in the last minute, a job that has waited for 5 minutes,
+//     or a paused queue with jobs.
+//   - Batches: open batches that no Run has swept for a minute, an unsealed batch that has gained no job for 5 minutes,
+//     or a dead follow-up. A Wait sweeps its own batch but runs no follow-up, so it does not end the first finding. A
+//     console that has just started also reports a slow producer's batch as unsealed, until it sees the next job.
+//   - Cron: an entry whose first missed tick is between 5 minutes and 24 hours old.
+//   - Locks: a lock that has waiters and has been held for a minute.
+//   - Elections and services: no leader or no instance because of failures, as [sampler.Vacancy] defines them.
+//
+// # The storage forecast
+//
+// The forecast uses the lower of two growth rates of the store: that of the last minute, and that of the last 15
+// minutes. The Cluster page shows the forecast after 30 seconds.
+//
+// A short burst of writes should raise no warning, so a console that has just started warns only of the near future.
+// After 5 minutes it warns if the store will be full within 8 hours, and after 15 minutes if the store will be full
+// within a day. That horizon is 96 times the period that the console has watched.
+//
+// # Estimates
+//
+// The sign ≈ marks a number that is extrapolated from a sample:
+//
+//   - The lag of a consumer group, beyond about 256 records. It comes from EstimateLag, whereas Lag reads every key.
+//   - The ready jobs of a queue that a Producer writes to, beyond 1,024 keys. The number comes from EstimateStats,
+//     whereas Stats reads every key. Both estimates are right if all keys hold equally many messages or jobs.
+//   - The size of a namespace; see [sampler.Sampler.Sizes].
+//
+// The store has no clock, so the time for which a lock has been held counts from the scan that first saw the holder.
+// The sign ≥ marks a lock that was already held when the console first saw it.
+//
+// Charts cover the last 15 minutes and are kept in memory. A queue's rates are measured while its page is open, and are
+// 4 seconds behind. Workers write nothing for a success, so every job that leaves without a failure counts as a success,
+// including a canceled or purged one.
+//
+// # Limits
+//
+// The console samples at most:
+//
+//   - 1,000 queues, 1,000 topics and 1,000 batch sets of a namespace, and 10,000 of each in all;
+//   - 1,000 open batches of a set;
+//   - 500 consumer groups of a topic;
+//   - 200,000 keys of locks and services.
+//
+// The overview and /metrics say when there are more.
+//
+// # Security
+//
+//   - The Host header must be localhost, a loopback address, or one of [Config.Hosts]. With a public --listen,
+//     `latchkey console` also allows the machine's own name and addresses.
+//   - A forwarded request is refused while Config.Hosts is empty. A request counts as forwarded if it has a header such
+//     as Forwarded, Via, X-Real-IP or X-Forwarded-For, or uses HTTP/1.0, as nginx does by default. A proxy on the same
+//     machine cannot be told from a local browser if it shows none of these signs and sends a loopback address as Host.
+//   - A login session ends after 30 minutes without an open page, or when the password changes. There are at most 64
+//     sessions. The console's own credentials serve a visitor only to show the members during an outage.
+//   - Without a quorum nobody can log in, so a visitor without a session sees which endpoints respond. Until the console
+//     has learned that authentication is on, that visitor also sees the members' names and URLs.
+//   - Changes are POSTs, and are refused if they come from another site. Destructive changes ask first. The content
+//     security policy allows no inline script or style, and nothing from another origin.
+//   - Each change is logged as "console action", with the user, address, namespace, parameters (the first 50 ticked
+//     rows), question, and result or error. The log has no payloads, and only the length of a key's value.
+//   - Behind a proxy, the log has the proxy's address as "remote", and the header X-Forwarded-For as "forwarded_for". The
+//     last address in that header is the one that the proxy saw. The visitor can forge the others.
+//   - Data is shown as text. Control, bidirectional and zero-width space characters and invalid UTF-8 appear as Go
+//     escapes (\n, \x00, \u202e) in pages, titles, questions and the log. Only the full view of a value or error keeps
+//     its line breaks and tabs.
 //
 // # Actions
 //
 // An action on selected rows first asks a question that counts them, and then changes only those. Its result says how
 // many were already gone.
 //
+//   - A row stays ticked when an update moves it off the page.
+//   - Jobs are followed by ID, so deleting a ready job stops it if it has started since the question.
+//   - In a seek, "latest" is the end at the time of the question. Running consumers change the question's counts until
+//     it is answered. A bare number is refused, and so is a position in the future.
 //   - "All" takes at most 250,000 rows and scans for at most 30 seconds. The question says if it stopped.
-//   - A question can be answered once, within 10 minutes.
+//   - A question can be answered once, within 10 minutes. Only the console that asked it knows it.
 //   - Revoking a lease, resetting a barrier and requesting a release would also affect what has arrived since the
 //     question. So they do nothing if a key, party or holder was added.
 //   - A button or a question is void once its queue, topic, group, dead letter, instance or candidate has been
@@ -33,6 +151,7 @@
 // # Reads
 //
 // Figures come from package [github.com/latchkey-go/latchkey/observe/sampler], and each login has its own sampler.
+// All tabs of a visitor share their reads, and the state of a queue or topic is read at most every 2 seconds.
 // In addition, open pages read:
 //
 //   - The overview: a few failed jobs and dead letters, for their errors.

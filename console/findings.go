@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
-// The thresholds for recipes; docs/console.md lists them.
+// The thresholds for recipes; the package comment lists them.
 const (
 	growthPeriod   = time.Minute
 	growingBacklog = 100

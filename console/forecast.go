@@ -6,7 +6,7 @@ import (
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
-// The thresholds of the forecast; docs/console.md lists them.
+// The thresholds of the forecast; the package comment lists them.
 const (
 	// forecastSamplesMin is how long the store is watched before there is a forecast.
 	forecastSamplesMin = 30 * time.Second

@@ -20,7 +20,15 @@ const (
 )
 
 // Vacancy is an election without a leader or a service without an instance that is up, unless an orderly shutdown is the
-// reason.
+// reason. There are three cases:
+//
+//   - Unhealthy: there is no leader or no instance up, and a candidate or instance has failed its health check for a
+//     minute.
+//   - Failed: an election has no candidate, and its last leader has failed or the sampler saw that leader's lease
+//     expire. Or the last instance of a service has panicked, its command has failed, or the sampler saw it end without
+//     deregistering. This case is reported for an hour.
+//   - Crash loop: three such failures are spread over one to two minutes, and no instance of the service has outlived
+//     them. This case is reported until 75 s pass without a failure.
 //
 // The sampler cannot always tell a failure from a shutdown:
 //
