@@ -7,9 +7,39 @@
 //		Hooks:     hooks.Join(m.Hooks(), tracer.Hooks()),
 //	})
 //
-// [docs/observability.md] lists what each recipe reports.
+// A program links Prometheus or OpenTelemetry only if it imports that package. [docs/observability.md] is the guide.
 //
 // Package client lists the names that are only for the recipes.
+//
+// # Activities and outcomes
+//
+// Each [Kind] of activity is reported by these recipes, and ends with one of these values of [Outcome]:
+//
+//   - [Wait], by a lock, read-write lock, semaphore, election, barrier, batch or service: ok, busy, timeout, canceled,
+//     unavailable, error, or the cause of a loss. The outcome is busy for a failed try, and for a run that OncePer skips.
+//   - [Wait], by each call of a rate limiter's Wait or Allow: ok (granted), busy (refused), timeout, canceled,
+//     unavailable, no_space, closed or error.
+//   - [Hold], by a lock, read-write lock, semaphore, election or session, and for the key of a registration, a
+//     membership or a cache.Persistent: ok (released), closed, or the cause of a loss.
+//   - [Suspect], by a session: ok, or the cause of its loss.
+//   - [Send], by a queue or topic: ok, staged, duplicate, busy (the queue is full), no_space, uncertain, unavailable,
+//     timeout, canceled, closed or error.
+//   - [Process], by a queue or consumer group: ok, retry, dead, returned, lost or canceled.
+//   - [Process], for the body of a loop over Subscribe, Merge or Match: ok, or error if the message does not decode.
+//   - [Abandoned], by a queue, consumer group or service: ok or error.
+//
+// The causes of a loss are session_expired, session_revoked, cluster_changed, deleted, detached and broken. The reasons
+// of a [Drop] are expired, trimmed and dead_trimmed. A service is request and reply in package pubsub.
+//
+// Some sends and attempts are counted in a special way:
+//
+//   - Each EnqueueTx and PublishTx is a staged send, even if its transaction fails or runs again.
+//   - An outbox's Enqueue or Publish is one staged send of its queue or topic. The relay reports no send. As the recipe
+//     [Outbox], the relay reports retried errors (busy for a full queue) and dropped rows (expired or duplicate).
+//   - The send of a Producer or Publisher ends when the job or message is durable.
+//   - A cron tick that another process fires first may be a duplicate.
+//   - A job or message that becomes a dead letter for crashing its workers counts as one more attempt, with the outcome
+//     dead.
 //
 // [docs/observability.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/observability.md
 package hooks
@@ -35,7 +65,8 @@ type Set struct {
 	// or topic is opened, and with Process when a worker, a group's member or a subscription starts. A relay of an
 	// outbox starts with Send too. Only Kind, Recipe, Name and Group are set.
 	Expect func(Activity)
-	// Backlog is called every few seconds for each SQL outbox that the client relays, or has recently added rows to.
+	// Backlog is called for each SQL outbox that the client relays, or has recently added rows to. The calls come every
+	// five seconds, or less often if counting is slow, until a call with Ended.
 	Backlog func(Backlog)
 }
 

@@ -11,6 +11,15 @@
 //	defer s.Close()
 //	prometheus.MustRegister(clustermetrics.New(s, clustermetrics.Config{}))
 //
+// Some series have further rules:
+//
+//   - A queue's counters of failed attempts and expired jobs count since the queue was created.
+//   - The series of a batch set exist while the set has an open or kept batch. Its jobs are counted as of the last
+//     sweep. No label has a batch's ID.
+//   - A lock counts for the innermost namespace, and its label "name" includes the namespace's prefix.
+//   - An election or service has a series, with the label "name", only while it is a [sampler.Vacancy].
+//   - latchkey_sample_success is also 0 during the sampler's first scan.
+//
 // This package is part of the core, and has no extras. See [Core and extras].
 //
 // [docs/observability.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/observability.md

@@ -7,6 +7,17 @@
 //	prometheus.MustRegister(m)
 //	c, err := client.New(client.Config{Endpoints: endpoints, Hooks: m.Hooks()})
 //
+// Package [hooks] defines the values of the labels "outcome", "cause" and "reason". A counter starts at 0 for each of
+// those values, no later than the first send, attempt or hold of its name. So increase() sees the first failure.
+//
+// Some recipes have further rules:
+//
+//   - For an election, latchkey_client_held is 1 while the process leads.
+//   - For a rate limiter, "name" is the limiter's name, and no label has a key. latchkey_client_wait_seconds_count counts
+//     calls, not permits: the outcome "ok" is a grant, and "busy" is a refusal. The sum is the time spent waiting.
+//   - For an outbox, "name" is "queue/<name>" or "topic/<name>". A process that uses one name in several databases or
+//     namespaces reports the maximum. While the database returns errors, the gauges keep their last values.
+//
 // This package is part of the core, and has no extras. See [Core and extras].
 //
 // [docs/observability.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/observability.md

@@ -1,6 +1,6 @@
 // Package tracing makes OpenTelemetry spans of what the recipes do, and carries the trace
 // context from Enqueue and Publish to the handler in the headers of jobs and messages.
-// It follows the semantic conventions for messaging; [docs/observability.md] lists the spans.
+// It follows the semantic conventions for messaging; [docs/observability.md] is the guide.
 //
 //	c, err := client.New(client.Config{Endpoints: endpoints, Hooks: tracing.New(tracing.Config{}).Hooks()})
 //
@@ -10,6 +10,22 @@
 // It uses OpenTelemetry's API only. The program chooses the SDK and the exporter.
 //
 // This package is part of the core, and has no extras. See [Core and extras].
+//
+// # Spans
+//
+//   - "send <queue or topic>" is a producer span, and a child of the caller's span. In a transaction, its parent comes
+//     from the context of Update, of Msg.Tx or of the job. An SQL outbox makes this span in its Enqueue or Publish, and
+//     its relay adds none.
+//   - "process <queue or topic>" is a consumer span for each attempt. It is a child of the send, and also links to the
+//     send. With [Config.NewRoot], or for a batch of several messages, it has only the links.
+//   - "wait lock", "wait election" and so on are internal spans with the attribute latchkey.name. Each is a child of the
+//     caller's span.
+//
+// A handler's context carries the process span, and so do Delivery.Context and Batch.Context. In a Subscribe loop,
+// [Tracer.Extract] returns a context with the publisher's trace.
+//
+// By default the trace context is stored in the headers traceparent, tracestate and baggage. The requests of a service
+// in package pubsub carry no trace context.
 //
 // [docs/observability.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/observability.md
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras

@@ -2,11 +2,10 @@ package snippets
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -19,7 +18,6 @@ import (
 	"github.com/latchkey-go/latchkey/observe/metrics"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 	"github.com/latchkey-go/latchkey/observe/tracing"
-	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -28,5 +26,4 @@ var (
 	endpoints []string
 	ctx       context.Context
 	sendMail  queue.Handler[string]
-	bill      func(context.Context, *pubsub.Msg[string]) error
 )
