@@ -88,7 +88,7 @@ func start(t *testing.T, stdout *os.File, variable string, argv ...string) (kill
 
 // manualCommand returns the arguments of the manual's example of a command, with another handler's address.
 func manualCommand(t *testing.T, command, addr string) []string {
-	page, err := os.ReadFile("../../docs/push.md")
+	page, err := os.ReadFile("../../docs/extras.md")
 	require.NoError(t, err)
 	m := regexp.MustCompile(`(?m)^latchkey (` + command + ` .*--url.*)$`).FindSubmatch(page)
 	require.NotNil(t, m, command)

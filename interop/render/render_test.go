@@ -219,17 +219,17 @@ func TestNginxFollowsARollingDeploy(t *testing.T) {
 		h.client, err = client.New(client.Config{Endpoints: h.cluster.Endpoints()})
 		require.NoError(t, err)
 		defer h.client.Close()
-		url := h.installNginx(nginx, "nginx.tmpl", h.fromManual("render.md", nginxBlock))
+		url := h.installNginx(nginx, "nginx.tmpl", h.fromManual("extras.md", nginxBlock))
 		var registrations [3]*discovery.Registration[string]
 		var servers [3]*httptest.Server
 		for i := range servers {
 			registrations[i], servers[i] = h.deploy(fmt.Sprint("old", i))
 		}
 		h.run(`latchkey put web/forged '{"Addr":"127.0.0.1:1; } server { listen 127.0.0.1:2"}'`)
-		h.run(h.fromManual("render.md", `(?m)^(latchkey service list)`))
-		h.run(h.fromManual("render.md", `(?m)^(latchkey render .*--once)$`))
+		h.run(h.fromManual("extras.md", `(?m)^(latchkey service list)`))
+		h.run(h.fromManual("extras.md", `(?m)^(latchkey render .*--once)$`))
 		h.start("nginx")(func(line string) bool { return strings.Contains(line, "start worker process") })
-		h.start(h.fromManual("render.md", `(?m)^(latchkey render .* -- nginx .*)$`))
+		h.start(h.fromManual("extras.md", `(?m)^(latchkey render .* -- nginx .*)$`))
 
 		await, stop := load(t, url)
 		defer stop()
@@ -253,14 +253,14 @@ func TestNginxFollowsARollingDeploy(t *testing.T) {
 func TestNginxAcceptsTheExamplesWithoutInstances(t *testing.T) {
 	nginx := findNginx(t)
 	onEachServer(t, func(t *testing.T, h *host) {
-		h.installNginx(nginx, "nginx.tmpl", h.fromManual("render.md", nginxBlock))
-		h.run(h.fromManual("render.md", `(?m)^(latchkey render .*--once)$`))
+		h.installNginx(nginx, "nginx.tmpl", h.fromManual("extras.md", nginxBlock))
+		h.run(h.fromManual("extras.md", `(?m)^(latchkey render .*--once)$`))
 		h.run("nginx -t")
 
 		h.run("mkdir conf.d")
-		render := h.fromManual("render.md", `(?m)^(latchkey render --template=web.tmpl .*\n.*) -- nginx`) + " --once"
-		h.installNginx(nginx, "check.tmpl", h.fromManual("render.md", `(?m)^echo '(events .*)' >`))
-		h.write("web.tmpl", h.fromManual("render.md", `(?s)(upstream web \{.*?\n    \})`))
+		render := h.fromManual("extras.md", `(?m)^(latchkey render --template=web.tmpl .*\n.*) -- nginx`) + " --once"
+		h.installNginx(nginx, "check.tmpl", h.fromManual("extras.md", `(?m)^echo '(events .*)' >`))
+		h.write("web.tmpl", h.fromManual("extras.md", `(?s)(upstream web \{.*?\n    \})`))
 		h.run(render)
 		require.Contains(t, h.read("conf.d/web.conf"), "down;")
 		h.write("web.tmpl", "upstream web {}")

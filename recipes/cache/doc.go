@@ -18,7 +18,7 @@
 // the cache, and [Cache.Sync] until all acknowledged writes are. [NewPersistent] is the writing side: it keeps one key
 // in the store while the process lives.
 //
-// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/cache.md.
+// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#caches.
 //
 // This package is an extra. See [Core and extras].
 //

@@ -9,7 +9,7 @@
 //	ids := counter.NewSequence(c, "invoice-ids", 100) // one update for every 100 ids
 //	id, err := ids.Next(ctx)
 //
-// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/counter.md.
+// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#counters-and-sequences.
 //
 // This package is an extra. See [Core and extras].
 //
@@ -37,7 +37,7 @@
 //   - The context or session ends first, or the cluster is replaced: the error is [client.ErrUncertain] if the update
 //     may have been applied. A Sequence loses at most one block.
 //   - Updates of different clients conflict: the loser retries after a short random pause. With hundreds of writing
-//     processes, use a Sequence or several counters.
+//     processes, add sums in batches, or use a Sequence or several counters. The updates of one client take turns.
 //   - The sum overflows: [ErrOverflow], and nothing changes.
 //   - The key holds other data: [ErrNotNumber] or a [*client.DecodeError]. A watch continues.
 //   - The key is deleted: an Int64 is 0, and a Value has revision 0. A running Sequence continues above its last block.
@@ -47,8 +47,27 @@
 //   - The cluster is re-created or restored: values go back, and watches yield them again. A running Sequence drops
 //     its block, and never repeats its own numbers.
 //   - A Latchkey cluster is restored or forced: the next block of a Sequence jumps to the store's revision, above 10¹², so
-//     no process repeats a number. On etcd, and for a key that is not in the snapshot, advance the key before programs
-//     continue. [docs/recipes/counter.md] has the conditions.
+//     no process repeats a number. The next section has the conditions.
+//
+// # Sequences after a recovery
+//
+// A restored or forced Latchkey cluster raises its revision and its term to values taken from the clock. If a sequence's
+// key was last written before that recovery, the next block starts at the store's revision, and the client logs "sequence
+// has jumped". A sequence that is already above the revision advances as far as the revision has since that write.
+//
+// The key stores nothing but the number, so any other write of the key after the recovery prevents the jump. To keep
+// numbers small, set the key above all issued numbers before programs continue. You must do so in the cases that
+// [docs/extras.md] lists, in which the jump is missing or too short:
+//   - On etcd, in a re-created cluster, and with a small --bump-revision, the revision does not follow the clock.
+//   - A key that is not in the snapshot looks like a new sequence, which starts at 1.
+//   - A very fast sequence is ahead of the clock.
+//   - Soon after an earlier recovery, the revision rises too little to tell the recovery from writes and elections.
+//
+// A running Sequence that finds the key below its own last block jumps too. If the revision does not follow the clock, the
+// Sequence continues above that block, and logs "sequence may repeat the numbers of other processes".
+//
+// In a cluster that was recovered before, a sequence can also jump without a new recovery. That takes 1,000 elections and a
+// million revisions between two of its blocks. With revisions above 10¹⁴ it takes a billion revisions, and no election.
 //
 // # Keys
 //
@@ -57,6 +76,6 @@
 // the client's namespace; see [docs/internals/keys.md].
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
-// [docs/recipes/counter.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/counter.md
+// [docs/extras.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#sequences-after-a-recovery
 // [docs/internals/keys.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md
 package counter

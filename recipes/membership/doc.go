@@ -11,7 +11,7 @@
 //
 // [Members] yields a [View] of the group after each change.
 //
-// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/membership.md.
+// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#partitioning.
 //
 // This package is an extra. See [Core and extras].
 //
@@ -33,7 +33,7 @@
 //     agree without coordination, and a member that joins or leaves moves only the items that it gains or held.
 //   - Even assignment: with [WithEvenAssignment] on all members, the numbers of items of members with the same list
 //     differ by at most one. Items that only some members list are divided evenly among those. Every item is also
-//     served while only some members have the option.
+//     served while only some members have the option. If a member runs several partitioners, their items count together.
 //   - Moving items: each item is a lock. When it moves, the old member's function returns, then the lock is released,
 //     and only then does the new member start.
 //   - Fencing: two functions serve an item at once only if a process was paused beyond its lease. For that case each

@@ -14,7 +14,7 @@
 //	var gate fence.Gate
 //	s := grpc.NewServer(grpc.UnaryInterceptor(fencegrpc.UnaryServer(&gate, "invoices")))
 //
-// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/lock.md#in-your-own-service.
+// The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#more-kinds-of-lock.
 //
 // This package is an extra. See [Core and extras].
 //
