@@ -31,7 +31,7 @@
 // A wait, such as Acquire, lasts until it succeeds, fails permanently, its session is lost, or its context ends. A request,
 // such as TryAcquire or Release, gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as
 // that context ends, and clean up in the background. The client's next call on the same name waits for that cleanup, so it
-// is safe to give up and call again at once.
+// is safe to give up and call again at once. The new call starts at the end of the queue.
 //
 // # Release
 //
@@ -151,7 +151,8 @@
 // attached to the lease in its name, such as a counter "seats/4711" under the lock "seats"; that key is never changed.
 //
 // etcd's clients also wait for deeper keys, which is stricter but safe. An RWLock works with etcd's experimental
-// recipe.RWMutex, provided that no program upgrades or downgrades.
+// recipe.RWMutex, provided that no program upgrades or downgrades. Do not use "etcdctl lock a" beside a semaphore "a/b":
+// etcdctl also waits for the key that stores the semaphore's limit.
 //
 // # Costs
 //

@@ -19,5 +19,5 @@ func (h *Held) Key() string { return h.hold.claim.Key(h.index(h.Name())) }
 func (h *Held) Token() fence.Token { return h.hold.token() }
 
 // Guard returns a transaction condition that is true exactly while the lock is held. Use it on the lock's cluster, in
-// any namespace.
+// any namespace. In the If of a plain transaction, a lost lock causes no error, so check Succeeded.
 func (h *Held) Guard() client.Compare { return h.hold.claim.Guard()[h.index(h.Name())] }

@@ -9,9 +9,8 @@ import (
 )
 
 var (
-	ctx      context.Context
-	c        *client.Client
-	read     func(context.Context) error
-	outdated func() bool
-	write    func(context.Context, fence.Token) error
+	ctx   context.Context
+	c     *client.Client
+	read  func(context.Context) error
+	write func(context.Context, fence.Token) error
 )
