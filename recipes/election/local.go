@@ -67,7 +67,8 @@ func (e *Election[T]) warnWithoutCampaign() {
 
 // IsLeader returns nil while a Campaign or Run of this Election value leads, and otherwise [ErrNotLeader]. Like
 // [Leadership.Valid], it makes no request and checks the lease's local deadline, so it is right immediately after a pause
-// of the process. It ignores ctx. With it, an Election is an Elector for github.com/go-co-op/gocron.
+// of the process. It ignores ctx. With it, an Election is an Elector for github.com/go-co-op/gocron. A tick during a
+// change of leader can be missed, or repeated if the hosts' clocks differ. A lock's OncePer prevents the repetition.
 //
 // Under Run it returns ErrNotLeader once the function's context has ended, so that no new work starts while the function
 // finishes. After Campaign, a step-down request changes nothing until the caller resigns.

@@ -22,7 +22,7 @@ type request struct {
 
 // RequestStepDown asks the leader to step down, and waits until it has. A leader in [Election.Run] finishes and hands
 // over to the next candidate. One from Campaign receives the request from StepDownRequested. During a handover, the
-// call first waits for the new leader. It is a wait.
+// call first waits for the new leader. A leader in Run that is the only candidate leads again. It is a wait.
 //
 // The request is attached to the caller's session, and is withdrawn if ctx ends first. The leader may already have
 // received it, so ctx's error then also matches [client.ErrUncertain].

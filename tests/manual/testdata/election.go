@@ -2,9 +2,7 @@ package snippets
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -15,7 +13,5 @@ import (
 var (
 	ctx   context.Context
 	c     *client.Client
-	db    *sql.DB
-	lead  func(context.Context, *election.Leadership[string]) error
 	write func(context.Context, fence.Token) error
 )
