@@ -3,7 +3,6 @@ package snippets
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
