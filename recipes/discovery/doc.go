@@ -47,7 +47,7 @@
 //   - Cost of a change: a Provider applies a change without visiting the other instances. A snapshot is a copy of all
 //     of them.
 //   - Withdrawal: an instance that has withdrawn gets no calls. Watchers report it as lost, but no provider or resolver
-//     falls back on it. [When all instances are lost] has the limits.
+//     falls back on it. "Withdrawn instances" below has the limits.
 //
 // # Failure handling
 //
@@ -72,6 +72,15 @@
 //   - Permission is denied: Watch ends. Registrations, providers and resolvers log the error and retry.
 //   - A value does not decode: its key is listed in the snapshot's Invalid and reported to OnTrouble.
 //
+// # Withdrawn instances
+//
+// Readers learn of a withdrawal, as after a failed health check, from the last value of the instance's key. In these cases
+// they do not see that value, so they keep the instance for [KeepLost] like any other lost instance:
+//   - The instance cannot write: it is cut off, the store and its reserve are full, or its key has already expired.
+//   - The reader was cut off until the value had been compacted.
+//   - The reader is an idle gRPC connection that wakes during an outage.
+//   - The reader is "latchkey render", which reads only current values.
+//
 // # Names and keys
 //
 // A service name must not be empty, end in "/" or contain "//". An id must not be empty or contain "/".
@@ -82,7 +91,6 @@
 // etcd's package includes them.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
-// [When all instances are lost]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/discovery.md#when-all-instances-are-lost
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md
 // [docs/internals/keys.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md
 package discovery

@@ -222,6 +222,9 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 // returns ctx's error if ctx ends first, but marks the instance even if ctx has already ended. The caller must still
 // Close the registration.
 //
+// Keep serving until Close returns: etcd's resolver ignores the draining state. The last instance of a service gets calls
+// even while it drains, and for a moment after Close.
+//
 // During a panic, a deferred Drain withdraws the instance instead, as Close does.
 func (r *Registration[M]) Drain(ctx context.Context) error {
 	if callback.Panicking() {

@@ -112,7 +112,8 @@ func (consistentHash[M]) Choose(candidates []*Candidate[M], key string) *Candida
 }
 
 // ZoneFirst applies another strategy to the usable instances in zone, or to all instances if there are none. Requests
-// leave a zone whose instances fail, and return when they recover; see [Ejection].
+// leave a zone whose instances fail, and return when they recover; see [Ejection]. After all instances have failed, it can
+// take up to Ejection.Time to find that another zone has recovered.
 func ZoneFirst[M any](zone string, among Strategy[M]) Strategy[M] {
 	return zoneFirst[M]{zone, among}
 }
