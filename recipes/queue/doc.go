@@ -97,7 +97,7 @@
 //   - The cluster is unreachable, or history is compacted: Run, Jobs, Receive, Cron, Wait and producers wait and
 //     continue. Requests time out.
 //   - The store is nearly full: enqueueing gets [client.ErrNoSpace], or a [*client.QuotaError] for the quota of a
-//     prefix. A job's Tx that has no room waits. [docs/capacity.md] has the thresholds. On etcd before 3.6, or without
+//     prefix. A job's Tx that has no room waits. "Near a quota" has the thresholds. On etcd before 3.6, or without
 //     permission to call Status, only [WithMaxLength] protects the store.
 //   - The store is full: Stats, Cancel, Purge and Delete work. On Latchkey with cluster version 2 or later, workers
 //     drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
@@ -108,11 +108,54 @@
 //   - A clock is wrong: delays, cron ticks and expiry, also that of dead letters, are early or late. So is the end of a
 //     [Window] during which the cluster's leader has changed.
 //
+// # Near a quota
+//
+// The queue's producers and workers apply these thresholds themselves. Each threshold is a share of the store's quota,
+// or of the quota of a prefix that covers the queue.
+//
+//	90 %   Only a small queue accepts new jobs. A retried job is stored without its error and history.
+//	92 %   Dead letters are stored without them too. Retries stay in the worker's memory; see "Retries without room".
+//	94 %   A handler that enqueues or publishes in its Tx may have to wait.
+//	95 %   No queue accepts new jobs from a producer.
+//
+// A queue is small if it holds at most a quarter of the space that is free below 95 %. With the default quota, that is
+// 27 MB at 90 % and 5 MB at 94 %. Under the quota of a prefix, a small queue also holds at most 256 KiB. A producer that
+// lacks permission to read its queue treats the queue as large. Producers notice a new quota of a prefix within 10 s.
+//
+// A few retries and dead letters are stored at any usage. Every attempt adds history, even if it stores nothing. With
+// only a few MiB free, that history can raise the store's NOSPACE alarm for some seconds at a time. etcd's alarm stays
+// until an operator clears it, so compact often on etcd. The file recipes/internal/space/rules.go has the exact limit
+// for each kind of write.
+//
+// # Transactions without room
+//
+// A handler's Tx that has no room waits. The wait is logged, and uses no attempt. There are two causes.
+//
+// The first cause is that handlers store more than they free. In a full prefix, handlers' transactions may fill half of
+// the reserve (see [client.WithReserve]) with their keys, their results and the jobs that they add to their own queue.
+// After that, a transaction must free as much as it adds. A handler's writes outside its Tx get no reserve.
+//
+// The second cause is a backlog in the queue or topic that the Tx sends to. Above 94 %, such a Tx waits, except in
+// these cases:
+//   - The receiving queue or topic is small, and the quota is the store's.
+//   - Completing the job frees at least as much space under the same quota. A job of 1 kB can enqueue a job of 500
+//     bytes, but not one of 2 kB. Under the quota of a prefix, this exception does not apply to a job that a [Producer]
+//     has packed with others, because the space of such a job is freed later.
+//   - The quota is that of a prefix, and the receiver is the job's own queue, is empty, or stays within 256 KiB.
+//
+// So a pipeline moves at the pace of its next stage. A cycle such as a → b → a stops if its jobs grow and both queues
+// have a backlog.
+//
+// A worker that is told to stop waits for space until [WithDrainTimeout] has passed. The command "latchkey queue work"
+// waits one --ttl longer. A job whose completion could not be stored runs again.
+//
 // # Retries without room
 //
-// A failure takes space: its error, its counts, and for a packed job or one in a group a key of its own. Near a quota,
-// workers store less, so that the queue can drain when its handlers succeed again; see [docs/capacity.md]. First they
-// omit the errors. Then they log "no room to store retries", and leave a failed or snoozed job in the store as it was.
+// A failure takes space: its error, its counts, and for a packed job or one in a group a key of its own. Small packed jobs
+// can thus grow elevenfold, and fill a quota of which they took a tenth; [docs/capacity.md] helps to choose the quota.
+//
+// Near a quota, workers store less, so that the queue can drain when its handlers succeed again. First they omit the
+// errors. Then they log "no room to store retries", and leave a failed or snoozed job in the store as it was.
 // The job frees its slot and keeps its place in its group. The client keeps its attempts and delay in memory, at about
 // 700 bytes for each key and 24 for each packed job. In that state:
 //   - Another process can run the job early, and with a lower Attempt. Each process counts its own attempts, so
@@ -141,6 +184,9 @@
 // Every response also has the count of its whole range. Latchkey finds that without visiting the keys, even at an older
 // revision while the changes since then are among the 16 MiB of events in memory. etcd visits them, so there a count,
 // and each page of [Queue.Items], takes time in proportion to the backlog.
+//
+// etcd also keeps all history unless --auto-compaction-retention is set. A queue's history takes rate × changes ×
+// retention × (size + 300 bytes). A single job makes two to three changes, and a packed job about 0.1.
 //
 // # Limits and keys
 //

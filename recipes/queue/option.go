@@ -45,6 +45,7 @@ func WithShards(n int) Option { return func(o *options) { o.shards = n } }
 
 // WithPriorities sets how many priorities a new queue has, 1 to 8. Default 1. Jobs
 // of priority 0 go first.
+// The number is fixed when the queue is created: Open with another number returns [ErrMismatch].
 func WithPriorities(n int) Option { return func(o *options) { o.lanes = n } }
 
 // WithCodec sets how values are encoded. Default: JSON.
