@@ -115,11 +115,39 @@
 //     leader has changed. For messages, see [MaxAge].
 //   - The store is nearly full: publishing gets [client.ErrNoSpace], or a [*client.QuotaError] for the quota of a
 //     prefix. A handler's Tx that has no room waits, and a message whose dead letter has none is retried instead.
-//     [docs/capacity.md] has the thresholds.
+//     "Near a quota" has the thresholds.
 //   - The store is full: trimming continues, and on Latchkey so do consumers. On etcd they wait, and SetRetention trims
 //     but cannot store the new limits.
 //   - The topic is deleted: publishers and consumers get [ErrNoTopic]. If it is created again, later calls on the
 //     same [Topic] value use the new one, with its partitions and retention.
+//
+// # Near a quota
+//
+// Publishers stop at the same thresholds as the producers of a queue. From 90 % of the quota of the store or of a
+// prefix, only a small topic accepts messages, and from 95 % no topic does. Package queue defines "small" under "Near a
+// quota".
+//
+// From 92 % of the store's quota, a group stores only a few more dead letters. Under the quota of a prefix, that limit
+// is reached when a quarter of the prefix's reserve is used. A dead letter may use more space if it follows [Discard],
+// or if later messages of its partition succeed. A message whose dead letter has no room is delivered again after at
+// least 10 s, despite [WithMaxAttempts] or Discard. The later messages of its key wait meanwhile, and eventually its
+// whole partition waits. So a run of bad messages can stall a group.
+//
+// Dead letters keep their space after an outage. They can fill a prefix, and publishing is then refused until they are
+// redriven or purged. Limit them with [WithDeadMaxCount] or [WithDeadMaxAge].
+//
+// A [Msg.Tx] that has no room waits, as package queue describes under "Transactions without room". One exception there
+// does not apply: handling a message frees no space, because the message stays until the topic is trimmed.
+//
+// # The size of a topic
+//
+// A topic can take [MaxBytes], plus a tenth, plus what is published in 10 s. The last part is at most a quarter of
+// MaxBytes for each publishing client, because a client that sends that much trims early. With a limit of 200 MB,
+// publishing 1 MB a second needs 200 + 20 + 10 = 230 MB. Four clients at full speed need 200 + 20 + 4 × 50 = 420 MB.
+//
+// That sum must stay below 90 % of the quota of the store, or of the topic's prefix; see [docs/capacity.md]. Dead
+// letters, history that is not compacted yet, and about 350 bytes for each remembered dedup id take further space. On
+// etcd, set --auto-compaction-retention=5m, and use a [Publisher] above a few thousand messages a second.
 //
 // # The size of a cursor
 //
@@ -134,6 +162,32 @@
 //   - Move a message that must wait to a queue.
 //   - Create the topic with more partitions. Only one of them has the list, which grows more slowly, to the same limit.
 //   - Return nil without Tx if the handler is idempotent. Messages that are handled within 50 ms then share a write.
+//
+// # Differences from a queue
+//
+// A consumer group and the workers of package queue use the same names for the same things, but their defaults differ.
+// These are the other differences, with the most important first:
+//   - After its context has ended, a queue's Run returns nil. A group's Run returns the context's error.
+//   - A queue refuses WithConcurrency(0), and any other option value that is out of range, with ErrOption. For a group,
+//     WithConcurrency(0) means 1. Other options of a group's Run use the nearest valid value, and log that.
+//   - A queue takes WithMaxAttempts, WithMaxCrashes, WithBackoff, WithTimeout, WithSession, WithDeadMaxAge,
+//     WithDeadMaxCount and WithLogger in Open. A group takes them in [Group.Run] and [Group.Batches].
+//   - A job's Tx commits when the handler returns. [Msg.Tx] takes a function, and commits before it returns.
+//   - When a queue is deleted, Run returns ErrNoQueue, and the next enqueue creates the queue again unless it was opened
+//     with MustExist. When a topic is deleted, Run and publishing return [ErrNoTopic].
+//   - A job can have its own limit of attempts (Attempts). A message has only the group's [WithMaxAttempts].
+//   - A job's LastError is stored with the job. A message's is known only to the consumer that made the attempt.
+//   - Only a queue limits starts, with WithRate, WithFleetRate, WithPrefetch, WithGroupLimit and WithWeights.
+//   - When a handler returns nil, a queue writes the completion at once. A group stores it within 50 ms or 64 messages.
+//   - A program pulls jobs with Jobs or Receive, and ends each with Delivery.Finish. It pulls messages with
+//     [Group.Batches], and the next iteration or [Batch.Fail] ends a batch.
+//   - A queue orders jobs by the option Group, and sets a header with Header. A topic has [Key] and [WithHeader].
+//   - A lost claim is ErrClaimLost in a queue, and [ErrLost] in a group. The two errors match each other.
+//   - A queue's Dead has Newest and Redrive, its Purge takes the state Dead, and a redriven job keeps its id. A group
+//     lists its dead letters with [Group.Dead], its Redrive and Purge take one letter, and a redriven message gets a new
+//     offset.
+//   - If Open names another number of shards, a queue uses the stored number. If Open names another number of
+//     partitions, a topic refuses with [ErrConfig].
 //
 // # Names and keys
 //

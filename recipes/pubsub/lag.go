@@ -21,6 +21,8 @@ import (
 //   - No whole segment was deleted. A segment is usually what was published between two passes. A topic without a size
 //     limit may have to lose two.
 //   - The store accepted the topic's new beginning, and refused only the consumer's count.
+//
+// So after you have freed space in such a store, run "latchkey topic trim" before you start the consumers.
 type Lag struct {
 	// Messages is how many messages of the topic's are behind the cursors. Those
 	// that are being handled, or were handled and not stored yet, are among them.

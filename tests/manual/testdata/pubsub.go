@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -16,13 +15,9 @@ type Order struct{ ID int }
 
 var (
 	ctx            context.Context
-	c              *client.Client
 	orders, billed *pubsub.Topic[Order]
 	later          *queue.Queue[Order]
 	handle         func(context.Context, *pubsub.Msg[Order]) error
-	ship, record   func(context.Context, Order) error
+	record         func(context.Context, Order) error
 	insert         func(context.Context, []*pubsub.Msg[Order]) error
-	lastTrimmed    int64
-
-	errNoAddress, errTryLater error
 )
