@@ -30,6 +30,7 @@
 //   - An outage of the cluster or the database, a full store, the relay's [queue.WithMaxLength], or a deleted topic: rows
 //     wait, which is logged. A deleted queue is created again, as by [queue.Queue.Enqueue].
 //   - A [queue.Unique] key or a [pubsub.DedupID] is taken, or a [queue.TTL] has passed: the row is logged and deleted.
+//     If the response to that commit is lost, the log says "outbox row may have been dropped".
 //   - A row is damaged, or the destination refuses its size or options: the column "refused" gets the reason, and later
 //     rows pass. Set the column to NULL to try again.
 //   - A row's first byte is that of a later format: it and the later rows wait for a relay of a later release.

@@ -12,18 +12,17 @@ import (
 )
 
 type (
-	Photo  struct{ File string }
-	Page   struct{ URL string }
-	Upload struct{ Album, Region string }
+	Photo struct{ File string }
+	Page  struct{ URL string }
 )
 
 var (
-	ctx                      context.Context
-	c                        *client.Client
-	albums, releases, crawls *batch.Set[string]
-	uploads                  *queue.Queue[Upload]
-	pages                    *queue.Queue[Page]
-	fetchLinks               func(ctx context.Context, url string) ([]string, error)
-	makeThumbnail            func(context.Context, Photo) (string, error)
-	writeGallery             func(context.Context, []client.KV) error
+	ctx            context.Context
+	c              *client.Client
+	albums, crawls *batch.Set[string]
+	j              *queue.Job[Page]
+	pages          *queue.Queue[Page]
+	url            string
+	makeThumbnail  func(context.Context, Photo) (string, error)
+	writeGallery   func(context.Context, []client.KV) error
 )
