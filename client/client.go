@@ -71,6 +71,8 @@ type Config struct {
 	// Logger receives outages, lost sessions and holds, failed jobs and messages, and their recovery. A failure is logged
 	// at once, and its repetitions as a count each minute. By default, warnings and errors go to the logger that is
 	// [slog.Default] at that time. To log nothing, pass slog.New(slog.DiscardHandler).
+	//
+	// Payloads are never logged. A codec's error may quote a payload, so only the error's type is logged.
 	Logger *slog.Logger
 	// Hooks observe the client's sessions and every recipe that uses the client, for metrics and tracing. Unlike
 	// DialOptions they do not change how requests are sent.

@@ -181,8 +181,9 @@
 // identity differs, if the revision or the raft index has gone back or jumped, or if its history does not match that of
 // the other endpoints. The client logs "not using an endpoint", names it in errors, and sends it no caller's request.
 //
-// At its start the client asks all endpoints, and waits up to a second for those that are still connecting. If they belong
-// to different clusters, calls fail with [ErrUnavailable] and the two endpoints until that is corrected.
+// At its start the client asks all endpoints, and waits up to a second for those that are still connecting, or 250 ms once a
+// majority is connected. If the endpoints belong to different clusters, calls fail with [ErrUnavailable] and the two
+// endpoints until that is corrected.
 //
 // A restore, a forced start and a rollback of the data each make a new cluster. The client moves to it only when a
 // majority of its endpoints, and all that respond, belong to it, or when [Client.SetEndpoints] has replaced them all.
@@ -256,6 +257,48 @@
 // any lost session of the client needs more than a quarter of the stop time, because its caller may be that holder. A
 // waiter that joins again has a new session. If it relies on keys of its own on the old lease, pass that session with
 // the recipe's WithSession, so that the wait ends with it.
+//
+// # Quotas and the reserve
+//
+// The store has a quota, and a prefix can have one ([Client.SetQuota]). A write that does not fit fails with
+// [ErrNoSpace] and changes nothing. A full store raises the NOSPACE alarm. A full prefix raises no alarm: only writes
+// that would grow the prefix are refused, and a transaction counts as a whole. Prefixes may nest, and a key counts for
+// each prefix that covers it.
+//
+// Above each quota, Latchkey has a reserve of a tenth of the quota, and at least 4 MiB. etcd has no reserve. Sessions,
+// locks, elections, registrations, memberships, partitioners, workers and consumer groups write from the reserve. These
+// writes do not, unless their context has [WithReserve]: a lock holder's own writes, even if they are fenced; plain
+// leases; persistent keys; and barriers. etcd's clients get no reserve, so a full store grants them no new lease.
+//
+// Without authentication, one program can use up the store's whole reserve. With authentication, all users share one
+// half of it, and each user has an equal part of the other half. On a full etcd, or once the reserve is used up, new
+// locks, campaigns and registrations fail with ErrNoSpace. A leader or a service instance then cannot record its
+// failure either, so the console may miss that failure.
+//
+// The reserve of a prefix is not divided among users. Its last quarter is only for keys with a lease, so locks,
+// elections, registrations and OncePer keep working after workers have stopped. A new semaphore is then refused,
+// because the key with its limit has no lease. If a prefix's quota is set below the present usage, the reserve begins
+// at that usage, so a queue can still drain.
+//
+// # Old versions of etcd
+//
+// The client logs each of these limitations once to Config.Logger:
+//   - Before 3.4.31 and 3.5.13, progress that a client requests overtakes events, or stops. The client ignores that
+//     progress, so watches lose no event, and [Client.ProgressErr] names the version.
+//   - Before 3.4.36 and 3.5.18, a watch that starts exactly at the revision of a compaction can miss a delete at that
+//     revision.
+//   - Before 3.6, Status reports no quota, so queues and topics can fill the store.
+//
+// The first two are logged within 30 s of starting a watch, when the client first requests progress. The third is
+// logged at the first enqueue or publish.
+//
+// Where the client cannot request progress, which is also the case behind etcd grpc-proxy, an idle watch advances only
+// with etcd's periodic notification. That comes every 10 minutes by default, and only to a watch with [WithProgress].
+// The consequences are:
+//   - After a lost connection, a watch ends with [ErrCompacted] more often. The recipes then read again.
+//   - A cache's Sync and WaitRev read the whole prefix again when the latest writes were to other keys. That takes at
+//     least 150 ms, and the cache's Events yields Resynced.
+//   - A healthy cache's Stale grows up to the interval of the notifications.
 //
 // # Names for the recipes
 //

@@ -34,6 +34,9 @@ type LeaseInfo struct {
 // Grant creates a lease. The TTL is rounded up to whole seconds, and the server may raise it or, above 285 years, refuse it.
 // The lease is not renewed: call [Client.KeepAliveOnce], or use a [Session] instead. After an uncertain outcome Grant retries with the same id.
 // It returns [ErrUncertain] only if ctx ends first; the client then revokes the lease in the background. It is a request.
+//
+// Each call chooses a new id. Give leases new ids with other clients too, because a leader that is behind can respond to
+// the renewal of a reused id for the earlier lease.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseInfo, error) {
 	g, err := c.core.grant(ctx, ttl, 0)
 	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
