@@ -9,7 +9,4 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-var (
-	t *testing.T
-	c *client.Client
-)
+var t *testing.T
