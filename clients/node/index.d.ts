@@ -161,6 +161,9 @@ export class Agent {
    *
    * A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
    * handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.
+   *
+   * While the agent stops, onError may report the loss of a job or message that has only just arrived. The client gives that job
+   * or message back without calling the handler.
    */
   work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, ConfirmingHandler<T>>): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */

@@ -224,6 +224,96 @@
 // The agent logs the first failed handshake, and then a count each minute. It does not log a caller that only disconnects.
 // A caller that rejects the certificate may do just that, so look for the reason in the caller's own error.
 //
+// # Push delivery
+//
+// These are the exact rules of "queue work" and "topic work" with --url. They say "job" for a message too. The guide is
+// https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#push-jobs-to-a-web-handler.
+//
+// The request's body is the payload, byte for byte. Its headers are:
+//   - Ce-Id: the job's id, which is unique among all queues, topics and clusters, and stays the same after a restore or a
+//     redrive. It is the agent's uid. "latchkey queue" takes it to name a job.
+//   - Ce-Offset: a message's offset, which "latchkey topic" takes to name the message.
+//   - Ce-Time: when the job was added.
+//   - Ce-Type, Ce-Source, Ce-Attempt and Ce-Partitionkey, as in the guide.
+//   - Content-Type: application/json for JSON, text/plain for other UTF-8, and otherwise application/octet-stream.
+//   - traceparent, tracestate and baggage: the producer's trace context. Each is also sent with the prefix "Ce-".
+//   - Latchkey-Header-NAME: each other header of the job.
+//
+// In the values of Ce- and Latchkey-Header- headers, spaces, double quotes, "%" and all but printable ASCII are
+// percent-encoded.
+//
+// Job groups and message keys stay in order after every outcome:
+//   - 2xx: the worker reads the response's body for at most 0.5 s.
+//   - 429 or 503 with Retry-After: the worker pauses for those seconds or until that date, at least 1 s and at most 1 h. To
+//     delay only one job, respond without Retry-After, which uses an attempt.
+//   - Any other status but 422, also a redirect: the attempt fails. Its error has the status and the body's first 512 bytes.
+//   - The connection breaks: the attempt fails. After three in a row the worker pauses, for up to 1 s at first and up to 30 s
+//     later. If the connection had been kept alive, the request is first sent again on a new one, as the same attempt.
+//   - No response within --job-timeout or --handler-timeout: the attempt fails, and another worker makes the next one. Without
+//     a timeout, the worker warns after five minutes, and a handler whose machine goes silent keeps its jobs for minutes.
+//   - The connection is refused, DNS or TLS fails, or the port closes each connection at once: no attempt is used. The worker
+//     logs that once, and leaves the queue or consumer group to other workers until it can connect again.
+//
+// A paused worker leaves the queue or consumer group to other workers. After the pause it sends one request as a probe, and
+// the other requests once the probe has a response. While a probe is slow, it sends another every 5 s. These rules tell a
+// handler that is down from a single job that the handler cannot take:
+//   - If the connections of different jobs have broken, probes use no attempt for the first 5 minutes.
+//   - A job whose connection has broken lets the other jobs go first. If its connection breaks again, the pauses do not grow.
+//   - A job that gets Retry-After again lets the other jobs go first after the pause, for half the pause and at most 30 s.
+//
+// A rebalance or a pause waits for the running requests. After a signal, or after a new connection was refused, they have
+// --drain to finish. A request is aborted when its job is canceled, or when the worker loses its session.
+//
+// Logs and errors show only the URL's host and port. HTTP_PROXY and HTTPS_PROXY are ignored. On Linux, SSL_CERT_FILE names a
+// private CA.
+//
+// # Rendering
+//
+// These are the rules of "latchkey render" that its help leaves out. The guide is
+// https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#keep-a-configuration-file-up-to-date.
+//
+// Templates:
+//   - CRLF, a byte order mark and UTF-16 in a template are converted. The file gets UTF-8 with LF.
+//   - service sorts the instances by id. Meta has the fields of an instance's metadata as text.
+//   - services reads and watches every key with its prefix, so give a prefix in a busy cluster. There and in "latchkey service
+//     list", any key NAME/ID whose value is JSON with an addr counts as an instance.
+//   - In text that instances and leaders have registered, all but ASCII letters, digits and _.:/@+- is percent-encoded. render
+//     warns if that changes a leader's value, a zone, a version or metadata. raw can add lines to the file.
+//   - quote and json use JSON's escapes, also for "$" and backticks.
+//   - fields accepts a byte order mark, also of UTF-16, and turns a byte that is not UTF-8 into U+FFFD. A value that begins
+//     with "{" and is not valid JSON fails the template. Any other value has no fields, and gets a warning unless it is blank.
+//   - render warns if the result contains "<no value>".
+//
+// The new file's path replaces {} in --check also inside quotes, as in su -c 'nginx -t -c {}'. Inside such a quoted command,
+// a path with spaces or other shell syntax is refused, so pass the path as an argument there.
+//
+// Changes and failures:
+//   - Something that the template has read changes: the file is rendered 200 ms later. So a deploy loses no request if each
+//     instance drains for longer than a check and a reload take, as under "latchkey service register".
+//   - The cluster is unreachable, or the template or the check fails: render says why and retries. With --once it exits with 1.
+//   - A service has no instance that is up: its last instances are rendered for --keep-lost, together with those that were lost
+//     without draining in the 20 s before. --keep-lost=0 drops them at once.
+//   - A service was never seen: it is rendered without instances, with a warning.
+//   - The cluster is new or was restored: the whole file stays for --keep-lost, with a warning, so that keys and instances can
+//     return. Meanwhile --once exits with 1, unless the new cluster gives the same file. --keep-lost=0 renders at once.
+//   - The reload fails, or render is killed before it: the reload is repeated, also by the next process.
+//   - A reload leaves a process running: on Linux that process is stopped, unless it has left the process group.
+//   - Another program edits or deletes the file: render warns within 5 s. It writes the file again at the next change in the
+//     cluster that concerns the template, or at the next start.
+//   - The template cannot be read again after SIGHUP: the previous template stays in use.
+//
+// The file's directory must be writable. The file keeps its mode and owner, and on Linux its ACL and, where allowed, its SELinux
+// label. A file that is deleted while render runs gets those attributes back. A new file has the mode 0644 less the umask; to
+// restrict it, create it first. Symbolic links are followed, and the check gets a path beside the link, so that relative
+// includes work. If the link's directory is read-only, that path is in a temporary directory with links to its entries.
+//
+// render keeps its state beside the file, so these rules also hold for a new process and for --once:
+//   - .FILE.services has the last instances of each service.
+//   - .FILE.cluster names the cluster that the file was rendered from. On etcd, a new process notices another cluster only if
+//     its id differs.
+//   - .FILE.reload marks that a reload is due.
+//   - .FILE.PID.new is the new file during a check. If render is killed then, the first rendering after two minutes removes it.
+//
 // [docs/cli.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/cli.md
 // [docs/signals.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/signals.md
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
