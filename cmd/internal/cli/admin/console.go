@@ -27,7 +27,8 @@ func newConsoleCommand(a *app) *cobra.Command {
 		Use:   "console",
 		Short: "serve the web console and the cluster's /metrics",
 		Long: `Serve the web console until interrupted: members, queues, topics, locks, elections, barriers, services and keys.
-/metrics has the figures of queues, topics and locks for Prometheus. Only members in --endpoints show their status.
+/metrics has the figures of queues, topics and locks for Prometheus.
+A member outside --endpoints is asked for its status at the client URLs that it advertises.
 
 Only this machine can connect unless --listen says otherwise. If the cluster has authentication enabled, every visitor
 logs in as one of its users. Otherwise everyone who can connect can change everything, unless --read-only is given.
