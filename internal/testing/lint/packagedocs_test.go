@@ -116,7 +116,8 @@ func checkPackageDocs(docs map[string]packageDoc, pages map[string]string) (faul
 	return faults
 }
 
-// checkCallKinds requires a package that has waits or requests to define them, and to link to the guide of its name.
+// checkCallKinds requires a package that has waits or requests to define them, and to link to the guide of its name
+// or to its section of the extras.
 func checkCallKinds(dir string, d packageDoc) (faults []string) {
 	if !slices.ContainsFunc(d.comments, callKind.MatchString) {
 		return nil
@@ -125,7 +126,8 @@ func checkCallKinds(dir string, d packageDoc) (faults []string) {
 		faults = append(faults, `uses the terms, so its comment needs one section "Waits and requests"`)
 	}
 	guide := manualSite + "docs/" + dir + ".md"
-	if !strings.Contains(d.overview, guide) {
+	isExtra := strings.Contains(d.overview, "The guide is "+manualSite+"docs/extras.md#")
+	if !isExtra && !strings.Contains(d.overview, guide) {
 		faults = append(faults, "does not link to its guide, "+guide)
 	}
 	return faults
