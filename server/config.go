@@ -261,7 +261,8 @@ type Extensions struct {
 	UnaryInterceptors  []grpc.UnaryServerInterceptor
 	StreamInterceptors []grpc.StreamServerInterceptor
 	// StatsHandler, such as otelgrpc's, sees every RPC. Of requests on a pipe and unary
-	// calls of the JSON gateway it sees TagRPC, Begin and End.
+	// calls of the JSON gateway it sees TagRPC, Begin and End. Requests on a pipe carry no trace context, so each is
+	// sampled as a trace of its own. With a StatsHandler, the member runs a goroutine for each of those requests.
 	StatsHandler stats.Handler
 	// ServerOptions are added to those of the gRPC server; they must not set
 	// credentials or a codec. With any of them the member offers no pipe, so that

@@ -9,6 +9,7 @@
 groups:
   - name: latchkey
     rules:
+      # majority_at_risk counts a target as a voter unless its last response in the past day was that of a learner.
       - alert: LatchkeyMemberDown
         expr: |
           label_replace(up{job="latchkey"} == 0, "symptom", "no_response", "", "")
@@ -58,6 +59,7 @@ groups:
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#learner-not-promoted
       # entries_behind never exceeds the real lag. Its minimum includes the step right after the member's scrape, where the
       # offset leaves only commit indexes from before that scrape. Its second condition compares two values of one scrape.
+      # The alert can miss a steady lag of less than one scrape interval.
       - alert: LatchkeyMemberSlow
         expr: |
           label_replace(increase(etcd_server_leader_changes_seen_total{job="latchkey"}[20m]) > 4, "symptom", "leader_changes", "", "")

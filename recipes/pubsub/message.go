@@ -77,7 +77,7 @@ type Msg[T any] struct {
 // [Msg.Tx]. Unlike the offset, it is the same after a redrive, and is not used again after a restore.
 //
 // It is empty in a dead letter that was stored without one; see
-// https://github.com/latchkey-go/latchkey/blob/main/docs/upgrade.md.
+// https://github.com/latchkey-go/latchkey/blob/main/CHANGELOG.md.
 func (m *Msg[T]) UID() string { return m.uid.String() }
 
 // NewMsg returns a message for a unit test of a handler, which needs no server. Its

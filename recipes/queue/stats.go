@@ -70,7 +70,7 @@ type Failures struct {
 	// neither a success nor a cancellation. Both are for monitoring: a crash or a lost response makes them inexact.
 	Total, Moved int64
 	// Unreported is the number of workers that do not report their attempts; see
-	// https://github.com/latchkey-go/latchkey/blob/main/docs/upgrade.md.
+	// https://github.com/latchkey-go/latchkey/blob/main/CHANGELOG.md.
 	Unreported int
 }
 

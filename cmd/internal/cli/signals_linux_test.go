@@ -26,7 +26,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-// conduct is a column of the table of signals in docs/cli.md.
+// conduct is a column of the table of signals in docs/signals.md.
 type conduct struct {
 	stops   []syscall.Signal                  // the signals that stop latchkey
 	passes  map[syscall.Signal]syscall.Signal // what the command gets for a signal to latchkey
