@@ -87,6 +87,13 @@
 // [ErrUncertain] only if they run out of time. For other writes the caller must find out, for example by reading the
 // key. A request still in flight can be applied after such a read.
 //
+// An operation of a recipe has the same three outcomes, with these qualifications:
+//   - A run of the caller's function counts as an effect. So a lock's Do reports ErrUncertain if the function has run and
+//     the lock was then lost.
+//   - A lost session or a restore can undo an effect, even just before the call returns.
+//   - A batch's Start and AddAll consist of several operations. After an error, repeat the call to add the remaining jobs.
+//   - A rate limiter's call that fails grants no permit, but may have used one up.
+//
 // # Requests and waits
 //
 // Each call that reaches the cluster, here and in the recipes, is one of two kinds, and its comment says which:

@@ -102,7 +102,8 @@
 //     member's key stays until the action has returned, for at most one TTL, or after Fail for the stop time.
 //   - A response is lost, or history is compacted: no effect. A member joins once or not at all, even if its request
 //     arrives late.
-//   - The cluster is unreachable: waits continue, unless the member's session ends, and requests time out.
+//   - The cluster is unreachable: waits continue, unless the member's session ends, and requests time out. With the default
+//     TTL, a member that only waits to enter thus gets [ErrLost] after about 8 s.
 //   - The session is lost, or the cluster is re-created or restored: members get [ErrLost]. Waits on gates, latches and
 //     [Phaser.AwaitAdvance] continue. A missing gate is open.
 //   - The store is full: members wait. [Gate.Hold] and a latch's writes get [client.ErrNoSpace].

@@ -56,12 +56,15 @@
 // has jumped". A sequence that is already above the revision advances as far as the revision has since that write.
 //
 // The key stores nothing but the number, so any other write of the key after the recovery prevents the jump. To keep
-// numbers small, set the key above all issued numbers before programs continue. You must do so in the cases that
-// [docs/extras.md] lists, in which the jump is missing or too short:
-//   - On etcd, in a re-created cluster, and with a small --bump-revision, the revision does not follow the clock.
+// numbers small, set the key above all issued numbers before programs continue. You must do so in these cases, in which
+// the jump is missing or too short:
+//   - On etcd, in a re-created cluster, and with a --bump-revision below the default, the revision does not follow the
+//     clock.
 //   - A key that is not in the snapshot looks like a new sequence, which starts at 1.
-//   - A very fast sequence is ahead of the clock.
-//   - Soon after an earlier recovery, the revision rises too little to tell the recovery from writes and elections.
+//   - A sequence is ahead of the clock if it has reserved more than 100,000 numbers a second, averaged since the last
+//     recovery. The unused numbers of a block count.
+//   - If the same data was already recovered less than 10 s earlier, the revision rises too little to tell the recovery
+//     from writes and elections. With revisions above 10¹⁴, that limit is 17 minutes.
 //
 // A running Sequence that finds the key below its own last block jumps too. If the revision does not follow the clock, the
 // Sequence continues above that block, and logs "sequence may repeat the numbers of other processes".
@@ -76,6 +79,5 @@
 // the client's namespace; see [docs/internals/keys.md].
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
-// [docs/extras.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/extras.md#sequences-after-a-recovery
 // [docs/internals/keys.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md
 package counter

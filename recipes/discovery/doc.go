@@ -34,7 +34,8 @@
 // # Guarantees
 //
 //   - Unique ids: an id belongs to one instance. A second registration, even in the same process, gets
-//     [ErrDuplicateID].
+//     [ErrDuplicateID]. An outage can give an id two owners: an instance keeps running after its lease has expired, and
+//     learns only when it reconnects that another instance has taken the id.
 //   - Registrations: a registration that loses its session or key restores itself with its latest value. It ends only
 //     with Close, when another instance takes its id, or when the client or a session given by [WithSession] ends. An
 //     instance that dies is reported as lost.

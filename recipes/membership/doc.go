@@ -25,7 +25,8 @@
 // # Guarantees
 //
 //   - Unique ids: an id belongs to one member. A second Join gets [ErrDuplicateID]. A membership that loses its session
-//     or key restores itself.
+//     or key restores itself. An outage can give an id two owners: a member keeps running after its lease has expired,
+//     and learns only when it reconnects that another member has taken the id.
 //   - Watchers: each view shows the group at one revision, and each revision that changes it has its own view.
 //     Revisions go back only if the cluster was re-created or restored. Only that and compaction can hide a change, and
 //     then the view is marked Resynced.

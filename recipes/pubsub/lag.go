@@ -26,6 +26,7 @@ import (
 type Lag struct {
 	// Messages is how many messages of the topic's are behind the cursors. Those
 	// that are being handled, or were handled and not stored yet, are among them.
+	// A falling number does not prove progress, because trimming and dead letters lower it too.
 	Messages   int64
 	Partitions []PartitionLag
 	// Trimmed counts the messages that retention has deleted before they were handled, since the consumer was created.

@@ -96,7 +96,7 @@ func MaxMessages(n int64) Option { return bound(func(r *store.Retention) { r.Mes
 //
 // The messages that were published between two trimming passes are freed together, once all of them are handled. So a
 // burst can fill a small quota although the consumers keep up. [MaxBytes] prevents that, but also deletes unhandled
-// messages.
+// messages. To lose none, size the quota for the whole burst.
 func Interest() Option { return bound(func(r *store.Retention) { r.Interest = true }) }
 
 // Unlimited allows a topic that keeps everything, until the store is full.

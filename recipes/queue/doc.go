@@ -159,7 +159,7 @@
 // The job frees its slot and keeps its place in its group. The client keeps its attempts and delay in memory, at about
 // 700 bytes for each key and 24 for each packed job. In that state:
 //   - Another process can run the job early, and with a lower Attempt. Each process counts its own attempts, so
-//     together they can exceed [WithMaxAttempts].
+//     together they can exceed [WithMaxAttempts]. A handler that must not act early has to check the time itself.
 //   - A failed job is still offered to other workers first. While there are some, its first two timeouts count no
 //     attempt.
 //   - Stats and Get show the job as ready, so rescheduling it to the present has no effect.
@@ -167,7 +167,8 @@
 //   - A packed job is retried only when the other jobs of its chunk have stopped running. Those stay with their worker
 //     meanwhile.
 //   - The dead letter of a packed job, or of one with a kept result, needs another key. Without room for it, the job is
-//     retried after at least 10 s, despite WithMaxAttempts or [Discard].
+//     retried after at least 10 s, despite WithMaxAttempts or [Discard]. Many such jobs can block the healthy jobs until
+//     space is freed.
 //
 // A worker still needs one more key for a chunk in which some jobs succeed and many fail. It also needs one to record
 // that a job with a [TTL] has started, after which it never expires. If these keys have no room, the worker logs that.

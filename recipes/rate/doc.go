@@ -45,7 +45,7 @@
 // incoming traffic, and etcd needs auto-compaction. A refusal changes no key, and may rest on a read that is a second old.
 //
 // The write is a compare-and-swap. A client gets no turn while clients that are closer to the cluster write the key during
-// each of its round trips, and logs a warning then.
+// each of its round trips, and logs a warning then. So give each region its own key.
 //
 // After a fast clock has written a key, a new process cannot credit the time for which the key was idle before. So
 // short-lived processes get too few permits until the key is deleted. A clock that is a minute ahead is logged.

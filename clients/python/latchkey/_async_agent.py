@@ -39,7 +39,8 @@ class AsyncAgent(BaseAgent):
     - work and consume cancel their handlers and await them. The jobs go back without counting an attempt. To let the handlers
       finish, set stop instead.
     - An enqueue or publish may have been applied. To repeat it safely, give both calls the same idempotency_key.
-    - A read of a subscription loses nothing. The next read continues after the last message.
+    - A read of a subscription loses nothing. The next read continues after the last message, and reuses the connection if it
+      starts within 0.5 s.
     - A canceled task waits at most 0.5 s for the agent. The release then continues in the background, and for 2 s at the
       program's exit.
 
