@@ -2,7 +2,6 @@ package snippets
 
 import (
 	"context"
-	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/lock"
