@@ -27,6 +27,7 @@
 //     keeps the order of each key.
 //   - Batches: a set's page lists 50 open and 50 ended batches, and any other batch can be opened by its ID. A batch's
 //     page lists its first 50 failed jobs. The counts are those of the last sweep, and the console does not sweep.
+//     Retrying a failed job changes the batch's outcome only while the batch is open.
 //   - Namespaces: the overview and /metrics cover all namespaces, including those that are created later. A prefix
 //     without a queue or topic is not listed as a namespace, but can be opened as one. The root's pages list locks,
 //     elections, barriers and services under their full names: the lock "db" in "shop/" is "shop/db" there.
@@ -126,6 +127,16 @@
 //     its line breaks and tabs.
 //
 // # Actions
+//
+// The pages have these actions:
+//
+//	Queues        retry, run now, cancel, pause, resume, redrive, purge
+//	Topics        seek, redrive, delete
+//	Locks         request release, break
+//	Elections     step down, hand over
+//	Barriers      reset
+//	Services      drain
+//	Keys, Leases  create, edit, delete, revoke
 //
 // An action on selected rows first asks a question that counts them, and then changes only those. Its result says how
 // many were already gone.

@@ -132,6 +132,22 @@
 // Root can keep 16 connections beyond the limits. At a full member, every 1,024 clients that keep reconnecting can
 // delay root's connection by 1 s, so raise etcdctl's --dial-timeout and --command-timeout there.
 //
+// All clients behind a proxy have the proxy's address, so do not set --max-connections-per-host there. A low ulimit -n
+// lowers the limit on connections: 1,024 files allow 768 connections.
+//
+// # Further limits
+//
+// These add to the limits in [docs/reference.md]:
+//   - A decoded request may take an eighth of --response-memory-bytes, and at least 32 MiB: 128 MiB by default. Each compare
+//     or nested message takes 192 bytes.
+//   - The compares, reads and deletions of one transaction may visit 4,000,000 keys plus twice the store's keys. Sorting
+//     counts a key up to 12 times.
+//   - A write fails with "request timed out" if it is not committed within 5s plus two election timeouts.
+//   - Beyond 100,000 waiting requests or 5,000 unapplied entries, requests fail with "too many requests".
+//   - A connection without a call or an open stream is closed after 2 minutes. A connection that has never sent a request
+//     is closed after 10s if another connection needs its place.
+//   - A client that does not read a large response loses its stream or its connection after 30 to 60s, or over HTTP after 20s.
+//
 // # One member
 //
 // This package is the configuration, Start and Stop, and the wiring of the parts below internal/:
@@ -158,6 +174,9 @@
 // the member's last second. Those writes return with a quorum, and [Backup] includes them.
 //
 // A member that loses its quorum after it has joined keeps serving serializable reads, and watches that require no leader.
+//
+// A start reads the whole checkpoint, and logs its progress every 2s. A stop may rewrite the history, so it takes longer
+// with a larger --history-bytes. A member that is killed while it stops loses nothing.
 //
 // # The first start
 //
@@ -285,8 +304,8 @@
 //     the same way, except those of users that have logged in from that address before.
 //   - A member keeps 100,000 simple tokens, and drops the least recently used.
 //
-// Repeating a wrong password does not count, and loopback addresses are exempt. Both "too many" errors have the status
-// Unavailable, so a resuming watch keeps trying.
+// Repeating a wrong password does not count, and loopback addresses are exempt. Clients behind a proxy share its address,
+// and so its limits. Both "too many" errors have the status Unavailable, so a resuming watch keeps trying.
 //
 // A member logs one refused login and one missing permission a minute for each user, and 100 in all. It logs a missing
 // permission at the level info, and not for a Range.
@@ -329,6 +348,7 @@
 //
 // [docs/guarantees.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/guarantees.md
 // [docs/operations.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/operations.md
+// [docs/reference.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/reference.md#server
 // [docs/security.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/security.md#roles-for-one-name
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md
 package server

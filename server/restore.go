@@ -81,6 +81,8 @@ type Restored struct {
 // the entry restoring.member stays there until a Restore succeeds. A file is checked
 // before DataDir is touched. Do not leave one data directory inside another.
 //
+// Alarms are kept. A key whose lease is missing from the snapshot is kept without a lease.
+//
 // IDs are computed as for a new cluster, from the token and a digest of the
 // snapshot. So the cluster is a new one even if the token is that of the
 // old one, and members that were restored from different snapshots, or not at

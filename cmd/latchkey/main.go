@@ -66,8 +66,26 @@
 // As an exception, a negative --wait, --grace, --drain or --snooze counts as 0, so that a script can pass the time that
 // is left until a deadline.
 //
-// Connection flags may come before or after the name of a subcommand. --write-out and --command-timeout are etcdctl's
-// names for --output and --timeout. etcdctl's --dial-timeout, --keepalive-time and --keepalive-timeout have no effect.
+// Connection flags may come before or after the name of a subcommand.
+//
+// # The server
+//
+// Zero as the value of a flag selects its default. However, --auto-compaction-retention=0 keeps history of any age, and the
+// backup flags refuse zero. SIGTERM makes a member transfer its leadership and stop.
+//
+// # Commands of etcdctl
+//
+// The commands and flags of etcd v2's etcdctl work on v3 data. Three of their terms have another meaning:
+//
+//   - A directory is the set of keys that begin with its name and a slash. It exists as long as it has a key, so there is
+//     no mkdir. A key may have the name of a directory.
+//   - An index is a revision. --swap-with-index and --with-index compare the revision of the key's last change, and
+//     --after-index is a revision to continue from.
+//   - A TTL is a lease. --ttl makes a lease for the key, and --lease shares one among keys. A write with neither flag leaves
+//     the key without a lease.
+//
+// --write-out and --command-timeout are etcdctl's names for --output and --timeout. etcdctl's --dial-timeout,
+// --keepalive-time and --keepalive-timeout have no effect.
 //
 // # Output
 //
@@ -80,10 +98,12 @@
 //
 // # Long commands
 //
-// These rules apply to "endpoint hashkv", "compact --physical", "defrag" and "snapshot save":
+// "endpoint hashkv", "compact --physical", "defrag" and "snapshot save" take longer as the store grows, so the default of
+// --timeout does not limit the member's work. These rules apply instead:
 //
 //   - They fail within seconds if the member exits, or does not respond to a first status request or to a health check.
-//   - A --timeout that the user gives limits each request.
+//   - A --timeout that the user gives limits each request. Give one behind etcd grpc-proxy, which responds to health checks
+//     itself: a member that begins to hang there is otherwise not noticed.
 //   - A snapshot may pause for 30 s, or for --timeout if that is longer. Without the flag, that limit applies only after
 //     the snapshot's first byte.
 //   - If only a member's disk hangs, they wait until the member exits on a stalled WAL write. That happens only after a
@@ -180,7 +200,12 @@
 //     script, and the code is not 130.
 //
 // At a prompt, a command whose input and output are the terminal gets Ctrl-C alone, so $? is the command's own code. In a
-// script or pipeline, the command gets the terminal when it first reads the terminal or changes its settings.
+// script or pipeline, the command gets the terminal when it first reads the terminal or changes its settings, as a
+// password prompt does. From then until the command ends, two things differ:
+//
+//   - If the command catches Ctrl-C, the script goes on. Check the exit code.
+//   - A pager that reads the terminal, as in "latchkey lock a -- make | less", suspends latchkey. Type fg before the lease
+//     expires.
 //
 // # Pipes
 //
@@ -210,6 +235,8 @@
 // A daemon that a worker's command starts needs streams of its own, because the command's pipes are closed after its end.
 // Processes that outlive the first one, such as the tee of "exec > >(tee log)", have --grace to end. Time in which their
 // output waits for its reader does not count, but a timeout, a lost job or the end of the drain still stops them.
+//
+// If the reader of standard error falls behind, a worker buffers 4 MiB, and drops what does not fit.
 //
 // Before latchkey exits, it waits for the readers of standard output and standard error. After a signal and the drain, it
 // waits at most a second for each.
