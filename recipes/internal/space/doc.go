@@ -9,7 +9,7 @@
 // A producer calls [Guard.Admit] before each write of new data. A consumer calls [Guard.AdmitRecord] before it stores
 // data that it can do without. The other writes of consumers use [client.WithReserve], and are not checked here.
 //
-// docs/capacity.md says what users see at each limit.
+// The packages queue and pubsub say under "Near a quota" what users see at each limit.
 //
 // # Measurements
 //
