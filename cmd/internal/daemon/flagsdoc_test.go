@@ -12,7 +12,7 @@ import (
 
 const flagsHead = "# Flags of latchkey server\n\n" +
 	"<!-- Written by `go test ./cmd/internal/daemon -run FlagsDoc -args -rewrite`. -->\n\n" +
-	"You can also give these flags [in the environment or in a file](deploy.md#settings). All flags of etcd 3.7.3 are known.\n" +
+	"You can also give these flags [in the environment or in a file](deploy.md#settings). The server recognizes all flags of etcd 3.7.3.\n" +
 	"`BYTES` is a number, or [a size](cli.md#input) such as `64MiB`, `64Mi` or `500MB`.\n\n"
 
 // TestFlagsDoc keeps docs/flags.md the same as the table.
@@ -44,7 +44,8 @@ func TestFlagsDoc(t *testing.T) {
 			}
 		}
 	}
-	doc.WriteString("\n## Feature gates\n\n`--feature-gates` takes etcd's names. `InitialCorruptCheck` compares the data before serving; the others have no effect.\n\n")
+	doc.WriteString("\n## Feature gates\n\n`--feature-gates` takes etcd's names. " +
+		"With `InitialCorruptCheck`, a member compares its data with that of the other members before it serves clients. The other gates have no effect.\n\n")
 	doc.WriteString("| gate | because |\n|---|---|\n")
 	for _, g := range featureGates {
 		if g.why != "" {
