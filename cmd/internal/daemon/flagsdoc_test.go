@@ -44,7 +44,7 @@ func TestFlagsDoc(t *testing.T) {
 			}
 		}
 	}
-	doc.WriteString("\n## Feature gates\n\n`--feature-gates` takes etcd's names. " +
+	doc.WriteString("\n## Feature gates\n\n`--feature-gates` accepts the names of etcd's feature gates. " +
 		"With `InitialCorruptCheck`, a member compares its data with that of the other members before it serves clients. The other gates have no effect.\n\n")
 	doc.WriteString("| gate | because |\n|---|---|\n")
 	for _, g := range featureGates {
