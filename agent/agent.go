@@ -98,13 +98,13 @@ type route struct {
 var routes = map[string]route{
 	"enqueue":   {http.MethodPost, adding, "delay priority group key header max-length", (*Agent).enqueue},
 	"publish":   {http.MethodPost, adding, "key header max-age", (*Agent).publish},
-	"take":      {http.MethodPost, lasting, "wait release", (*Agent).take},
-	"consume":   {http.MethodPost, lasting, "group wait max-age release", (*Agent).consume},
+	"take":      {http.MethodPost, lasting, "wait release clock", (*Agent).take},
+	"consume":   {http.MethodPost, lasting, "group wait max-age release clock", (*Agent).consume},
 	"complete":  {http.MethodPost, finishing, "", (*Agent).complete},
 	"fail":      {http.MethodPost, finishing, "delay dead", (*Agent).fail},
 	"release":   {http.MethodPost, finishing, "", (*Agent).release},
-	"lock":      {http.MethodPost, lasting, "wait release", (*Agent).lock},
-	"campaign":  {http.MethodPost, lasting, "wait release", (*Agent).campaign},
+	"lock":      {http.MethodPost, lasting, "wait release clock", (*Agent).lock},
+	"campaign":  {http.MethodPost, lasting, "wait release clock", (*Agent).campaign},
 	"subscribe": {http.MethodGet, lasting, "from max-age", (*Agent).subscribe},
 	"leader":    {http.MethodGet, lasting, "", (*Agent).leader},
 }
@@ -157,7 +157,6 @@ func (a *Agent) serve(r *request) error {
 		return pathErr
 	}
 	if r.URL.Path == "/v1/openapi.json" && r.Method == http.MethodGet {
-		r.w.Header().Set(timeHeader, strconv.FormatInt(time.Now().UnixMilli(), 10))
 		return r.write(http.StatusOK, "application/json", openAPI)
 	}
 	path, versioned := strings.CutPrefix(r.URL.Path, "/v1/")
@@ -172,6 +171,9 @@ func (a *Agent) serve(r *request) error {
 	case name == "":
 		return errInvalid.errorf("the path %q must end with a name", r.URL.Path)
 	}
+	if r.URL.Query().Has("clock") {
+		return serveTime(r, name, route)
+	}
 	r.handlerMayNeed = verb == "lock" && r.mayBeHandler()
 	if err := a.admit(route.class, r.handlerMayNeed); err != nil {
 		return err
@@ -181,6 +183,16 @@ func (a *Agent) serve(r *request) error {
 		return err
 	}
 	return route.serve(a, r)
+}
+
+// serveTime responds with the agent's time in place of a hold. It needs no admission, because a caller that was given a
+// hold must get the time even if the agent is full or draining.
+func serveTime(r *request, name string, route route) error {
+	if err := r.parse(name, strings.Fields(route.params)); err != nil {
+		return err
+	}
+	r.w.Header().Set(timeHeader, strconv.FormatInt(time.Now().UnixMilli(), 10))
+	return r.write(http.StatusNoContent, "", nil)
 }
 
 func (a *Agent) authorize(r *http.Request) error {

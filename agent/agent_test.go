@@ -146,15 +146,21 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-func TestDocumentComesWithTheAgentsTime(t *testing.T) {
-	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/openapi.json", nil)
-	r.RemoteAddr = "127.0.0.1:1"
-	w := httptest.NewRecorder()
-	before := time.Now().Truncate(time.Millisecond)
-	New(nil, Config{}).ServeHTTP(w, r)
-	milliseconds, err := strconv.ParseInt(w.Header().Get("Latchkey-Time"), 10, 64)
-	require.NoError(t, err)
-	require.WithinRange(t, time.UnixMilli(milliseconds), before, time.Now())
+// The agent has no client and is draining, so it could serve no request for a hold.
+func TestRouteOfAHoldGivesTheAgentsTime(t *testing.T) {
+	a := New(nil, Config{})
+	a.drain()
+	for _, route := range []string{"lock", "campaign", "take", "consume"} {
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost/v1/"+route+"/a?clock=only", nil)
+		r.RemoteAddr = "127.0.0.1:1"
+		w := httptest.NewRecorder()
+		before := time.Now().Truncate(time.Millisecond)
+		a.ServeHTTP(w, r)
+		require.Equal(t, http.StatusNoContent, w.Code, route)
+		milliseconds, err := strconv.ParseInt(w.Header().Get("Latchkey-Time"), 10, 64)
+		require.NoError(t, err)
+		require.WithinRange(t, time.UnixMilli(milliseconds), before, time.Now())
+	}
 }
 
 func TestProbesNeedNoToken(t *testing.T) {

@@ -67,6 +67,7 @@ var rules = map[string]rule{
 	"delay": delayRule, "wait": delayRule, "group": textRule, "key": textRule,
 	"priority": numberRule(0), "max-length": numberRule(1),
 	"dead": choiceRule("true", "false"), "from": choiceRule("latest", "earliest"), "release": choiceRule("close", "explicit"),
+	"clock": choiceRule("only"),
 	"max-age": {"a positive duration such as 24h", func(s string) bool {
 		d, err := time.ParseDuration(s)
 		return err == nil && d > 0

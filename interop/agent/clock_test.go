@@ -34,10 +34,13 @@ const (
 	timeExact     timeService = iota
 	timeOnlyDate              // as from an older agent
 	timeFailsOnce             // the first request fails
-	timeRefused               // by a proxy that forwards only some routes
-	timeAbsent                // refused by a proxy that sends no Date
+	timeLate                  // the proxy takes the agent for unready during proxyDownTime
+	timeOfProxy               // refused by a proxy whose Date is as wrong as the caller's clock
 	timeSilent                // no request gets a response
 )
+
+// proxyDownTime is how long HAProxy's default health checks take to accept an agent again.
+const proxyDownTime = 4 * time.Second
 
 // clockCase is a caller with its own clock, which reaches the agent through a tunnel on a loopback address.
 type clockCase struct {
@@ -61,7 +64,7 @@ func TestClientsWorkWithAnyClock(t *testing.T) {
 		"lock after a wait, behind, only Date": {lockAfterWait, -beyondPromise, timeOnlyDate},
 		"delayed request, ahead":               {jobAfterDelayedRequest, beyondPromise, timeExact},
 		"first request for the time fails":     {jobAfterWait, 0, timeFailsOnce},
-		"proxy refuses to relay the time":      {jobAfterWait, 0, timeRefused},
+		"proxy takes the agent for unready":    {lockAfterWait, 0, timeLate},
 	})
 }
 
@@ -76,7 +79,7 @@ func TestLateLinePromisesNothingWithAnyClock(t *testing.T) {
 		"held back, behind, only Date": {lineHeldBack, -beyondPromise, timeOnlyDate},
 		"held back, behind, silent":    {lineHeldBack, -beyondPromise, timeSilent},
 		"corrected clock, silent":      {lineAfterCorrectionHeldBack, 2 * beyondPromise, timeSilent},
-		"held back, behind, no time":   {lineHeldBack, -beyondPromise, timeAbsent},
+		"held back, behind, its proxy": {lineHeldBack, -beyondPromise, timeOfProxy},
 		"second lock, behind":          {lineOfSecondLockHeldBack, -beyondPromise, timeExact},
 	})
 }
@@ -173,7 +176,7 @@ func lineAfterCorrectionHeldBack(c *clockTunnel) {
 	c.startCaller("corrected").expect("lost").succeed()
 }
 
-// clockTunnel relays the requests of one caller.
+// clockTunnel relays the requests of one caller. Like a strict proxy, it forwards only the method POST.
 type clockTunnel struct {
 	*programs
 	clock clockCase
@@ -185,7 +188,7 @@ type clockTunnel struct {
 	lineDelay     time.Duration // with onlyFirstLine
 
 	requests     atomic.Int64 // for the lock or queue
-	timeRequests atomic.Int64
+	firstTimeAsk atomic.Pointer[time.Time]
 	completed    atomic.Bool
 	granted      atomic.Bool // with onlyFirstLine
 }
@@ -199,12 +202,7 @@ func (c *clockTunnel) startCaller(scenario string) *caller {
 		Transport: c,
 		ErrorLog:  log.New(c.t.Output(), "", 0),
 	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c.clock.time == timeAbsent {
-			w.Header()["Date"] = nil // keeps net/http from adding it
-		}
-		proxy.ServeHTTP(w, r)
-	}))
+	server := httptest.NewServer(proxy)
 	c.t.Cleanup(server.Close)
 	script := "python/tests/clocks.py"
 	if c.language == "node" {
@@ -235,7 +233,9 @@ func (c *clockTunnel) occupyLock() (release func()) {
 
 func (c *clockTunnel) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
-	case r.URL.Path == timePath:
+	case r.Method != http.MethodPost:
+		return nil, syscall.ECONNRESET
+	case asksForTime(r):
 		return c.relayTime(r)
 	case path.Base(r.URL.Path) == c.name:
 		return c.relayHold(r)
@@ -246,22 +246,27 @@ func (c *clockTunnel) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (c *clockTunnel) relayTime(r *http.Request) (*http.Response, error) {
-	isFirst := c.timeRequests.Add(1) == 1
+	now := time.Now()
+	isFirst := c.firstTimeAsk.CompareAndSwap(nil, &now)
 	if c.clock.time == timeFailsOnce && isFirst {
 		return nil, syscall.ECONNRESET
 	}
-	if c.clock.time == timeRefused || c.clock.time == timeAbsent {
-		return &http.Response{StatusCode: http.StatusForbidden, Body: http.NoBody}, nil
+	if c.clock.time == timeLate && now.Sub(*c.firstTimeAsk.Load()) < proxyDownTime {
+		return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
+	}
+	if c.clock.time == timeOfProxy {
+		date := now.Add(c.clock.offset).UTC().Format(http.TimeFormat)
+		return &http.Response{StatusCode: http.StatusForbidden, Header: http.Header{"Date": {date}}, Body: http.NoBody}, nil
 	}
 	if c.clock.time == timeSilent {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
 	}
-	res, err := http.DefaultTransport.RoundTrip(r)
-	if err == nil && c.clock.time == timeOnlyDate {
-		res.Header.Del(timeHeader)
+	if c.clock.time == timeOnlyDate {
+		refusal := http.Header{"Content-Type": {"application/problem+json"}} // the tunnel's server adds Date
+		return &http.Response{StatusCode: http.StatusBadRequest, Header: refusal, Body: http.NoBody}, nil
 	}
-	return res, err
+	return http.DefaultTransport.RoundTrip(r)
 }
 
 func (c *clockTunnel) relayHold(r *http.Request) (*http.Response, error) {

@@ -143,6 +143,9 @@ func TestOpenAPI(t *testing.T) {
 	for c.do(anyStatus, "GET /readyz", "").input.Status != 200 {
 		require.True(t, pause(c.ctx, 100*time.Millisecond))
 	}
+	for _, hold := range []string{"lock/l?", "campaign/e?", "take/q?", "consume/t?group=g&"} {
+		c.do(204, "POST "+hold+"clock=only", "")
+	}
 	released := c.do(200, "POST lock/l?release=explicit", "")
 	c.do(204, "POST release/"+released.until("receipt").Receipt, "")
 	released.until("released")

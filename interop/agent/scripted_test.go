@@ -13,18 +13,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A client requests the agent's time at this path, and finds it in this header.
-const (
-	timePath   = "/v1/openapi.json"
-	timeHeader = "Latchkey-Time"
-)
+// timeHeader has the agent's time.
+const timeHeader = "Latchkey-Time"
+
+func asksForTime(r *http.Request) bool { return r.URL.Query().Has("clock") }
 
 // scriptedAgent responds to a request for a job or lock with one line, serves its time, and passes other requests to finish.
 // It returns its URL.
 func (p *programs) scriptedAgent(valid time.Duration, stopping string, finish http.HandlerFunc) string {
 	var finished atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == timePath {
+		if asksForTime(r) {
 			w.Header().Set(timeHeader, strconv.FormatInt(time.Now().UnixMilli(), 10))
 			return
 		}

@@ -39,22 +39,16 @@ export class RoundTrip {
 
 /** Estimates the skew: this clock minus the agent's. */
 export class Clock {
-  #requestTime;
   #skew = 0;
   #isVerified = false;
 
-  /** @param {() => Promise<RoundTrip>} requestTime */
-  constructor(requestTime) {
-    this.#requestTime = requestTime;
-  }
-
   /**
-   * Returns the skew for a new hold. It throws the last error of the requests for the agent's time.
-   * @param {RoundTrip} firstLine
+   * Returns the skew for a new hold. It throws the error of requestTime.
+   * @param {RoundTrip} firstLine @param {() => Promise<RoundTrip>} requestTime
    */
-  async skew(firstLine) {
+  async skew(firstLine, requestTime) {
     if (firstLine.isPrompt) this.#verify(firstLine);
-    else if (!this.#fits(firstLine)) await this.#measure();
+    else if (!this.#fits(firstLine)) await this.#measure(requestTime);
     this.#skew = Math.min(this.#skew, firstLine.greatestSkew + ROUNDING);
     return this.#skew;
   }
@@ -65,24 +59,17 @@ export class Clock {
     return this.#isVerified && -PROMPT <= age && age <= AGE_MAX;
   }
 
-  /** Repeats a failed round trip, or a slow one that has changed the estimate. Either would shorten promises. */
-  async #measure() {
+  /**
+   * Repeats a slow round trip that has changed the estimate, because it would shorten promises.
+   * @param {() => Promise<RoundTrip>} requestTime
+   */
+  async #measure(requestTime) {
     for (let attempt = 1; attempt <= MEASUREMENTS_MAX; attempt++) {
-      try {
-        const isFinal = await this.#measureOnce();
-        if (isFinal) return;
-      } catch (error) {
-        if (attempt === MEASUREMENTS_MAX) throw error;
-      }
+      const trip = await requestTime();
+      const isFinal = trip.isPrompt || trip.allows(this.#skew);
+      this.#verify(trip);
+      if (isFinal) return;
     }
-  }
-
-  /** Reports whether the estimate is final. */
-  async #measureOnce() {
-    const trip = await this.#requestTime();
-    const isFinal = trip.isPrompt || trip.allows(this.#skew);
-    this.#verify(trip);
-    return isFinal;
   }
 
   /** @param {RoundTrip} trip */

@@ -13,8 +13,10 @@ export const GRACE = 2000;
 export const SILENCE = 15_000;
 const TICK = 100;
 const TIMER_MAX = 2 ** 31 - 1;
-/** The route that every agent serves without the cluster. */
-const DOCUMENT = "openapi.json";
+/** The milliseconds for the agent's time. After a short outage, a proxy may still take the agent for unready. */
+const TIME_PATIENCE = 10_000;
+/** The type of the agent's own refusals. */
+const PROBLEM = "application/problem+json";
 
 /**
  * @typedef {object} Request
@@ -78,8 +80,9 @@ export class Response {
   #chunks;
   #buffer = "";
 
-  /** @param {http.IncomingMessage} message @param {number} sent the Unix time just before the request */
-  constructor(message, sent) {
+  /** @param {Request} request @param {http.IncomingMessage} message @param {number} sent the Unix time just before the request */
+  constructor(request, message, sent) {
+    this.request = request;
     this.#message = message;
     this.#chunks = message.setEncoding("utf8")[Symbol.asyncIterator]();
     this.status = message.statusCode ?? 0;
@@ -132,7 +135,7 @@ export class Transport {
   /** @type {Pool} */
   #pool;
   #prefix = "";
-  #clock = new Clock(() => this.#requestTime());
+  #clock = new Clock();
 
   /**
    * @param {string} url @param {string} token @param {string | undefined} cacert
@@ -168,7 +171,7 @@ export class Transport {
     const response = await this.#send(request, timeout, signal);
     if (response.status < 300) return response;
     const body = await response.rest();
-    if (response.headers["content-type"] === "application/problem+json") throw fromProblem(JSON.parse(body));
+    if (response.headers["content-type"] === PROBLEM) throw fromProblem(JSON.parse(body));
     if (body.includes("HTTP request to an HTTPS server")) throw new Refused("the agent is an HTTPS server; use a URL with https://");
     const detail = `status ${response.status} is not from the agent: ${JSON.stringify(body.slice(0, 200))}`;
     throw fromProblem({ type: "", status: response.status, detail });
@@ -205,23 +208,29 @@ export class Transport {
    */
   async skew(response, written) {
     const firstLine = new RoundTrip(response.sent, written, Date.now());
+    const deadline = performance.now() + TIME_PATIENCE;
+    const measure = () => this.persist("read the agent's clock", () => this.#requestTime(response.request), { deadline });
     try {
-      return await this.#clock.skew(firstLine);
+      return await this.#clock.skew(firstLine, measure);
     } catch (cause) {
-      this.onError(new Unavailable(`read the agent's clock at /v1/${DOCUMENT}: ${describe(cause)}; the new hold may end early`));
+      this.onError(new Unavailable(`read the agent's clock: ${describe(cause)}; the new hold may end early`));
       return firstLine.leastSkew;
     }
   }
 
-  /** A proxy that refuses the route gives its own time, which stands in for the agent's. */
-  async #requestTime() {
-    const response = await this.#send({ route: DOCUMENT, name: "" }, GRACE);
+  /**
+   * Uses the hold's route, which every proxy forwards. An older agent refuses the parameter, and gives only Date.
+   * @param {Request} hold
+   */
+  async #requestTime({ route, name, params }) {
+    const response = await this.#send({ route, name, params: { ...params, clock: "only" } }, GRACE);
     const received = Date.now();
     await response.rest(GRACE);
     const time = Number(response.headers["latchkey-time"]);
     if (time > 0) return new RoundTrip(response.sent, time, received);
-    const date = Date.parse(response.headers.date ?? ""); // an older agent sends only that
-    if (Number.isNaN(date) || response.status >= 500) throw new Unavailable(`status ${response.status}, without the agent's time`);
+    const date = Date.parse(response.headers.date ?? "");
+    const isFromAgent = response.headers["content-type"] === PROBLEM; // a proxy's response has the proxy's clock
+    if (Number.isNaN(date) || !isFromAgent) throw new Unavailable(`status ${response.status}, without the agent's time`);
     return new RoundTrip(response.sent, date, received, 1000);
   }
 
@@ -232,13 +241,13 @@ export class Transport {
     for (const [param, values] of Object.entries(params)) {
       for (const value of [values ?? []].flat()) query.append(param, String(value));
     }
-    const path = route === DOCUMENT ? `/v1/${DOCUMENT}` : `/v1/${route}/${encodeURIComponent(name)}?${query}`;
+    const path = `/v1/${route}/${encodeURIComponent(name)}?${query}`;
     // The agent compares this with the path that arrives. A long query could exceed a limit on headers if it were sent twice.
     const repeated = path.length <= 2048 ? path : path.split("?")[0];
     const request = http.request({
       ...this.#options,
       agent: this.#pool,
-      method: ["subscribe", DOCUMENT].includes(route) ? "GET" : "POST",
+      method: route === "subscribe" ? "GET" : "POST",
       path: this.#prefix + path,
       headers: { ...this.#options.headers, ...headers, "latchkey-path": repeated },
     });
@@ -251,7 +260,7 @@ export class Transport {
     request.on("socket", (socket) => this.#pool.whenReady(socket, ready));
     request.setSocketKeepAlive(true, SILENCE); // a wait has no other traffic
     const expire = () => request.destroy(new Error("timed out"));
-    let cancel = route === DOCUMENT ? limitInTicks(timeout, expire) : limit(timeout, expire);
+    let cancel = params.clock ? limitInTicks(timeout, expire) : limit(timeout, expire);
     const abort = () => {
       cancel();
       cancel = limit(connected ? GRACE : 0, expire);
@@ -262,7 +271,7 @@ export class Transport {
       // With a string as the body, Node would write the headers as UTF-8 too.
       const bytes = Buffer.from(body ?? "");
       const message = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(bytes));
-      return new Response(message, sent);
+      return new Response({ route, name, params }, message, sent);
     } catch (cause) {
       if (connected) throw new Uncertain(`no response from the agent: ${describe(cause)}`, { cause });
       throw this.#pool.connectError(request.socket, cause);

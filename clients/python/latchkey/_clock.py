@@ -14,8 +14,6 @@ from __future__ import annotations
 
 from typing import Callable, NamedTuple
 
-from ._errors import Unavailable, Uncertain
-
 ROUNDING = 0.002  # seconds by which a time that the agent gives in milliseconds can be wrong
 PROMPT = 0.2  # seconds within which a round trip verifies the estimate
 AGE_MAX = 0.5  # seconds that a first line may look old and still fit the estimate
@@ -51,7 +49,7 @@ class Clock:
         self._is_verified = False
 
     def skew(self, first_line: RoundTrip, measure: Callable[[], RoundTrip]) -> float:
-        """Returns the skew for a new hold. measure requests the agent's time, and its last error is raised."""
+        """Returns the skew for a new hold. measure requests the agent's time, and its error is raised."""
         if first_line.is_prompt():
             self._verify(first_line)
         elif not self._fits(first_line):
@@ -64,14 +62,9 @@ class Clock:
         return self._is_verified and -PROMPT <= age <= AGE_MAX
 
     def _measure(self, measure: Callable[[], RoundTrip]) -> None:
-        """Repeats a failed round trip, or a slow one that has changed the estimate. Either would shorten promises."""
-        for attempt in range(1, MEASUREMENTS_MAX + 1):
-            try:
-                trip = measure()
-            except (Unavailable, Uncertain):
-                if attempt == MEASUREMENTS_MAX:
-                    raise
-                continue
+        """Repeats a slow round trip that has changed the estimate, because it would shorten promises."""
+        for _ in range(MEASUREMENTS_MAX):
+            trip = measure()
             is_final = trip.is_prompt() or trip.allows(self._skew)
             self._verify(trip)
             if is_final:

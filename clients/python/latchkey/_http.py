@@ -32,7 +32,8 @@ SILENCE = 15.0  # seconds that the agent may take beyond a wait, or between two 
 GRACE = 2.0  # seconds for the response to a request that was given up
 IDLE_MAX = 128  # connections that a transport keeps if it saves descriptors
 PORTS = {"http": 80, "https": 443}
-DOCUMENT = "openapi.json"  # the route that every agent serves without the cluster
+TIME_PATIENCE = 10.0  # seconds for the agent's time. After a short outage, a proxy may still take the agent for unready
+PROBLEM = "application/problem+json"  # the type of the agent's own refusals
 
 
 def duration(seconds: float | None) -> str | None:
@@ -47,11 +48,12 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = {}
 
     def method(self) -> str:
-        return "GET" if self.route in ("subscribe", DOCUMENT) else "POST"
+        return "GET" if self.route == "subscribe" else "POST"
+
+    def is_for_lock_or_leadership(self) -> bool:
+        return self.route in ("lock", "campaign") and "clock" not in self.params
 
     def path(self) -> str:
-        if self.route == DOCUMENT:
-            return "/v1/" + DOCUMENT
         query = urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
         return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}?{query}"
 
@@ -59,7 +61,10 @@ class Request(NamedTuple):
 class Response:
     """A response that owns its connection. One thread at a time may use it."""
 
-    def __init__(self, connection: Connection, keep: Callable[[Connection], None], sent: float, is_withdrawn: bool) -> None:
+    def __init__(
+        self, request: Request, connection: Connection, keep: Callable[[Connection], None], sent: float, is_withdrawn: bool,
+    ) -> None:
+        self.request = request
         self.sent = sent  # the Unix time just before the request
         self.is_withdrawn = is_withdrawn
         self.socket: socket.socket = connection.sock
@@ -131,7 +136,7 @@ class Transport:
         if response.raw.status < 300:
             return response
         body = response.rest()
-        if response.raw.getheader("Content-Type") == "application/problem+json":
+        if response.raw.getheader("Content-Type") == PROBLEM:
             raise from_problem(json.loads(body))
         if b"HTTP request to an HTTPS server" in body:
             raise Refused("the agent is an HTTPS server; use a URL with https://")
@@ -141,16 +146,21 @@ class Transport:
     def skew(self, response: Response, written: float) -> float:
         """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
         first_line = RoundTrip(response.sent, written, time.time())
+        deadline = time.monotonic() + TIME_PATIENCE
+
+        def measure() -> RoundTrip:
+            return persist("read the agent's clock", lambda: self._request_time(response.request), deadline=deadline)
+
         try:
-            return self._clock.skew(first_line, self._request_time)
+            return self._clock.skew(first_line, measure)
         except (Unavailable, Uncertain) as error:
-            log.warning("latchkey: read the agent's clock at /v1/%s: %s; the new hold may end early", DOCUMENT, error)
+            log.warning("latchkey: read the agent's clock: %s; the new hold may end early", error)
             return first_line.least_skew()
 
     def _exchange(self, request: Request, timeout: float | None, stop: Stop) -> Response:
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
-            if self.saves_descriptors and request.route in ("lock", "campaign") and is_reserved(connection.sock):
+            if self.saves_descriptors and request.is_for_lock_or_leadership() and is_reserved(connection.sock):
                 raise Unavailable("too many open files, and the rest are kept for holders; raise the limit with ulimit -n")
             path = request.path()
             headers = {**self._headers, **request.headers, "Latchkey-Path": _repeated(path)}
@@ -162,18 +172,18 @@ class Transport:
             if is_withdrawn:
                 withdraw(connection.sock)
                 connection.sock.settimeout(GRACE)
-            return Response(connection, self._keep, sent, is_withdrawn)
+            return Response(request, connection, self._keep, sent, is_withdrawn)
 
-    def _request_time(self) -> RoundTrip:
-        """An older agent sends only Date, as does a proxy that refuses this route."""
-        response = self._exchange(Request(DOCUMENT, ""), GRACE, NEVER)
+    def _request_time(self, hold: Request) -> RoundTrip:
+        """Uses the hold's route, which every proxy forwards. An older agent refuses the parameter, and gives only Date."""
+        response = self._exchange(Request(hold.route, hold.name, {**hold.params, "clock": "only"}), GRACE, NEVER)
         received = time.time()
         response.rest()
         milliseconds = response.raw.getheader("Latchkey-Time", "")
         if milliseconds.isdecimal():
             return RoundTrip(response.sent, int(milliseconds) / 1000, received)
         date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))
-        if date is None or response.raw.status >= 500:
+        if date is None or response.raw.getheader("Content-Type") != PROBLEM:  # a proxy's response has the proxy's clock
             raise Unavailable(f"status {response.raw.status}, without the agent's time")
         return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
 
