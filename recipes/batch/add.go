@@ -18,6 +18,8 @@ const (
 	addMax = 30
 	// resultKept is how long a job's result waits for a sweep.
 	resultKept = 30 * 24 * time.Hour
+	// quietWait is how long a producer waits for room in a queue before it logs that.
+	quietWait = time.Minute
 )
 
 // Item is one job for [AddAll].
@@ -32,7 +34,9 @@ type Item[J any] struct {
 // [queue.KeepResult]. It is a request.
 //
 // In a handler, Add commits at once and not with the job's Tx: the new job stays if the handler fails. If q is at
-// [queue.WithMaxLength], Add waits for room within [Set.Start], and returns [queue.ErrFull] in a handler.
+// [queue.WithMaxLength], Add waits for room within [Set.Start], and returns [queue.ErrFull] for the Batch of [Set.Of].
+// So if a handler calls Start and adds to its own queue, open q without that limit. Otherwise all handlers can wait for the
+// room that their own jobs take. A wait of over a minute is logged.
 //
 // Errors include [ErrInvalid], [ErrClosed], [ErrNotFound], and those of [queue.Queue.EnqueueTx].
 func Add[J any](ctx context.Context, b *Batch, q *queue.Queue[J], key string, v J, opts ...queue.EnqueueOption) error {
@@ -110,10 +114,14 @@ func (a adder[J]) check(items []Item[J]) error {
 // addWhenRoom repeats add. A producer waits while the queue is full, also through an outage. A handler does not wait,
 // because its own job may have the room.
 func (a adder[J]) addWhenRoom(ctx context.Context, items []Item[J]) (n int, err error) {
+	began := time.Now()
 	waiting := false
 	again := func(err error) bool {
 		if errors.Is(err, queue.ErrFull) {
 			waiting = a.batch.producer
+			if waiting && time.Since(began) >= quietWait {
+				a.warnOfWait()
+			}
 			return waiting
 		}
 		timedOut := errors.Is(err, context.DeadlineExceeded) // also while other transactions hold the last room
@@ -126,6 +134,11 @@ func (a adder[J]) addWhenRoom(ctx context.Context, items []Item[J]) (n int, err 
 		})
 	})
 	return n, err
+}
+
+func (a adder[J]) warnOfWait() {
+	a.batch.log.Warn("batch waits for room in a queue; add workers, or if the queue's own handlers call Start, "+
+		"add through a Queue without WithMaxLength", "id", a.batch.id, "queue", a.queue.Name())
 }
 
 // add commits one transaction, and returns how many of the first items the batch then has. Those are all, unless the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"strings"
 
@@ -20,6 +21,7 @@ const jobHeader = "latchkey-batch"
 // Batch is a batch that [Add] can add jobs to. It comes from [Set.Start] or [Set.Of], and is safe for concurrent use.
 type Batch struct {
 	store *store.Store
+	log   *slog.Logger // only for a producer
 	set   string
 	id    string
 	token string

@@ -41,7 +41,7 @@ func (s *Set[T]) Start(ctx context.Context, id string, data T, fill func(*Batch)
 	if err != nil {
 		return wrap("start", s.name, id, err)
 	}
-	b := &Batch{store: s.store, set: s.name, id: id, token: stored.Token, producer: true, epoch: stored.Epoch}
+	b := &Batch{store: s.store, log: s.subject.Log, set: s.name, id: id, token: stored.Token, producer: true, epoch: stored.Epoch}
 	refusal := wrap("start", s.name, id, b.check(stored, nil))
 	if refusal == nil {
 		err = fill(b)

@@ -215,6 +215,22 @@ func TestFullQueueMakesOnlyTheProducerWait(t *testing.T) {
 		})
 		r.start("a", items(18)...)
 		require.Equal(t, counts{succeeded: 18}, countsOf(must(r.set.Wait(r.ctx, "a"))))
+		require.Empty(t, r.log.String())
+	})
+}
+
+func TestProducerThatFindsNoRoomLogsTheQueue(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.q = must(queue.Open[int](r.ctx, r.c, "resize", queue.WithMaxLength(1)))
+		must(r.q.Enqueue(r.ctx, -1))
+		r.work(func(ctx context.Context, _ *queue.Job[int]) error {
+			return r.set.Start(ctx, "a", "", func(b *batch.Batch) error { return batch.Add(ctx, b, r.q, "child", 1) })
+		})
+		time.Sleep(90 * time.Second)
+		lines := r.log.Lines("batch waits for room")
+		require.Len(t, lines, 1)
+		require.Contains(t, lines[0], "queue=resize")
+		require.Contains(t, lines[0], "WithMaxLength")
 	})
 }
 
