@@ -7,6 +7,7 @@
 //     runs need the build tag chaos.
 //   - upgrade: data, members and programs of each release with this build, and snapshots to and from etcd.
 //   - agent, push, render and gocron: programs that are not ours use the recipes.
+//   - porting: a rolling deploy from etcd's mutex and election, and a program that also links an adapter for etcd.
 //   - outbox: the SQL outbox on PostgreSQL and MariaDB, with each driver, while relays and servers fail.
 //   - systemd, kubernetes and soak: the files of deploy run on the real systems. They need the build tag deployment.
 //
