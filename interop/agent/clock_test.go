@@ -35,7 +35,8 @@ const (
 	timeOnlyDate              // as from an older agent
 	timeFailsOnce             // the first request fails
 	timeLate                  // the proxy takes the agent for unready during proxyDownTime
-	timeOfProxy               // refused by a proxy whose Date is as wrong as the caller's clock
+	timeOfProxy               // refused by a proxy whose Date is behind by beyondPromise
+	timeReplaced              // an older agent's Date, which the proxy has replaced with that of timeOfProxy
 	timeSilent                // no request gets a response
 )
 
@@ -79,7 +80,9 @@ func TestLateLinePromisesNothingWithAnyClock(t *testing.T) {
 		"held back, behind, only Date": {lineHeldBack, -beyondPromise, timeOnlyDate},
 		"held back, behind, silent":    {lineHeldBack, -beyondPromise, timeSilent},
 		"corrected clock, silent":      {lineAfterCorrectionHeldBack, 2 * beyondPromise, timeSilent},
-		"held back, behind, its proxy": {lineHeldBack, -beyondPromise, timeOfProxy},
+		"held back, proxy's Date":      {lineHeldBack, 0, timeOfProxy},
+		"held back, behind, no time":   {lineHeldBack, -beyondPromise, timeOfProxy},
+		"held back, replaced Date":     {lineHeldBack, 0, timeReplaced},
 		"second lock, behind":          {lineOfSecondLockHeldBack, -beyondPromise, timeExact},
 	})
 }
@@ -248,25 +251,28 @@ func (c *clockTunnel) RoundTrip(r *http.Request) (*http.Response, error) {
 func (c *clockTunnel) relayTime(r *http.Request) (*http.Response, error) {
 	now := time.Now()
 	isFirst := c.firstTimeAsk.CompareAndSwap(nil, &now)
-	if c.clock.time == timeFailsOnce && isFirst {
+	refusal := &http.Response{StatusCode: http.StatusBadRequest, Header: make(http.Header), Body: http.NoBody}
+	wrongDate := now.Add(-beyondPromise).UTC().Format(http.TimeFormat)
+	switch service := c.clock.time; {
+	case service == timeFailsOnce && isFirst:
 		return nil, syscall.ECONNRESET
-	}
-	if c.clock.time == timeLate && now.Sub(*c.firstTimeAsk.Load()) < proxyDownTime {
-		return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
-	}
-	if c.clock.time == timeOfProxy {
-		date := now.Add(c.clock.offset).UTC().Format(http.TimeFormat)
-		return &http.Response{StatusCode: http.StatusForbidden, Header: http.Header{"Date": {date}}, Body: http.NoBody}, nil
-	}
-	if c.clock.time == timeSilent {
+	case service == timeSilent:
 		<-r.Context().Done()
 		return nil, r.Context().Err()
+	case service == timeLate && now.Sub(*c.firstTimeAsk.Load()) < proxyDownTime:
+		refusal.StatusCode = http.StatusServiceUnavailable
+	case service == timeOnlyDate: // the tunnel's server adds Date
+		refusal.Header.Set("Content-Type", "application/problem+json")
+	case service == timeOfProxy:
+		refusal.Header.Set("Date", wrongDate)
+	case service == timeReplaced:
+		refusal.Header.Set("Content-Type", "application/problem+json")
+		refusal.Header.Set("Server", "nginx")
+		refusal.Header.Set("Date", wrongDate)
+	default:
+		return http.DefaultTransport.RoundTrip(r)
 	}
-	if c.clock.time == timeOnlyDate {
-		refusal := http.Header{"Content-Type": {"application/problem+json"}} // the tunnel's server adds Date
-		return &http.Response{StatusCode: http.StatusBadRequest, Header: refusal, Body: http.NoBody}, nil
-	}
-	return http.DefaultTransport.RoundTrip(r)
+	return refusal, nil
 }
 
 func (c *clockTunnel) relayHold(r *http.Request) (*http.Response, error) {

@@ -25,6 +25,7 @@ func (p *programs) scriptedAgent(valid time.Duration, stopping string, finish ht
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if asksForTime(r) {
 			w.Header().Set(timeHeader, strconv.FormatInt(time.Now().UnixMilli(), 10))
+			w.WriteHeader(http.StatusNoContent)
 			return
 		}
 		if strings.HasSuffix(r.URL.Path, "/receipt") {

@@ -11,9 +11,11 @@ import { selectRoots } from "./roots.js";
 export const GRACE = 2000;
 /** The milliseconds that the agent may take beyond a wait, or between two lines of a subscription. */
 export const SILENCE = 15_000;
+/** The milliseconds by which a proxy's Date may be behind: its resolution, and a margin for clocks that nearly agree. */
+const DATE_LAG_MAX = 1500;
 const TICK = 100;
 const TIMER_MAX = 2 ** 31 - 1;
-/** The milliseconds for the agent's time. After a short outage, a proxy may still take the agent for unready. */
+/** The milliseconds at most for the agent's time. After a short outage, a proxy may still take the agent for unready. */
 const TIME_PATIENCE = 10_000;
 /** The type of the agent's own refusals. */
 const PROBLEM = "application/problem+json";
@@ -80,9 +82,13 @@ export class Response {
   #chunks;
   #buffer = "";
 
-  /** @param {Request} request @param {http.IncomingMessage} message @param {number} sent the Unix time just before the request */
-  constructor(request, message, sent) {
+  /**
+   * @param {Request} request @param {AbortSignal | undefined} signal of the request
+   * @param {http.IncomingMessage} message @param {number} sent the Unix time just before the request
+   */
+  constructor(request, signal, message, sent) {
     this.request = request;
+    this.signal = signal;
     this.#message = message;
     this.#chunks = message.setEncoding("utf8")[Symbol.asyncIterator]();
     this.status = message.statusCode ?? 0;
@@ -208,8 +214,17 @@ export class Transport {
    */
   async skew(response, written) {
     const firstLine = new RoundTrip(response.sent, written, Date.now());
-    const deadline = performance.now() + TIME_PATIENCE;
-    const measure = () => this.persist("read the agent's clock", () => this.#requestTime(response.request), { deadline });
+    const waited = Date.now() - response.sent; // what the promise loses without the agent's time
+    const deadline = performance.now() + Math.min(waited, TIME_PATIENCE);
+    const attempt = () => this.#requestTime(response.request);
+    const measure = async () => {
+      try {
+        return await this.persist("read the agent's clock", attempt, { deadline, signal: response.signal });
+      } catch (error) {
+        if (!response.signal?.aborted) throw error;
+        return attempt(); // the caller may still use the hold while it stops
+      }
+    };
     try {
       return await this.#clock.skew(firstLine, measure);
     } catch (cause) {
@@ -225,13 +240,21 @@ export class Transport {
   async #requestTime({ route, name, params }) {
     const response = await this.#send({ route, name, params: { ...params, clock: "only" } }, GRACE);
     const received = Date.now();
+    if (response.status === 200) { // the start of another hold, which ends with its connection
+      response.close();
+      throw new Refused("a proxy has dropped the query");
+    }
     await response.rest(GRACE);
     const time = Number(response.headers["latchkey-time"]);
     if (time > 0) return new RoundTrip(response.sent, time, received);
     const date = Date.parse(response.headers.date ?? "");
     const isFromAgent = response.headers["content-type"] === PROBLEM; // a proxy's response has the proxy's clock
     if (Number.isNaN(date) || !isFromAgent) throw new Unavailable(`status ${response.status}, without the agent's time`);
-    return new RoundTrip(response.sent, date, received, 1000);
+    const trip = new RoundTrip(response.sent, date, received, 1000);
+    if (response.headers.server && trip.leastSkew > DATE_LAG_MAX) { // it could make a late line look new
+      throw new Refused("Date is behind this machine's clock, and a proxy may have replaced it; upgrade the agent");
+    }
+    return trip;
   }
 
   /** @param {Request} request @param {number} timeout @param {AbortSignal} [signal] */
@@ -271,7 +294,7 @@ export class Transport {
       // With a string as the body, Node would write the headers as UTF-8 too.
       const bytes = Buffer.from(body ?? "");
       const message = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(bytes));
-      return new Response({ route, name, params }, message, sent);
+      return new Response({ route, name, params }, signal, message, sent);
     } catch (cause) {
       if (connected) throw new Uncertain(`no response from the agent: ${describe(cause)}`, { cause });
       throw this.#pool.connectError(request.socket, cause);

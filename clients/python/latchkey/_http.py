@@ -32,7 +32,8 @@ SILENCE = 15.0  # seconds that the agent may take beyond a wait, or between two 
 GRACE = 2.0  # seconds for the response to a request that was given up
 IDLE_MAX = 128  # connections that a transport keeps if it saves descriptors
 PORTS = {"http": 80, "https": 443}
-TIME_PATIENCE = 10.0  # seconds for the agent's time. After a short outage, a proxy may still take the agent for unready
+TIME_PATIENCE = 10.0  # seconds at most for the agent's time. After a short outage, a proxy may still take the agent for unready
+DATE_LAG_MAX = 1.5  # seconds by which a proxy's Date may be behind: its resolution, and a margin for clocks that nearly agree
 PROBLEM = "application/problem+json"  # the type of the agent's own refusals
 
 
@@ -62,9 +63,11 @@ class Response:
     """A response that owns its connection. One thread at a time may use it."""
 
     def __init__(
-        self, request: Request, connection: Connection, keep: Callable[[Connection], None], sent: float, is_withdrawn: bool,
+        self, request: Request, stop: Stop, connection: Connection, keep: Callable[[Connection], None], sent: float,
+        is_withdrawn: bool,
     ) -> None:
         self.request = request
+        self.stop = stop  # of the request
         self.sent = sent  # the Unix time just before the request
         self.is_withdrawn = is_withdrawn
         self.socket: socket.socket = connection.sock
@@ -146,14 +149,21 @@ class Transport:
     def skew(self, response: Response, written: float) -> float:
         """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
         first_line = RoundTrip(response.sent, written, time.time())
-        deadline = time.monotonic() + TIME_PATIENCE
+        waited = first_line.received - first_line.sent  # what the promise loses without the agent's time
+        deadline = time.monotonic() + min(waited, TIME_PATIENCE)
+
+        def attempt() -> RoundTrip:
+            return self._request_time(response.request)
 
         def measure() -> RoundTrip:
-            return persist("read the agent's clock", lambda: self._request_time(response.request), deadline=deadline)
+            try:
+                return persist("read the agent's clock", attempt, deadline=deadline, stop=response.stop)
+            except Stopped:  # the caller may still use the hold while it stops
+                return attempt()
 
         try:
             return self._clock.skew(first_line, measure)
-        except (Unavailable, Uncertain) as error:
+        except LatchkeyError as error:
             log.warning("latchkey: read the agent's clock: %s; the new hold may end early", error)
             return first_line.least_skew()
 
@@ -172,12 +182,15 @@ class Transport:
             if is_withdrawn:
                 withdraw(connection.sock)
                 connection.sock.settimeout(GRACE)
-            return Response(request, connection, self._keep, sent, is_withdrawn)
+            return Response(request, stop, connection, self._keep, sent, is_withdrawn)
 
     def _request_time(self, hold: Request) -> RoundTrip:
         """Uses the hold's route, which every proxy forwards. An older agent refuses the parameter, and gives only Date."""
         response = self._exchange(Request(hold.route, hold.name, {**hold.params, "clock": "only"}), GRACE, NEVER)
         received = time.time()
+        if response.raw.status == 200:  # the start of another hold, which ends with its connection
+            response.close()
+            raise Refused("a proxy has dropped the query")
         response.rest()
         milliseconds = response.raw.getheader("Latchkey-Time", "")
         if milliseconds.isdecimal():
@@ -185,7 +198,10 @@ class Transport:
         date = email.utils.parsedate_tz(response.raw.getheader("Date", ""))
         if date is None or response.raw.getheader("Content-Type") != PROBLEM:  # a proxy's response has the proxy's clock
             raise Unavailable(f"status {response.raw.status}, without the agent's time")
-        return RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
+        trip = RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
+        if response.raw.getheader("Server") and trip.least_skew() > DATE_LAG_MAX:  # it could make a late line look new
+            raise Refused("Date is behind this machine's clock, and a proxy may have replaced it; upgrade the agent")
+        return trip
 
     def _keep(self, connection: Connection) -> None:
         if self.saves_descriptors and len(self._idle) >= IDLE_MAX:
