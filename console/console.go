@@ -114,7 +114,7 @@
 //     machine cannot be told from a local browser if it shows none of these signs and sends a loopback address as Host.
 //   - A login session ends after 30 minutes without an open page, or when the password changes. There are at most 64
 //     sessions. The console's own credentials serve a visitor only to show the members during an outage.
-//   - Without a quorum nobody can log in, so a visitor without a session sees which endpoints respond. Until the console
+//   - Without a quorum no user can log in, so a visitor without a session sees which endpoints respond. Until the console
 //     has learned that authentication is on, that visitor also sees the members' names and URLs.
 //   - Changes are POSTs, and are refused if they come from another site. Destructive changes ask first. The content
 //     security policy allows no inline script or style, and nothing from another origin.

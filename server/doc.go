@@ -325,8 +325,8 @@
 //   - If no queue's name is nested in another's, the prefix "q/<name>/" can replace a queue's nine prefixes.
 //   - A process that only calls Run or Wait of a set of batches needs less on the jobs' queues: read permission, and write
 //     permission on "q/<queue>/r/". That process cannot finish an interrupted Cancel, and reports the denial. Call Cancel again.
-//   - Only an outbox's Run uses the prefix outbox/. Whoever can write to the outbox's SQL table can send to each queue and
-//     topic that has a relay.
+//   - Only an outbox's Run uses the prefix outbox/. A user who can write to the outbox's SQL table can send to each queue
+//     and topic that has a relay.
 //
 // # What a response means
 //
