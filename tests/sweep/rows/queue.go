@@ -254,13 +254,20 @@ func (t queueTrial) untilDone(ctx context.Context, run func(context.Context) err
 		ended <- run(ctx)
 	}()
 	defer stop()
+	done := false
 	for idle := 0; ctx.Err() == nil && idle < 30; time.Sleep(100 * time.Millisecond) {
-		if idle += sweep.Count(t.Destroyed()); effects() > 0 {
-			if stop(); !t.Destroyed() {
-				return <-ended
-			}
+		idle += sweep.Count(t.Destroyed())
+		done = effects() > 0
+		if done {
+			break
 		}
 	}
 	stop()
-	return errors.Join(client.ErrUncertain, <-ended)
+	err := <-ended
+	// A worker's requests overlap, so its commit may be seen while the fault is striking at another request. Only after
+	// all requests have ended is it known whether the fault has struck.
+	if done && !t.Destroyed() {
+		return err
+	}
+	return errors.Join(client.ErrUncertain, err)
 }
