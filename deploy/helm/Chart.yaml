@@ -2,7 +2,7 @@ apiVersion: v2
 name: latchkey
 description: A coordination server with etcd's API, for locks, elections, queues and topics
 type: application
-version: 0.7.0
-appVersion: "0.7.0"
+version: 0.8.0
+appVersion: "0.8.0"
 home: https://github.com/latchkey-go/latchkey
 keywords: [coordination, etcd, locks, queues]

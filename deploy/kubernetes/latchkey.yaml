@@ -78,7 +78,7 @@ spec:
                 matchLabels: {app: latchkey}
       containers:
         - name: latchkey
-          image: latchkey:0.7.0
+          image: latchkey:0.8.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

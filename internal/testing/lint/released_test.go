@@ -13,6 +13,8 @@ var releasedLinks = map[string][]string{
 		"replace-a-member-on-kubernetes", "grow-on-kubernetes", "shrink-on-kubernetes", "restore-on-kubernetes",
 		// Since 0.5.0.
 		"use-tls-on-kubernetes", "change-settings-or-upgrade-on-kubernetes",
+		// The chart, since 0.7.0.
+		"kubernetes", "start-on-kubernetes", "change-the-volumes-on-kubernetes",
 	},
 	// The console's findings and the alert rules, since 0.4.0.
 	"docs/runbook.md": {
@@ -44,6 +46,13 @@ var releasedLinks = map[string][]string{
 		"prefix-full",
 		// Since 0.6.0.
 		"disk-full",
+		// Since 0.7.0.
+		"batch-not-sealed",
+		"batch-not-swept",
+		"follow-up-dead",
+		"outbox-relay-fails",
+		"outbox-rows-refused",
+		"outbox-rows-wait",
 	},
 	// The packages' documentation, since 0.5.0.
 	"docs/recipes/README.md": {"core-and-extras"},
@@ -57,13 +66,34 @@ var releasedLinks = map[string][]string{
 	"docs/embedding.md":         nil,
 	"docs/etcd.md":              {"proxies"},
 	"docs/guarantees.md":        nil,
-	"docs/observability.md":     nil,
+	"docs/observability.md":     {"measure-the-cluster"},
 	"docs/recipes/counter.md":   nil,
-	"docs/recipes/discovery.md": {"when-all-instances-are-lost"},
+	"docs/recipes/discovery.md": {"when-all-instances-are-lost", "call-a-service-with-grpc"},
 	"docs/recipes/pubsub.md":    nil,
 	"docs/recipes/queue.md":     nil,
 	"docs/testing.md":           nil,
 	"docs/upgrade.md":           nil,
+	// The documentation of packages and commands in 0.7.0.
+	"CHANGELOG.md": {"after-a-recovery-with-030"},
+	"docs/cli.md":  nil,
+	"docs/extras.md": {
+		"caches", "counters-and-sequences", "keep-a-configuration-file-up-to-date", "more-kinds-of-lock", "partitioning",
+		"push-jobs-to-a-web-handler",
+	},
+	"docs/internals/keys.md":    {"recipes-among-typed-values"},
+	"docs/internals/pipe.md":    nil,
+	"docs/recipes/barrier.md":   nil,
+	"docs/recipes/batch.md":     nil,
+	"docs/recipes/election.md":  nil,
+	"docs/recipes/lock.md":      {"fence-a-stale-holder", "run-code-under-a-lock"},
+	"docs/recipes/outbox.md":    nil,
+	"docs/recipes/rate.md":      nil,
+	"docs/recipes/rwlock.md":    nil,
+	"docs/recipes/semaphore.md": nil,
+	"docs/reference.md":         {"server"},
+	"docs/security.md":          {"roles-for-one-name"},
+	"docs/signals.md":           nil,
+	"docs/tutorial-go.md":       nil,
 }
 
 func TestReleasedLinksResolve(t *testing.T) {
