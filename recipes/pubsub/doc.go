@@ -40,6 +40,8 @@
 //   - Unique offsets: offsets are unique in the cluster, and also order messages across topics.
 //   - Windows: a dedup id lasts for its window, also across changes of the cluster's leader.
 //   - No gaps: a subscriber gets every retained message once, across failovers and compactions.
+//   - Reported gaps: if messages are trimmed before a subscriber has read them, its next message has [Msg.Gap], within
+//     the limits under "Gaps".
 //   - Stalled subscribers: a subscriber uses bounded memory, however far it falls behind.
 //   - At least once: a group, or a [Durable] subscription, handles each retained message at least once.
 //   - Transactions: writes in [Msg.Tx] commit with the cursor, exactly once. If the store refuses the commit, the
@@ -120,6 +122,28 @@
 //     but cannot store the new limits.
 //   - The topic is deleted: publishers and consumers get [ErrNoTopic]. If it is created again, later calls on the
 //     same [Topic] value use the new one, with its partitions and retention.
+//
+// # Gaps
+//
+// A subscriber misses messages that are trimmed while it is disconnected, slow or stopped. [Msg.Gap] is then true on the
+// first message that the loop gets afterwards. That includes a start at a trimmed offset or time, and a durable name
+// that resumes. [Earliest] asks for what is left, so it starts without a gap. Messages that [DropOldest] or [WithFilter]
+// skips are no gap. Gap is also true:
+//   - After the cluster was restored or re-created, and after an offset that is older than the topic or newer than the
+//     cluster's revision.
+//   - On each message up to the first that decodes, and on each repeat of a durable message whose Tx was refused.
+//   - A second time, if the loop got some of the messages that were being deleted.
+//
+// A subscriber of a quiet topic gets no gap when the messages that it has read are trimmed. If its position is trimmed,
+// it looks for missed messages in the store's history. If that history is compacted, or the position is more than 10,000
+// revisions old, it cannot tell and reports a gap. This concerns a start with [After], and a subscriber that was
+// disconnected before the trimming passes that follow the topic's last message, which take about 20 seconds. A durable
+// name that resumes does not need the history.
+//
+// A gap is not reported in these cases:
+//   - A full store has refused to record the trim, and no later pass has recorded it yet.
+//   - A durable subscription ends before it has yielded the message with the gap, and either its filter has skipped a
+//     later message or the gap was at the first start of a new name.
 //
 // # Near a quota
 //

@@ -22,6 +22,7 @@ import (
 //
 // Merge reads every key under the common prefix of the topics' names, so choose names that share one. Errors are those
 // of Subscribe, except that the loop does not end when a topic is deleted, and continues with one that is created again.
+// [Msg.Gap] is set on the next message of any of the topics, whichever was trimmed.
 func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq2[*Msg[T], error] {
 	if len(topics) == 0 {
 		return func(yield func(*Msg[T], error) bool) { yield(nil, errors.New("merge topics: no topics to merge")) }
@@ -92,8 +93,10 @@ func merge[T any](ctx context.Context, what string, from Start, conf subscribe.M
 		run := conf
 		run.Expire = retention.Expire
 		log := report.Logger(conf.Client, nil).With("subscription", what)
-		run.Yield = func(topic string, m *store.Message) bool {
+		var gap unseenGap
+		run.Yield = func(topic string, m *store.Message, afterGap bool) bool {
 			msg, err := decode(topic, codec(topic), m)
+			msg.Gap = gap.report(afterGap, err)
 			defer endLoop(log, beginLoop(ctx, conf.Client, topic, m), m, err)
 			return yield(msg, err)
 		}

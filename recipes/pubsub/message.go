@@ -68,6 +68,10 @@ type Msg[T any] struct {
 	LastError string
 	// Missed is the number of messages that DropOldest skipped before this one.
 	Missed uint64
+	// Gap reports that a subscription may have missed messages before this one, because they were trimmed or the cluster
+	// was restored. Rebuild whatever depends on every message, such as a cache. The package comment has the exact rules,
+	// under "Gaps". It is false in a group, whose losses are in [Lag], and in Retained.
+	Gap bool
 
 	uid    store.UID
 	cursor committer

@@ -19,11 +19,12 @@ func Latest() Start { return Start{store.Start{Kind: store.Latest}} }
 // Earliest begins with the oldest message that is kept.
 func Earliest() Start { return Start{store.Start{Kind: store.Earliest}} }
 
-// After starts after an offset, or at the oldest retained message if that is newer, which is logged.
+// After starts after an offset, or at the oldest retained message if that is newer. A subscription's first message then
+// has [Msg.Gap].
 //
 // Every reader logs "trimmed before they were handled" when it begins or resumes at a trimmed position. One without a
-// stored cursor only compares revisions. So it can warn on an idle topic although it has lost nothing, and it does not
-// notice the loss of the rest of the offset's own commit.
+// stored cursor has no count. So it can warn on an idle topic although it has lost nothing, and it does not warn of
+// the loss of the rest of the offset's own commit.
 func After(o Offset) Start { return Start{store.Start{Kind: store.After, Offset: store.Offset(o)}} }
 
 // Since starts at the first message published at or after t, by the publishers' clocks.

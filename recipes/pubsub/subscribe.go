@@ -52,8 +52,9 @@ func WithFilter(keep func(key string, h Header) bool) SubOption {
 }
 
 // Subscribe yields the topic's messages in commit order: first the retained ones from the start position, then new
-// ones. There are no gaps or repeats, even across failovers. A slow loop falls behind and uses bounded memory; see
-// [WithSlow]. It is a wait.
+// ones. No retained message is skipped or repeated, even across failovers. If the retention deletes messages before the
+// loop has read them, the next message has [Msg.Gap]. A slow loop falls behind and uses bounded memory; see [WithSlow].
+// It is a wait.
 //
 // A message that does not decode is yielded with a [*DecodeError], and the loop continues. Any other error ends it:
 // ctx's error, [ErrNoTopic], [ErrSlow], [ErrTaken], or a permanent client error. In a restored or re-created cluster
@@ -74,9 +75,11 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 		if gapless.Requested(ctx) {
 			options.Progress = func(o store.Offset) bool { return yield(&Msg[T]{Offset: Offset(o)}, nil) }
 		}
-		err := t.source.Run(ctx, start(), options, func(m *store.Message, missed uint64, durable *subscribe.Delivery) bool {
+		var gap unseenGap
+		err := t.source.Run(ctx, start(), options, func(m *store.Message, before subscribe.Skipped, durable *subscribe.Delivery) bool {
 			msg, err := t.msg(m)
-			msg.Missed = missed
+			msg.Missed = before.Missed
+			msg.Gap = gap.report(before.Gap, err)
 			if durable != nil {
 				msg.cursor = durable
 			}
@@ -87,6 +90,16 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 			yield(nil, t.wrap("subscribe to", err))
 		}
 	}
+}
+
+// unseenGap carries a gap past the messages that do not decode, because a loop usually skips those.
+type unseenGap struct{ pending bool }
+
+// report returns the Gap of the next message.
+func (u *unseenGap) report(gap bool, decodeErr error) bool {
+	gap = gap || u.pending
+	u.pending = gap && decodeErr != nil
+	return gap
 }
 
 // Retained yields the messages that are stored now, in commit order from a start position other than [Durable], and

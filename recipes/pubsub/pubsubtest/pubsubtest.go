@@ -51,6 +51,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Subscribe/LatestIsTheCall", Run: testLatestIsTheCall},
 		{Name: "Subscribe/Live", Run: testLive},
 		{Name: "Subscribe/Compacted", Run: testCompacted},
+		{Name: "Subscribe/Gap", Run: testGap},
 		{Name: "Subscribe/Undecodable", Run: testUndecodable},
 		{Name: "Subscribe/Slow", Run: testSlow},
 		{Name: "Subscribe/SlowCatchesUp", Run: testSlowCatchesUp},

@@ -18,6 +18,25 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
+// A start in the trimmed part of a topic reports a gap, unless no message has followed that start.
+func testGap(t *testing.T, h *harness) {
+	topic := h.topic(h.Client, "a")
+	first := h.publish(topic, "first")
+	last := h.publish(topic, "last")
+	h.publish(topic, "kept")
+	require.NoError(t, topic.SetRetention(h.Ctx, pubsub.Retention{Messages: 1}))
+	_, err := topic.Trim(h.Ctx)
+	require.NoError(t, err)
+	for from, gap := range map[pubsub.Offset]bool{first: true, last: false} {
+		for m, err := range topic.Subscribe(h.Ctx, pubsub.After(from)) {
+			require.NoError(t, err)
+			require.Equal(t, "kept", m.Value)
+			require.Equal(t, gap, m.Gap, "after %s", from)
+			break
+		}
+	}
+}
+
 func testStarts(t *testing.T, h *harness) {
 	topic := h.topic(h.Client, "a")
 	var offsets []pubsub.Offset

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -17,6 +18,7 @@ var (
 	ctx            context.Context
 	orders, billed *pubsub.Topic[Order]
 	later          *queue.Queue[Order]
+	cache          sync.Map
 	handle         func(context.Context, *pubsub.Msg[Order]) error
 	record         func(context.Context, Order) error
 	insert         func(context.Context, []*pubsub.Msg[Order]) error

@@ -33,6 +33,8 @@ type Start struct {
 	Name   string    // of Durable
 	First  *Start    // of Durable: where a new name begins
 	past   bool      // Time has passed, whatever the publishers' clocks say: no later message is skipped
+
+	idleUntil client.Revision // no message up to it follows Offset; see Topic.CheckIdle
 }
 
 func (s Start) String() string {
@@ -75,7 +77,8 @@ type Place struct {
 	Since    int64 // Unix milliseconds; applies until the first message that is as young
 	Live     bool  // the place is at or near the end of the topic
 
-	trimmed client.Revision // up to which the topic had no messages left
+	Trimmed client.Revision // up to which the topic had no messages left
+	Gap     bool            // the reader may have missed messages before the place
 }
 
 // Cursor returns a cursor that begins at the place.
@@ -85,7 +88,7 @@ func (p Place) Cursor() Cursor {
 
 // Placement returns the placement of a group that begins at the place.
 func (p Place) Placement() Placement {
-	after := EndOf(max(p.Position.Revision, p.trimmed))
+	after := EndOf(max(p.Position.Revision, p.Trimmed))
 	if p.After.Compare(after) > 0 {
 		after = p.After
 	}
@@ -100,7 +103,8 @@ func (t *Topic) Resolve(ctx context.Context, s Start) (Place, error) {
 	}
 	t.warnIfTrimmed(s, state.History.Trimmed)
 	place, err := t.locate(ctx, &state, s)
-	place.trimmed = state.History.Trimmed.Until
+	place.Trimmed = state.History.Trimmed.Until
+	place.Gap = t.hasGap(s, &state)
 	return place, err
 }
 

@@ -96,7 +96,7 @@ type Batch struct {
 func (t *Topic) Read(ctx context.Context, p int, from sequence.Position) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		if p != AllPartitions {
-			if err := t.SkipTrimmed(ctx, &from); err != nil {
+			if err := t.skipTrimmed(ctx, &from); err != nil {
 				yield(Batch{}, err)
 				return
 			}
@@ -146,16 +146,21 @@ func (t *Topic) record(ctx context.Context, p int, id sequence.ID) (messages []*
 	return messages, nil
 }
 
-// SkipTrimmed moves a cursor's position past the records that were counted as lost and deleted. A reader might still find
-// them in the store's history. Read calls it for a partition.
-func (t *Topic) SkipTrimmed(ctx context.Context, at *sequence.Position) error {
+// skipTrimmed is skipSwept with the topic's current history.
+func (t *Topic) skipTrimmed(ctx context.Context, at *sequence.Position) error {
 	return t.Persist(ctx, func() error {
 		s, err := t.State(ctx)
-		if at.Revision > 0 { // otherwise the reader reads keys, not history
-			at.Revision = max(at.Revision, s.History.Swept)
-		}
+		skipSwept(at, &s.History)
 		return err
 	})
+}
+
+// skipSwept moves a cursor's position past the records that were counted as lost and deleted. A reader might still find
+// them in the store's history.
+func skipSwept(at *sequence.Position, h *History) {
+	if at.Revision > 0 { // otherwise the reader reads keys, not history
+		at.Revision = max(at.Revision, h.Swept)
+	}
 }
 
 // Scan passes the stored messages after a start to each, in order, until that returns false.

@@ -22,7 +22,7 @@ func (s Start) precedes(trimmed Segment) bool {
 	if s.Kind == Since {
 		return !s.Time.IsZero() && trimmed.Until > 0 && forever.CapTime(s.Time).UnixMilli() < trimmed.At
 	}
-	return s.Offset.Revision > 0 && s.Offset.Revision < trimmed.Until
+	return s.Offset.Revision > 0 && max(s.Offset.Revision, s.idleUntil) < trimmed.Until
 }
 
 // warnIfTrimmed logs that a reader begins or resumes in the trimmed part of the topic.
@@ -32,15 +32,9 @@ func (t *Topic) warnIfTrimmed(from Start, trimmed Segment) {
 	}
 }
 
-// CheckTrimmed logs if trimming has passed a reader that has read up to a revision. It is for sequence.Log.BeforeScan.
-func (t *Topic) CheckTrimmed(ctx context.Context, after client.Revision) error {
-	_, err := t.trimmedBeyond(ctx, after)
-	return err
-}
-
-// trimmedBeyond logs and returns the revision up to which the topic is trimmed, if that is after a reader's. Otherwise it
-// returns zero.
-func (t *Topic) trimmedBeyond(ctx context.Context, after client.Revision) (client.Revision, error) {
+// TrimmedBeyond logs and returns the revision up to which the topic is trimmed, if that is after a reader's. Otherwise it
+// returns zero. It is for sequence.Log.BeforeScan.
+func (t *Topic) TrimmedBeyond(ctx context.Context, after client.Revision) (client.Revision, error) {
 	state, err := t.State(ctx)
 	if errors.Is(err, ErrNoTopic) { // the reader finds that out by itself
 		return 0, nil
@@ -60,7 +54,7 @@ func (t *Topic) checked(p int) (_ sequence.Log, skipped *client.Revision) {
 	skipped = new(client.Revision)
 	if p == AllPartitions {
 		l.BeforeScan = func(ctx context.Context, after client.Revision) error {
-			until, err := t.trimmedBeyond(ctx, after)
+			until, err := t.TrimmedBeyond(ctx, after)
 			*skipped = max(*skipped, until)
 			return err
 		}

@@ -47,11 +47,11 @@ func (m *Delivery) repeat(cause error) {
 
 // yieldDurable passes a message to the loop, again while its transaction is refused. A subscription has no dead letters,
 // so there is no last attempt.
-func (s *subscription) yieldDurable(m *store.Message, missed uint64) error {
+func (s *subscription) yieldDurable(m *store.Message, before Skipped) error {
 	d := &Delivery{cursor: s.durable, offset: m.Offset, ctx: s.ctx}
 	policy := attempt.Policy{Backoff: attempt.RepeatDelay}
 	for failures := 0; ; failures++ {
-		if !s.yield(m, missed, d) {
+		if !s.yield(m, before, d) {
 			return errStopped
 		}
 		v := policy.Judge(attempt.Result{Refused: d.refusal.Err(), Failures: failures, Repeats: failures})
@@ -76,6 +76,6 @@ func (s *subscription) yieldDurable(m *store.Message, missed uint64) error {
 			return err
 		}
 		d.refusal.Set(nil)
-		missed = 0
+		before.Missed = 0 // Gap stays, because the refused transaction may have been the response to it
 	}
 }

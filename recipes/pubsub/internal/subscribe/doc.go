@@ -12,4 +12,5 @@
 //  3. A durable cursor passes a message only after the loop has asked for the next one, called Done or committed a Tx.
 //     It is stored within durablePause, also if no message follows.
 //  4. A gapless subscription yields no message and no progress beyond a message that it may have skipped.
+//  5. If a loop may have missed a message because of trimming, a later message reports a gap.
 package subscribe

@@ -29,6 +29,7 @@ type Cursor struct {
 	topic       *store.Topic
 	name, owner string
 	repeats     *attempt.Repeats
+	beganAtGap  bool // the name is new, and messages after its first start may be missing
 
 	mu        chan struct{} // a mutex that a context can interrupt; protects what follows, and is held during writes
 	slot      *store.Slot
@@ -61,16 +62,16 @@ func tryTakeOver(ctx context.Context, t *store.Topic, name string, first store.S
 	if err != nil {
 		return nil, err
 	}
+	var start store.Place
 	if cur == nil {
-		p, err := t.Resolve(ctx, first)
+		start, err = t.Resolve(ctx, first)
 		if err != nil {
 			return nil, err
 		}
-		start := p.Cursor()
-		cur = &start
+		cur = new(start.Cursor())
 	}
 	cur.Owner = uuid.NewString()
-	d := &Cursor{topic: t, name: name, owner: cur.Owner, mu: make(chan struct{}, 1), slot: slot, cur: *cur}
+	d := &Cursor{topic: t, name: name, owner: cur.Owner, mu: make(chan struct{}, 1), slot: slot, cur: *cur, beganAtGap: start.Gap}
 	d.repeats = &attempt.Repeats{Consumer: store.Recipe.For(t.Client, t.Name).With("durable", name)}
 	return d, d.save(ctx)
 }

@@ -51,6 +51,7 @@ type slab struct {
 	bytes    int
 	before   uint64            // messages of the feed before it
 	at       sequence.Position // after it
+	skipped  client.Revision   // of its batch; see store.Batch
 }
 
 // last returns the revision of the last message, whose commit may continue in the next slab.
@@ -133,7 +134,7 @@ func (f *feed) push(run *feedRun, b store.Batch) bool {
 		return false
 	}
 	for len(messages) > 0 {
-		var s slab
+		s := slab{skipped: b.Skipped}
 		for len(messages) > len(s.messages) && len(s.messages) < slabMessagesMax && s.bytes < slabBytesMax {
 			s.bytes += messages[len(s.messages)].MemoryBytes()
 			s.messages = messages[:len(s.messages)+1]

@@ -26,12 +26,14 @@ type Merge struct {
 	// Expire is that of Config.
 	Expire func(context.Context, *store.Topic)
 	// Yield is the body of the loop.
-	Yield func(topic string, m *store.Message) bool
+	Yield func(topic string, m *store.Message, gap bool) bool
 
 	// The rest is owned by the goroutine of Run.
 	lanes []lane
 	at    store.Place
 	mark  store.Bookmark
+	gaps  gaps
+	known map[string]client.Revision // by topic: the revision up to which trimming was noticed
 }
 
 // lane is the partition that a lane of the merged log stands for.
@@ -51,6 +53,7 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 		epoch := m.Client.Epoch()
 		if begun != nil && *begun != epoch {
 			from, begun = m.mark.Rewind(), nil
+			m.gaps = gaps{next: true} // the former cluster may have had more messages
 		}
 		// Partitions that are created after this revision are found by their keys.
 		res, err := m.Client.Get(ctx, layout.TopicRegistry, client.CountOnly())
@@ -75,13 +78,19 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 // begin finds the earliest of the places that the start means in each topic.
 func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.Revision, from store.Start) error {
 	m.at = store.Place{Position: sequence.Position{Revision: listed}}
+	m.known = make(map[string]client.Revision)
 	for i, t := range topics {
+		start := t.CheckIdle(ctx, from)
 		if from.Kind != store.Latest {
 			m.Expire(ctx, t)
 		}
-		p, err := t.Resolve(ctx, from)
+		p, err := t.Resolve(ctx, start)
 		if err != nil {
 			return err
+		}
+		m.known[t.Name] = p.Trimmed
+		if p.Gap && p.Trimmed > 0 { // a topic that is newer than the start is no gap in a merge
+			m.gaps.add(p.Trimmed)
 		}
 		if i == 0 {
 			m.at = p
@@ -103,8 +112,13 @@ func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.R
 	l := sequence.Log{Under: layout.TopicRoot + m.Prefix, Now: listed, Found: m.found}
 	l.BeforeScan = func(ctx context.Context, after client.Revision) error {
 		for _, t := range topics {
-			if err := t.CheckTrimmed(ctx, after); err != nil {
+			until, err := t.TrimmedBeyond(ctx, after)
+			if err != nil {
 				return err
+			}
+			if until > m.known[t.Name] {
+				m.known[t.Name] = until
+				m.gaps.add(until)
 			}
 		}
 		return nil
@@ -172,7 +186,7 @@ func (m *Merge) deliver(b sequence.Batch) bool {
 		m.at.Since = 0
 		lane := m.lanes[msg.Partition]
 		msg.Partition = lane.partition
-		if !m.Yield(lane.topic, msg) {
+		if !m.Yield(lane.topic, msg, m.gaps.take(msg.Offset)) {
 			return false
 		}
 	}

@@ -63,9 +63,14 @@ type Options struct {
 	Progress func(store.Offset) bool
 }
 
-// Yield is the body of a loop. missed counts the messages that were dropped before m. durable is nil unless the
-// subscription is durable.
-type Yield func(m *store.Message, missed uint64, durable *Delivery) bool
+// Skipped describes what a loop has not received since its previous message.
+type Skipped struct {
+	Missed uint64 // messages that Options.Drop has left out
+	Gap    bool   // messages may have been trimmed, or lost with their cluster
+}
+
+// Yield is the body of a loop. durable is nil unless the subscription is durable.
+type Yield func(m *store.Message, before Skipped, durable *Delivery) bool
 
 var (
 	errStopped = errors.New("loop has ended")
@@ -84,6 +89,7 @@ type subscription struct {
 	durable *Cursor // nil without a durable name
 	at      store.Place
 	missed  uint64
+	gaps    gaps
 	// expireDue defers Config.Expire until reading has begun. Expiry would otherwise delete the records which show that a
 	// gapless subscription has missed nothing.
 	expireDue bool
@@ -105,16 +111,16 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 	}
 	resumes := s.gapless() && from.Kind == store.After
 	s.expireDue = resumes
+	if !resumes {
+		from = t.CheckIdle(s.ctx, from)
+	}
 	if s.from.Kind != store.Latest && !resumes {
 		s.source.conf.Expire(s.ctx, t)
 	}
 	switch {
 	case named:
 		s.mark = store.NewBookmark(from) // the cursor decides what is repeated
-		if s.durable, err = takeOver(s.ctx, t, s.from.Name, from); err == nil {
-			s.at = store.Place{Position: s.durable.cur.Position(), After: s.durable.cur.After}
-			err = t.SkipTrimmed(s.ctx, &s.at.Position)
-		}
+		err = s.beginDurable(t, from)
 	case resumes:
 		s.at, err = t.Resume(s.ctx, from.Offset)
 	default:
@@ -123,6 +129,10 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 	if err != nil {
 		return err
 	}
+	if s.feed != nil {
+		s.at.Gap = true // the former cluster may have had more messages
+	}
+	s.gaps = gapsAt(s.at)
 	s.feed = s.source.feedOf(t)
 	defer s.source.conf.KeepTrimmed(s.ctx, t, store.Consumer{Name: s.from.Name, Durable: true})()
 	if named {
@@ -133,6 +143,17 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 	if errors.Is(err, errStopped) {
 		return nil
 	}
+	return err
+}
+
+// beginDurable takes the durable name, and finds the place of its cursor. A new name begins at first.
+func (s *subscription) beginDurable(t *store.Topic, first store.Start) (err error) {
+	s.durable, err = takeOver(s.ctx, t, s.from.Name, first)
+	if err != nil {
+		return err
+	}
+	s.at, err = t.ResumeDurable(s.ctx, s.from.Name, s.durable.cur)
+	s.at.Gap = s.at.Gap || s.durable.beganAtGap
 	return err
 }
 
@@ -205,6 +226,7 @@ func (s *subscription) catchUp() error {
 		if err := s.beforeBatch(b.Skipped); err != nil {
 			return err
 		}
+		s.noteGap(b.Skipped)
 		if err := s.deliver(b.Messages, b.Position); err != nil {
 			return err
 		}
@@ -234,6 +256,10 @@ func (s *subscription) follow(at index) error {
 			continue
 		}
 		if v.slab == nil {
+			s.noteGap(v.skipped)
+			if v.reached.Revision > s.at.Position.Revision {
+				s.at.Position = v.reached // so that it is no gap when the revisions up to there are trimmed
+			}
 			if err := s.progress(v.reached); err != nil {
 				return err
 			}
@@ -253,6 +279,7 @@ func (s *subscription) follow(at index) error {
 		if err != nil {
 			return err
 		}
+		s.noteGap(v.slab.skipped)
 		s.missed += v.slab.before - at.before + uint64(skip)
 		if err := s.deliver(v.slab.messages[skip:], v.slab.at); err != nil {
 			return err
@@ -318,6 +345,14 @@ func (s *subscription) beforeBatch(skipped client.Revision) error {
 	return nil
 }
 
+// noteGap records a gap up to the revision to which a reader has skipped, unless the subscription has read that far or
+// knows of the gap.
+func (s *subscription) noteGap(skipped client.Revision) {
+	if skipped > max(s.at.Position.Revision, s.gaps.trimmed) {
+		s.gaps.add(skipped)
+	}
+}
+
 // progress moves a gapless subscription to a position up to which it has every message, and tells the loop.
 func (s *subscription) progress(at sequence.Position) error {
 	end := store.EndOf(at.Revision)
@@ -333,12 +368,12 @@ func (s *subscription) progress(at sequence.Position) error {
 
 // hand passes a message to the loop.
 func (s *subscription) hand(m *store.Message) error {
-	missed := s.missed
+	before := Skipped{Missed: s.missed, Gap: s.gaps.take(m.Offset)}
 	s.missed = 0
 	if s.durable != nil {
-		return s.yieldDurable(m, missed)
+		return s.yieldDurable(m, before)
 	}
-	if !s.yield(m, missed, nil) {
+	if !s.yield(m, before, nil) {
 		return errStopped
 	}
 	return nil
