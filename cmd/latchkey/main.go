@@ -154,11 +154,17 @@
 // timeout(1) and shells with job control create process groups of their own. When the command is stopped, or its first
 // process dies of a signal, these groups get SIGTERM once the command's own group is empty. They get SIGKILL together
 // with that group. The lock or job is released after they have ended. If the first process ends by itself, these groups
-// keep running.
+// keep running. A group that begins after the first process has died, such as a cleanup under timeout(1), is waited for
+// and killed like the others, but gets no SIGTERM unless the command gets another signal.
 //
-// Latchkey searches /proc for such groups at short intervals, and before it passes on a signal. A group escapes if it has
-// not been found yet when latchkey is killed, or when the group loses its parent. A group that begins after the command's
-// first process has ended is never found.
+// Latchkey finds all such groups if the command has a Unix session to itself. That is the case for the commands of workers
+// and of render, and whenever latchkey leads a session that has no other process: as a systemd unit's command, as a
+// container's first process, or after setsid(1).
+//
+// Otherwise, as at a prompt or in a script, the command shares latchkey's session, because the leader of a new session
+// could neither call setpgid nor be suspended by SIGTSTP. Latchkey then recognizes a group by its parent. It searches /proc
+// at short intervals, and before it passes on a signal. A group escapes if it has not been found yet when it loses its
+// parent, or when latchkey is killed.
 //
 // A second process, command-watchdog, sends SIGKILL when latchkey cannot. It needs /proc. If latchkey is killed, the
 // kernel kills the command's first process before the watchdog kills the others.

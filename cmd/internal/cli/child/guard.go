@@ -10,7 +10,8 @@
 //  1. Run returns only when no process of the group is running, so its caller can release what it holds.
 //  2. The group gets SIGKILL no later than the end of its Lease, from Run or from the watchdog.
 //  3. The group's leader is reaped last, so the group's id cannot be reused while it may still be signalled.
-//  4. 1 and 2 also hold for the subgroups that were found, unless the first process has ended by itself.
+//  4. 1 and 2 also hold for the subgroups that were found, unless the first process has ended by itself. All of them are
+//     found if the command has its session to itself.
 //
 // On other systems the command is one process, and there is no watchdog.
 package child

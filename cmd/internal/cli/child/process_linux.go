@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -29,7 +30,8 @@ type process struct {
 	detached   bool          // it has a session of its own, and so no terminal
 	signalled  bool          // a signal has ended the leader; readable once exited is closed
 	subgroups  subgroups
-	killTime   atomic.Pointer[time.Time] // from when this process or the watchdog kills the groups; zero for never
+	killTime   atomic.Pointer[time.Time]     // from when this process or the watchdog kills the groups; zero for never
+	guarded    atomic.Pointer[commandGroups] // the groups as the watchdog knows them
 
 	interactive bool // it gets the terminal whenever this process has it; protected by the supervisor's mu
 	hadTerminal bool // at its end; written by wait
@@ -41,6 +43,9 @@ func (p *process) spawn() error {
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: p.detached, Setpgid: !p.detached, Pdeathsig: syscall.SIGKILL}
 	if p.interactive {
 		p.cmd.SysProcAttr.Foreground, p.cmd.SysProcAttr.Ctty = true, unix.Stdin
+	}
+	if !p.detached {
+		p.subgroups.session = latchkeySession()
 	}
 	started := make(chan error)
 	go func() {
@@ -59,7 +64,12 @@ func (p *process) spawn() error {
 		}
 		p.signalled = info.Code != cldExited
 	}()
-	return <-started
+	err := <-started
+	p.subgroups.first = p.id
+	if p.detached {
+		p.subgroups.session = ownSession(p.id)
+	}
+	return err
 }
 
 // wait reaps the leader. The group must not be signalled afterwards.
@@ -74,7 +84,7 @@ func (p *process) signal(s syscall.Signal) { _ = unix.Kill(-p.id, s) }
 
 // forward passes on a signal that this process got. A stopped process must be continued to handle it.
 func (p *process) forward(s syscall.Signal) {
-	p.subgroups.search(p.id) // the signal may end their parents
+	p.subgroups.beforeSignal()
 	p.signal(s)
 	p.signal(unix.SIGCONT)
 }
@@ -89,9 +99,15 @@ func (p *process) terminate() { p.forward(unix.SIGTERM) }
 
 // kill sends SIGKILL to the group and its subgroups.
 func (p *process) kill() {
-	p.subgroups.search(p.id)
+	p.subgroups.search()
+	p.subgroups.searchSession()
+	p.killGroups(p.subgroups.all())
+}
+
+// killGroups is the last step of kill. Any goroutine may call it.
+func (p *process) killGroups(groups commandGroups) {
 	p.killTime.Store(new(time.Now()))
-	p.groups().kill()
+	groups.kill()
 }
 
 // isBeingKilled reports whether a SIGSTOP may be the first step of commandGroups.kill.
@@ -107,25 +123,29 @@ func (p *process) spareSubgroups() {
 // finish reports whether all processes have ended, after the leader has. The subgroups get SIGTERM only when the group
 // is empty, because until then their parents may be stopping them in order.
 func (p *process) finish() bool {
-	if groupRuns(p.id) {
+	ownRuns := groupRuns(p.id)
+	p.subgroups.searchSession() // after that check, so that a group that the last process has started is found
+	if ownRuns {
 		return false
 	}
 	p.subgroups.terminate()
 	return !p.subgroups.run()
 }
 
-func (p *process) groups() commandGroups {
-	return commandGroups{Own: p.id, Subgroups: p.subgroups.groups}
-}
-
 // killAt sends the watchdog the deadline, and the subgroups that a search finds if one is due.
 func (p *process) killAt(deadline time.Time) {
 	p.killTime.Store(&deadline)
-	p.supervisor.watchdog.guard(p.groups(), deadline) // first, because a search takes time
+	p.guard(deadline) // first, because a search takes time
 	if p.subgroups.searchDue() {
-		p.subgroups.search(p.id)
-		p.supervisor.watchdog.guard(p.groups(), deadline)
+		p.subgroups.search()
+		p.guard(deadline)
 	}
+}
+
+func (p *process) guard(deadline time.Time) {
+	groups := p.subgroups.all()
+	p.guarded.Store(&groups)
+	p.supervisor.watchdog.guard(groups, deadline)
 }
 
 // shareInterrupt passes a Ctrl-C that has ended the command on to our own group, which the terminal left out. A script
@@ -147,17 +167,21 @@ func groupRuns(id int) bool { return groupHas(id, runs) }
 
 // groupHas reports whether a group has a process that matches.
 func groupHas(id int, matches func(pid int) bool) bool {
+	return slices.ContainsFunc(allProcesses(), func(pid int) bool {
+		its, err := unix.Getpgid(pid)
+		return err == nil && its == id && matches(pid)
+	})
+}
+
+// allProcesses returns the ids of the machine's processes.
+func allProcesses() (pids []int) {
 	entries, _ := os.ReadDir("/proc") // without it the others are killed, not waited for
 	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		if its, err := unix.Getpgid(pid); err == nil && its == id && matches(pid) {
-			return true
+		if pid, err := strconv.Atoi(e.Name()); err == nil {
+			pids = append(pids, pid)
 		}
 	}
-	return false
+	return pids
 }
 
 // runs reports whether a process has a thread that has not ended.

@@ -18,12 +18,17 @@ const searchPause = 10 * time.Millisecond
 // clockTick is the unit of a process's start time.
 const clockTick = 10 * time.Millisecond
 
+// suspendRoundsMax limits the searches before a kill. Only processes that cannot be suspended need more than a few.
+const suspendRoundsMax = 20
+
 // commandGroups are the process groups of a command.
 type commandGroups struct {
 	// Own is the id of the first process's group. It cannot be reused until that process is reaped.
 	Own int
 	// Subgroups has each group after that of its parent.
 	Subgroups []group
+	// Session is where further groups are found. It is nil if those are left running.
+	Session *session
 }
 
 // kill suspends all groups, and then kills them. A script that saw its child or the writer of its input end would run its
@@ -32,16 +37,32 @@ type commandGroups struct {
 // Parents are suspended first, because a shell with job control continues when its child is suspended. They are killed
 // last, because the kernel resumes a group that becomes orphaned.
 func (c commandGroups) kill() {
-	if len(c.Subgroups) > 0 {
-		_ = unix.Kill(-c.Own, unix.SIGSTOP) // fails as process.signal does
-	}
-	for _, g := range c.Subgroups {
-		g.signal(unix.SIGSTOP)
+	if len(c.Subgroups) > 0 || c.Session != nil && c.Session.Exclusive {
+		c = c.suspend()
 	}
 	for _, g := range slices.Backward(c.Subgroups) {
 		g.signal(unix.SIGKILL)
 	}
 	_ = unix.Kill(-c.Own, unix.SIGKILL) // fails as process.signal does
+}
+
+// suspend sends SIGSTOP to the groups, and to further ones until it finds none. It returns them all.
+func (c commandGroups) suspend() commandGroups {
+	_ = unix.Kill(-c.Own, unix.SIGSTOP) // fails as process.signal does
+	for _, g := range c.Subgroups {
+		g.signal(unix.SIGSTOP)
+	}
+	for range suspendRoundsMax {
+		found := c.unknownGroups()
+		if len(found) == 0 {
+			break
+		}
+		for _, g := range found {
+			g.signal(unix.SIGSTOP)
+		}
+		c.Subgroups = slices.Concat(c.Subgroups, found)
+	}
+	return c
 }
 
 // groupKey identifies a process group.
@@ -56,7 +77,19 @@ type group struct {
 	Key groupKey
 	// Seen is the last time, in clock ticks, at which the group is known to have existed.
 	Seen int64
+
+	term termState // unknown to the watchdog
 }
+
+// termState says whether a subgroup gets SIGTERM when the command's own group is empty.
+type termState int
+
+const (
+	termDue termState = iota
+	termSent
+	// termNotDue is for a group that may have begun after the last signal. It is likely to be the command's cleanup.
+	termNotDue
+)
 
 // signal sends s to the group, unless its id may now belong to another one. It reports whether that succeeded.
 func (g group) signal(s syscall.Signal) bool {
@@ -79,30 +112,38 @@ func (g group) ownsID() bool {
 func ticksNow() int64 { return int64(bootTime() / clockTick) }
 
 // subgroups are the process groups that a command's processes have created in its session, as timeout(1) and shells
-// with job control do. They must be found while the command runs: an orphan does not show where it came from.
+// with job control do. Unless the session is exclusive, they must be found while their parents run: an orphan does not
+// show where it came from.
 //
 // It belongs to the goroutine of Command.Run.
 type subgroups struct {
-	groups     []group
-	searchAt   time.Time
-	terminated bool
+	first    int      // the command's first process
+	session  *session // nil once the groups are left running
+	groups   []group
+	searchAt time.Time
+}
+
+// all returns the command's groups, in a value that later searches do not change.
+func (s *subgroups) all() commandGroups {
+	return commandGroups{Own: s.first, Subgroups: slices.Clone(s.groups), Session: s.session}
 }
 
 // search adds the groups below the first process, and drops those that have ended.
-func (s *subgroups) search(first int) {
+func (s *subgroups) search() {
 	s.dropEnded()
-	session, err := unix.Getsid(first)
-	if err != nil {
+	if s.session == nil {
 		return
 	}
 	visited := 0
-	for pending := []int{first}; len(pending) > 0; pending = pending[1:] {
+	for pending := []int{s.first}; len(pending) > 0; pending = pending[1:] {
 		pid := pending[0]
-		if its, _ := unix.Getsid(pid); its != session { // a daemon
+		if its, _ := unix.Getsid(pid); its != s.session.ID { // a daemon
 			continue
 		}
-		if id, err := unix.Getpgid(pid); err == nil && id != first {
-			s.add(id, pid, session)
+		if id, err := unix.Getpgid(pid); err == nil && id != s.first && !s.has(id) {
+			if g, ok := s.session.groupOf(pid, id); ok {
+				s.groups = append(s.groups, g)
+			}
 		}
 		children, threads := childrenOf(pid)
 		pending = append(pending, children...)
@@ -111,18 +152,26 @@ func (s *subgroups) search(first int) {
 	s.searchAt = time.Now().Add(time.Duration(visited) * searchPause)
 }
 
-// add adds the group of a command's process, if that member leads the group or the leader has ended, as in a pipeline.
-// It never adds latchkey's group, whose id is 0 if the leader is in another PID namespace.
-func (s *subgroups) add(id, member, session int) {
-	known := slices.ContainsFunc(s.groups, func(g group) bool { return g.Key.ID == int64(id) })
-	if known || id == 0 || id == unix.Getpgrp() {
-		return
+func (s *subgroups) has(id int) bool {
+	return slices.ContainsFunc(s.groups, func(g group) bool { return g.Key.ID == int64(id) })
+}
+
+// searchSession adds the groups that are not below the first process. They get no SIGTERM before the next signal.
+func (s *subgroups) searchSession() {
+	for _, g := range s.all().unknownGroups() {
+		g.term = termNotDue
+		s.groups = append(s.groups, g)
 	}
-	now := ticksNow()
-	key := groupKey{ID: int64(id), Started: startTime(id)}
-	its, _ := unix.Getsid(member) // setsid may have made it a leader since the caller's check
-	if its == session && (member == id || key.Started == 0) {
-		s.groups = append(s.groups, group{Key: key, Seen: now})
+}
+
+// beforeSignal finds all groups, because a signal to the command may end their parents. The signal is meant for them too.
+func (s *subgroups) beforeSignal() {
+	s.search()
+	s.searchSession()
+	for i, g := range s.groups {
+		if g.term == termNotDue {
+			s.groups[i].term = termDue
+		}
 	}
 }
 
@@ -140,18 +189,19 @@ func (s *subgroups) dropEnded() {
 
 func (s *subgroups) searchDue() bool { return !time.Now().Before(s.searchAt) }
 
-func (s *subgroups) signal(signal syscall.Signal) {
-	for _, g := range s.groups {
-		g.signal(signal)
-	}
-}
-
-// terminate sends SIGTERM, once.
+// terminate sends SIGTERM to the groups for which it is due, once to each.
 func (s *subgroups) terminate() {
-	if !s.terminated {
-		s.terminated = true
-		s.signal(unix.SIGTERM)
-		s.signal(unix.SIGCONT)
+	var due []group
+	for i, g := range s.groups {
+		if g.term == termDue {
+			s.groups[i].term = termSent
+			due = append(due, g)
+		}
+	}
+	for _, signal := range []syscall.Signal{unix.SIGTERM, unix.SIGCONT} {
+		for _, g := range due {
+			g.signal(signal)
+		}
 	}
 }
 
@@ -160,8 +210,11 @@ func (s *subgroups) run() bool {
 	return slices.ContainsFunc(s.groups, func(g group) bool { return groupRuns(int(g.Key.ID)) })
 }
 
-// release leaves the groups running.
-func (s *subgroups) release() { s.groups = nil }
+// release leaves the groups running, also those that begin later.
+func (s *subgroups) release() {
+	s.groups = nil
+	s.session = nil
+}
 
 // childrenOf returns the children of a process, and the number of its threads. One that has ended has neither.
 func childrenOf(pid int) (children []int, threads int) {

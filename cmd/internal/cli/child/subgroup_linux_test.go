@@ -125,7 +125,7 @@ func startNestedScripts(t *testing.T, text string, depth int) (p *process, lines
 	require.NoError(t, err)
 	lines = bufio.NewScanner(out)
 	require.Equal(t, "started", nextLine(t, lines))
-	p.subgroups.search(p.id)
+	p.subgroups.search()
 	require.Len(t, p.subgroups.groups, depth)
 	return p, lines
 }

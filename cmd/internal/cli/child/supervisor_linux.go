@@ -36,7 +36,7 @@ func (s *Supervisor) Close() {
 	s.mu.Lock()
 	stop := s.stop
 	for _, p := range s.groups {
-		p.signal(unix.SIGKILL)
+		p.killGroups(*p.guarded.Load())
 	}
 	s.mu.Unlock()
 	if stop != nil {
@@ -76,7 +76,7 @@ func (s *Supervisor) remove(p *process) {
 	defer s.mu.Unlock()
 	s.groups = slices.DeleteFunc(s.groups, func(other *process) bool { return other == p })
 	p.hadTerminal = s.terminal.takeFrom(p.id)
-	s.watchdog.release(p.groups())
+	s.watchdog.release(p.subgroups.all())
 }
 
 func (s *Supervisor) handleSignals() (stop func()) {
