@@ -21,7 +21,7 @@ linters:
           files:
             - ${base-path}/server/internal/{pbwire,replica,state}/*.go
             - ${base-path}/recipes/queue/internal/{scheduler,schema}/*.go
-            - ${base-path}/internal/{keyrange,layout}/*.go
+            - ${base-path}/internal/{keyrange,layout,pemfile}/*.go
           allow:
             - github.com/latchkey-go/latchkey/api/latchkey/v1 # for its messages, which are commands as those of etcd are
             - github.com/latchkey-go/latchkey/internal/keyrange

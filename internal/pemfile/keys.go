@@ -1,0 +1,78 @@
+package pemfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// KeyKind is the half of a key pair that is wanted.
+type KeyKind string
+
+// A certificate counts as a public key.
+const (
+	PrivateKey KeyKind = "PRIVATE KEY"
+	PublicKey  KeyKind = "PUBLIC KEY"
+)
+
+// labels reports whether the label of b is one of this kind, with any algorithm.
+func (k KeyKind) labels(b Block) bool {
+	return strings.HasSuffix(b.Label, string(k)) || k == PublicKey && b.Label == "CERTIFICATE"
+}
+
+func (k KeyKind) errNone() error {
+	return fmt.Errorf("it holds no %s in PEM", strings.ToLower(string(k)))
+}
+
+var errEncrypted = errors.New("the key is encrypted (openssl pkey removes the passphrase)")
+
+func (b Block) isEncrypted() bool {
+	return strings.Contains(b.Label+strings.Join(b.headers, "\n"), "ENCRYPTED")
+}
+
+// Key returns the first key of a kind. parse gets one block as PEM. A block that parse accepts is a key under any label.
+//
+// The first key that encoding/pem finds takes precedence, so that programs which share the file agree on the key.
+func Key[K any](f File, kind KeyKind, parse func([]byte) (K, error)) (K, Problems, error) {
+	var none K
+	keys := slices.DeleteFunc(slices.Clone(f.Blocks), func(b Block) bool {
+		if kind.labels(b) {
+			return false
+		}
+		_, err := parse(b.encode())
+		return err != nil
+	})
+	if len(keys) == 0 {
+		return none, nil, f.Damaged.Explain(kind.errNone())
+	}
+	candidates := []Block{keys[0]}
+	if i := slices.IndexFunc(keys, func(b Block) bool { return b.standard }); i > 0 {
+		candidates = []Block{keys[i], keys[0]}
+	}
+	var failure error
+	for _, b := range candidates {
+		key, err := parse(b.encode())
+		if err == nil {
+			return key, slices.Concat(f.Damaged, unusedKeys(keys, b)), nil
+		}
+		if b.isEncrypted() {
+			err = errEncrypted
+		}
+		failure = fmt.Errorf("the key at line %d: %w", b.Line, err)
+	}
+	return none, nil, f.Damaged.Explain(failure)
+}
+
+// unusedKeys reports the keys that differ from used. The issuers that follow a certificate are no such keys.
+func unusedKeys(keys []Block, used Block) Problems {
+	var problems Problems
+	for _, b := range keys {
+		isIssuer := b.Label == "CERTIFICATE" && b.Line > used.Line
+		if !isIssuer && !bytes.Equal(b.Bytes, used.Bytes) {
+			problems = append(problems, b.problem(fmt.Sprintf("it is not used, because the key at line %d is", used.Line)))
+		}
+	}
+	return problems
+}

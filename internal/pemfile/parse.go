@@ -1,0 +1,158 @@
+package pemfile
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/pem"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// File is the content of a PEM file, split into blocks.
+type File struct {
+	Blocks  []Block
+	Damaged Problems
+	// Sum identifies the content.
+	Sum [sha256.Size]byte
+}
+
+// Block is a block with matching markers and valid base64.
+type Block struct {
+	Line  int // of its BEGIN marker, from 1
+	Label string
+	Bytes []byte
+
+	headers  []string
+	standard bool // encoding/pem finds it too
+}
+
+// Parse splits content into blocks.
+func Parse(content []byte) File {
+	var p parser
+	number := 0
+	for line := range strings.Lines(normalize(content)) {
+		number++
+		p.readLine(number, strings.TrimRightFunc(line, unicode.IsSpace))
+	}
+	p.abandon()
+	markStandard(p.file.Blocks, content)
+	p.file.Sum = sha256.Sum256(content)
+	return p.file
+}
+
+// WithLabel returns the blocks that have the label.
+func (f File) WithLabel(label string) []Block {
+	return slices.DeleteFunc(slices.Clone(f.Blocks), func(b Block) bool { return b.Label != label })
+}
+
+// markStandard marks the blocks that encoding/pem finds in content.
+func markStandard(blocks []Block, content []byte) {
+	found := make(map[[sha256.Size]byte]bool)
+	for b, rest := pem.Decode(content); b != nil; b, rest = pem.Decode(rest) {
+		found[sha256.Sum256(b.Bytes)] = true
+	}
+	for i := range blocks {
+		blocks[i].standard = found[sha256.Sum256(blocks[i].Bytes)]
+	}
+}
+
+// parser pairs markers.
+type parser struct {
+	file File
+	open *openBlock // nil between blocks
+}
+
+// openBlock is a block whose END marker has not come yet.
+type openBlock struct {
+	line  int
+	begin marker
+	body  []string
+}
+
+func (p *parser) readLine(number int, line string) {
+	from := 0
+	for _, m := range findMarkers(line) {
+		p.addText(line[from:m.start])
+		from = m.end
+		switch {
+		case m.begins:
+			p.abandon()
+			p.open = &openBlock{line: number, begin: m}
+		case p.open != nil:
+			p.finish(m)
+		case m.active:
+			p.report(number, "its END marker is here, but it has no BEGIN marker", m)
+		}
+	}
+	p.addText(line[from:])
+}
+
+func (p *parser) addText(text string) {
+	if p.open != nil && text != "" {
+		p.open.body = append(p.open.body, text)
+	}
+}
+
+// abandon ends the open block, if there is one, without an END marker.
+func (p *parser) abandon() {
+	b := p.open
+	p.open = nil
+	if b != nil && !b.isProse() {
+		p.report(b.line, "it has no END marker", b.begin)
+	}
+}
+
+// finish ends the open block.
+func (p *parser) finish(end marker) {
+	b := p.open
+	p.open = nil
+	switch {
+	case b.isProse() && !end.active:
+	case b.begin.fault != "":
+		p.report(b.line, "its BEGIN marker "+b.begin.fault, b.begin, end)
+	case end.fault != "":
+		p.report(b.line, "its END marker "+end.fault, b.begin, end)
+	case end.label != b.begin.label:
+		p.report(b.line, "its END marker has another label", b.begin, end)
+	default:
+		block, err := b.decode()
+		if err != nil {
+			p.report(b.line, "it is not valid base64", b.begin, end)
+			return
+		}
+		p.file.Blocks = append(p.file.Blocks, block)
+	}
+}
+
+func (p *parser) report(line int, reason string, markers ...marker) {
+	problem := newProblem(line, markers[0].label, reason)
+	for _, m := range markers {
+		if m.active && strings.HasPrefix(m.label, RevocationList) {
+			problem.IsActiveList = true
+		}
+	}
+	p.file.Damaged = append(p.file.Damaged, problem)
+}
+
+// base64Run matches what is too long for a word.
+var base64Run = regexp.MustCompile(`[A-Za-z0-9+/]{40}`)
+
+// isProse reports whether the text only mentions a marker.
+func (b *openBlock) isProse() bool {
+	return !b.begin.active && !slices.ContainsFunc(b.body, base64Run.MatchString)
+}
+
+func (b *openBlock) decode() (Block, error) {
+	headers := 0
+	for headers < len(b.body) && strings.Contains(b.body[headers], ":") {
+		headers++
+	}
+	words := strings.Fields(strings.Join(b.body[headers:], " "))
+	der, err := base64.StdEncoding.DecodeString(strings.Join(words, ""))
+	return Block{Line: b.line, Label: b.begin.label, Bytes: der, headers: slices.Clone(b.body[:headers])}, err
+}
+
+// encode returns the block as PEM without headers, for the parsers of other packages.
+func (b Block) encode() []byte { return pem.EncodeToMemory(&pem.Block{Type: b.Label, Bytes: b.Bytes}) }

@@ -1,0 +1,101 @@
+package pemfile
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+	"unicode"
+)
+
+// wideDashes is the start of a marker in UTF-16 of either byte order.
+const wideDashes = "-\x00-\x00-\x00-\x00-"
+
+// narrow converts UTF-16 by dropping its zero bytes. That is exact for ASCII, which is all that a block has, and it
+// also works if only a part of the file is UTF-16, as after PowerShell's ">>".
+var narrow = strings.NewReplacer("\x00", "", "\xff\xfe", "", "\xfe\xff", "")
+
+// normalize returns content as text without byte order marks, whose lines end in LF.
+func normalize(content []byte) string {
+	text := string(content)
+	if strings.Contains(text, wideDashes) {
+		text = narrow.Replace(text)
+	}
+	text = strings.ReplaceAll(text, "\uFEFF", "") // concatenation puts one at the start of each part
+	if !strings.Contains(text, "\n") {
+		text = strings.ReplaceAll(text, "\r", "\n")
+	}
+	return text
+}
+
+// IsPEM reports whether content has the start of a block, which tells PEM from DER.
+func IsPEM(content []byte) bool {
+	return bytes.Contains(content, []byte("-----BEGIN")) || bytes.Contains(content, []byte(wideDashes+"\x00B\x00E\x00G\x00I\x00N"))
+}
+
+// marker is the BEGIN or END of a block, well formed or not.
+type marker struct {
+	begins     bool
+	label      string
+	start, end int    // offsets in the line
+	fault      string // why the marker cannot delimit an intact block; "" if it can
+	// active says that the marker starts its line, apart from indentation. Any other may be in a comment or in prose.
+	active bool
+}
+
+// markerPattern matches a marker, or what a word processor or a slip makes of the marker of a certificate, key or list.
+var markerPattern = regexp.MustCompile(`-----(BEGIN|END) (.*?)(-----|$)` +
+	`|(?i:\p{Pd}+\pZ*(BEGIN|END)[\pZ\t]+([\w\pZ]*(?:CERTIFICATE|KEY|CRL)))`)
+
+// findMarkers returns the markers in a line that has no trailing white space.
+func findMarkers(line string) []marker {
+	if !strings.ContainsFunc(line, isDash) { // spares base64 the pattern
+		return nil
+	}
+	if strings.HasPrefix(line, "-----B") && strings.HasPrefix("-----BEGIN", line) {
+		return []marker{{begins: true, end: len(line), fault: "is cut off", active: true}}
+	}
+	var markers []marker
+	lineStart := 0
+	for _, at := range markerPattern.FindAllStringSubmatchIndex(line, -1) {
+		m := readMarker(line, lineStart, at)
+		if !m.begins && m.fault == "" {
+			lineStart = m.end // a file without a last newline was joined to the next one
+		}
+		markers = append(markers, m)
+	}
+	return markers
+}
+
+// readMarker judges the match of markerPattern that has the offsets at.
+func readMarker(line string, lineStart int, at []int) marker {
+	group := func(n int) string {
+		if at[2*n] < 0 {
+			return ""
+		}
+		return line[at[2*n]:at[2*n+1]]
+	}
+	m := marker{start: at[0], end: at[1]}
+	if group(1) == "" {
+		m.begins = strings.EqualFold(group(4), "BEGIN")
+		m.label = group(5)
+		m.fault = "is malformed"
+		return m
+	}
+	before := line[lineStart:m.start]
+	m.begins = group(1) == "BEGIN"
+	m.label = group(2)
+	m.active = strings.TrimLeft(before, " \t") == ""
+	switch {
+	case !m.active:
+		m.fault = "is commented out or follows other text"
+	case before != "":
+		m.fault = "is indented"
+	case group(3) == "":
+		m.fault = "does not end in five hyphens"
+	case m.begins && m.end < len(line):
+		m.fault = "is not followed by a line break"
+	}
+	return m
+}
+
+func isDash(r rune) bool { return r == '-' || r > unicode.MaxASCII && unicode.Is(unicode.Pd, r) }
