@@ -2,10 +2,8 @@ package client
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"errors"
-	"fmt"
-	"os"
+
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 )
 
 // TLSFiles builds a Config.TLS from files. The zero value trusts the system's roots and presents no client certificate.
@@ -22,34 +20,8 @@ type TLSFiles struct {
 }
 
 // Load reads the files once to report errors early, and returns the configuration.
-func (f TLSFiles) Load() (*tls.Config, error) {
-	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: f.ServerName, InsecureSkipVerify: f.InsecureSkipVerify}
-	if f.CA != "" {
-		content, err := os.ReadFile(f.CA)
-		if err != nil {
-			return nil, fmt.Errorf("client: read the CA file: %w", err)
-		}
-		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM(content) {
-			return nil, fmt.Errorf("client: CA file %s contains no PEM certificate", f.CA)
-		}
-	}
-	if (f.Cert == "") != (f.Key == "") {
-		return nil, errors.New("client: a certificate and its key must be given together")
-	}
-	if f.Cert == "" {
-		return conf, nil
-	}
-	load := func() (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
-		if err != nil {
-			return nil, fmt.Errorf("client: certificate %s and key %s: %w", f.Cert, f.Key, err)
-		}
-		return &pair, nil
-	}
-	if _, err := load(); err != nil {
-		return nil, err
-	}
-	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return load() }
-	return conf, nil
-}
+//
+// The files may have byte order marks, CRLF, text between blocks, and blocks of other kinds. A damaged block is left out,
+// with a warning through [log/slog.Default] that names the file and the line, once for each content of the file.
+// Load fails if no usable certificate or key remains.
+func (f TLSFiles) Load() (*tls.Config, error) { return tlsfiles.Client(f).Load(nil) }

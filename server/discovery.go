@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 )
 
@@ -68,7 +69,7 @@ func (d Discovery) client(log *slog.Logger) (*client.Client, error) {
 	}
 	if d.UseTLS || d.TLS != (client.TLSFiles{}) {
 		var err error
-		if cfg.TLS, err = d.TLS.Load(); err != nil {
+		if cfg.TLS, err = tlsfiles.Client(d.TLS).Load(log); err != nil {
 			return nil, err
 		}
 	}

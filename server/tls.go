@@ -16,6 +16,10 @@ import (
 // Its zero value is no TLS. Certificate, key, CA and revocation list are read
 // again when their files change, without a restart.
 //
+// A PEM file may have byte order marks, CRLF, text between blocks, and blocks of other kinds. A member logs a warning about
+// a damaged block, once for each content of the file, and uses the other blocks. It refuses a file with a damaged
+// revocation list, and a TrustedCAFile with a certificate that is valid base64 but cannot be parsed.
+//
 // Every certificate that the peers' CA has signed is accepted as a member's, unless AllowedCN, AllowedHostnames or
 // AllowedURIs limits them. A member warns at its start if authentication is enabled and every client's certificate would
 // be accepted as a member's.

@@ -117,9 +117,19 @@ func listen(addr, cert, key string) (net.Listener, error) {
 	if cert == "" && key == "" {
 		return net.Listen("tcp", addr)
 	}
-	pair, err := tls.LoadX509KeyPair(cert, key)
+	pair, err := loadPair(cert, key)
 	if err != nil {
 		return nil, fmt.Errorf("load -tls-cert %q and -tls-key %q: %w", cert, key, err)
 	}
-	return tls.Listen("tcp", addr, &tls.Config{Certificates: []tls.Certificate{pair}, NextProtos: []string{"h2", "http/1.1"}})
+	return tls.Listen("tcp", addr, &tls.Config{Certificates: []tls.Certificate{*pair}, NextProtos: []string{"h2", "http/1.1"}})
+}
+
+// loadPair is tls.LoadX509KeyPair by the rules of client.TLSFiles, which accepts files from Windows and warns about
+// damaged blocks.
+func loadPair(cert, key string) (*tls.Certificate, error) {
+	conf, err := client.TLSFiles{Cert: cert, Key: key}.Load()
+	if err != nil {
+		return nil, err
+	}
+	return conf.GetClientCertificate(&tls.CertificateRequestInfo{})
 }

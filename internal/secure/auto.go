@@ -4,7 +4,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -15,6 +14,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 )
 
 // Auto describes a self-signed certificate. It is kept in cert.pem and key.pem of Dir, where etcd has its own, and made
@@ -33,7 +34,7 @@ func (a Auto) key() string  { return filepath.Join(a.Dir, "key.pem") }
 
 // renew makes the certificate unless a good one is there.
 func (a Auto) renew(log *slog.Logger) error {
-	pair, err := tls.LoadX509KeyPair(a.cert(), a.key())
+	pair, err := tlsfiles.ReadPair(log, a.cert(), a.key())
 	if err == nil && time.Until(pair.Leaf.NotAfter) > renewBefore {
 		return nil
 	}

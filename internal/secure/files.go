@@ -4,13 +4,14 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/pemfile"
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 )
 
 // fileBytesMax bounds what is read of one file.
@@ -121,6 +122,10 @@ func (f *files) readList() (changed bool, _ error) {
 	f.list.file = latest
 	if changed {
 		f.list.revoked, f.list.err = parseRevocation(latest.content)
+		if f.list.err == nil && pemfile.IsPEM(latest.content) {
+			blocks := pemfile.Parse(latest.content)
+			tlsfiles.Warn(f.settings.Logger, name, blocks, blocks.Damaged)
+		}
 	}
 	if f.list.err != nil {
 		if changed {
@@ -235,10 +240,12 @@ func (f *files) parse() (*material, error) {
 	}
 	if s.TrustedCAFile != "" {
 		m.caContent = f.content(s.TrustedCAFile)
-		list, err := authorities(m.caContent)
+		caFile := pemfile.Parse(m.caContent)
+		list, problems, err := caFile.Authorities()
 		if err != nil {
 			return nil, f.unreadable("trusted-ca-file", s.TrustedCAFile, err)
 		}
+		tlsfiles.Warn(s.Logger, s.TrustedCAFile, caFile, problems)
 		m.authorities, m.expiry.CA = x509.NewCertPool(), authoritiesExpiry(list)
 		for _, c := range list {
 			m.authorities.AddCert(c)
@@ -248,48 +255,13 @@ func (f *files) parse() (*material, error) {
 }
 
 func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
-	certPEM := withoutByteOrderMarks(f.content(cert))
-	keyPEM := withoutByteOrderMarks(f.content(key))
-	c, err := tls.X509KeyPair(certPEM, keyPEM)
+	c, err := tlsfiles.ParsePair(f.settings.Logger, cert, f.content(cert), key, f.content(key))
+	unusable, ok := errors.AsType[*pemfile.PairError](err)
 	switch {
-	case err == nil:
-		return c, nil
-	case len(pemBlocks(certPEM, "CERTIFICATE")) == 0:
-		return c, f.unreadable(which+"cert-file", cert, errors.New("it holds no certificate in PEM"))
-	case len(pemBlocks(keyPEM, "PRIVATE KEY")) == 0:
-		return c, f.unreadable(which+"key-file", key, errors.New("it holds no private key in PEM"))
-	case bytes.Contains(keyPEM, []byte("ENCRYPTED")):
-		return c, f.unreadable(which+"key-file", key, errors.New("the key is encrypted (openssl pkey removes the passphrase)"))
+	case !ok:
+		return c, err
+	case unusable.InKey:
+		return c, f.unreadable(which+"key-file", key, unusable.Err)
 	}
-	return c, f.unreadable(which+"key-file", key, fmt.Errorf("it does not match the certificate %s: %w", cert, err))
-}
-
-// withoutByteOrderMarks removes every mark, because files are concatenated and pem.Decode skips a block that follows one.
-func withoutByteOrderMarks(content []byte) []byte {
-	return bytes.ReplaceAll(content, []byte("\uFEFF"), nil)
-}
-
-// pemBlocks returns the content of the PEM blocks of a kind; a private key may be of any algorithm.
-func pemBlocks(content []byte, kind string) (blocks [][]byte) {
-	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == kind || kind == "PRIVATE KEY" && strings.HasSuffix(block.Type, kind) {
-			blocks = append(blocks, block.Bytes)
-		}
-	}
-	return blocks
-}
-
-func authorities(content []byte) (list []*x509.Certificate, _ error) {
-	blocks := pemBlocks(content, "CERTIFICATE")
-	if len(blocks) == 0 {
-		return nil, errors.New("it holds no certificate in PEM")
-	}
-	for _, der := range blocks {
-		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, c)
-	}
-	return list, nil
+	return c, f.unreadable(which+"cert-file", cert, unusable.Err)
 }

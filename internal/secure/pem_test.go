@@ -2,6 +2,7 @@ package secure
 
 import (
 	"encoding/pem"
+	"fmt"
 	"log/slog"
 	"os"
 	"strings"
@@ -59,4 +60,47 @@ func TestHalfWrittenRenewalKeepsTheOldPair(t *testing.T) {
 		writeText(t, old.Key, key)
 		require.Equal(t, renewed.Certificate.Leaf.Raw, servedChain(p)[0], cause)
 	}
+}
+
+const cutOffBlock = "-----BEGIN CERTIFICATE-----\nMIIB\n"
+
+func TestCAAfterAByteOrderMarkIsTrusted(t *testing.T) {
+	r := newRevoking(t)
+	second := certtest.New(t)
+	writeText(t, r.ca.File(), readText(t, r.ca.File())+"\ufeff"+readText(t, second.File()))
+	r.requireRevoked(second.Issue("carol"), false)
+	require.Zero(t, r.logged("level=WARN"))
+}
+
+func TestDamagedBlockIsLoggedOnceForEachContent(t *testing.T) {
+	r := newRevoking(t)
+	s := r.settings
+	for _, name := range []string{s.CertFile, s.KeyFile, s.ClientCertFile, s.ClientKeyFile, s.TrustedCAFile, s.CRLFile} {
+		intact := readText(t, name)
+		for n := 1; n <= 2; n++ {
+			writeText(t, name, fmt.Sprintf("%s# %d\n%s", intact, n, cutOffBlock))
+			r.requireRevoked(r.alice, false)
+			r.requireRevoked(r.bob, true)
+			policy(t, s) // as for a member's other port
+			require.Equal(t, n, r.logged(name+` block="the CERTIFICATE block at line`), name)
+		}
+	}
+	require.Equal(t, 12, r.logged("level=WARN"), "a change of one file repeats no warning about another")
+}
+
+func TestInvalidCAKeepsTheOldOnes(t *testing.T) {
+	r := newRevoking(t)
+	writeText(t, r.ca.File(), cutOffBlock+"-----END CERTIFICATE-----\n"+readText(t, certtest.New(t).File()))
+	r.requireRevoked(r.alice, false)
+	require.Equal(t, 1, r.logged("the CERTIFICATE block at line 1: it cannot be parsed"))
+}
+
+func TestCommentedOutListIsLogged(t *testing.T) {
+	r := newRevoking(t)
+	inForce := readText(t, r.settings.CRLFile)
+	disabled := "# " + strings.ReplaceAll(readText(t, r.ca.Revoke("other", false, r.alice)), "\n", "\n# ")
+	writeText(t, r.settings.CRLFile, inForce+disabled)
+	r.requireRevoked(r.alice, false)
+	require.Equal(t, 1, r.logged("is commented out"))
+	require.Zero(t, r.logged("level=ERROR"))
 }

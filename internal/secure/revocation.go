@@ -8,10 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/pemfile"
 )
 
 // revocation is the set of revoked certificates; nil for none. Each is in it twice: with its issuer, and with anyIssuer.
@@ -63,31 +64,30 @@ func parseRevocation(content []byte) (revocation, error) {
 	return r, nil
 }
 
-// pemListBoundary matches the first and the last line of a list in PEM.
-var pemListBoundary = regexp.MustCompile(`(?m)^[ \t]*-----(BEGIN|END) X509 CRL`)
-
 // splitLists returns the DER encoding of each list in a file.
 func splitLists(content []byte) ([][]byte, error) {
 	if len(bytes.TrimSpace(content)) == 0 {
 		return nil, errors.New("it is empty")
 	}
-	if !bytes.Contains(content, []byte("-----BEGIN")) {
+	if !pemfile.IsPEM(content) {
 		lists := slices.DeleteFunc(splitDER(content), isCertificate)
 		if len(lists) == 0 {
 			return nil, errors.New("it holds a certificate")
 		}
 		return lists, nil
 	}
-	// pem.Decode skips a block that is damaged or follows a byte order mark, which would drop its revocations.
-	content = withoutByteOrderMarks(content)
-	lists := pemBlocks(content, "X509 CRL")
+	blocks := pemfile.Parse(content)
+	var lists [][]byte
+	for _, b := range blocks.WithLabel(pemfile.RevocationList) {
+		lists = append(lists, b.Bytes)
+	}
 	switch {
 	case bytes.IndexByte(content, asn1.TagOID) >= 0: // a control character, which every list in DER has
 		return nil, errors.New("it mixes PEM with binary data (openssl crl -inform DER converts a list to PEM)")
-	case 2*len(lists) < len(pemListBoundary.FindAllIndex(content, -1)):
-		return nil, errors.New("a PEM block is incomplete or damaged")
+	case slices.ContainsFunc(blocks.Damaged, func(p pemfile.Problem) bool { return p.IsActiveList }): // its revocations would be lost
+		return nil, blocks.Damaged.Explain(errors.New("a PEM block is incomplete or damaged"))
 	case len(lists) == 0:
-		return nil, errors.New("it holds no revocation list")
+		return nil, blocks.Damaged.Explain(errors.New("it holds no revocation list"))
 	}
 	return lists, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/pemfile"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
@@ -191,18 +192,20 @@ func TestUnusableList(t *testing.T) {
 		content       []byte // nil for no file
 		cause, remedy string
 	}{
-		"missing":            {nil, "no such file", "the member's user can read"},
-		"empty":              {[]byte{}, "it is empty", replace},
-		"version 1":          {[]byte(version1List), "version 1", "crlnumber"},
-		"version 1 in DER":   {pemBlocks([]byte(version1List), "X509 CRL")[0], "version 1", "crlnumber"},
-		"certificate":        {readFile(t, a.File()), "it holds no revocation list", replace},
-		"certificate in DER": {a.Issue("x").Certificate.Leaf.Raw, "it holds a certificate", replace},
-		"half of a list":     {text[:100], "incomplete", replace},
-		"half of the second": {slices.Concat(text, text[:100]), "incomplete", replace},
-		"no second header":   {slices.Concat(text, text[len("-----BEGIN"):]), "incomplete", replace},
-		"PEM, then DER":      {slices.Concat(text, der), "mixes PEM", "openssl crl -inform DER"},
-		"DER, then PEM":      {slices.Concat(der, []byte("\n"), text), "mixes PEM", "openssl crl -inform DER"},
-		"half of a DER list": {slices.Concat(der, der[:100]), "malformed", replace},
+		"missing":             {nil, "no such file", "the member's user can read"},
+		"empty":               {[]byte{}, "it is empty", replace},
+		"version 1":           {[]byte(version1List), "version 1", "crlnumber"},
+		"version 1 in DER":    {pemfile.Parse([]byte(version1List)).Blocks[0].Bytes, "version 1", "crlnumber"},
+		"certificate":         {readFile(t, a.File()), "it holds no revocation list", replace},
+		"certificate in DER":  {a.Issue("x").Certificate.Leaf.Raw, "it holds a certificate", replace},
+		"half of a list":      {text[:100], "incomplete", replace},
+		"half of the second":  {slices.Concat(text, text[:100]), "incomplete", replace},
+		"indented second":     {slices.Concat(text, []byte(" "), text), "is indented", replace},
+		"only BEGIN disabled": {slices.Concat(text, []byte("# "), text), "is commented out", replace},
+		"no second header":    {slices.Concat(text, text[len("-----BEGIN"):]), "incomplete", replace},
+		"PEM, then DER":       {slices.Concat(text, der), "mixes PEM", "openssl crl -inform DER"},
+		"DER, then PEM":       {slices.Concat(der, []byte("\n"), text), "mixes PEM", "openssl crl -inform DER"},
+		"half of a DER list":  {slices.Concat(der, der[:100]), "malformed", replace},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRevoking(t)
@@ -239,10 +242,11 @@ func TestEveryListInAFileCounts(t *testing.T) {
 	first, second := readFile(t, a.Revoke("pem", false, alice)), readFile(t, b.Revoke("pem", false, bob))
 	bom, newline := []byte("\uFEFF"), []byte("\n")
 	for name, content := range map[string][]byte{
-		"PEM":  slices.Concat(first, []byte("# -----BEGIN X509 CRL-----\n"), second),
-		"CRLF": bytes.ReplaceAll(slices.Concat(first, second), newline, []byte("\r\n")),
-		"BOM":  slices.Concat(bom, first, bom, second),
-		"DER":  slices.Concat(readFile(t, a.Revoke("der", true)), newline, readFile(t, b.Revoke("der", true)), newline),
+		"PEM":    slices.Concat(first, []byte("# -----BEGIN X509 CRL-----\n"), second),
+		"CRLF":   bytes.ReplaceAll(slices.Concat(first, second), newline, []byte("\r\n")),
+		"joined": slices.Concat(bytes.TrimSpace(first), second),
+		"BOM":    slices.Concat(bom, first, bom, second),
+		"DER":    slices.Concat(readFile(t, a.Revoke("der", true)), newline, readFile(t, b.Revoke("der", true)), newline),
 		"DER with spaces and a certificate": slices.Concat(
 			readFile(t, a.Revoke("der", true)), []byte(" \n"), readFile(t, b.Revoke("der", true)), alice.Certificate.Leaf.Raw, newline),
 	} {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -51,5 +52,24 @@ func TestClientFlagsForTLS(t *testing.T) {
 			require.Contains(t, complaint, each.complaint, each.name)
 			require.LessOrEqual(t, strings.Count(complaint, "\n"), 1, each.name)
 		}
+	})
+}
+
+// The command makes a client for each endpoint, and warns once.
+func TestDamagedCAFileIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		a := certtest.New(t)
+		own := a.Issue("server")
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.ClientTLS = server.TLS{CertFile: own.Cert, KeyFile: own.Key}
+		}))
+		ca, err := os.ReadFile(a.File())
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(a.File(), []byte("-----BEGIN CERTIFICATE-----\n\ufeff"+string(ca)), 0o600))
+		code, out, complaint := runApp(t, nil, "status", "--cluster", "--endpoints="+c.Endpoints()[0], "--cacert="+a.File())
+		require.Equal(t, cmdutil.ExitOK, code, complaint)
+		require.Equal(t, 1, strings.Count(complaint, a.File()+` block="the CERTIFICATE block at line 1`), complaint)
+		require.NotContains(t, out, a.File())
 	})
 }

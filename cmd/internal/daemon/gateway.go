@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/gateway"
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -86,7 +87,7 @@ func (a *app) startGateway(ctx context.Context, o gatewayOptions) error {
 		}
 	}
 	var err error
-	if cfg.TLS, err = probeTLS(o.files, verifyAs); err != nil {
+	if cfg.TLS, err = probeTLS(o.files, verifyAs, cfg.Logger); err != nil {
 		return err
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", o.listen)
@@ -97,9 +98,9 @@ func (a *app) startGateway(ctx context.Context, o gatewayOptions) error {
 }
 
 // probeTLS returns the TLS configuration of health probes. Certificates are verified for the name verifyAs, if there is one.
-func probeTLS(files client.TLSFiles, verifyAs string) (*tls.Config, error) {
+func probeTLS(files client.TLSFiles, verifyAs string, log *slog.Logger) (*tls.Config, error) {
 	files.InsecureSkipVerify = verifyAs == ""
-	conf, err := files.Load()
+	conf, err := tlsfiles.Client(files).Load(log)
 	if err != nil {
 		return nil, cmdutil.UsageError{Err: err}
 	}
@@ -119,7 +120,7 @@ func (a *app) runProxy(ctx context.Context, log *slog.Logger, o Options) error {
 	if own.ClientCertFile != "" {
 		files = client.TLSFiles{Cert: own.ClientCertFile, Key: own.ClientKeyFile}
 	}
-	if cfg.TLS, err = probeTLS(files, ""); err != nil {
+	if cfg.TLS, err = probeTLS(files, "", log); err != nil {
 		return err
 	}
 	listeners, err := server.ListenForClients(ctx, o.Config)

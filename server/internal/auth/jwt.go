@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"crypto"
 	"errors"
 	"fmt"
@@ -13,6 +14,9 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/latchkey-go/latchkey/internal/pemfile"
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 )
 
 // signer makes and checks JSON web tokens, with one algorithm and one key.
@@ -71,7 +75,7 @@ func newSigner(options string, now func() time.Time, log *slog.Logger) (*signer,
 		return nil, fmt.Errorf("auth-token: jwt option sign-method %q is not supported: use an RS, PS, ES or HS method such as RS256, or EdDSA",
 			values["sign-method"])
 	}
-	if err := s.readKeys(values["priv-key"], values["pub-key"]); err != nil {
+	if err := s.readKeys(values["priv-key"], values["pub-key"], cmp.Or(log, slog.New(slog.DiscardHandler))); err != nil {
 		return nil, fmt.Errorf("auth-token: %s: %w", s.method.Alg(), err)
 	}
 	return s, nil
@@ -80,31 +84,52 @@ func newSigner(options string, now func() time.Time, log *slog.Logger) (*signer,
 // errNoKey: the method can not work without.
 var errNoKey = errors.New("no key file: set priv-key, or pub-key to only verify tokens")
 
-func (s *signer) readKeys(private, public string) error {
-	var sealed, open []byte
-	var err error
-	if private != "" {
-		if sealed, err = os.ReadFile(private); err != nil {
-			return err
-		}
+// keyFile is the file of priv-key or pub-key. It has no content if the option is not set.
+type keyFile struct {
+	name    string
+	content []byte
+}
+
+func readKeyFile(name string) (keyFile, error) {
+	if name == "" {
+		return keyFile{}, nil
 	}
-	if public != "" {
-		if open, err = os.ReadFile(public); err != nil {
-			return err
-		}
+	content, err := os.ReadFile(name)
+	return keyFile{name: name, content: content}, err
+}
+
+// parseKey returns the key in a PEM file, and warns about the file's problems.
+func parseKey[K any](f keyFile, kind pemfile.KeyKind, parse func([]byte) (K, error), log *slog.Logger) (K, error) {
+	blocks := pemfile.Parse(f.content)
+	key, problems, err := pemfile.Key(blocks, kind, parse)
+	if err != nil {
+		return key, fmt.Errorf("%s: %w", f.name, err)
+	}
+	tlsfiles.Warn(log, f.name, blocks, problems)
+	return key, nil
+}
+
+func (s *signer) readKeys(private, public string, log *slog.Logger) error {
+	sealed, err := readKeyFile(private)
+	if err != nil {
+		return err
+	}
+	open, err := readKeyFile(public)
+	if err != nil {
+		return err
 	}
 	switch s.method.(type) {
-	case *jwt.SigningMethodHMAC:
-		if len(sealed) == 0 {
+	case *jwt.SigningMethodHMAC: // the secret is the whole file, even if that looks like PEM
+		if len(sealed.content) == 0 {
 			return errNoKey
 		}
-		s.sealed, s.open = sealed, sealed
+		s.sealed, s.open = sealed.content, sealed.content
 	case *jwt.SigningMethodRSA, *jwt.SigningMethodRSAPSS:
-		err = takeKeys(s, sealed, open, jwt.ParseRSAPrivateKeyFromPEM, jwt.ParseRSAPublicKeyFromPEM)
+		err = takeKeys(s, sealed, open, jwt.ParseRSAPrivateKeyFromPEM, jwt.ParseRSAPublicKeyFromPEM, log)
 	case *jwt.SigningMethodECDSA:
-		err = takeKeys(s, sealed, open, jwt.ParseECPrivateKeyFromPEM, jwt.ParseECPublicKeyFromPEM)
+		err = takeKeys(s, sealed, open, jwt.ParseECPrivateKeyFromPEM, jwt.ParseECPublicKeyFromPEM, log)
 	case *jwt.SigningMethodEd25519:
-		err = takeKeys(s, sealed, open, jwt.ParseEdPrivateKeyFromPEM, jwt.ParseEdPublicKeyFromPEM)
+		err = takeKeys(s, sealed, open, jwt.ParseEdPrivateKeyFromPEM, jwt.ParseEdPublicKeyFromPEM, log)
 	default:
 		err = errors.New("sign-method is not supported")
 	}
@@ -120,27 +145,31 @@ func (s *signer) readKeys(private, public string) error {
 }
 
 // takeKeys parses the keys that were given, which must belong together.
-func takeKeys[S, P any](s *signer, sealed, open []byte, private func([]byte) (S, error), public func([]byte) (P, error)) error {
-	if len(sealed) == 0 && len(open) == 0 {
+func takeKeys[S, P any](s *signer, sealed, open keyFile, private func([]byte) (S, error), public func([]byte) (P, error), log *slog.Logger) error {
+	if len(sealed.content) == 0 && len(open.content) == 0 {
 		return errNoKey
 	}
-	if len(sealed) > 0 {
-		key, err := private(sealed)
+	if len(sealed.content) > 0 {
+		key, err := parseKey(sealed, pemfile.PrivateKey, private, log)
 		if err != nil {
 			return fmt.Errorf("priv-key: %w", err)
 		}
 		s.sealed = key
 		s.open = any(key).(crypto.Signer).Public()
 	}
-	if len(open) == 0 {
+	if len(open.content) == 0 {
 		return nil
 	}
-	key, err := public(open)
+	matching := func(block []byte) (P, error) {
+		key, err := public(block)
+		if err == nil && s.open != nil && !s.open.(interface{ Equal(crypto.PublicKey) bool }).Equal(key) {
+			return key, errors.New("pub-key does not match priv-key")
+		}
+		return key, err
+	}
+	key, err := parseKey(open, pemfile.PublicKey, matching, log)
 	if err != nil {
 		return fmt.Errorf("pub-key: %w", err)
-	}
-	if s.open != nil && !s.open.(interface{ Equal(crypto.PublicKey) bool }).Equal(key) {
-		return errors.New("pub-key does not match priv-key")
 	}
 	s.open = key
 	return nil

@@ -65,6 +65,7 @@ then is told to stop, and the agent waits for it: at most for the time that it h
 				return err
 			}
 			log := slog.New(slog.NewTextHandler(a.ErrOut, nil))
+			a.FileLog = log
 			serverTLS, err := agentTLS(flags, c.Flags(), log)
 			if err != nil {
 				return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"strings"
 	"time"
@@ -22,6 +23,8 @@ type App struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// NoSignals leaves the signals of the process alone, and Signals nil. A run in virtual time cannot receive any.
 	NoSignals bool
+	// FileLog gets the warnings about TLS files. All clients of a run share it, so that none repeats one. OpenNotes sets it.
+	FileLog *slog.Logger
 
 	Signals   *Signals
 	Interrupt <-chan struct{} // closed by a signal

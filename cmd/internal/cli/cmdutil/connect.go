@@ -19,7 +19,7 @@ import (
 // ConnectAs returns a client for conf and the flags. The caller closes it.
 func (a *App) ConnectAs(conf client.Config) (*client.Client, error) {
 	var err error
-	if conf.TLS, err = a.security.config(a.Endpoints); err != nil {
+	if conf.TLS, err = a.security.config(a.Endpoints, cmp.Or(a.FileLog, a.Warnings())); err != nil {
 		return nil, err
 	}
 	conf.Endpoints = a.Endpoints

@@ -108,6 +108,7 @@ const stalledWrite = time.Second
 // OpenNotes makes Notes a Log, so that the state of the standard error holds up nothing. Call flush before the exit.
 func (a *App) OpenNotes() (flush func()) {
 	a.notes = NewLog(a.ErrOut)
+	a.FileLog = a.Warnings()
 	return a.flushOutput
 }
 

@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"crypto/tls"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 )
 
 // security is what the flags say about how to connect, with etcdctl's names.
@@ -55,15 +57,15 @@ func (a *App) setting(flag string) string {
 	return ""
 }
 
-// config returns how to connect to the endpoints; nil for in the clear.
-func (s security) config(endpoints []string) (*tls.Config, error) {
+// config returns how to connect to the endpoints; nil for in the clear. log gets the warnings about the files.
+func (s security) config(endpoints []string, log *slog.Logger) (*tls.Config, error) {
 	secure := slices.ContainsFunc(endpoints, func(e string) bool {
 		return strings.HasPrefix(e, "https://") || strings.HasPrefix(e, "unixs://")
 	})
 	if !secure && s.insecure && s.files.CA == "" && s.files.Cert == "" && s.files.Key == "" {
 		return nil, nil
 	}
-	conf, err := s.files.Load()
+	conf, err := tlsfiles.Client(s.files).Load(log)
 	if err != nil {
 		return nil, UsageErrorf("--cacert, --cert, --key: %w", err)
 	}
