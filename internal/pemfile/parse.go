@@ -72,6 +72,14 @@ type openBlock struct {
 }
 
 func (p *parser) readLine(number int, line string) {
+	if p.open != nil && p.open.isHeader(line) {
+		p.addText(line)
+		return
+	}
+	if strings.HasPrefix(line, "-----END -----BEGIN ") { // encoding/pem reads a block that follows this truncation
+		p.readLine(number, "-----END ")
+		line = strings.TrimPrefix(line, "-----END ")
+	}
 	from := 0
 	for _, m := range findMarkers(line) {
 		p.addText(line[from:m.start])
@@ -142,6 +150,13 @@ var base64Run = regexp.MustCompile(`[A-Za-z0-9+/]{40}`)
 // isProse reports whether the text only mentions a marker.
 func (b *openBlock) isProse() bool {
 	return !b.begin.active && !slices.ContainsFunc(b.body, base64Run.MatchString)
+}
+
+// isHeader reports whether the next line is a header, whose value may look like a marker.
+func (b *openBlock) isHeader(line string) bool {
+	inHeaders := len(b.body) == 0 || strings.Contains(b.body[len(b.body)-1], ":")
+	return b.begin.fault == "" && inHeaders && strings.Contains(line, ":") &&
+		!strings.Contains(line, "-----BEGIN ") && !strings.HasPrefix(line, "-----END ")
 }
 
 func (b *openBlock) decode() (Block, error) {

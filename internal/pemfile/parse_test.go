@@ -99,6 +99,7 @@ var damaged = map[string]struct{ text, reason string }{
 	"four hyphens":       {strings.ReplaceAll(second, "-----", "----"), "malformed"},
 	"dashes":             {strings.ReplaceAll(second, "-----", "—–"), "malformed"},
 	"lower case":         {strings.ToLower(second), "malformed"},
+	"cut off in END":     {strings.TrimSuffix(second, "CERTIFICATE-----\n"), "END marker does not end"},
 	"short marker":       {strings.Replace(second, "E-----", "E--", 1), "five hyphens"},
 }
 
@@ -143,7 +144,7 @@ func FuzzParse(f *testing.F) {
 	for _, c := range damaged {
 		f.Add(first + c.text + first)
 	}
-	f.Add(strings.Replace(first, begin, begin+"Comment: a-b\n\n", 1))
+	f.Add(strings.Replace(first, begin, begin+"Comment: front-end key\n\n", 1))
 	f.Fuzz(func(t *testing.T, content string) {
 		found := texts(parse(content))
 		for b, rest := pem.Decode([]byte(content)); b != nil; b, rest = pem.Decode(rest) {
