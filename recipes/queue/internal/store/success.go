@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// successPeriod is the least time between two writes of schema.SuccessKey by one client.
+// successPeriod is the least time between two writes of schema.SuccessKey by one client, unless a worker ends.
 const successPeriod = 30 * time.Second
 
 // lastSuccess decides when a client stores the time of its last success. The stored time is at most successPeriod and
@@ -28,14 +28,18 @@ func (s *lastSuccess) note(at, enqueued time.Time) {
 	}
 }
 
-// hasten makes the first write due, and reports whether there is one. It is for the end of a worker: processes that live for less
-// than the period would otherwise never store a success, and a few dead letters would look like a stall.
-func (s *lastSuccess) hasten() bool {
-	if s.written || s.at.IsZero() {
-		return false
+// hasten makes the write due, if a success is not stored yet.
+func (s *lastSuccess) hasten() {
+	if !s.at.IsZero() {
+		s.next = s.at
 	}
-	s.next = s.at
-	return true
+}
+
+// noteStored records that a success was stored without take. A later success still waits for its write.
+func (s *lastSuccess) noteStored(at, now time.Time) {
+	if s.at.Equal(at) {
+		*s = lastSuccess{next: now.Add(successPeriod), written: true}
+	}
 }
 
 func (s *lastSuccess) due(now time.Time) bool { return !s.at.IsZero() && !now.Before(s.next) }

@@ -60,7 +60,8 @@ func Merge(reports []Report) (sum Report) {
 }
 
 // Tally counts the attempts of a client's workers on a queue, for monitoring. Successes cause one write in successPeriod
-// at most, in the background. It is safe for concurrent use.
+// at most, in the background; a worker that ends stores the last one with [Tally.WriteWithSuccess]. It is safe for
+// concurrent use.
 type Tally struct {
 	store  *Store
 	counts shared.Ref[counts]
@@ -115,6 +116,33 @@ func (t *Tally) Upkeep(now time.Time) {
 	}
 }
 
+// WriteWithSuccess executes ops once, in a transaction that also stores the last success. It is for the last request of a
+// worker, so that a loop of Receive calls needs no more requests. If no success is unstored, it sends nothing and returns
+// false.
+func (t *Tally) WriteWithSuccess(ctx context.Context, q *Queue, ops ...client.Op) (written bool, _ error) {
+	c, release := t.counts.Hold()
+	defer release()
+	succeeded := c.unstoredSuccess()
+	if succeeded.IsZero() {
+		return false, nil
+	}
+	_, err := q.Write(client.WithReserve(ctx), append(ops, putSuccess(succeeded))...)
+	if err != nil {
+		return false, err
+	}
+	c.noteStoredSuccess(succeeded)
+	return true, nil
+}
+
+// HastenSuccess makes the next write store the last success, without regard to successPeriod.
+func (t *Tally) HastenSuccess() {
+	c, release := t.counts.Hold()
+	defer release()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.success.hasten()
+}
+
 // Fail counts an attempt that has failed.
 func (t *Tally) Fail(at time.Time, job, text string) {
 	c, release := t.counts.Hold()
@@ -167,15 +195,13 @@ func (t *Tally) Start(ctx context.Context) (stop func()) {
 			}
 		}
 	})
-	allowClose := t.store.Client.Cleanup()
 	wg.Go(func() {
-		defer allowClose()
 		select {
 		case <-running.Done():
-		case <-t.store.Client.Closing().Done(): // the client may refuse requests by the time that its workers have ended
-		}
-		if t.store.Client.Trouble() == nil && c.hastenSuccess() {
-			t.writeLast(ctx, c)
+		case <-t.store.Client.Closing().Done():
+			// If a handler hangs, the client refuses requests by the time that its worker ends. Otherwise the worker
+			// stores the success too, so Close need not wait for this write, and its error does not matter.
+			_, _ = t.WriteWithSuccess(running, t.store.Last())
 		}
 	})
 	return func() {
@@ -217,10 +243,16 @@ func (t *Tally) write(ctx context.Context, c *counts) {
 	}
 }
 
-func (c *counts) hastenSuccess() bool {
+func (c *counts) unstoredSuccess() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.success.hasten()
+	return c.success.at
+}
+
+func (c *counts) noteStoredSuccess(at time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.success.noteStored(at, time.Now())
 }
 
 func (c *counts) takeSuccess() time.Time {

@@ -205,6 +205,7 @@ func (a *assembly) newPresence() *presence {
 		session:          a.session,
 		client:           a.store.Client,
 		queue:            a.queue,
+		tally:            a.store.Tally,
 		subject:          a.store.Subject(),
 		life:             a.life,
 		abandoned:        a.worker.slots.pool.Abandoned,

@@ -67,6 +67,7 @@ func (m *member) end(err error) error {
 		m.life.close,
 
 		// 5. Delete the worker key, also after an error: until then, no other worker adopts the member's claims.
+		// The same request stores the last success.
 		m.presence.leave,
 
 		// 6. Let Client.Close revoke the session's lease.
@@ -123,11 +124,16 @@ func (m *member) withSessionError(err error) error {
 	return err
 }
 
+// sessionLost reports whether the member can send no more requests under its session's lease.
+func (m *member) sessionLost() bool {
+	return m.session.LeaseContext().Err() != nil
+}
+
 // deleteRemains makes up for step 5 of end, which deletes nothing if the session is lost. The Worker calls deleteRemains
 // before its next member joins, or when Run returns. deleteRemains does not block: the worker key is deleted in the
 // background, when the late deliveries are finished.
 func (m *member) deleteRemains() {
-	if m.session.LeaseContext().Err() != nil {
+	if m.sessionLost() {
 		callersDone := m.late.ended(m.session)
 		m.presence.leaveLostSession(callersDone)
 	}

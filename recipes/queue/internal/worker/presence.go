@@ -21,6 +21,7 @@ type presenceConfig struct {
 	session *client.Session
 	client  *client.Client // has the queue's namespace
 	queue   *store.Queue
+	tally   *store.Tally
 	subject report.Subject
 	life    *lifetime
 	// abandoned returns the number of handlers that hang. abandonedChanged is notified when that number changes.
@@ -164,16 +165,34 @@ func (p *presence) keyRemainsAfter(err error) bool {
 func (p *presence) deleteKeys(ctx context.Context) error {
 	if p.workerKey == keyUncertain {
 		_, err := p.conf.queue.Write(client.WithReserve(ctx), p.putFenceKey())
-		if retry.Temporary(err) && !retry.Rejected(err) {
+		if isUnanswered(err) {
 			return err
 		}
 		// If the fence was refused, for example because the queue is deleted, the worker key must still be deleted.
 	}
-	_, err := p.conf.client.Delete(ctx, schema.WorkerKey(p.conf.id))
+	err := p.deleteWorkerKey(ctx)
 	if err == nil && p.hasStarts {
 		_, err = p.conf.client.Delete(ctx, schema.StartsKey(p.conf.id))
 	}
 	return err
+}
+
+// deleteWorkerKey also stores the last success, if that is not stored yet. Otherwise the dead letters before that success
+// would count towards a stall.
+func (p *presence) deleteWorkerKey(ctx context.Context) error {
+	key := schema.WorkerKey(p.conf.id)
+	deleted, err := p.conf.tally.WriteWithSuccess(ctx, p.conf.queue, client.OpDelete(key))
+	if deleted || isUnanswered(err) {
+		return err
+	}
+	// There is no such success, or it was refused, for example by a full store.
+	_, err = p.conf.client.Delete(ctx, key)
+	return err
+}
+
+// isUnanswered reports whether a request has had no response, and may succeed if it is repeated.
+func isUnanswered(err error) bool {
+	return retry.Temporary(err) && !retry.Rejected(err)
 }
 
 // leaveLostSession does the work of leave for a member whose session is lost. The lease can outlast the session, and

@@ -128,6 +128,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	stopTally := w.conf.Store.Tally.Start(ctx)
 	defer stopTally()
 	defer w.deleteLastMember()
+	defer w.hastenLastSuccess()
 
 	var lost error
 	err := retry.Loop(ctx, w.trouble, func() error {
@@ -188,6 +189,14 @@ func (w *Worker) deleteLastMember() {
 	if w.last != nil {
 		w.last.deleteRemains()
 		w.last = nil
+	}
+}
+
+// hastenLastSuccess leaves the last success to the tally's last write, if the last member has lost its session and so could
+// not store that success. In an outage the worker's end does not wait for it.
+func (w *Worker) hastenLastSuccess() {
+	if w.last != nil && w.last.sessionLost() && w.conf.Client.Trouble() == nil {
+		w.conf.Store.Tally.HastenSuccess()
 	}
 }
 
