@@ -295,3 +295,19 @@ func TestIdleSweepsSeldomReadDeadJobsAndNeverTheBacklog(t *testing.T) {
 		require.Less(t, r.traffic.Keys.Load(), int64(2*300+200), "the dead jobs and their results once at most")
 	})
 }
+
+// Each job of a batch keeps a result, whose lease is in the handler's transaction too.
+func TestPulledJobThatNamesADeadLeaseFailsItsBatch(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		dead := must(r.c.Grant(r.ctx, time.Hour)).ID
+		require.NoError(t, r.c.Revoke(r.ctx, dead))
+		r.start("a", batch.Item[int]{Key: "0", Opts: []queue.EnqueueOption{queue.Attempts(1)}})
+		got, release, err := r.q.Receive(r.ctx, 1)
+		require.NoError(t, err)
+		got[0].Tx().Put("effect", nil, client.WithLease(dead))
+		require.ErrorIs(t, got[0].Ack(r.ctx), client.ErrLeaseNotFound)
+		release()
+		r.run()
+		require.Equal(t, counts{failed: 1}, countsOf(r.followUp().Status))
+	})
+}

@@ -96,8 +96,8 @@ type Middleware func(next RawHandler) RawHandler
 // Tx returns the job's transaction. Its reads become conditions, and its writes commit with the job's completion,
 // exactly once and only if the handler returns nil. On a conflict the handler runs again with a new transaction,
 // and on a full store the commit is repeated. Both count no attempt, and are logged and shown in [Stats]. If the store
-// refuses the transaction for another reason, such as a failed guard or [client.ErrTooManyOps], the attempt has failed.
-// Use [Queue.EnqueueTx] to stage jobs for this or other queues.
+// refuses the transaction for another reason, such as a failed guard, [client.ErrTooManyOps] or the end of a lease that
+// the handler has named, the attempt has failed. Use [Queue.EnqueueTx] to stage jobs for this or other queues.
 //
 // A job ends only with its commit, so a guard of [client.Tx.Require] cannot skip it. Read the key and return nil
 // instead.

@@ -42,6 +42,14 @@ func (p *Pool) Replace(ctx context.Context, ttl time.Duration, gone client.Lease
 	return s.get(ctx, p.client, gone)
 }
 
+// ForRound is Get for a [client.LateWrite]. The refusal of an earlier round does not say which lease was missing, so from
+// round 1 on the cluster confirms the pool's lease first. If the commit again finds no lease, that is the caller's.
+func (p *Pool) ForRound(ctx context.Context, ttl time.Duration, round int) (client.LeaseID, error) {
+	s, release := holdSlot(p.client, Windows{}, ttl)
+	defer release()
+	return s.getForRound(ctx, p.client, round)
+}
+
 // granter is what a slot needs of a client.
 type granter interface {
 	Grant(ctx context.Context, ttl time.Duration) (client.LeaseInfo, error)
@@ -80,6 +88,20 @@ func newSlot(ttl time.Duration) *slot { return &slot{ttl: ttl, lock: make(chan s
 
 // sharedFor returns how long a lease is handed out after its grant.
 func sharedFor(ttl time.Duration) time.Duration { return max(confirmedFor, ttl/10) }
+
+// getForRound is get, but from round 1 on it does not rely on an earlier confirmation.
+func (s *slot) getForRound(ctx context.Context, c granter, round int) (client.LeaseID, error) {
+	if round > 0 {
+		select {
+		case s.lock <- struct{}{}:
+			s.lease.confirmed = time.Time{}
+			<-s.lock
+		case <-ctx.Done():
+			return 0, retry.Why(ctx)
+		}
+	}
+	return s.get(ctx, c, 0)
+}
 
 // get returns the slot's lease, or a new one if that is too old or gone.
 func (s *slot) get(ctx context.Context, c granter, gone client.LeaseID) (client.LeaseID, error) {

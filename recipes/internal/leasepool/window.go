@@ -33,7 +33,18 @@ type deadline struct {
 func (w Windows) Lease(ctx context.Context, window time.Duration, gone client.LeaseID) (client.LeaseID, error) {
 	s, release := holdSlot(w.Client, w, window)
 	defer release()
-	return s.get(ctx, windowGranter{Client: w.Client, prefix: w.Prefix, lasts: s.ttl + sharedFor(s.ttl)}, gone)
+	return s.get(ctx, w.granter(s), gone)
+}
+
+// LeaseForRound is [Pool.ForRound] for a key that is taken for a window from now.
+func (w Windows) LeaseForRound(ctx context.Context, window time.Duration, round int) (client.LeaseID, error) {
+	s, release := holdSlot(w.Client, w, window)
+	defer release()
+	return s.getForRound(ctx, w.granter(s), round)
+}
+
+func (w Windows) granter(s *slot) windowGranter {
+	return windowGranter{Client: w.Client, prefix: w.Prefix, lasts: s.ttl + sharedFor(s.ttl)}
 }
 
 // windowGranter stores the deadline of each lease that it grants.

@@ -89,6 +89,8 @@ var suite = conformance.Suite[harness]{
 		{Name: "Tx/OwnWindow", Run: testOwnWindow},
 		{Name: "Tx/RefusedAfterNext", Run: testRefusedAfterNext},
 		{Name: "Tx/TooManyOps", Run: testTooManyOps},
+		{Name: "Tx/DeadLease", Run: testDeadLease},
+		{Name: "Tx/DeadSharedLease", Run: testDeadSharedLease},
 		{Name: "Pull/Jobs", Run: testJobs},
 		{Name: "Pull/Receive", Run: testReceive},
 		{Name: "Pull/ReceiveOne", Run: testReceiveOne},

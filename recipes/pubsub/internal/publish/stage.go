@@ -88,7 +88,7 @@ func (w *Writer) stage(tx *client.Tx, d *Draft, admit func(ctx context.Context, 
 		if err := w.catchUp(ctx, s, d, round); err != nil {
 			return nil, nil, err
 		}
-		return w.build(ctx, s.topic, d, sequence.ID{Seed: s.seed, Tag: all.tag, Count: all.firstIndex(s) + position})
+		return w.build(ctx, s.topic, d, sequence.ID{Seed: s.seed, Tag: all.tag, Count: all.firstIndex(s) + position}, round)
 	})
 	tx.AfterCommit(func(client.Revision) { w.notify(ctx, 1, d.StoredBytes()+w.conf.Topic.RecordOverhead(), nil) })
 	return nil
@@ -161,7 +161,7 @@ func (w *Writer) catchUp(ctx context.Context, s *stagedTopic, d *Draft, round in
 }
 
 // build returns the conditions and operations of a staged message.
-func (w *Writer) build(ctx context.Context, t *store.Topic, d *Draft, id sequence.ID) ([]client.Compare, []client.Op, error) {
+func (w *Writer) build(ctx context.Context, t *store.Topic, d *Draft, id sequence.ID, round int) ([]client.Compare, []client.Op, error) {
 	c := w.newCommit(t, []*Draft{d})
 	c.id = id
 	// Without the count, the messages of a transaction share the floor's condition, as they do the topic's.
@@ -171,7 +171,7 @@ func (w *Writer) build(ctx context.Context, t *store.Topic, d *Draft, id sequenc
 	if d.Dedup == "" {
 		return conditions, ops, nil
 	}
-	lease, err := t.Windows().Lease(ctx, w.conf.DedupWindow, 0)
+	lease, err := t.Windows().LeaseForRound(ctx, w.conf.DedupWindow, round)
 	if err != nil {
 		return nil, nil, err
 	}

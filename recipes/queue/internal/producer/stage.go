@@ -212,8 +212,12 @@ func (e *Enqueuer) build(ctx context.Context, s *staged, job *Job, d schema.Draf
 			return nil, nil, err
 		}
 	}
-	if err := leaseWindow(ctx, s.queue, job, &d); err != nil {
-		return nil, nil, err
+	if job.Windowed != "" {
+		lease, err := s.queue.Windows().LeaseForRound(ctx, job.Window, round)
+		if err != nil {
+			return nil, nil, err
+		}
+		d.WindowLease = int64(lease)
 	}
 	conditions, ops := d.Put()
 	conditions = append(conditions, schema.ModIs(schema.ConfigKey, s.queue.Mod))

@@ -35,9 +35,7 @@ type Attempt struct {
 	ctx     context.Context // of the current call
 	tx      *client.Tx
 	lent    *client.Tx // tx, as the handler gets it
-
-	leaseReplaced bool // see committer.replaceResultLease
-	ack           ack
+	ack     ack
 }
 
 // attemptFactory creates the attempts of a Worker, and numbers them over all its sessions. Only the current loop uses it.

@@ -3,7 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
-	"fmt"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
@@ -41,13 +41,14 @@ func (c *committer) commit(j *job, a *Attempt) (ended bool, err error) {
 		put.TTL = j.item.Result
 		ops = append(ops, put)
 	}
-	err = retry.Do(c.ctx, func() error { return assignLeases(c.ctx, c.store.Leases, ops, reuseLeases) })
+	leaseResults := func(round int) error { return c.leaseResults(ops, round) }
+	err = leaseResults(0)
 	if err != nil {
 		c.noteRefused(j)
 		return false, err
 	}
 	a.tx.In(c.store.Client).Require(ErrClaimLost, store.Compares(guard)...)
-	producer.StageEnd(a.tx, c.store, ops)
+	producer.StageEnd(a.tx, c.store, ops, leaseResults)
 	a.tx.Drains() // the transaction removes a job, so it may use the reserve of a full store
 
 	revision, resent, err := c.send(j, a.tx)
@@ -58,8 +59,6 @@ func (c *committer) commit(j *job, a *Attempt) (ended bool, err error) {
 		return true, nil
 	case resent, guardFailed:
 		return c.resolve(j, err, resent)
-	case errors.Is(err, client.ErrLeaseNotFound) && j.keepsResult():
-		err = c.replaceResultLease(a, ops, err)
 	}
 	c.noteRefused(j)
 	return false, err
@@ -110,19 +109,14 @@ func lacksResponse(err error) bool {
 	return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err)
 }
 
-// replaceResultLease handles a commit that has not found a lease. That may be the lease of the job's result, which is
-// not the handler's fault. So once in each attempt that lease is replaced, and commitErr is returned as a conflict,
-// which counts no failure.
-func (c *committer) replaceResultLease(a *Attempt, ops []schema.Op, commitErr error) error {
-	if a.leaseReplaced {
-		return commitErr
+// leaseResults gives the puts of results their leases for a round of the commit. After a missing lease the client makes
+// another round, for which the pool replaces its lease if that has ended. So a commit that fails with
+// client.ErrLeaseNotFound has named a lease of the handler.
+func (c *committer) leaseResults(ops []schema.Op, round int) error {
+	leaseFor := func(ctx context.Context, ttl time.Duration, _ client.LeaseID) (client.LeaseID, error) {
+		return c.store.Leases.ForRound(ctx, ttl, round)
 	}
-	a.leaseReplaced = true
-	err := assignLeases(c.ctx, c.store.Leases, ops, replaceLeases)
-	if err != nil {
-		return commitErr
-	}
-	return fmt.Errorf("%w: %w", client.ErrConflict, commitErr)
+	return retry.Do(c.ctx, func() error { return assignLeases(c.ctx, ops, leaseFor) })
 }
 
 // noteCommitted notifies the scheduler that the transaction has completed the job.

@@ -132,7 +132,7 @@ func (c *completer) write(ctx context.Context, batch []*scheduler.Request) error
 			t.Then[i] = schema.Op{Kind: schema.OpTxn, Txn: &r.Txn}
 		}
 	}
-	if err := assignLeases(ctx, c.leases, t.Then, errors.Is(c.lastErr, client.ErrLeaseNotFound)); err != nil {
+	if err := assignLeases(ctx, t.Then, c.leaseFor); err != nil {
 		return err
 	}
 	res, err := c.do(ctx, t)
@@ -158,24 +158,26 @@ func (c *completer) write(ctx context.Context, batch []*scheduler.Request) error
 	return nil
 }
 
-// The values of the last argument of assignLeases.
-const (
-	reuseLeases   = false
-	replaceLeases = true
-)
+// leaseFor is a [leaseFunc]. After a missing lease, the lease that a put had is not used again.
+func (c *completer) leaseFor(ctx context.Context, ttl time.Duration, previous client.LeaseID) (client.LeaseID, error) {
+	if errors.Is(c.lastErr, client.ErrLeaseNotFound) {
+		return c.leases.Replace(ctx, ttl, previous)
+	}
+	return c.leases.Get(ctx, ttl)
+}
 
-// assignLeases gives the puts of results their leases. If replace is set, the leases that they had are not used again.
-func assignLeases(ctx context.Context, pool *leasepool.Pool, ops []schema.Op, replace bool) (err error) {
+// leaseFunc returns the lease for the put of a result. previous is the lease that the put has had, or 0.
+type leaseFunc func(ctx context.Context, ttl time.Duration, previous client.LeaseID) (client.LeaseID, error)
+
+// assignLeases gives the puts of results their leases.
+func assignLeases(ctx context.Context, ops []schema.Op, leaseFor leaseFunc) (err error) {
 	for i := 0; i < len(ops) && err == nil; i++ {
 		switch op := &ops[i]; {
 		case op.Txn != nil:
-			err = assignLeases(ctx, pool, op.Txn.Then, replace)
+			err = assignLeases(ctx, op.Txn.Then, leaseFor)
 		case op.TTL > 0:
 			var lease client.LeaseID
-			if replace {
-				lease = client.LeaseID(op.Lease)
-			}
-			lease, err = pool.Replace(ctx, time.Duration(op.TTL)*time.Second, lease)
+			lease, err = leaseFor(ctx, time.Duration(op.TTL)*time.Second, client.LeaseID(op.Lease))
 			op.Lease = int64(lease)
 		}
 	}
