@@ -36,6 +36,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 			"POST enqueue/q?max-length=0":            "whole number from 1",
 			"POST enqueue/q?header=a":                "NAME:VALUE",
 			"POST enqueue/q?header=a:1&header=a:2":   "given twice",
+			"POST enqueue/q?header=a%00b:1":          `"a\x00b" must not contain a NUL`,
 			"POST publish/a:b?max-age=1h":            "invalid",
 			"POST publish/t?max-age=0":               "positive duration",
 			"POST take/q?wait=0":                     "must be positive",

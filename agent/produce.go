@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -31,6 +32,9 @@ func (a *Agent) enqueue(r *request) error {
 	}
 	opts := []queue.EnqueueOption{queue.Delay(r.duration("delay")), queue.Priority(r.number("priority")), queue.Group(r.query.Get("group"))}
 	for name, value := range headers {
+		if err := layout.CheckJobHeader(name); err != nil { // before a missing queue is created
+			return errInvalid.errorf("%w", err)
+		}
 		opts = append(opts, queue.Header(name, value))
 	}
 	switch key := r.query.Get("key"); {

@@ -105,7 +105,8 @@ type Activity struct {
 	Count int
 	// Header is an empty map in a Send activity. What Begin puts in it is added to the
 	// headers of each job or message, unless they would exceed a size limit. The
-	// caller's own headers take precedence.
+	// caller's own headers take precedence. A queue leaves out a name that contains a NUL
+	// byte, and logs a warning.
 	Header map[string]string
 	// Messages are the job or the messages of a Process activity. There are several
 	// only in a batch of a consumer group.

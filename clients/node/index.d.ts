@@ -95,6 +95,7 @@ export interface HoldOptions {
 }
 
 export interface AddOptions {
+  /** A name with a colon or a lone surrogate is refused, as is a NUL in the name of a job's header. */
   headers?: Record<string, string>;
   /** For ten minutes, another call with this key adds nothing. Default: a new one for each call. */
   idempotencyKey?: string;

@@ -280,3 +280,11 @@ func TestRepeatedAddAllowsTheSeal(t *testing.T) {
 		require.NoError(t, failThenAdd(3))
 	})
 }
+
+func TestHeaderCannotOverwriteThatOfTheBatch(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		err := r.tryStart("a", batch.Item[int]{Key: "0", Opts: []queue.EnqueueOption{queue.Header("latchkey-batch\x00", "")}})
+		require.ErrorIs(t, err, queue.ErrOption)
+		require.Zero(t, must(r.q.Stats(r.ctx)).Ready)
+	})
+}

@@ -76,6 +76,7 @@ func TTL(d time.Duration) EnqueueOption { return func(o *enqueueOptions) { o.TTL
 func KeepResult(d time.Duration) EnqueueOption { return func(o *enqueueOptions) { o.KeepResult = d } }
 
 // Header adds a header to the job, for tracing and middleware. A job's headers have at most 16 KiB in total.
+// A key that contains a NUL byte is refused with [ErrOption]. A value may contain any bytes.
 func Header(key, value string) EnqueueOption {
 	return func(o *enqueueOptions) {
 		if o.Header == nil {

@@ -16,7 +16,7 @@ var errNotEnqueued = errors.New("enqueue middleware returned nil without a succe
 // Outgoing is a job on its way into a queue, as enqueue middleware sees it.
 type Outgoing struct {
 	Queue string
-	// Payload and Header may be changed before next is called. Header is not nil.
+	// Payload and Header may be changed before next is called. Header is not nil. The limits of [Header] apply to it.
 	Payload []byte
 	Header  map[string]string
 	// ID is set when next has returned nil, unless the job is from a Producer, Cron or an outbox.

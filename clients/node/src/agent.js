@@ -166,7 +166,7 @@ export class Agent {
     refuseUnknown(rest);
     const keyed = {
       ...request,
-      params: { ...request.params, header: Object.entries(headers).map(pair) },
+      params: { ...request.params, header: pairs(headers) },
       headers: { "idempotency-key": Buffer.from(idempotencyKey).toString("latin1") },
     };
     const what = `${request.route} to ${JSON.stringify(request.name)}`;
@@ -229,9 +229,19 @@ function refuseOpaque(key, value) {
   return value;
 }
 
+/** Refuses a name that would not arrive as it is. The agent checks what it can see. @param {Record<string, string>} headers */
+function pairs(headers) {
+  const entries = Object.entries(headers);
+  if (entries.length > 0 && (Array.isArray(headers) || typeof headers === "string")) { // the names would be "0", "1" and so on
+    throw new TypeError(`headers ${JSON.stringify(headers)} must be an object of names and values`);
+  }
+  return entries.map(pair);
+}
+
 /** @param {[string, string]} header */
 function pair([name, value]) {
   if (name.includes(":")) throw new TypeError(`the name of header ${JSON.stringify(name)} must have no colon`);
+  if (/\p{Surrogate}/u.test(name)) throw new TypeError(`the name of header ${JSON.stringify(name)} must have no lone surrogate`);
   return `${name}:${value}`;
 }
 

@@ -285,6 +285,12 @@ const scenarios = {
       assert.deepEqual((await take(queue, 1))[0].data, data);
     }
 
+    await assert.rejects(agent.publish(name, 1, { headers: { "a:b": "v" } }), /"a:b" must have no colon/);
+    await assert.rejects(agent.publish(name, 1, { headers: { "a\ud800": "v" } }), /must have no lone surrogate/);
+    await assert.rejects(agent.publish(name, 1, { headers: [["a", "v"]] }), /must be an object/);
+    await agent.enqueue(queue, 1, { headers: { "\u{1f511}": "a\0b" } });
+    assert.deepEqual((await take(queue, 1))[0].headers, { "\u{1f511}": "a\0b" });
+
     await agent.enqueue(queue, Buffer.from('{"id":-9007199254740993}'));
     const [large] = await take(queue, 1);
     assert.throws(() => large.value, RangeError);

@@ -66,7 +66,7 @@ class Agent(BaseAgent):
         """Adds a job once, and returns its id. The value is sent as JSON, unless it is bytes.
 
         The jobs of a group run one at a time, in order. A queue with max_length jobs raises Full. For ten minutes, another
-        call with the same idempotency_key adds nothing.
+        call with the same idempotency_key adds nothing. A header's name must have no colon, NUL or surrogate.
         """
         request = _requests.enqueue(queue, value, delay, group, priority, max_length, headers)
         return self._add(request, idempotency_key, time.monotonic() + self._timeout)

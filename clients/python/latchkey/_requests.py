@@ -61,7 +61,15 @@ def _encode(value: object) -> bytes:
 
 
 def _pairs(headers: Mapping[str, str] | None) -> list[str]:
-    for name in headers or {}:
-        if ":" in name:
-            raise ValueError(f"the name of header {name!r} must have no colon")
-    return [f"{name}:{value}" for name, value in (headers or {}).items()]
+    return [_pair(name, value) for name, value in (headers or {}).items()]
+
+
+def _pair(name: str, value: str) -> str:
+    """Refuses a name that would not arrive as it is. The agent checks what it can see."""
+    if not isinstance(name, str):
+        raise TypeError(f"the name of header {name!r} must be a string")
+    if ":" in name:
+        raise ValueError(f"the name of header {name!r} must have no colon")
+    if any("\ud800" <= character <= "\udfff" for character in name):
+        raise ValueError(f"the name of header {name!r} must have no surrogate")
+    return ":".join([name, f"{value}"])  # formatting would turn a member of a (str, Enum) into "Class.MEMBER"

@@ -4,6 +4,7 @@ import concurrent.futures
 import copy
 import ctypes
 import datetime
+import enum
 import gc
 import itertools
 import logging
@@ -348,6 +349,13 @@ def values():
     for data in (b"", b"\xff\x00", b"x" * 500_000):
         agent.enqueue(queue, data)
         expect.assertEqual(take(queue, 1)[0].data, data)
+
+    for refused, rule in (("a:b", "colon"), ("a\ud800", "surrogate")):
+        with expect.assertRaisesRegex(ValueError, f"header .* must have no {rule}"):
+            agent.publish(name, 1, headers={refused: "v"})
+    expect.assertRaisesRegex(TypeError, "must be a string", agent.enqueue, queue, 1, headers={("a",): "v"})
+    agent.enqueue(queue, 1, headers={enum.Enum("Name", {"KIND": "kind"}, type=str).KIND: "a\0b", "\U0001f511": ""})
+    expect.assertEqual(take(queue, 1)[0].headers, {"kind": "a\0b", "\U0001f511": ""})
 
     messages = agent.subscribe(name, max_age=3600)
     added = [agent.publish(name, n, key="k", idempotency_key=f"\u20ac {n}") for n in (0, 0, 1)]

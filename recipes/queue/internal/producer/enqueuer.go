@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -144,8 +145,21 @@ func (e *Enqueuer) submit(ctx context.Context, jobs []*Job, oneShard bool) resul
 
 // observe starts the hooks' activity for the jobs of a call, and returns them with the headers that the hooks add.
 func (e *Enqueuer) observe(ctx context.Context, jobs ...*Job) (report.Span, []*Job) {
-	span, added := reporter.Send(ctx, e.store.Client, e.store.Name, len(jobs))
+	span, added := e.beginSend(ctx, len(jobs))
 	return span, withHeaders(added, jobs...)
+}
+
+// beginSend starts the hooks' activity for so many jobs, and returns the headers that the hooks add. It leaves out those with
+// an invalid name: observing a job must not make it fail.
+func (e *Enqueuer) beginSend(ctx context.Context, jobs int) (report.Span, map[string]string) {
+	span, added := reporter.Send(ctx, e.store.Client, e.store.Name, jobs)
+	for name := range added {
+		if err := layout.CheckJobHeader(name); err != nil {
+			e.store.Subject().Event("leaving out a header that a hook has added", err)
+			delete(added, name)
+		}
+	}
+	return span, added
 }
 
 // withHeaders returns copies of the jobs with more headers, or the jobs themselves if those would exceed a limit:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -43,6 +44,8 @@ type Job struct {
 
 	chunk  int                       // jobs in the payload; 0 if it is no chunk
 	traces map[int]map[string]string // of a chunk: the headers that hooks have added, by job
+	// relayed means that the job comes from an outbox. Releases up to 0.7.0 have accepted any header name for those.
+	relayed bool
 }
 
 // Check returns an error if the job is invalid in a queue with so many priorities.
@@ -62,6 +65,13 @@ func (j *Job) Check(lanes int) error {
 		return fmt.Errorf("%w: the job is due in %v, but its TTL of %v drops it before that", store.ErrOption, j.delay().Round(time.Millisecond), j.TTL)
 	case j.size() > store.TxnBytesMax:
 		return store.TooLarge("the job", j.size()-schema.JobOverhead, store.TxnBytesMax-schema.JobOverhead, "bytes")
+	case j.relayed:
+		return nil
+	}
+	for name := range j.Header {
+		if err := layout.CheckJobHeader(name); err != nil {
+			return fmt.Errorf("%w: %w", store.ErrOption, err)
+		}
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (e *Enqueuer) NewPacker(conf PackerConfig) *Packer {
 // Send accepts a job as soon as few enough are pending, and later completes outcome, which must be new.
 func (p *Packer) Send(ctx context.Context, job *Job, outcome *Outcome) (err error) {
 	e, to := p.enqueuer, p.packed
-	span, trace := reporter.Send(ctx, e.store.Client, e.store.Name, 1)
+	span, trace := e.beginSend(ctx, 1)
 	if outcome.Done = make(chan struct{}); span.On() {
 		outcome.span = new(span)
 	}

@@ -28,6 +28,7 @@ func (e *Enqueuer) StageEncoded(tx *client.Tx, data []byte) error {
 	if err != nil {
 		return err
 	}
+	job.relayed = true
 	prepared, err := e.prepare(tx.In(e.store.Client), job)
 	if err != nil {
 		return err
