@@ -223,7 +223,11 @@ func TestUnstoredSuccessDoesNotDelayAStopInAnOutage(t *testing.T) {
 		for _, closes := range []bool{false, true} {
 			without := timeToStop(t, outage, after, closes, false)
 			with := timeToStop(t, outage, after, closes, true)
-			assert.Less(t, with, without+500*time.Millisecond, "%s, Close: %v", outage, closes)
+			allowed := 500 * time.Millisecond
+			if closes && outage == "silent" {
+				allowed += time.Second // Close waits that long for the write
+			}
+			assert.Less(t, with, without+allowed, "%s, Close: %v", outage, closes)
 		}
 	}
 }

@@ -195,14 +195,14 @@ func (t *Tally) Start(ctx context.Context) (stop func()) {
 			}
 		}
 	})
+	allowClose := t.store.Client.Cleanup()
 	wg.Go(func() {
+		defer allowClose()
 		select {
 		case <-running.Done():
 		case <-t.store.Client.Closing().Done():
-			// If a handler hangs, the client refuses requests by the time that its worker ends. Otherwise the worker
-			// stores the success too, so Close need not wait for this write, and its error does not matter.
-			_, _ = t.WriteWithSuccess(running, t.store.Last())
 		}
+		t.writeSuccessAtClose(ctx)
 	})
 	return func() {
 		defer release()
@@ -210,6 +210,17 @@ func (t *Tally) Start(ctx context.Context) (stop func()) {
 		wg.Wait()
 		t.writeLast(ctx, c)
 	}
+}
+
+// writeSuccessAtClose stores the last success during Client.Close, which may refuse requests by the time that a worker has
+// ended. It waits only briefly, and not in an outage.
+func (t *Tally) writeSuccessAtClose(ctx context.Context) {
+	if !t.store.Client.Closed() || t.store.Client.Trouble() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, tallyDelay)
+	defer cancel()
+	_, _ = t.WriteWithSuccess(ctx, t.store.Last()) // the worker's end tries again
 }
 
 // writeLast is write for a worker that ends, which waits only briefly.
