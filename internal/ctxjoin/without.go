@@ -17,10 +17,10 @@ func WithoutCancelFrom(parent, other context.Context) (context.Context, context.
 	}
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
 	forward := func() {
-		cause := context.Cause(parent)
 		if !errors.Is(parent.Err(), context.Canceled) {
 			return // parent is live, or has reached its deadline, for which ctx has its own timer
 		}
+		cause := context.Cause(parent) // only after Err: a parent that was live a moment earlier had no cause
 		inherited := errors.Is(cause, context.Cause(other))
 		if !inherited {
 			cancel(cause)

@@ -3,7 +3,9 @@ package ctxjoin
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -44,4 +46,33 @@ func TestWithoutCancelFromEndsWithAnyOtherCancellation(t *testing.T) {
 	after, stop := WithoutCancelFrom(caller, handle)
 	defer stop()
 	require.ErrorIs(t, context.Cause(after), errSignal)
+}
+
+// interrupted is a context that calls interrupt before the nth call of its method Err.
+type interrupted struct {
+	context.Context
+	n         int32
+	calls     atomic.Int32
+	interrupt func()
+}
+
+func (c *interrupted) Err() error {
+	if c.calls.Add(1) == c.n {
+		c.interrupt()
+	}
+	return c.Context.Err()
+}
+
+func TestWithoutCancelFromOutlastsAHandleThatEndsDuringTheCall(t *testing.T) {
+	for n := int32(1); n <= 3; n++ {
+		bubble.Test(t, func(t *testing.T) {
+			handle, release := context.WithCancelCause(t.Context())
+			parent := &interrupted{Context: handle, n: n, interrupt: func() { release(errReleased) }}
+			ctx, stop := WithoutCancelFrom(parent, handle)
+			defer stop()
+			release(errReleased)
+			synctest.Wait()
+			require.NoError(t, ctx.Err(), "the handle has ended before read %d of the parent", n)
+		})
+	}
 }
