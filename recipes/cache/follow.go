@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -203,7 +204,11 @@ func (c *Cache[T]) decode(ctx context.Context, kvs []client.KV, entryOf func(cli
 
 // supervise runs f on another goroutine until it returns or ctx ends, and reports it while it is stuck.
 func (c *Cache[T]) supervise(ctx context.Context, f func() error) error {
-	result := callback.Start(f)
+	result := make(chan error, 1)
+	go callback.Guard(f, func(err error) {
+		c.logPanic(err) // here, because the panic may come after ctx has ended
+		result <- err
+	})
 	check := time.NewTicker(stuckAfter)
 	defer check.Stop()
 	for {
@@ -217,6 +222,13 @@ func (c *Cache[T]) supervise(ctx context.Context, f func() error) error {
 				c.subject().Warn("cache is not being updated", err)
 			}
 		}
+	}
+}
+
+// logPanic logs the stack of a panic. It leaves out the panic's value, which may quote a payload.
+func (c *Cache[T]) logPanic(err error) {
+	if panicked, ok := errors.AsType[*callback.PanicError](err); ok {
+		c.schema.log.Error("codec, filter or index function panicked", "stack", string(panicked.Stack))
 	}
 }
 

@@ -73,7 +73,8 @@ func WithMaxCrashes(n int) RunOption {
 
 // WithBackoff sets the pause after each failed attempt, counted from 1. The default, also for nil, starts at 100 ms,
 // doubles up to 30 s, and is shortened by a random amount of up to half. The default 20 attempts then last about four
-// and a half minutes; raise [WithMaxAttempts] to outlast a longer failure.
+// and a half minutes; raise [WithMaxAttempts] to outlast a longer failure. If f panics, that is logged, and the message waits
+// for up to 10 s, longer after each failure.
 func WithBackoff(f func(attempt int) time.Duration) RunOption {
 	if f == nil {
 		f = defaultBackoff

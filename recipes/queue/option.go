@@ -71,7 +71,8 @@ func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = n
 func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n } }
 
 // WithBackoff sets how long a job waits after its n-th failed attempt, from 1.
-// Default, also for nil: [Backoff].
+// Default, also for nil: [Backoff]. If f panics, that is logged, and the job waits for up to 10 s,
+// longer after each failure.
 func WithBackoff(f func(attempt int) time.Duration) Option {
 	if f == nil {
 		f = Backoff

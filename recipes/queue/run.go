@@ -3,12 +3,14 @@ package queue
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"math"
 	"runtime"
 	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
@@ -97,6 +99,7 @@ func WithFleetRate(perSecond float64, burst int) RunOption {
 }
 
 // Hooks report a worker's activity, for metrics. They are called from its loop and must not block.
+// A panic in Started or Ended is logged, and does not affect the job. A panic in Lost is not recovered.
 //
 // Deprecated: Use client.Config.Hooks, which observes all queues and recipes, or [WithMiddleware].
 type Hooks struct {
@@ -187,7 +190,7 @@ func (q *core) workerConfig(o *runOptions, h RawHandler) worker.Config {
 		},
 		NewHandler: func(a *worker.Attempt) worker.Handler {
 			stored := newRawJob(a)
-			return &attemptHandler{stored: stored, job: stored.clone(), handler: h, hooks: &o.hooks}
+			return &attemptHandler{stored: stored, job: stored.clone(), handler: h, hooks: &o.hooks, log: q.store.Log}
 		},
 	}
 }
@@ -199,11 +202,12 @@ type attemptHandler struct {
 	called  bool
 	handler RawHandler
 	hooks   *Hooks
+	log     *slog.Logger
 }
 
 func (a *attemptHandler) Started(waited time.Duration) {
 	if a.hooks.Started != nil {
-		a.hooks.Started(&a.job, waited)
+		callback.Notify(a.log, "Hooks.Started", func() { a.hooks.Started(&a.job, waited) })
 	}
 }
 
@@ -217,6 +221,6 @@ func (a *attemptHandler) Handle(ctx context.Context) error {
 
 func (a *attemptHandler) Ended(took time.Duration, err error) {
 	if a.hooks.Ended != nil {
-		a.hooks.Ended(&a.job, took, err)
+		callback.Notify(a.log, "Hooks.Ended", func() { a.hooks.Ended(&a.job, took, err) })
 	}
 }

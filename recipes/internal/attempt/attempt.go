@@ -269,13 +269,18 @@ func (p *Pool) explain(ctx context.Context, id string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if panicked, ok := errors.AsType[*callback.PanicError](err); ok {
-		p.conf.Log.Error("handler panicked", "id", id, "panic", fmt.Sprint(panicked.Value), "stack", string(panicked.Stack))
-	}
+	p.logPanic(id, err)
 	if cause := context.Cause(ctx); errors.Is(cause, p.conf.ErrTimeout) && !errors.Is(err, p.conf.ErrTimeout) {
 		return fmt.Errorf("%w: %w", cause, err)
 	}
 	return err
+}
+
+// logPanic logs a handler's result if that is a panic.
+func (p *Pool) logPanic(id string, err error) {
+	if panicked, ok := errors.AsType[*callback.PanicError](err); ok {
+		p.conf.Log.Error("handler panicked", "id", id, "panic", fmt.Sprint(panicked.Value), "stack", string(panicked.Stack))
+	}
 }
 
 // abandon counts and reports a call until its result arrives. The goroutine that waits for it ends with the handler's.
@@ -291,6 +296,7 @@ func (s *Slot) abandon(ctx context.Context, id string, result <-chan error) {
 	go func() {
 		err := <-result
 		s.remove()
+		s.pool.logPanic(id, err)
 		conf.Log.Info("abandoned handler has returned", "id", id)
 		if err == nil {
 			end(hooks.Result{Outcome: hooks.OK})

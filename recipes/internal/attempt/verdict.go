@@ -2,6 +2,7 @@ package attempt
 
 import (
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -112,6 +113,8 @@ type Verdict struct {
 type Policy struct {
 	MaxAttempts int
 	Backoff     func(failures int) time.Duration
+	// Log gets a panic of Backoff. It must be set if Backoff is the user's.
+	Log *slog.Logger
 }
 
 // Judge decides what an attempt's result means, for every way to consume.
@@ -169,12 +172,13 @@ func (r Result) blamesStore() bool {
 	return r.Starved || errors.Is(r.Refused, client.ErrConflict) || retry.Temporary(r.Refused)
 }
 
-// Delay returns the backoff after so many failed attempts. If the user's function panics, it is that of a repeat.
+// Delay returns the backoff after so many failed attempts. If the user's function panics, Delay logs that, and
+// returns the delay of a repeat.
 func (p Policy) Delay(failures int) (delay time.Duration) {
 	if p.Backoff == nil {
 		return 0
 	}
-	err := callback.Run(func() error {
+	err := callback.Logged(p.Log, "WithBackoff", func() error {
 		delay = clampDelay(p.Backoff(failures))
 		return nil
 	})

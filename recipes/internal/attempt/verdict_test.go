@@ -3,6 +3,7 @@ package attempt
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"testing"
 	"time"
@@ -45,5 +46,5 @@ func TestJudge(t *testing.T) {
 }
 
 func TestBackoffThatPanicsStillPauses(t *testing.T) {
-	require.Positive(t, Policy{Backoff: func(failures int) time.Duration { return []time.Duration{0}[failures] }}.Delay(1))
+	require.Positive(t, Policy{Backoff: func(failures int) time.Duration { return []time.Duration{0}[failures] }, Log: slog.New(slog.DiscardHandler)}.Delay(1))
 }

@@ -1,7 +1,8 @@
 // Package callback protects the recipes from users' code that does not return normally.
 //
 //   - When a recipe calls a user's function, [Guard], [Start] and [Run] turn a panic or runtime.Goexit into an error.
-//     [Within] and [Limited] also stop waiting for a function that hangs.
+//     [Within] and [Limited] also stop waiting for a function that hangs. [Logged] and [Notify] also log the panic.
+//   - Where a panic continues to the recipe's caller, [UndoOnPanic] gives up what the recipe has taken for that caller.
 //   - When a user's code calls a recipe, [Panicking] and [DeferredInPanic] detect a deferred call during a panic, which the
 //     recipe must not take for a success.
 package callback
@@ -68,6 +69,19 @@ func Checked(err error) (checked error) {
 
 // Run waits for the result of f, as in [Start], however long it takes.
 func Run(f func() error) error { return <-Start(f) }
+
+// UndoOnPanic calls f on the calling goroutine. If f panics or calls runtime.Goexit, it calls undo, and lets the panic or
+// exit continue.
+func UndoOnPanic(f, undo func()) {
+	returned := false
+	defer func() {
+		if !returned {
+			undo()
+		}
+	}()
+	f()
+	returned = true
+}
 
 // Within is [Run], but returns the cause of ctx as soon as that is done. f may
 // then still be running; use [Start] to avoid piling up calls that hang.

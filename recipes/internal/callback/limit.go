@@ -43,7 +43,7 @@ func Notifier(log *slog.Logger, f func(error)) func(ctx context.Context, trouble
 		return func(context.Context, error) {}
 	}
 	call := Limited(notifyTimeout, func(_ context.Context, trouble error) error {
-		f(trouble)
+		Notify(log, "OnTrouble", func() { f(trouble) }) // here, because the panic may come after the wait has ended
 		return nil
 	})
 	return func(ctx context.Context, trouble error) {

@@ -42,7 +42,7 @@ func TestNotifierLogsWhatFails(t *testing.T) {
 		Notifier(log, func(error) {})(t.Context(), context.Canceled)
 		require.Empty(t, out.String())
 		Notifier(log, func(error) { panic("broken") })(t.Context(), context.Canceled)
-		require.Contains(t, out.String(), "panic: broken")
+		require.Contains(t, out.String(), "callback=OnTrouble panic=broken")
 		Notifier(log, func(error) { <-t.Context().Done() })(t.Context(), context.Canceled)
 		require.Contains(t, out.String(), "did not return within 1s")
 	})

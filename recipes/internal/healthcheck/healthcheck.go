@@ -12,6 +12,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -58,8 +59,9 @@ const (
 
 // Checker checks one process. It is safe for concurrent use. A nil Checker is always healthy.
 type Checker struct {
-	conf   Config
-	logged atomic.Int32 // the health that was logged last
+	conf       Config
+	limitedLog *slog.Logger // for panics, which do not always change the health
+	logged     atomic.Int32 // the health that was logged last
 }
 
 // New returns a Checker, or nil if the policy has no check.
@@ -67,8 +69,9 @@ func New(conf Config) *Checker {
 	if conf.Policy.Check == nil {
 		return nil
 	}
+	limitedLog := conf.Subject.Log
 	conf.Subject.Log = loglimit.Unlimited(conf.Subject.Log) // Policy.Every limits the rate
-	return &Checker{conf: conf}
+	return &Checker{conf: conf, limitedLog: limitedLog}
 }
 
 // Await runs checks until one succeeds. If ctx ends first, it returns ctx's error with the last failure.
@@ -134,7 +137,9 @@ func (c *Checker) Changes(ctx context.Context) iter.Seq[error] {
 // campaigns do not fail each other's checks.
 func (c *Checker) limitedCheck() func(context.Context) error {
 	policy := c.conf.Policy
-	limited := callback.Limited(policy.Timeout, func(ctx context.Context, _ struct{}) error { return policy.Check(ctx) })
+	limited := callback.Limited(policy.Timeout, func(ctx context.Context, _ struct{}) error {
+		return callback.Logged(c.limitedLog, "health check", func() error { return policy.Check(ctx) })
+	})
 	return func(ctx context.Context) error {
 		err := limited(ctx, struct{}{})
 		if err != nil && c.conf.Wrap != nil {

@@ -167,7 +167,7 @@ func (a *assembly) newExecutor(mode mode) *executor {
 		attempts: a.worker.attempts,
 		mode:     mode,
 		judge: &judge{
-			policy:      attempt.Policy{MaxAttempts: a.worker.conf.MaxAttempts, Backoff: a.worker.conf.Backoff},
+			policy:      attempt.Policy{MaxAttempts: a.worker.conf.MaxAttempts, Backoff: a.worker.conf.Backoff, Log: a.store.Log},
 			admitLetter: a.spacePolicy.admitLetter,
 			countRepeat: a.recorder.countRepeat,
 		},
