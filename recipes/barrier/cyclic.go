@@ -25,7 +25,7 @@ func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cycl
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
 	span := reporter.Wait(ctx, b.client, b.name)
 	m, err := b.join(ctx)
-	span.End(err)
+	endJoin(ctx, span, m, err)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Doub
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	span := reporter.Wait(ctx, d.client, d.name)
 	m, err := d.join(ctx)
-	span.End(err)
+	endJoin(ctx, span, m, err)
 	if err != nil {
 		return nil, err
 	}

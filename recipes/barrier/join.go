@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -191,4 +193,13 @@ func (j *joiner) logStalls() (stop func() bool) {
 	}
 	log(j.ownMember())
 	return time.AfterFunc(j.watch.session.StopTime(), func() { log(j.stall()) }).Stop
+}
+
+// endJoin reports the result of a join to the hooks. If a hook panics, the caller gets no handle, so the member fails.
+func endJoin(ctx context.Context, span report.Span, m *member, err error) {
+	if err != nil {
+		span.End(err)
+		return
+	}
+	callback.UndoOnPanic(func() { span.End(nil) }, func() { _ = m.fail(ctx, callback.ErrPanicked) })
 }

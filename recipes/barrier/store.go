@@ -225,10 +225,19 @@ func (s *store) memberKeys(ctx context.Context, lease client.LeaseID) (map[strin
 	return exists, res.Revision, nil
 }
 
+const waitsForSpace = "barrier waits for space"
+
 // logNoSpace warns if a write is repeated because the store or the prefix is full.
 func (s *store) logNoSpace(err error) {
 	if errors.Is(err, client.ErrNoSpace) {
-		reporter.For(s.client, s.name).WarnEssential("barrier waits for space", err)
+		reporter.For(s.client, s.name).WarnEssential(waitsForSpace, err)
+	}
+}
+
+// logNoSpaceGuarded is logNoSpace for the goroutines of the shared watch; see report.Subject.Guarded.
+func (s *store) logNoSpaceGuarded(err error) {
+	if errors.Is(err, client.ErrNoSpace) {
+		reporter.For(s.client, s.name).Guarded().WarnEssential(waitsForSpace, err)
 	}
 }
 

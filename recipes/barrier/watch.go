@@ -112,8 +112,13 @@ func (sw *sharedWatch) fail(reason error) {
 // follow watches the record until the shared watch is closed.
 func (sw *sharedWatch) follow() {
 	var workers sync.WaitGroup
-	defer workers.Wait()
 	workers.Go(sw.settleOnRequest)
+	sw.followRecord(&workers)
+	workers.Wait() // not deferred: after a panic, the wait would never end
+}
+
+// followRecord is the loop of follow. It adds the watch of the members to workers.
+func (sw *sharedWatch) followRecord(workers *sync.WaitGroup) {
 	var v view
 	conf := follow.Config{Key: sw.store.keys.record, Read: func(ctx context.Context) (_ *client.GetResult, err error) {
 		v, err = sw.store.read(ctx, countsOnly)
@@ -247,7 +252,7 @@ func (sw *sharedWatch) checkMembers() (client.Revision, error) {
 // settle takes the steps that a view calls for, until none is due. With a nil view it reads one first. Any process may
 // take a step: each is a compare-and-swap of the record, so only one of them takes effect.
 func (sw *sharedWatch) settle(v *view) {
-	if err := sw.takeSteps(sw.ctx, v); err != nil {
+	if err := sw.takeSteps(sw.ctx, v, sw.store.logNoSpaceGuarded); err != nil {
 		sw.refuse(err)
 	}
 }
@@ -256,7 +261,7 @@ func (sw *sharedWatch) settle(v *view) {
 func (sw *sharedWatch) settleWithin(ctx context.Context, v *view) error {
 	ctx, cancel := ctxjoin.WithCancel(ctx, sw.ctx)
 	defer cancel()
-	return sw.takeSteps(ctx, v)
+	return sw.takeSteps(ctx, v, sw.store.logNoSpace)
 }
 
 // settleLater settles in the background.
@@ -274,8 +279,8 @@ func (sw *sharedWatch) settleOnRequest() {
 	}
 }
 
-func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
-	return retry.Loop(ctx, sw.store.logNoSpace, func() error {
+func (sw *sharedWatch) takeSteps(ctx context.Context, v *view, trouble func(error)) error {
+	return retry.Loop(ctx, trouble, func() error {
 		for {
 			done, err := sw.tryStep(ctx, v)
 			v = nil
@@ -386,7 +391,7 @@ func (sw *sharedWatch) runAction(ctx context.Context, m *member, v *view, return
 func (sw *sharedWatch) callAction(ctx context.Context, act Action, trip *Trip, returned chan<- struct{}) (err error) {
 	held := holder.Hold{Session: sw.session, Kind: "barrier", Name: sw.name, Release: func() { close(returned) }}
 	ended := holder.Call(ctx, held, func() {
-		err = callback.Run(func() error { return act(ctx, trip) })
+		err = callback.Logged(reporter.For(sw.client, sw.name).Log, "WithAction", func() error { return act(ctx, trip) })
 	})
 	if ended != nil {
 		return ended

@@ -134,11 +134,11 @@ func Start(cfg Config, value []byte) *Key {
 	w := &writer{Key: k, patient: cfg.Conflict != Fail}
 	err := cfg.Client.Go(func(life context.Context) {
 		var observer sync.WaitGroup
-		defer observer.Wait()
 		if cfg.Recipe != nil {
 			observer.Go(k.observe)
 		}
 		w.run(life)
+		observer.Wait() // not deferred: after a panic, the wait would never end
 	})
 	if err != nil {
 		k.end(err)

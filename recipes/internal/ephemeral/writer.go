@@ -336,7 +336,7 @@ func (w *writer) publish(f func(*state)) {
 // warn reports an error that the writer works around.
 func (w *writer) warn(err error) {
 	if w.cfg.Recipe != nil {
-		w.cfg.Recipe.For(w.cfg.Client, w.cfg.Name).Trouble("cannot maintain key; retrying", err, "key", w.cfg.Key)
+		w.cfg.Recipe.For(w.cfg.Client, w.cfg.Name).Guarded().Trouble("cannot maintain key; retrying", err, "key", w.cfg.Key)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
 
 // errorsStopped is the recovery of an operation that is retried.
@@ -31,6 +32,8 @@ type Subject struct {
 	Name   string
 	// Log comes from [Logger], and has the attributes that name the subject.
 	Log *slog.Logger
+
+	guarded bool
 }
 
 // For returns a subject that uses the client's logger.
@@ -41,6 +44,13 @@ func (r *Recipe) For(c *client.Client, name string) Subject {
 // With returns the subject with further attributes that name it in the log.
 func (s Subject) With(args ...any) Subject {
 	s.Log = s.Log.With(args...)
+	return s
+}
+
+// Guarded returns the subject with one change: a panic in the hook Trouble is logged, and the caller continues. It is for
+// a goroutine of the recipe that others wait for.
+func (s Subject) Guarded() Subject {
+	s.guarded = true
 	return s
 }
 
@@ -104,9 +114,16 @@ func (s Subject) Routine(message string, err error, args ...any) {
 }
 
 func (s Subject) callTrouble(err error) {
-	if trouble := s.Client.Hooks().Trouble; trouble != nil {
-		trouble(s.Recipe.Name, s.Name, s.Recipe.result(err))
+	trouble := s.Client.Hooks().Trouble
+	if trouble == nil {
+		return
 	}
+	call := func() { trouble(s.Recipe.Name, s.Name, s.Recipe.result(err)) }
+	if s.guarded {
+		callback.Notify(s.Log, "Hooks.Trouble", call)
+		return
+	}
+	call()
 }
 
 // Drop reports jobs or messages that were deleted unprocessed. log names their consumer. The hooks get no count of zero.

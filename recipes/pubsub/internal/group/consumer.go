@@ -51,6 +51,7 @@ func (c *consumer) run() error {
 	})
 	defer closing.Wait()
 	defer c.cursor.stopWriting()
+	defer c.life.fail(store.ErrLost) // for a panic, after which closing would otherwise never return
 
 	err := c.claim()
 	if err == nil {

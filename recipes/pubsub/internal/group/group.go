@@ -67,7 +67,7 @@ func newRunState(h *store.Handle, conf Config) *runState {
 	subject := report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: conf.Log}
 	return &runState{
 		conf:      conf,
-		policy:    attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff},
+		policy:    attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff, Log: conf.Log},
 		slots:     &slotPool{pool: pool, size: conf.Concurrency, batches: conf.BatchMax > 0, timeout: conf.Timeout, log: conf.Log},
 		repeats:   &attempt.Repeats{Consumer: subject},
 		probation: newProbation(),
@@ -89,6 +89,7 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	}).Start(ctx)()
 	bookmark := store.NewBookmark(conf.From)
 	var joined *store.Topic
+	var guarded *store.Topic // of joined; the same in each session, because the pointer identifies messages that hang
 	return h.Loop(ctx, "join group "+conf.Name, func(t *store.Topic) error {
 		from := conf.From
 		switch {
@@ -102,10 +103,13 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 		if err := create(ctx, t, conf.Name, from); err != nil {
 			return err
 		}
-		joined = t
+		if joined != t {
+			joined = t
+			guarded = t.Guarded()
+		}
 		defer conf.KeepTrimmed(ctx, t)()
 		return presence.InSession(ctx, t.Client, conf.Session, func(ctx context.Context, s *client.Session) error {
-			return newMember(shared, t, s).run(ctx)
+			return newMember(shared, guarded, s).run(ctx)
 		})
 	})
 }

@@ -13,11 +13,16 @@ var Recipe = &report.Recipe{Name: hooks.Topic, Outcomes: []report.Outcome{
 
 // Reporter reports the errors of a topic that have no caller to return to. It is safe for concurrent use.
 type Reporter struct {
-	client *client.Client
-	topic  string
+	client  *client.Client
+	topic   string
+	guarded bool // see report.Subject.Guarded
 }
 
 // Trouble reports an error that is retried.
 func (r *Reporter) Trouble(operation string, err error) {
-	Recipe.For(r.client, r.topic).Trouble("topic operation failed and will be retried", err, "operation", operation)
+	subject := Recipe.For(r.client, r.topic)
+	if r.guarded {
+		subject = subject.Guarded()
+	}
+	subject.Trouble("topic operation failed and will be retried", err, "operation", operation)
 }

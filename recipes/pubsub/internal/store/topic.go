@@ -27,6 +27,14 @@ type Topic struct {
 	handle *Handle
 }
 
+// Guarded returns a copy of t that logs a panic in the hook Trouble and continues. It is for the goroutines of a group's
+// member. The copy is not the pointer that the Handle returns.
+func (t *Topic) Guarded() *Topic {
+	guarded := *t
+	guarded.Reporter = &Reporter{client: t.client, topic: t.topic, guarded: true}
+	return &guarded
+}
+
 // Exists returns the condition that the incarnation still exists, within its epoch.
 func (t *Topic) Exists() client.Compare {
 	return client.CreateRevision(t.Keys.Settings).Equal(t.Created)
