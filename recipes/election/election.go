@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -89,8 +90,11 @@ func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], erro
 		var l *Leadership[T]
 		l, err = e.stand(ctx, proposal)
 		if err == nil {
-			wait.End(nil)
-			reporter.Hold(l.ctx, e.client, e.name)
+			elected := func() {
+				wait.End(nil)
+				reporter.Hold(l.ctx, e.client, e.name)
+			}
+			callback.UndoOnPanic(elected, func() { _ = l.leave(ctx) }) // if a hook panics, the caller gets no handle
 			return l, nil
 		}
 		if errors.Is(err, errRejoin) || ctx.Err() == nil && (errors.Is(err, errPassed) || errors.Is(err, ErrUnhealthy)) {

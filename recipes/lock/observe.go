@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
@@ -21,15 +22,22 @@ var (
 )
 
 // observed calls acquire, and reports the wait and the hold to the client's hooks and log. A
-// reentrant lock that is acquired again is still one hold.
+// reentrant lock that is acquired again is still one hold. If a hook panics, the caller gets no handle, so the lock is released.
 func (t *target) observed(ctx context.Context, recipe *report.Recipe, acquire func(context.Context) (*hold, error)) (*hold, error) {
 	wait := recipe.Wait(ctx, t.client, t.title())
 	h, err := acquire(ctx)
-	wait.End(err)
-	if err == nil && !h.reported.Swap(true) {
-		recipe.Hold(h.claim.Context(), t.client, t.title())
+	if err != nil {
+		wait.End(err)
+		return nil, err
 	}
-	return h, err
+	acquired := func() {
+		wait.End(nil)
+		if !h.reported.Swap(true) {
+			recipe.Hold(h.claim.Context(), t.client, t.title())
+		}
+	}
+	callback.UndoOnPanic(acquired, func() { _ = h.handle(ctx, t).finish(ctx) })
+	return h, nil
 }
 
 // warnOnce logs a mistake of the program once for each client, however many names it is made with. message is a constant.

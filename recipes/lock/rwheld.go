@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -196,9 +197,15 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	if !u.mode.become(ModeUpgradeable, ModeUpgraded) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), ErrMode)
 	}
-	wait := rwRecipe.Wait(ctx, u.lock.target.client, u.Name())
-	changed, written, err := u.upgrade(ctx)
-	wait.End(err)
+	var changed client.Revision
+	var written bool
+	var err error
+	observedUpgrade := func() {
+		wait := rwRecipe.Wait(ctx, u.lock.target.client, u.Name())
+		changed, written, err = u.upgrade(ctx)
+		wait.End(err)
+	}
+	callback.UndoOnPanic(observedUpgrade, func() { _ = scope.Start(u.revert).Wait(ctx) })
 	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) && !written {
 		u.mode.become(ModeUpgraded, ModeUpgradeable) // a revert would be refused too, and lose the lock
 	} else if err != nil {

@@ -121,23 +121,28 @@ func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s
 		r.end(err)
 		return err
 	}
+	defer r.close(ctx) // also if a hook panics
 	err := m.key.Wait(r.ctx)
 	if err == nil {
 		err = r.follow()
 	}
 	r.end(err)
 	if ctx.Err() != nil {
-		err = retry.Why(ctx)
-	} else {
-		err = context.Cause(r.ctx)
+		return retry.Why(ctx)
 	}
+	return context.Cause(r.ctx)
+}
+
+// close ends the run, withdraws its items, and waits for its workers.
+func (r *running[M]) close(ctx context.Context) {
+	m := r.p.member
+	r.end(callback.ErrPanicked) // otherwise the run has ended already
 	m.removeRun(r)
 	r.all.Wait()
 	// If this gives up, the member's key keeps trying to store the withdrawal.
 	withdrawing, cancel := lifecycle.Final(ctx, m.client)
 	defer cancel()
 	_ = m.key.Wait(withdrawing)
-	return err
 }
 
 // addRun publishes the items of a run, unless one belongs to another that has not been stopped. It does not wait.

@@ -82,9 +82,12 @@ var errMeasuring = errors.New("measurement is unfinished")
 // decide calls try under the lock until that has a result. It releases the lock between the steps of a measurement, so
 // that a large queue or topic does not block the client's others. It returns nil if ctx ends while it waits for the lock.
 func (m *meter) decide(ctx context.Context, try func() error) error {
+	tryAndRelease := func() error {
+		defer m.release()
+		return try()
+	}
 	for m.acquire(ctx) {
-		err := try()
-		m.release()
+		err := tryAndRelease()
 		if !errors.Is(err, errMeasuring) {
 			return err
 		}

@@ -74,8 +74,8 @@ func (m *committer) submit(ctx context.Context, c *call) result {
 	if c.oneShard || (load{}).with(c.jobs...).unique > 0 {
 		select {
 		case m.exclusive <- struct{}{}:
+			defer func() { <-m.exclusive }()
 			m.commitAlone(ctx, c)
-			<-m.exclusive
 			return c.result
 		case <-ctx.Done():
 			return result{err: retry.GaveUp(ctx, c.store.Client)}
@@ -85,8 +85,8 @@ func (m *committer) submit(ctx context.Context, c *call) result {
 	if !m.busy {
 		m.busy = true
 		m.mu.Unlock()
+		defer m.startNext() // also if Config.Token or an interceptor panics
 		m.shared.commit(ctx, c)
-		m.startNext()
 		return c.result
 	}
 	c.done = make(chan struct{})

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -109,7 +110,8 @@ func (e *Enqueuer) admit(ctx context.Context, jobs ...*Job) (release func(), err
 	if err != nil {
 		return nil, err
 	}
-	if err := e.space.Admit(ctx, total.bytes); err != nil {
+	callback.UndoOnPanic(func() { err = e.space.Admit(ctx, total.bytes) }, release) // Config.Token may panic
+	if err != nil {
 		release()
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -47,7 +48,9 @@ func (m *member) run(ctx context.Context) (err error) {
 		return err
 	}
 	m.fleet.start()
-	return m.eventLoop.run()
+	// A client's hook may panic on the loop. Without the loop, only an abort interrupts the jobs that end waits for.
+	callback.UndoOnPanic(func() { err = m.eventLoop.run() }, func() { m.life.abort(callback.ErrPanicked) })
+	return err
 }
 
 // end ends the member, after a drain, an abort or a failed join. err is nil after a drain. end returns the result of run.
@@ -94,9 +97,10 @@ func runAll(steps ...func()) {
 // Urgent acquittals are written during the wait, and the next member writes the rest.
 func (m *member) awaitJobs() {
 	stopAcquitting := m.acquitter.writeInBackground(m.queue, m.urgentAcquittals())
-	m.runner.close()
-	written := stopAcquitting()
-	m.acquitter.setPending(m.scheduler.Acquittals(), written)
+	runAll(m.runner.reportLost, m.runner.close, func() {
+		written := stopAcquitting()
+		m.acquitter.setPending(m.scheduler.Acquittals(), written)
+	})
 }
 
 // urgentAcquittals returns the acquittals that cannot wait for the next member.
