@@ -11,6 +11,19 @@
 //
 // Package client lists the names that are only for the recipes.
 //
+// # Panics
+//
+// A panic in a hook, or in any other function that the client or a recipe calls, never leaves anything waiting.
+//
+//   - If a hook panics on the goroutine of a call, such as Acquire, Enqueue or Run, the panic reaches the caller. The
+//     recipe first gives up what the call has taken: it releases a lock or leadership, fails a barrier's member, and
+//     interrupts the jobs or shares that are running.
+//   - If a hook panics on a goroutine of the client or a recipe, the panic ends the process, as any panic does. The
+//     exception is Trouble in a consumer group's member, in a barrier's watch, and while the key of a registration, a
+//     membership or a cache.Persistent is maintained: that panic is recovered.
+//   - A recipe that recovers a panic logs it with its stack, and continues. A function whose result matters, such as a
+//     handler, a health check or a cache's filter, counts as failed. Repetitions are logged as a count each minute.
+//
 // # Activities and outcomes
 //
 // Each [Kind] of activity is reported by these recipes, and ends with one of these values of [Outcome]:
@@ -51,7 +64,8 @@ import (
 )
 
 // Set is the hooks of a client. Any of them may be nil. They are called concurrently,
-// from callers' goroutines and from the recipes' loops, and must not block or panic.
+// from callers' goroutines and from the recipes' loops, and must not block. For a panic, see the package
+// documentation.
 type Set struct {
 	// Begin is called when an activity begins. It returns ctx or a context derived
 	// from it, which the handler of a Process activity gets, and a function that is
