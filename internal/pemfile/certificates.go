@@ -3,6 +3,7 @@ package pemfile
 import (
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"slices"
 )
 
@@ -85,8 +86,11 @@ func (f File) chain() ([]Block, Problems, error) {
 			chain = append(chain, b)
 		}
 	}
-	if len(chain) == 0 {
-		return nil, nil, problems.Explain(errNoCertificate)
+	if len(chain) > 0 {
+		return chain, problems, nil
 	}
-	return chain, problems, nil
+	if slices.ContainsFunc(f.Blocks, PrivateKey.labels) {
+		return nil, nil, problems.Explain(fmt.Errorf("%w, but a private key: the two files may be swapped", errNoCertificate))
+	}
+	return nil, nil, problems.Explain(errNoCertificate)
 }

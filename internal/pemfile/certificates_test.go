@@ -2,6 +2,7 @@ package pemfile
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -74,6 +75,7 @@ func TestKeyPair(t *testing.T) {
 		"invalid issuer":              {cert + first, key, 2, "it is sent", ""},
 		"invalid issuer after a mark": {cert + bom + first, key, 1, "cannot be parsed", ""},
 		"old key after a mark":        {cert, bom + read(t, other.Key) + key, 1, "", "not used"},
+		"same key after a mark":       {bom + otherSignature(own.Certificate.Leaf.Raw) + cert, key, 1, "not used", ""},
 		"old leaf after a mark":       {bom + read(t, other.Cert) + cert, key, 1, "not used", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -91,9 +93,27 @@ func TestKeyPair(t *testing.T) {
 		"key file: it holds no private key in PEM (the PRIVATE KEY block at line 1":         {cert, key[:100]},
 		"does not match the certificate cert.pem (the CERTIFICATE block at line 1":          {" " + cert + ca, key},
 		"does not match the certificate cert.pem: tls":                                      {ca + cert, key},
-		"is encrypted": {cert, "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n"},
+		"may be swapped": {key, cert},
+		"is encrypted":   {cert, "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n"},
 	} {
 		_, err := KeyPair("cert.pem", parse(c.cert), parse(c.key))
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestSecondCertificateIsAnUnusedKey(t *testing.T) {
+	a := certtest.New(t)
+	leaf := read(t, a.Issue("own").Cert)
+	for reason, next := range map[string]string{"": read(t, a.File()), "not used": read(t, a.Issue("other").Cert)} {
+		_, problems, err := Key(parse(leaf, next), PublicKey, func(block []byte) ([]byte, error) { return block, nil })
+		require.NoError(t, err)
+		requireProblem(t, problems, reason)
+	}
+}
+
+// otherSignature returns another certificate for the key of the one in der.
+func otherSignature(der []byte) string {
+	changed := slices.Clone(der)
+	changed[len(changed)-1]++
+	return encode("CERTIFICATE", string(changed))
 }

@@ -2,6 +2,7 @@ package pemfile
 
 import (
 	"bytes"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -48,7 +49,7 @@ func Key[K any](f File, kind KeyKind, parse func([]byte) (K, error)) (K, Problem
 		return none, nil, f.Damaged.Explain(kind.errNone())
 	}
 	candidates := []Block{keys[0]}
-	if i := slices.IndexFunc(keys, func(b Block) bool { return b.standard }); i > 0 {
+	if i := slices.IndexFunc(keys, Block.isStandard); i > 0 {
 		candidates = []Block{keys[i], keys[0]}
 	}
 	var failure error
@@ -68,11 +69,21 @@ func Key[K any](f File, kind KeyKind, parse func([]byte) (K, error)) (K, Problem
 // unusedKeys reports the keys that differ from used. The issuers that follow a certificate are no such keys.
 func unusedKeys(keys []Block, used Block) Problems {
 	var problems Problems
-	for _, b := range keys {
-		isIssuer := b.Label == "CERTIFICATE" && b.Line > used.Line
+	for i, b := range keys {
+		isIssuer := b.Line > used.Line && issued(b, keys[i-1])
 		if !isIssuer && !bytes.Equal(b.Bytes, used.Bytes) {
 			problems = append(problems, b.problem(fmt.Sprintf("it is not used, because the key at line %d is", used.Line)))
 		}
 	}
 	return problems
+}
+
+// issued reports whether both blocks are certificates, and the first has signed the second.
+func issued(issuer, subject Block) bool {
+	parent, err := x509.ParseCertificate(issuer.Bytes)
+	if err != nil {
+		return false
+	}
+	child, err := x509.ParseCertificate(subject.Bytes)
+	return err == nil && child.CheckSignatureFrom(parent) == nil
 }

@@ -39,7 +39,7 @@ func KeyPair(certName string, certFile, keyFile File) (Pair, error) {
 		return Pair{}, &PairError{InKey: true, Err: keyFile.Damaged.Explain(PrivateKey.errNone())}
 	}
 	var mismatch error
-	for leaf := range chain {
+	for _, leaf := range leafCandidates(chain) {
 		for _, key := range keys {
 			certificate, err := join(chain[leaf:], key)
 			if err == nil {
@@ -52,15 +52,21 @@ func KeyPair(certName string, certFile, keyFile File) (Pair, error) {
 				mismatch = err
 			}
 		}
-		if chain[leaf].standard { // crypto/tls takes this certificate for the leaf
-			break
-		}
 	}
 	if slices.ContainsFunc(keys, Block.isEncrypted) {
 		return Pair{}, &PairError{InKey: true, Err: keyFile.Damaged.Explain(errEncrypted)}
 	}
 	err = certProblems.Explain(fmt.Errorf("it does not match the certificate %s", certName))
 	return Pair{}, &PairError{InKey: true, Err: keyFile.Damaged.Explain(fmt.Errorf("%w: %w", err, mismatch))}
+}
+
+// leafCandidates returns the positions at which the chain may begin, best first. The certificate that crypto/tls takes for the
+// leaf has precedence over the earlier ones, which only Parse finds.
+func leafCandidates(chain []Block) []int {
+	if i := slices.IndexFunc(chain, Block.isStandard); i > 0 {
+		return []int{i, 0}
+	}
+	return []int{0}
 }
 
 func join(chain []Block, key Block) (tls.Certificate, error) {

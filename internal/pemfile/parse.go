@@ -2,6 +2,7 @@ package pemfile
 
 import (
 	"crypto/sha256"
+	"encoding/asn1"
 	"encoding/base64"
 	"encoding/pem"
 	"regexp"
@@ -27,6 +28,8 @@ type Block struct {
 	headers  []string
 	standard bool // encoding/pem finds it too
 }
+
+func (b Block) isStandard() bool { return b.standard }
 
 // Parse splits content into blocks.
 func Parse(content []byte) File {
@@ -62,6 +65,8 @@ func markStandard(blocks []Block, content []byte) {
 type parser struct {
 	file File
 	open *openBlock // nil between blocks
+
+	inBinary bool // binary data was reported since the last block
 }
 
 // openBlock is a block whose END marker has not come yet.
@@ -76,6 +81,10 @@ func (p *parser) readLine(number int, line string) {
 		p.addText(line)
 		return
 	}
+	if p.open == nil && !p.inBinary && strings.ContainsRune(line, asn1.TagOID) { // a control character, which all DER has
+		p.inBinary = true
+		p.report(number, "it is binary data (openssl converts DER with -inform DER)", marker{})
+	}
 	if strings.HasPrefix(line, "-----END -----BEGIN ") { // encoding/pem reads a block that follows this truncation
 		p.readLine(number, "-----END ")
 		line = strings.TrimPrefix(line, "-----END ")
@@ -87,6 +96,7 @@ func (p *parser) readLine(number int, line string) {
 		switch {
 		case m.begins:
 			p.abandon()
+			p.inBinary = false
 			p.open = &openBlock{line: number, begin: m}
 		case p.open != nil:
 			p.finish(m)
@@ -131,7 +141,19 @@ func (p *parser) finish(end marker) {
 			return
 		}
 		p.file.Blocks = append(p.file.Blocks, block)
+		if isMisspelled(block.Label) { // the block stays, because Key accepts any label
+			p.report(b.line, "its label is misspelled", b.begin, end)
+		}
 	}
+}
+
+// isMisspelled reports whether a label is nearly that of a certificate, key or list, and so is not of another kind.
+func isMisspelled(label string) bool {
+	clean := strings.ToUpper(strings.Join(strings.Fields(label), " "))
+	if strings.HasPrefix(clean, RevocationList) {
+		return label != RevocationList
+	}
+	return label != clean && knownLabel.FindString(clean) == clean
 }
 
 func (p *parser) report(line int, reason string, markers ...marker) {
@@ -147,9 +169,14 @@ func (p *parser) report(line int, reason string, markers ...marker) {
 // base64Run matches what is too long for a word.
 var base64Run = regexp.MustCompile(`[A-Za-z0-9+/]{40}`)
 
+// hexRun matches a fingerprint.
+var hexRun = regexp.MustCompile(`[0-9A-Fa-f]{40,}`)
+
+func hasBase64(line string) bool { return base64Run.MatchString(hexRun.ReplaceAllString(line, " ")) }
+
 // isProse reports whether the text only mentions a marker.
 func (b *openBlock) isProse() bool {
-	return !b.begin.active && !slices.ContainsFunc(b.body, base64Run.MatchString)
+	return !b.begin.active && !slices.ContainsFunc(b.body, hasBase64)
 }
 
 // isHeader reports whether the next line is a header, whose value may look like a marker.

@@ -63,7 +63,7 @@ var accepted = map[string]string{
 	"markers in prose":    "# from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----\n" + first + "# " + begin + second,
 	"joined":              strings.TrimSpace(first) + strings.TrimSpace(second),
 	"joined with a mark":  strings.TrimSpace(first) + bom + second,
-	"joined with text":    strings.TrimSpace(first) + "subject=CN=b\n" + second,
+	"banner":              "# --- Begin root certificate ---\n# " + strings.Repeat("0a", 32) + "\n" + first + second,
 	"indented base64":     strings.ReplaceAll(first+second, "\nM", "\n  M"),
 	"UTF-16":              wide(binary.LittleEndian, bom+"# Zürich\r\n"+withEnding("\r\n")),
 	"UTF-16, big-endian":  wide(binary.BigEndian, bom+first+bom+second),
@@ -100,6 +100,8 @@ var damaged = map[string]struct{ text, reason string }{
 	"dashes":             {strings.ReplaceAll(second, "-----", "—–"), "malformed"},
 	"lower case":         {strings.ToLower(second), "malformed"},
 	"cut off in END":     {strings.TrimSuffix(second, "CERTIFICATE-----\n"), "END marker does not end"},
+	"text after END":     {strings.TrimSpace(second) + " DISABLED\n", "followed by other text"},
+	"DER":                {"\x30\x06\x06\n\x06\x01\n", "binary data"},
 	"short marker":       {strings.Replace(second, "E-----", "E--", 1), "five hyphens"},
 }
 
@@ -111,6 +113,14 @@ func TestDamagedBlockIsReportedAndNotUsed(t *testing.T) {
 		require.Equal(t, 5, f.Damaged[0].Line, name)
 		require.Contains(t, f.Damaged[0].Reason, c.reason, name)
 	}
+}
+
+func TestMisspelledLabelIsReported(t *testing.T) {
+	for _, label := range []string{"Certificate", "CERTIFICATE ", "EC  PRIVATE KEY", "X509\u00a0CRL", "X509 CRLS"} {
+		requireProblem(t, parse(encode(label, "x")).Damaged, "misspelled")
+	}
+	require.True(t, parse(encode("X509 CRL ", "x")).Damaged[0].IsActiveList)
+	require.Empty(t, parse(encode("OpenVPN Static key V1", "x")).Damaged)
 }
 
 func TestEveryTruncationIsReported(t *testing.T) {

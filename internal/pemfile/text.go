@@ -94,6 +94,8 @@ func readMarker(line string, lineStart int, at []int) marker {
 		m.fault = "does not end in five hyphens"
 	case m.begins && m.end < len(line):
 		m.fault = "is not followed by a line break"
+	case m.end < len(line) && !strings.HasPrefix(line[m.end:], "-----BEGIN "):
+		m.fault = "is followed by other text"
 	}
 	return m
 }

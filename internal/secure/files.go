@@ -121,9 +121,12 @@ func (f *files) readList() (changed bool, _ error) {
 	}
 	f.list.file = latest
 	if changed {
-		f.list.revoked, f.list.err = parseRevocation(latest.content)
-		if f.list.err == nil && pemfile.IsPEM(latest.content) {
-			blocks := pemfile.Parse(latest.content)
+		var blocks pemfile.File
+		if pemfile.IsPEM(latest.content) {
+			blocks = pemfile.Parse(latest.content)
+		}
+		f.list.revoked, f.list.err = parseRevocation(latest.content, blocks)
+		if f.list.err == nil {
 			tlsfiles.Warn(f.settings.Logger, name, blocks, blocks.Damaged)
 		}
 	}
@@ -255,7 +258,9 @@ func (f *files) parse() (*material, error) {
 }
 
 func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
-	c, err := tlsfiles.ParsePair(f.settings.Logger, cert, f.content(cert), key, f.content(key))
+	// Without its byte order mark, a leaf has precedence over later certificates for the same key, which existing files rely on.
+	unmarked := func(name string) []byte { return bytes.ReplaceAll(f.content(name), []byte("\uFEFF"), nil) }
+	c, err := tlsfiles.ParsePair(f.settings.Logger, cert, unmarked(cert), key, unmarked(key))
 	unusable, ok := errors.AsType[*pemfile.PairError](err)
 	switch {
 	case !ok:

@@ -42,9 +42,10 @@ func notAList(cause error) error {
 	return fmt.Errorf("not a revocation list in PEM or DER: %w: replace it with the CA's complete list, as from openssl ca -gencrl", cause)
 }
 
-// parseRevocation reads one or more lists, in PEM or in DER. Its errors name the cause and the remedy.
-func parseRevocation(content []byte) (revocation, error) {
-	lists, err := splitLists(content)
+// parseRevocation reads one or more lists, in PEM or in DER. blocks is the parsed content if that is PEM. Its errors name the
+// cause and the remedy.
+func parseRevocation(content []byte, blocks pemfile.File) (revocation, error) {
+	lists, err := splitLists(content, blocks)
 	if err != nil {
 		return nil, notAList(err)
 	}
@@ -65,7 +66,7 @@ func parseRevocation(content []byte) (revocation, error) {
 }
 
 // splitLists returns the DER encoding of each list in a file.
-func splitLists(content []byte) ([][]byte, error) {
+func splitLists(content []byte, blocks pemfile.File) ([][]byte, error) {
 	if len(bytes.TrimSpace(content)) == 0 {
 		return nil, errors.New("it is empty")
 	}
@@ -76,7 +77,6 @@ func splitLists(content []byte) ([][]byte, error) {
 		}
 		return lists, nil
 	}
-	blocks := pemfile.Parse(content)
 	var lists [][]byte
 	for _, b := range blocks.WithLabel(pemfile.RevocationList) {
 		lists = append(lists, b.Bytes)

@@ -136,7 +136,7 @@ func TestCAAndListInOneFile(t *testing.T) {
 func TestSerialNumberOfAnotherIssuer(t *testing.T) {
 	a := certtest.New(t)
 	bob := a.Issue("bob")
-	list, err := parseRevocation(readFile(t, a.Revoke("crl", false, bob)))
+	list, err := parseList(readFile(t, a.Revoke("crl", false, bob)))
 	require.NoError(t, err)
 	sameIssuer := bob.Certificate.Leaf
 	otherIssuer := &x509.Certificate{SerialNumber: sameIssuer.SerialNumber, Issuer: pkix.Name{CommonName: "other"}, IsCA: true}
@@ -157,7 +157,7 @@ func TestSerialNumberOfAnotherIssuer(t *testing.T) {
 func TestIssuerNamesMatchAsInX509(t *testing.T) {
 	a := certtest.New(t)
 	ca := a.Issue("intermediate")
-	list, err := parseRevocation(readFile(t, a.Revoke("crl", false, ca)))
+	list, err := parseList(readFile(t, a.Revoke("crl", false, ca)))
 	require.NoError(t, err)
 	issuer := ca.Certificate.Leaf.Issuer.CommonName
 	checkUnder := func(commonNames ...string) error {
@@ -250,10 +250,14 @@ func TestEveryListInAFileCounts(t *testing.T) {
 		"DER with spaces and a certificate": slices.Concat(
 			readFile(t, a.Revoke("der", true)), []byte(" \n"), readFile(t, b.Revoke("der", true)), alice.Certificate.Leaf.Raw, newline),
 	} {
-		list, err := parseRevocation(content)
+		list, err := parseList(content)
 		require.NoError(t, err, name)
 		for _, who := range []certtest.Pair{alice, bob} {
 			require.Error(t, list.check([]*x509.Certificate{who.Certificate.Leaf}, nil), name)
 		}
 	}
+}
+
+func parseList(content []byte) (revocation, error) {
+	return parseRevocation(content, pemfile.Parse(content))
 }
