@@ -48,7 +48,7 @@ type FaultCounts struct {
 	Crashes, PowerCuts, LeaderKills, Restarts int
 	TornWrites, SyncFailures                  int
 	Corruptions, CorruptionsRefused           int
-	Partitions, Isolations, Rivals            int
+	Partitions, Isolations, Splits, Rivals    int
 	Pauses, Stalls, SlowDisks, Transfers      int
 	Reconfigurations, Joined, Promoted        int
 	DiskStalls, SlowApplies, Trials           int
@@ -114,6 +114,7 @@ func (c *Counts) fields() []countField {
 		{"pauses", &c.Pauses},
 		{"stalls", &c.Stalls},
 		{"leaders isolated", &c.Isolations},
+		{"splits", &c.Splits},
 		{"rival candidates", &c.Rivals},
 		{"slow disks", &c.SlowDisks},
 		{"stalled disks", &c.DiskStalls},

@@ -54,6 +54,11 @@
 // what only the next write makes durable. Some keep one leader through stalls beyond the request timeout, because an
 // election settles every uncertain proposal. The limits of queues, batches and caches are often small enough to be reached.
 //
+// A partition loses messages silently, so the old leader steps down at about the time that the others elect a new one. A
+// split breaks the connections between two sides of any size, and sends reads to both. The failure detectors notice it at
+// once, so the larger side commits while the old leader still has followers or learners. That needs a healthy majority, which
+// a mix of faults seldom leaves: every seventh seed has four to six members, many splits and hardly any other outage.
+//
 // [Faults] come at random times, and seldom hit a window that lasts for one sync. So others are aimed: after any
 // [Transition] of a member, any [Strike] may hit that member, all members, the others or some, and further strikes may
 // follow. No strike knows of a particular bug. A new transition needs a row of transitionTable and a call of passed.

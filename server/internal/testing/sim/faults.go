@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // startFaults makes each kind of fault happen at random times, as often as the options say.
@@ -20,6 +21,7 @@ func (s *sim) startFaults() {
 	s.every(s.Pauses, s.pause)
 	s.every(s.Stalls, s.stall)
 	s.every(s.Isolations, s.isolate)
+	s.every(s.Splits, s.split)
 	s.every(s.Rivals, s.rivals)
 	s.every(s.Corruption, s.corrupt)
 	s.every(s.SlowDisks, s.slowDisk)
@@ -28,6 +30,9 @@ func (s *sim) startFaults() {
 	s.every(s.SyncFailures, func() { s.pick().failSync = true })
 	s.every(s.Reconfigs, s.reconfigure)
 	s.every(s.Resizes, s.resize)
+	for range s.Learners {
+		s.addLearner()
+	}
 	s.every(s.LateApplies, func() {
 		n := s.pick()
 		n.late = time.Duration(100 + s.rng.IntN(3000))
@@ -191,15 +196,59 @@ func (s *sim) isolate() {
 	s.after(lasts, func() { s.isolated = false })
 }
 
+// split breaks the connections between two sides of any size, for longer than an election and sometimes than a lease.
+// The smaller side usually has the leader. Unlike in a partition, the failure detectors notice at once, so the larger side
+// may elect and commit while the old leader still has followers.
+func (s *sim) split() {
+	members, leader := s.current(), s.leader()
+	if len(members) < 2 || s.now < s.splitUntil {
+		return
+	}
+	s.counts.Splits++
+	s.rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	if i := slices.Index(members, leader); i >= 0 && s.chance(0.8) {
+		members[0], members[i] = members[i], members[0]
+	}
+	smaller := members[:1+s.rng.IntN(len(members)/2)]
+	larger := slices.DeleteFunc(slices.Clone(s.nodes), func(n *member) bool { return slices.Contains(smaller, n) })
+	lasts := electionTimeout + s.around(electionTimeout)
+	if s.chance(0.1) {
+		lasts += time.Duration(s.TTL) * time.Second
+	}
+	s.splitUntil = s.now + lasts
+	s.breakConnections(smaller, larger, lasts)
+	s.readDuringSplit()
+}
+
+// readDuringSplit sends reads to both sides, and waits for none. The other clients seldom read on a side without a quorum:
+// their first write there blocks them for longer than its leader lasts.
+func (s *sim) readDuringSplit() {
+	if !s.faulty || s.now >= s.splitUntil {
+		return
+	}
+	n := s.pick()
+	s.ask(n, func() { n.read(func(*state.View) {}) })
+	s.after(s.around(heartbeatInterval/4), s.readDuringSplit)
+}
+
 // cutOff breaks all connections of a member for a while, but those to some.
 func (s *sim) cutOff(n *member, d time.Duration, but ...uint64) {
 	others := slices.DeleteFunc(slices.Clone(s.nodes), func(other *member) bool { return slices.Contains(but, other.id) })
-	change := func(by int) {
+	s.breakConnections([]*member{n}, others, d)
+}
+
+// breakConnections cuts the links between two groups for a while, and notifies the members at both ends.
+func (s *sim) breakConnections(group, others []*member, d time.Duration) {
+	var links [][2]uint64
+	for _, n := range group {
 		for _, other := range others {
-			for _, link := range [][2]uint64{{n.id, other.id}, {other.id, n.id}} {
-				s.net.blocked[link] += by
-				s.net.broken[link] += by
-			}
+			links = append(links, [2]uint64{n.id, other.id}, [2]uint64{other.id, n.id})
+		}
+	}
+	change := func(by int) {
+		for _, link := range links {
+			s.net.blocked[link] += by
+			s.net.broken[link] += by
 		}
 	}
 	change(1)
@@ -208,9 +257,8 @@ func (s *sim) cutOff(n *member, d time.Duration, but ...uint64) {
 			change(-1)
 		}
 	})
-	for _, other := range others {
-		s.net.reportBroken(n, other)
-		s.net.reportBroken(other, n)
+	for _, link := range links {
+		s.net.reportBroken(s.nodes[link[0]-1], s.nodes[link[1]-1])
 	}
 }
 

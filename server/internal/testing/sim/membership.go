@@ -70,6 +70,15 @@ func (s *sim) resize() {
 	}
 }
 
+// addLearner proposes a new learner as soon as there is a leader.
+func (s *sim) addLearner() {
+	if n := s.leader(); n != nil {
+		s.add(n, true)
+	} else if s.faulty {
+		s.after(heartbeatInterval, s.addLearner)
+	}
+}
+
 // add adds a new member through n.
 func (s *sim) add(n *member, learner bool) {
 	added := newMember(s, uint64(len(s.nodes)+1))

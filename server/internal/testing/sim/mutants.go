@@ -290,9 +290,10 @@ func (m Mutant) arrived(to *member, msg *raftpb.Message) *raftpb.Message {
 	return msg
 }
 
-// answers answers a read index at once, where it is no proof that this member still leads.
+// answers answers a read index at once, where it is no proof that this member still leads. It waits for the leader's first
+// commit as the replica does, so the response is wrong only if there is a later leader.
 func (m Mutant) answers(to *member, msg *raftpb.Message) bool {
-	if m != LearnerVouches && m != MinorityVouches || msg.GetType() != raftpb.MsgReadIndex || !to.leads() {
+	if m != LearnerVouches && m != MinorityVouches || msg.GetType() != raftpb.MsgReadIndex || !to.promoted() {
 		return false
 	}
 	voters, learners := to.mach.Voters()

@@ -61,14 +61,13 @@ var hunts = map[Mutant]hunt{
 	}},
 	WatchSkips: {first: 1, seeds: 20, oracles: []string{"watch"}},
 	LearnerVouches: {first: 1, seeds: 40, oracles: []string{"read", "history"}, tune: func(o *Options) {
-		o.Members, o.Reconfigs, o.Isolations, o.Think, o.Clients, o.TTL = 3, ms(1000), ms(200), ms(5), 10, 1
-		o.Crashes, o.LeaderKills, o.Stalls, o.Pauses, o.Corruption, o.Partitions = 0, 0, 0, 0, 0, 0
-		o.SlowDisks, o.SyncFailures, o.Rivals, o.Campaigns = 0, 0, 0, ms(150)
-		o.Active = ms(30000) // an isolation lasts over a second, and few of them include a learner that serves reads
-		o.Outage = ms(100)
+		o.divide(newRand(1))
+		o.Members = 3
+		o.Learners = 1
 	}},
 	MinorityVouches: {first: 1, seeds: 40, oracles: []string{"read", "history"}, tune: func(o *Options) {
-		o.Members, o.Reconfigs, o.Partitions, o.Think, o.Clients, o.Campaigns = 5, ms(800), ms(200), ms(3), 8, ms(150)
+		o.divide(newRand(1))
+		o.Members = 5
 	}},
 	Amnesia:       {first: 1, seeds: 20, oracles: lost, tune: func(o *Options) { o.Crashes, o.Corruption = ms(200), 0 }},
 	ForgetRemoved: {first: 1, seeds: 20, oracles: []string{"state"}, tune: func(o *Options) { o.Reconfigs, o.Crashes = ms(200), ms(300) }},
@@ -229,6 +228,9 @@ func TestMutants(t *testing.T) {
 func TestOrdinarySeedsFindMutants(t *testing.T) {
 	const seedsMax = 500
 	wanted := []Mutant{WatchSkips}
+	if testrun.AtLeast(testrun.Integration) {
+		wanted = append(wanted, MinorityVouches)
+	}
 	if testrun.AtLeast(testrun.Full) {
 		wanted = append(wanted, ExpiryRestored, CompactionMissed)
 	}

@@ -26,6 +26,7 @@ type Options struct {
 	Tuning
 	Mistakes
 	Members     int     // at the start
+	Learners    int     // added soon after the start
 	LeastVoters int     // that removals leave
 	ClockSpread float64 // clocks run at 1 +- this, each at its own rate
 	Trials      []Trial // after the faults have healed
@@ -75,6 +76,7 @@ type Faults struct {
 	Pauses       time.Duration
 	Stalls       time.Duration // of a leader, with its connections
 	Isolations   time.Duration // of a leader, for longer than a lease lasts
+	Splits       time.Duration // into two sides, with broken connections and reads on both
 	Rivals       time.Duration // between elections with two candidates
 	Corruption   time.Duration // of one member's log, once a run at most
 	SlowDisks    time.Duration
@@ -148,6 +150,8 @@ func Draw(seed uint64) Options {
 	o.SweepKeys = oneOf(rng, 0, 8)
 	o.Queued = oneOf(rng, 0, 0, 0, 8, 32)
 	switch {
+	case seed%7 == 0: // not drawn, so that every range of seeds has its share
+		o.divide(rng)
 	case rng.IntN(10) == 0:
 		o.keepLeader(rng)
 	case rng.IntN(4) == 0:
@@ -198,6 +202,28 @@ func (o *Options) churn(rng *rand.Rand) {
 		o.lighten()
 		o.Active *= 2 // at about the same cost
 	}
+}
+
+// divide leaves splits and a few stalls as the only outages, because the larger side elects only if nearly all of its
+// members are healthy. The cluster starts with enough members to have several on each side, and changes them seldom.
+func (o *Options) divide(rng *rand.Rand) {
+	stalls := o.Stalls
+	for _, mean := range append(o.outages(), &o.Corruption) {
+		*mean = 0
+	}
+	o.Stalls = 3 * stalls
+	o.Splits = ms(200 + rng.IntN(400))
+	o.Members = oneOf(rng, 3, 3, 4, 5, 5, 5, 5)
+	o.Learners = max(4-o.Members, rng.IntN(2))
+	o.Reconfigs *= 10
+	o.Resizes *= 10
+	o.Aim = Aim{}
+	o.Loss /= 10
+	o.Distance = 0
+	o.Think *= 10 // for about the same cost
+	o.Burst *= 10
+	o.Watchers = 1
+	o.Lockers = 1
 }
 
 // keepLeader leaves the faults under which a term lasts, because a new leader starts all leases again and settles every

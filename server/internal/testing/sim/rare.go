@@ -30,6 +30,7 @@ const (
 	ReadOfOneVoter
 	ReadOfLoneLearner
 	ReadOfTwoVoters
+	ReadUnderOldLeader
 	GrewToTwo
 	GrewToThree
 	GrewToFour
@@ -68,6 +69,7 @@ var rareNames = [rareStates]string{
 	ReadOfOneVoter:        "a single voter serves a read",
 	ReadOfLoneLearner:     "a single voter's learner serves a read",
 	ReadOfTwoVoters:       "the follower of two voters serves a read",
+	ReadUnderOldLeader:    "a voter reads through a leader whose successor has committed",
 	GrewToTwo:             "one voter becomes two",
 	GrewToThree:           "two voters become three",
 	GrewToFour:            "three voters become four",
@@ -121,6 +123,18 @@ func (n *member) countRead() {
 	n.s.countIf(len(voters) == 1 && votes, ReadOfOneVoter)
 	n.s.countIf(len(voters) == 1 && !votes && n.removedAt == 0, ReadOfLoneLearner)
 	n.s.countIf(len(voters) == 2 && votes && !n.leads(), ReadOfTwoVoters)
+}
+
+// countOldLeader counts a read that begins on a voter which still reaches its leader, although a later one has committed.
+func (n *member) countOldLeader() {
+	s := n.s
+	latest := s.leader()
+	if n.lead == 0 || n.leads() || latest == nil || latest.term <= n.term || !latest.promoted() {
+		return
+	}
+	old := s.nodes[n.lead-1]
+	follows := old.leads() && old.term == n.term && s.net.open(n.id, old.id) && s.net.open(old.id, n.id)
+	s.countIf(follows && slices.Contains(s.oracle.configuration().voters, n), ReadUnderOldLeader)
 }
 
 // countSizes counts how the number of voters has changed in the run.

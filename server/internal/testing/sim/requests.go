@@ -105,6 +105,7 @@ func (n *member) proposeAndWait(c state.Command, r *request) {
 
 // read asks for a linearizable read. serve is not called if the read fails.
 func (n *member) read(serve func(*state.View)) {
+	n.countOldLeader()
 	floor := n.s.oracle.index()
 	finish := n.beginRequest()
 	answer := node.Callback(func(_ proto.Message, err error) {

@@ -53,6 +53,7 @@ type sim struct {
 	isolated     bool          // a leader is, for now
 	growing      bool          // resize adds voters
 	stalledUntil time.Duration // before then, no further long stall begins
+	splitUntil   time.Duration // the end of the last split
 	clients      []*kvClient
 	lockers      []*locker
 	watchers     []*watchClient

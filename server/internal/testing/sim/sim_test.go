@@ -125,6 +125,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"pauses", sum.Pauses, 1},
 		{"stalls", sum.Stalls, 0.25},
 		{"leaders isolated", sum.Isolations, 0.08},
+		{"splits", sum.Splits, 0.3},
 		{"rival candidates", sum.Rivals, 0.35},
 		{"stalled disks", sum.DiskStalls, 0.5},
 		{"long stalls", sum.LongStalls, 0.05},
