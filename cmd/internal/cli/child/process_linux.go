@@ -84,7 +84,7 @@ func (p *process) signal(s syscall.Signal) { _ = unix.Kill(-p.id, s) }
 
 // forward passes on a signal that this process got. A stopped process must be continued to handle it.
 func (p *process) forward(s syscall.Signal) {
-	p.subgroups.beforeSignal()
+	p.subgroups.search() // the signal may end their parents
 	p.signal(s)
 	p.signal(unix.SIGCONT)
 }
@@ -95,7 +95,13 @@ func (p *process) forwardToFirst(s syscall.Signal) {
 	_ = unix.Kill(p.id, unix.SIGCONT)
 }
 
-func (p *process) terminate() { p.forward(unix.SIGTERM) }
+// stop is forward for a signal that asks for the command's end.
+func (p *process) stop(s syscall.Signal) {
+	p.subgroups.stopAll()
+	p.forward(s)
+}
+
+func (p *process) terminate() { p.stop(unix.SIGTERM) }
 
 // kill sends SIGKILL to the group and its subgroups.
 func (p *process) kill() {
@@ -112,6 +118,16 @@ func (p *process) killGroups(groups commandGroups) {
 
 // isBeingKilled reports whether a SIGSTOP may be the first step of commandGroups.kill.
 func (p *process) isBeingKilled() bool { return passed(*p.killTime.Load()) }
+
+// noteEndWithoutStop is for a leader that has ended although stop was not called. If a signal has ended it, all groups of
+// the session are stopped. Otherwise no further ones are looked for.
+func (p *process) noteEndWithoutStop() {
+	if p.signalled {
+		p.subgroups.stopAll()
+		return
+	}
+	p.subgroups.session = nil
+}
 
 // spareSubgroups leaves the subgroups running if the leader, which has ended, did so without a signal.
 func (p *process) spareSubgroups() {
@@ -185,9 +201,11 @@ func allProcesses() (pids []int) {
 }
 
 // runs reports whether a process has a thread that has not ended.
-func runs(pid int) bool {
+func runs(pid int) bool { return statRuns(statOf(pid)) }
+
+// statRuns is runs for the result of statOf.
+func statRuns(fields [][]byte) bool {
 	const state, threads = 0, 17
-	fields := statOf(pid)
 	return len(fields) > threads && (string(fields[state]) != "Z" || string(fields[threads]) != "1")
 }
 

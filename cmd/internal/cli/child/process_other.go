@@ -57,9 +57,13 @@ func (p *process) forward(s syscall.Signal) {
 	}
 }
 
+func (p *process) stop(s syscall.Signal) { p.forward(s) }
+
 func (p *process) forwardToFirst(s syscall.Signal) { p.signal(s) }
 
 func (p *process) kill() { p.signal(syscall.SIGKILL) }
+
+func (*process) noteEndWithoutStop() {}
 
 func (*process) spareSubgroups() {}
 

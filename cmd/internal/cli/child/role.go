@@ -46,3 +46,6 @@ func (r Role) passed() []syscall.Signal {
 func (r Role) isForFirst(s syscall.Signal) bool {
 	return slices.Contains(cmdutil.UserSignals(), s) || r == Drained && s == syscall.SIGHUP
 }
+
+// stops reports whether s stops this process too, and so is certain to ask for the command's end.
+func (r Role) stops(s syscall.Signal) bool { return !slices.Contains(r.passed(), s) }

@@ -61,6 +61,9 @@ func (r *run) supervise(ctx, held context.Context) {
 			if held.Done() == nil && !stopped {
 				return
 			}
+			if !r.isStopping() {
+				r.process.noteEndWithoutStop()
+			}
 			if !stopped {
 				r.process.spareSubgroups()
 				r.process.killAt(r.deadline) // so that the watchdog spares them too
@@ -136,11 +139,19 @@ func (r *run) forward(s syscall.Signal) {
 	if !r.got(s) {
 		r.forwarded = append(r.forwarded, s)
 	}
-	if r.command.Role.isForFirst(s) {
+	switch role := r.command.Role; {
+	case role.isForFirst(s):
 		r.process.forwardToFirst(s)
-		return
+	case role.stops(s):
+		r.process.stop(s)
+	default:
+		r.process.forward(s)
 	}
-	r.process.forward(s)
+}
+
+// isStopping reports whether the command has lost its hold, or has got a signal that cannot be a reload.
+func (r *run) isStopping() bool {
+	return r.lost != nil || slices.ContainsFunc(r.forwarded, r.command.Role.stops)
 }
 
 // got reports whether s was passed on to the command.

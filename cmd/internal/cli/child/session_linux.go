@@ -10,7 +10,7 @@ import (
 )
 
 // session is the Unix session of a command. A search of the session finds groups that are not below the first process,
-// but it visits every process of the machine. So it is made only for a signal, and after the first process has ended.
+// but it visits every process of the machine. So it is made only for a stop, and after the first process has ended.
 type session struct {
 	ID int
 	// Exclusive says that every process in it, except latchkey, belongs to the command.
@@ -30,7 +30,7 @@ func latchkeySession() *session {
 	id, _ := unix.Getsid(0) // cannot fail for the caller
 	s := &session{ID: id, Latchkey: unix.Getpgrp()}
 	if id == os.Getpid() {
-		isOther := func(m member) bool { return m.pid != id && runs(m.pid) }
+		isOther := func(m member) bool { return m.pid != id }
 		s.Exclusive = !slices.ContainsFunc(s.members(), isOther)
 	}
 	return s
@@ -42,14 +42,14 @@ type member struct {
 	started            int64
 }
 
-// members returns the session's processes, each after its parent.
+// members returns the session's processes that have not ended, each after its parent. A container may have thousands of zombies.
 func (s *session) members() (members []member) {
 	const parent, group, started = 1, 2, 19
 	for _, pid := range allProcesses() {
 		if its, err := unix.Getsid(pid); err != nil || its != s.ID {
 			continue
 		}
-		if fields := statOf(pid); len(fields) > started {
+		if fields := statOf(pid); len(fields) > started && statRuns(fields) {
 			m := member{pid: pid}
 			m.parent, _ = strconv.Atoi(string(fields[parent])) // the kernel writes numbers
 			m.group, _ = strconv.Atoi(string(fields[group]))
@@ -95,5 +95,5 @@ func (s *session) groupOf(member, id int) (g group, ok bool) {
 	g.Seen = ticksNow()
 	g.Key = groupKey{ID: int64(id), Started: startTime(id)}
 	its, _ := unix.Getsid(member) // setsid may have made it a leader since the caller's check
-	return g, its == s.ID && (member == id || g.Key.Started == 0)
+	return g, its == s.ID && (member == id || !runs(id))
 }

@@ -85,8 +85,8 @@ func TestLateGroupIsKilledAfterTheGrace(t *testing.T) {
 	}
 }
 
-// orphan is shell code that starts PROGRAM in a new group whose parent ends at once.
-const orphan = `(timeout -s KILL 60 sh -c "$PROGRAM" &); `
+// orphan is shell code that starts PROGRAM in a new group, once its parent has ended.
+const orphan = `sh -c '(while kill -0 $$ 2>&-; do sleep 0.01; done; exec timeout -s KILL 60 sh -c "$PROGRAM") &'; `
 
 func TestWatchdogKillsTheWholeSession(t *testing.T) {
 	t.Parallel()
@@ -139,12 +139,42 @@ func TestOtherProgramsOfLatchkeysSessionStay(t *testing.T) {
 
 func TestNormalEndSparesTheSession(t *testing.T) {
 	t.Parallel()
-	runner, lines := startRunnerIn(t, true, `trap exit USR1; `+orphan+idle, "echo $$; exec sleep 60")
-	program := nextPID(t, lines)
-	require.NoError(t, runner.Process.Signal(unix.SIGUSR1))
-	clitest.AwaitExit(t, runner.Process.Pid)
-	require.True(t, runs(program))
-	require.NoError(t, unix.Kill(program, unix.SIGKILL))
+	for _, s := range []syscall.Signal{unix.SIGUSR1, unix.SIGHUP} { // neither stops the runner
+		runner, lines := startRunnerIn(t, true, `trap "exit 0" USR1 HUP; `+orphan+`echo 0; `+idle, "echo $$; exec sleep 60")
+		program := nextPID(t, lines) + nextPID(t, lines) // in either order
+		require.NoError(t, runner.Process.Signal(s))
+		clitest.AwaitExit(t, runner.Process.Pid)
+		require.True(t, runs(program), s)
+		require.NoError(t, unix.Kill(program, unix.SIGKILL))
+	}
+}
+
+// The watchdog's kill searches for itself, because a suspended latchkey finds no more groups.
+func TestKillFindsAnUnknownGroupInASharedSession(t *testing.T) {
+	t.Parallel()
+	first := exec.CommandContext(t.Context(), "/bin/sh", "-c", `timeout 60 sh -c 'echo $$; exec sleep 60'; true`)
+	first.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	out, err := first.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, first.Start())
+	awaitExit := clitest.WatchExit(t, nextPID(t, bufio.NewScanner(out)))
+	shared := latchkeySession()
+	shared.Exclusive = false
+	commandGroups{Own: first.Process.Pid, Session: shared}.kill()
+	awaitExit()
+	require.EqualError(t, first.Wait(), "signal: killed")
+}
+
+func TestGroupsOfZombiesAreIgnored(t *testing.T) {
+	t.Parallel()
+	g, lines := script(t, `timeout 60 true & echo $$; echo $!; exec sleep 60`) // sleep reaps no child
+	held, lose := context.WithCancelCause(t.Context())
+	result := start(t.Context(), held, g)
+	first := nextPID(t, lines)
+	clitest.AwaitExit(t, nextPID(t, lines))
+	require.Empty(t, commandGroups{Own: first, Session: ownSession(first)}.unknownGroups())
+	lose(errTaken)
+	require.ErrorIs(t, (<-result).err, errTaken)
 }
 
 // The leader of a session cannot call setpgid, and the kernel does not suspend its group for SIGTSTP.

@@ -37,7 +37,7 @@ type commandGroups struct {
 // Parents are suspended first, because a shell with job control continues when its child is suspended. They are killed
 // last, because the kernel resumes a group that becomes orphaned.
 func (c commandGroups) kill() {
-	if len(c.Subgroups) > 0 || c.Session != nil && c.Session.Exclusive {
+	if len(c.Subgroups) > 0 || c.Session != nil {
 		c = c.suspend()
 	}
 	for _, g := range slices.Backward(c.Subgroups) {
@@ -87,7 +87,7 @@ type termState int
 const (
 	termDue termState = iota
 	termSent
-	// termNotDue is for a group that may have begun after the last signal. It is likely to be the command's cleanup.
+	// termNotDue is for a group that may have begun after the last stop signal. It is likely to be the command's cleanup.
 	termNotDue
 )
 
@@ -118,7 +118,7 @@ func ticksNow() int64 { return int64(bootTime() / clockTick) }
 // It belongs to the goroutine of Command.Run.
 type subgroups struct {
 	first    int      // the command's first process
-	session  *session // nil once the groups are left running
+	session  *session // nil once no further groups are looked for
 	groups   []group
 	searchAt time.Time
 }
@@ -156,7 +156,7 @@ func (s *subgroups) has(id int) bool {
 	return slices.ContainsFunc(s.groups, func(g group) bool { return g.Key.ID == int64(id) })
 }
 
-// searchSession adds the groups that are not below the first process. They get no SIGTERM before the next signal.
+// searchSession adds the groups that are not below the first process. They get no SIGTERM before the next stopAll.
 func (s *subgroups) searchSession() {
 	for _, g := range s.all().unknownGroups() {
 		g.term = termNotDue
@@ -164,9 +164,8 @@ func (s *subgroups) searchSession() {
 	}
 }
 
-// beforeSignal finds all groups, because a signal to the command may end their parents. The signal is meant for them too.
-func (s *subgroups) beforeSignal() {
-	s.search()
+// stopAll makes SIGTERM due for every group that exists now.
+func (s *subgroups) stopAll() {
 	s.searchSession()
 	for i, g := range s.groups {
 		if g.term == termNotDue {
@@ -210,11 +209,8 @@ func (s *subgroups) run() bool {
 	return slices.ContainsFunc(s.groups, func(g group) bool { return groupRuns(int(g.Key.ID)) })
 }
 
-// release leaves the groups running, also those that begin later.
-func (s *subgroups) release() {
-	s.groups = nil
-	s.session = nil
-}
+// release leaves the groups running.
+func (s *subgroups) release() { s.groups = nil }
 
 // childrenOf returns the children of a process, and the number of its threads. One that has ended has neither.
 func childrenOf(pid int) (children []int, threads int) {
