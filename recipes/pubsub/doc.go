@@ -137,11 +137,13 @@
 // A subscriber of a quiet topic gets no gap when the messages that it has read are trimmed. If its position is trimmed,
 // it looks for missed messages in the store's history. If that history is compacted, or the position is more than 10,000
 // revisions old, it cannot tell and reports a gap. This concerns a start with [After], and a subscriber that was
-// disconnected before the trimming passes that follow the topic's last message, which take about 20 seconds. A durable
-// name that resumes does not need the history.
+// disconnected before the trimming passes that follow the topic's last message. Those take about 20 seconds, but Merge and
+// Match leave them to other processes. A durable name that resumes does not need the history. It gets a needless gap only
+// if its last message was trimmed before its cursor was stored.
 //
 // A gap is not reported in these cases:
 //   - A full store has refused to record the trim, and no later pass has recorded it yet.
+//   - A topic of Merge or Match is deleted while the loop is disconnected.
 //   - A durable subscription ends before it has yielded the message with the gap, and either its filter has skipped a
 //     later message or the gap was at the first start of a new name.
 //

@@ -159,6 +159,16 @@ func TestGapAtTheStart(t *testing.T) {
 	})
 }
 
+// Such an offset was saved before the cluster was created again.
+func TestGapAfterAnOffsetBeyondTheRevision(t *testing.T) {
+	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+		wait := collect(r.T, read(r.process(), pubsub.After(pubsub.Offset{Revision: 1 << 40})))
+		bubble.Sleep(time.Second)
+		r.publish("k", "end")
+		require.Equal(r, []string{"gap end"}, wait())
+	})
+}
+
 func TestGapBetweenSubscribeAndItsLoop(t *testing.T) {
 	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		loop := read(r.process(), pubsub.Latest())

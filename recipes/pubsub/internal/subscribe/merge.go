@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -79,17 +80,18 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.Revision, from store.Start) error {
 	m.at = store.Place{Position: sequence.Position{Revision: listed}}
 	m.known = make(map[string]client.Revision)
+	starts := checkIdle(ctx, topics, from)
 	for i, t := range topics {
-		start := t.CheckIdle(ctx, from)
 		if from.Kind != store.Latest {
 			m.Expire(ctx, t)
 		}
-		p, err := t.Resolve(ctx, start)
+		p, err := t.Resolve(ctx, starts[i])
 		if err != nil {
 			return err
 		}
 		m.known[t.Name] = p.Trimmed
-		if p.Gap && p.Trimmed > 0 { // a topic that is newer than the start is no gap in a merge
+		isNewTopic := from.Offset.Revision < t.Created && p.Trimmed == 0 // which is no gap in a merge
+		if p.Gap && !isNewTopic {
 			m.gaps.add(p.Trimmed)
 		}
 		if i == 0 {
@@ -105,6 +107,25 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 		m.at.Position = sequence.Position{Revision: listed}
 	}
 	return nil
+}
+
+// idleChecksMax limits the concurrent calls of CheckIdle, each of which can take 100 ms on etcd.
+const idleChecksMax = 64
+
+// checkIdle returns the result of CheckIdle for each topic.
+func checkIdle(ctx context.Context, topics []*store.Topic, from store.Start) []store.Start {
+	starts := make([]store.Start, len(topics))
+	slots := make(chan struct{}, idleChecksMax)
+	var checks sync.WaitGroup
+	for i, t := range topics {
+		slots <- struct{}{}
+		checks.Go(func() {
+			starts[i] = t.CheckIdle(ctx, from)
+			<-slots
+		})
+	}
+	checks.Wait()
+	return starts
 }
 
 // read continues from where the loop is.
