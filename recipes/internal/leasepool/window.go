@@ -36,8 +36,20 @@ func (w Windows) Lease(ctx context.Context, window time.Duration, gone client.Le
 	return s.get(ctx, w.granter(s), gone)
 }
 
-// LeaseForRound is [Pool.ForRound] for a key that is taken for a window from now.
-func (w Windows) LeaseForRound(ctx context.Context, window time.Duration, round int) (client.LeaseID, error) {
+// Confirmed has, by window, the last round of a transaction in which that window's lease was confirmed. The zero value is
+// ready to use.
+type Confirmed struct{ rounds map[time.Duration]int }
+
+// LeaseForRound is [Pool.ForRound] for a key that is taken for a window from now. The keys of one transaction share
+// confirmed, so that a round has each lease confirmed once.
+func (w Windows) LeaseForRound(ctx context.Context, window time.Duration, round int, confirmed *Confirmed) (client.LeaseID, error) {
+	if round == confirmed.rounds[window] {
+		return w.Lease(ctx, window, 0)
+	}
+	if confirmed.rounds == nil {
+		confirmed.rounds = make(map[time.Duration]int)
+	}
+	confirmed.rounds[window] = round
 	s, release := holdSlot(w.Client, w, window)
 	defer release()
 	return s.getForRound(ctx, w.granter(s), round)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
@@ -42,6 +43,7 @@ type stagedTopic struct {
 	seed     client.Revision
 	round    int             // of the commit, in which topic and seed were read
 	dedup    map[string]bool // the ids of the messages
+	windows  leasepool.Confirmed
 }
 
 // Stage adds a new message to a transaction. ctx is for the hooks.
@@ -88,7 +90,7 @@ func (w *Writer) stage(tx *client.Tx, d *Draft, admit func(ctx context.Context, 
 		if err := w.catchUp(ctx, s, d, round); err != nil {
 			return nil, nil, err
 		}
-		return w.build(ctx, s.topic, d, sequence.ID{Seed: s.seed, Tag: all.tag, Count: all.firstIndex(s) + position}, round)
+		return w.build(ctx, s, d, sequence.ID{Seed: s.seed, Tag: all.tag, Count: all.firstIndex(s) + position}, round)
 	})
 	tx.AfterCommit(func(client.Revision) { w.notify(ctx, 1, d.StoredBytes()+w.conf.Topic.RecordOverhead(), nil) })
 	return nil
@@ -161,7 +163,8 @@ func (w *Writer) catchUp(ctx context.Context, s *stagedTopic, d *Draft, round in
 }
 
 // build returns the conditions and operations of a staged message.
-func (w *Writer) build(ctx context.Context, t *store.Topic, d *Draft, id sequence.ID, round int) ([]client.Compare, []client.Op, error) {
+func (w *Writer) build(ctx context.Context, s *stagedTopic, d *Draft, id sequence.ID, round int) ([]client.Compare, []client.Op, error) {
+	t := s.topic
 	c := w.newCommit(t, []*Draft{d})
 	c.id = id
 	// Without the count, the messages of a transaction share the floor's condition, as they do the topic's.
@@ -171,7 +174,7 @@ func (w *Writer) build(ctx context.Context, t *store.Topic, d *Draft, id sequenc
 	if d.Dedup == "" {
 		return conditions, ops, nil
 	}
-	lease, err := t.Windows().LeaseForRound(ctx, w.conf.DedupWindow, round)
+	lease, err := t.Windows().LeaseForRound(ctx, w.conf.DedupWindow, round, &s.windows)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -25,6 +26,7 @@ type staged struct {
 	holders map[string]string // the staged jobs, by their unique keys
 	leaving string            // the job that the commit deletes, if it is in this queue
 	vacancy bool              // no staged job has taken the room of leaving
+	windows leasepool.Confirmed
 }
 
 // stagedRoom is the room of a staged job, in the queue and in the store.
@@ -213,7 +215,7 @@ func (e *Enqueuer) build(ctx context.Context, s *staged, job *Job, d schema.Draf
 		}
 	}
 	if job.Windowed != "" {
-		lease, err := s.queue.Windows().LeaseForRound(ctx, job.Window, round)
+		lease, err := s.queue.Windows().LeaseForRound(ctx, job.Window, round, &s.windows)
 		if err != nil {
 			return nil, nil, err
 		}
