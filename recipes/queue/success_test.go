@@ -3,6 +3,7 @@ package queue_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -165,7 +166,22 @@ func (r *rig) openWithFault(fault func(ctx context.Context, req any) error) *pro
 
 func storesSuccess(req any) bool {
 	txn, _ := req.(*pb.TxnRequest)
-	return slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == successKey })
+	puts := func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == successKey }
+	raises := func(op *pb.RequestOp) bool { return slices.ContainsFunc(op.GetRequestTxn().GetFailure(), puts) }
+	return slices.ContainsFunc(txn.GetSuccess(), puts) || slices.ContainsFunc(txn.GetSuccess(), raises)
+}
+
+func TestWorkerThatStopsKeepsALaterSuccess(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.openWithFault(func(context.Context, any) error { return nil })
+		stop := p.work(succeed)
+		p.succeedTwice()
+		later := strconv.AppendInt(nil, time.Now().UnixMilli(), 10)
+		_, err := p.client.Put(t.Context(), successKey, later)
+		require.NoError(t, err)
+		stop()
+		require.Equal(t, later, p.storedSuccess().Value)
+	})
 }
 
 func TestWorkerLeavesIfItsLastSuccessIsRefused(t *testing.T) {

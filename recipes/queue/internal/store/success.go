@@ -65,8 +65,14 @@ func (s *lastSuccess) restore(at time.Time) {
 	}
 }
 
-func putSuccess(at time.Time) client.Op {
-	return client.OpPut(schema.SuccessKey, strconv.AppendInt(nil, at.UnixMilli(), 10))
+func successValue(at time.Time) []byte { return strconv.AppendInt(nil, at.UnixMilli(), 10) }
+
+func putSuccess(at time.Time) client.Op { return client.OpPut(schema.SuccessKey, successValue(at)) }
+
+// raiseSuccess is putSuccess, unless another client has stored a later time. The values have the same number of digits.
+func raiseSuccess(at time.Time) client.Op {
+	later := client.Value(schema.SuccessKey).Greater(successValue(at))
+	return client.OpTxn([]client.Compare{later}, nil, []client.Op{putSuccess(at)})
 }
 
 // InitSuccess returns the operation that creates schema.SuccessKey, unless it exists. Earlier workers may have succeeded

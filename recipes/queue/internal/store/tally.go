@@ -126,7 +126,7 @@ func (t *Tally) WriteWithSuccess(ctx context.Context, q *Queue, ops ...client.Op
 	if succeeded.IsZero() {
 		return false, nil
 	}
-	_, err := q.Write(client.WithReserve(ctx), append(ops, putSuccess(succeeded))...)
+	_, err := q.Write(client.WithReserve(ctx), append(ops, raiseSuccess(succeeded))...)
 	if err != nil {
 		return false, err
 	}
