@@ -244,7 +244,8 @@ func TestGapOfADurableNameThatResumes(t *testing.T) {
 			require.ErrorIs(r, err, context.DeadlineExceeded)
 		}
 		r.publish("k", "kept", "end")
-		for m := range resume() {
+		for m, err := range resume() {
+			require.NoError(r, err)
 			require.Equal(r, "gap kept", withGap(m))
 			break // the message is not handled
 		}
