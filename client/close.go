@@ -40,9 +40,7 @@ const closeTimeout = time.Second
 // Later calls wait for the first.
 func (c *Client) Close() error {
 	if c.core.closing.CompareAndSwap(false, true) {
-		c.core.beginClose()
 		c.close()
-		close(c.core.closed)
 	}
 	<-c.core.closed
 	return nil
@@ -51,19 +49,24 @@ func (c *Client) Close() error {
 // Closed reports whether Close has been called on the client or any of its views. It is a cheap, local call.
 func (c *Client) Closed() bool { return c.core.closing.Load() }
 
+// close defers its last steps, so that a panic in Config.Token or a hook leaves no lease renewed and no other Close waiting.
 func (c *Client) close() {
 	co := c.core
+	defer close(co.closed)
+	defer co.logLimits().Close()
+	defer co.stop()
+	co.beginClose()
 	co.cleanups.wait(co.ctx, closeTimeout)
 	leases := co.renewer.Seal()
 	sessions := make([]*Session, len(leases))
 	for i, l := range leases {
 		sessions[i] = l.Owner().(sessionOwner).s
 	}
+	defer func() {
+		stuck := co.endSessions(sessions, leases)
+		co.revokeSessions(stuck)
+	}()
 	c.warnOfOtherNamespaces(sessions)
-	stuck := co.endSessions(sessions, leases)
-	co.revokeSessions(stuck)
-	co.stop()
-	co.logLimits().Close()
 }
 
 // endSessions ends the sessions, which have these leases, and waits for their holders and cleanups. It returns the leases

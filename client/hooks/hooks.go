@@ -19,8 +19,8 @@
 //     recipe first gives up what the call has taken: it releases a lock or leadership, fails a barrier's member, and
 //     interrupts the jobs or shares that are running.
 //   - If a hook panics on a goroutine of the client or a recipe, the panic ends the process, as any panic does. The
-//     exception is Trouble in a consumer group's member, in a barrier's watch, and while the key of a registration, a
-//     membership or a cache.Persistent is maintained: that panic is recovered.
+//     exception is Trouble in a consumer group's member, in a barrier's watch, in a discovery Provider, and while the key
+//     of a registration, a membership or a cache.Persistent is maintained: that panic is recovered.
 //   - A recipe that recovers a panic logs it with its stack, and continues. A function whose result matters, such as a
 //     handler, a health check or a cache's filter, counts as failed. Repetitions are logged as a count each minute.
 //

@@ -397,7 +397,7 @@ func (sw *sharedWatch) callAction(ctx context.Context, act Action, trip *Trip, r
 		return ended
 	}
 	if ctx.Err() != nil && holder.Noteworthy(ctx, err) {
-		reporter.For(sw.client, sw.name).Event("barrier's action has failed after its context ended", err)
+		reporter.For(sw.client, sw.name).Guarded().Event("barrier's action has failed after its context ended", err)
 	}
 	return err
 }

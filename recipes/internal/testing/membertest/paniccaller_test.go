@@ -271,3 +271,35 @@ func TestPanicInAPartitionersLoopStopsItsShares(t *testing.T) {
 		p.await(second.started, "the share in another Run")
 	})
 }
+
+func TestPanicInCloseEndsTheClient(t *testing.T) {
+	withPanicking(t, func(p *panicking) {
+		session := must(p.Session(p.ctx))
+		p.explodeAtCall(1)
+		require.Equal(t, oops, recovering(func() { _ = p.Close() }))
+		require.Error(t, session.Err())
+		require.NoError(t, p.Close())
+	})
+}
+
+func TestPanicInTroubleReachesTheCallerOfABatchsTx(t *testing.T) {
+	withPanicking(t, func(p *panicking) {
+		topic := p.topic()
+		must(topic.Publish(p.ctx, "m"))
+		group := topic.Group("g")
+		for batch, err := range group.Batches(p.ctx, 1, 0) {
+			require.NoError(t, err)
+			commit := func() {
+				_ = batch.Tx(p.ctx, func(*client.Tx) error {
+					require.NoError(t, group.Seek(p.ctx, pubsub.Latest())) // the commit is refused, and asks why
+					p.refuseOnceIn("store.(*Slot).refusal")
+					p.explodeIn("Trouble")
+					return nil
+				})
+			}
+			require.Equal(t, oops, recovering(commit))
+			p.onHook(func(string) {})
+			break
+		}
+	})
+}

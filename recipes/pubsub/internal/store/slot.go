@@ -110,8 +110,11 @@ func (s *Slot) PutIf(ctx context.Context, conditions []client.Compare, value []b
 }
 
 // Update runs fn in a transaction that also writes a value. fence is another unique value for the current state, which
-// is written to resolve an uncertain outcome.
+// is written to resolve an uncertain outcome. It runs on the user's goroutine, so a panic in a hook reaches its caller.
 func (s *Slot) Update(ctx context.Context, value, fence []byte, fn func(tx *client.Tx) error) error {
+	topic := s.topic
+	s.topic = topic.unguarded()
+	defer func() { s.topic = topic }()
 	for {
 		var at client.Revision
 		err := s.topic.Client.Update(space.Draining(ctx), func(tx *client.Tx) error {

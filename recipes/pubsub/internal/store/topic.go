@@ -35,6 +35,16 @@ func (t *Topic) Guarded() *Topic {
 	return &guarded
 }
 
+// unguarded is the reverse of Guarded.
+func (t *Topic) unguarded() *Topic {
+	if !t.guarded {
+		return t
+	}
+	plain := *t
+	plain.Reporter = t.handle.Reporter
+	return &plain
+}
+
 // Exists returns the condition that the incarnation still exists, within its epoch.
 func (t *Topic) Exists() client.Compare {
 	return client.CreateRevision(t.Keys.Settings).Equal(t.Created)
