@@ -86,7 +86,7 @@ func fillWithControls(r *topicRig) (links []string) {
 		q, err = queue.Open[string](ctx, c, name, queue.WithShards(1))
 		return err
 	})
-	_, err = q.Enqueue(ctx, text, queue.Header(text, text))
+	_, err = q.Enqueue(ctx, text, queue.Header(strings.ReplaceAll(text, "\x00", ""), text)) // a name must have no NUL
 	require.NoError(t, err)
 	for job, err := range q.Jobs(ctx) {
 		require.NoError(t, errors.Join(err, job.Finish(ctx, queue.Discard(errors.New(text)))))
