@@ -172,16 +172,24 @@ func storesSuccess(req any) bool {
 }
 
 func TestWorkerThatStopsKeepsALaterSuccess(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		p := r.openWithFault(func(context.Context, any) error { return nil })
-		stop := p.work(succeed)
-		p.succeedTwice()
-		later := strconv.AppendInt(nil, time.Now().UnixMilli(), 10)
-		_, err := p.client.Put(t.Context(), successKey, later)
-		require.NoError(t, err)
-		stop()
-		require.Equal(t, later, p.storedSuccess().Value)
-	})
+	for _, losesSession := range []bool{false, true} {
+		withRig(t, func(t *testing.T, r *rig) {
+			p := r.openWithFault(func(context.Context, any) error { return nil })
+			stop := p.work(succeed)
+			p.succeedTwice()
+			later := strconv.AppendInt(nil, time.Now().UnixMilli(), 10)
+			_, err := p.client.Put(t.Context(), successKey, later)
+			require.NoError(t, err)
+			if losesSession {
+				session, err := p.client.Session(t.Context())
+				require.NoError(t, err)
+				require.NoError(t, p.client.Revoke(t.Context(), session.ID()))
+				<-session.Context().Done()
+			}
+			stop()
+			require.Equal(t, later, p.storedSuccess().Value, "loses its session: %v", losesSession)
+		})
+	}
 }
 
 func TestWorkerLeavesIfItsLastSuccessIsRefused(t *testing.T) {

@@ -189,7 +189,7 @@ func (t *Tally) Start(ctx context.Context) (stop func()) {
 			select {
 			case <-c.changed:
 				if backoff.Sleep(running, tallyDelay) {
-					t.write(running, c)
+					t.write(running, c, putSuccess)
 				}
 			case <-running.Done():
 			}
@@ -223,20 +223,20 @@ func (t *Tally) writeSuccessAtClose(ctx context.Context) {
 	_, _ = t.WriteWithSuccess(ctx, t.store.Last()) // the worker's end tries again
 }
 
-// writeLast is write for a worker that ends, which waits only briefly.
+// writeLast is write for a worker that ends, which waits only briefly. Its success may be older than the stored one.
 func (t *Tally) writeLast(ctx context.Context, c *counts) {
 	ctx, cancel := context.WithTimeout(ctx, tallyDelay)
 	defer cancel()
-	t.write(ctx, c)
+	t.write(ctx, c, raiseSuccess)
 }
 
 // write stores the changes, or keeps them for the next write. If a response is lost, they may be counted twice.
-func (t *Tally) write(ctx context.Context, c *counts) {
+func (t *Tally) write(ctx context.Context, c *counts, storeSuccess func(time.Time) client.Op) {
 	failed, moved, report := c.take()
 	ops := Ops(append(schema.Count(schema.FailedPrefix, failed), schema.Count(schema.MovedPrefix, moved)...))
 	succeeded := c.takeSuccess()
 	if !succeeded.IsZero() {
-		ops = append(ops, putSuccess(succeeded))
+		ops = append(ops, storeSuccess(succeeded))
 	}
 	var err error
 	if failed > 0 {
