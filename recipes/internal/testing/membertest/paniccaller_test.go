@@ -303,3 +303,22 @@ func TestPanicInTroubleReachesTheCallerOfABatchsTx(t *testing.T) {
 		}
 	})
 }
+
+func TestPanicAtTheStartOfAMergeReachesItsLoop(t *testing.T) {
+	withPanicking(t, func(p *panicking) {
+		topic := p.topic()
+		first := must(topic.Publish(p.ctx, "first"))
+		must(topic.Publish(p.ctx, "second"))
+		p.onHook(func(string) {
+			if isBelow("store.(*Topic).CheckIdle") {
+				explode()
+			}
+		})
+		require.Equal(t, oops, recovering(func() {
+			for _, err := range pubsub.Merge(p.ctx, pubsub.After(first), topic) {
+				require.NoError(t, err)
+				break
+			}
+		}))
+	})
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -112,19 +113,27 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 // idleChecksMax limits the concurrent calls of CheckIdle, each of which can take 100 ms on etcd.
 const idleChecksMax = 64
 
-// checkIdle returns the result of CheckIdle for each topic.
+// checkIdle returns the result of CheckIdle for each topic. A panic in Config.Token or an interceptor reaches the caller, as
+// it does from the loop's other requests.
 func checkIdle(ctx context.Context, topics []*store.Topic, from store.Start) []store.Start {
-	starts := make([]store.Start, len(topics))
+	starts := slices.Repeat([]store.Start{from}, len(topics))
+	failures := make([]error, len(topics))
 	slots := make(chan struct{}, idleChecksMax)
 	var checks sync.WaitGroup
 	for i, t := range topics {
 		slots <- struct{}{}
 		checks.Go(func() {
-			starts[i] = t.CheckIdle(ctx, from)
+			failures[i] = callback.Run(func() error {
+				starts[i] = t.CheckIdle(ctx, from)
+				return nil
+			})
 			<-slots
 		})
 	}
 	checks.Wait()
+	if panicked, ok := errors.AsType[*callback.PanicError](errors.Join(failures...)); ok {
+		panic(panicked.Value)
+	}
 	return starts
 }
 
