@@ -15,7 +15,7 @@ import (
 type File struct {
 	Blocks  []Block
 	Damaged Problems
-	// Sum identifies the content.
+	// Sum identifies the content, apart from its encoding and byte order marks.
 	Sum [sha256.Size]byte
 }
 
@@ -34,14 +34,15 @@ func (b Block) isStandard() bool { return b.standard }
 // Parse splits content into blocks.
 func Parse(content []byte) File {
 	var p parser
+	text := normalize(content)
 	number := 0
-	for line := range strings.Lines(normalize(content)) {
+	for line := range strings.Lines(text) {
 		number++
 		p.readLine(number, strings.TrimRightFunc(line, unicode.IsSpace))
 	}
 	p.abandon()
 	markStandard(p.file.Blocks, content)
-	p.file.Sum = sha256.Sum256(content)
+	p.file.Sum = sha256.Sum256([]byte(text))
 	return p.file
 }
 
