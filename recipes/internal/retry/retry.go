@@ -97,7 +97,8 @@ func NotApplied(err error) error {
 	return err
 }
 
-// notApplied matches what its cause matches, with client.ErrUnavailable in place of client.ErrUncertain.
+// notApplied matches what its cause matches, with client.ErrUnavailable in place of client.ErrUncertain. An expired token
+// matches only client.ErrUnavailable: without the hidden *client.Error, client.IsTransient would take it for wrong credentials.
 type notApplied struct{ cause error }
 
 func (e notApplied) Error() string {
@@ -105,6 +106,9 @@ func (e notApplied) Error() string {
 }
 
 func (e notApplied) Is(target error) bool {
+	if errors.Is(target, client.ErrUnauthenticated) && client.IsTransient(e.cause) {
+		return false
+	}
 	return !errors.Is(target, client.ErrUncertain) && (errors.Is(target, client.ErrUnavailable) || errors.Is(e.cause, target))
 }
 

@@ -116,3 +116,12 @@ func TestWhy(t *testing.T) {
 	require.ErrorIs(t, Why(with), cause)
 	require.EqualError(t, Why(with), "context canceled: had enough")
 }
+
+// A request loses its response, and its repetition meets an expired token.
+func TestNotAppliedStaysTransientAfterAnExpiredToken(t *testing.T) {
+	for message, transient := range map[string]bool{"etcdserver: invalid auth token": true, "etcdserver: user name is empty": false} {
+		cause := &client.Error{Op: "txn", Uncertain: true, Kind: client.ErrUnauthenticated, Message: message}
+		require.Equal(t, transient, client.IsTransient(cause), message)
+		require.Equal(t, transient, client.IsTransient(NotApplied(cause)), message)
+	}
+}
