@@ -229,7 +229,10 @@ function refuseOpaque(key, value) {
   return value;
 }
 
-/** Refuses a name that would not arrive as it is. The agent checks what it can see. @param {Record<string, string>} headers */
+/**
+ * Refuses a name that would not arrive as it is. The agent checks what it can see.
+ * @param {Record<string, string>} headers
+ */
 function pairs(headers) {
   const entries = Object.entries(headers);
   if (entries.length > 0 && (Array.isArray(headers) || typeof headers === "string")) { // the names would be "0", "1" and so on
