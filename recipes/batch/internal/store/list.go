@@ -9,6 +9,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // OpenRefs returns the open batches, each with the revision of its header. It reads no values.
@@ -21,6 +23,22 @@ func (s *Store) OpenRefs(ctx context.Context) (map[Ref]client.Revision, error) {
 		refs[refIn(kv.Key)] = kv.ModRevision
 	}
 	return refs, nil
+}
+
+// AwaitOpen returns when the set has an open batch, or has had one during the call. It is a wait, which passes its
+// transient errors to trouble.
+func (s *Store) AwaitOpen(ctx context.Context, trouble func(error)) error {
+	prefix := s.prefix + layout.BatchOpen
+	readFirst := func(ctx context.Context) (*client.GetResult, error) {
+		return s.client.Get(ctx, prefix, client.Prefix(), client.KeysOnly(), client.Limit(1))
+	}
+	conf := follow.Config{Key: prefix, Range: client.Prefix(), Read: readFirst, Trouble: trouble}
+	for u, err := range follow.Held(ctx, s.client, conf, nil) {
+		if err != nil || len(u.KVs) > 0 || len(u.Events) > 0 {
+			return err
+		}
+	}
+	return retry.Why(ctx)
 }
 
 // List yields each batch once, with its counts. The open ones come first, so one that ends meanwhile is not missed.
