@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
@@ -21,7 +22,7 @@ func Example() {
 	albums := must(batch.Open[string](ctx, c, "albums"))
 	defer work(ctx, resize, func(context.Context, *queue.Job[string]) error { return nil })()
 
-	check(albums.Start(ctx, "holiday", "ada@example.org", func(b *batch.Batch) error {
+	check(albums.Create(ctx, "holiday", "ada@example.org", func(b *batch.Batch) error {
 		for _, photo := range []string{"beach.jpg", "hotel.jpg"} {
 			if err := batch.Add(ctx, b, resize, photo, photo); err != nil {
 				return err
@@ -39,6 +40,61 @@ func Example() {
 	}
 	check(albums.Run(ctx, batch.FollowUp[string]{OnSuccess: notify, OnFailure: notify}))
 	// Output: to ada@example.org: holiday has 2 photos
+}
+
+// After the cause of a failure is repaired, only the dead job runs again, and OnSuccess follows.
+func ExampleSet_Retry() {
+	ctx, c, stop := cluster()
+	defer stop()
+	rows := must(queue.Open[string](ctx, c, "rows"))
+	imports := must(batch.Open[struct{}](ctx, c, "imports", batch.AllowRetry()))
+	var repaired atomic.Bool
+	defer work(ctx, rows, func(_ context.Context, j *queue.Job[string]) error {
+		if j.Value == "bob" && !repaired.Load() {
+			return queue.Discard(errors.New("unknown country"))
+		}
+		return nil
+	})()
+	defer followUp(ctx, imports, func(_ context.Context, j *queue.Job[batch.Ended[struct{}]]) error {
+		fmt.Printf("%d succeeded, %d failed\n", j.Value.Succeeded, j.Value.Failed)
+		return nil
+	})()
+
+	check(imports.Create(ctx, "monday", struct{}{}, func(b *batch.Batch) error {
+		return batch.AddAll(ctx, b, rows, batch.Item[string]{Key: "1", Value: "ada"}, batch.Item[string]{Key: "2", Value: "bob"})
+	}))
+	status, _ := imports.WaitFollowUp(ctx, "monday")
+	fmt.Println("retryable:", status.Retryable)
+
+	repaired.Store(true)
+	must(imports.Retry(ctx, "monday"))
+	must(imports.WaitFollowUp(ctx, "monday"))
+	// Output:
+	// 1 succeeded, 1 failed
+	// retryable: true
+	// 2 succeeded, 0 failed
+}
+
+// One ID serves each night, because the last night's batch is deleted first.
+func ExampleSet_Delete() {
+	ctx, c, stop := cluster()
+	defer stop()
+	rows := must(queue.Open[string](ctx, c, "rows"))
+	imports := must(batch.Open[string](ctx, c, "imports"))
+	defer work(ctx, rows, func(context.Context, *queue.Job[string]) error { return nil })()
+	defer followUp(ctx, imports, func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
+		fmt.Println("imported on", j.Value.Data)
+		return nil
+	})()
+
+	for _, night := range []string{"monday", "tuesday"} {
+		check(imports.Delete(ctx, "nightly"))
+		check(imports.Create(ctx, "nightly", night, func(b *batch.Batch) error { return batch.Add(ctx, b, rows, "1", "ada") }))
+		must(imports.WaitFollowUp(ctx, "nightly"))
+	}
+	// Output:
+	// imported on monday
+	// imported on tuesday
 }
 
 // A crawler's handler adds the pages that it finds. The keys prevent a second visit.
@@ -61,7 +117,7 @@ func ExampleSet_Of() {
 		}
 		return nil
 	})()
-	check(crawls.Start(ctx, "monday", struct{}{}, func(b *batch.Batch) error { return batch.Add(ctx, b, pages, "/", "/") }))
+	check(crawls.Create(ctx, "monday", struct{}{}, func(b *batch.Batch) error { return batch.Add(ctx, b, pages, "/", "/") }))
 
 	_, err := crawls.Wait(ctx, "monday")
 	fmt.Println(err)
@@ -76,9 +132,18 @@ func ExampleSet_Of() {
 
 // work runs a worker until stop is called.
 func work(ctx context.Context, q *queue.Queue[string], h queue.Handler[string]) (stop func()) {
+	return background(ctx, func(ctx context.Context) error { return q.Run(ctx, h) })
+}
+
+// followUp gives each end of a batch to h, until stop is called.
+func followUp[T any](ctx context.Context, set *batch.Set[T], h queue.Handler[batch.Ended[T]]) (stop func()) {
+	return background(ctx, func(ctx context.Context) error { return set.Run(ctx, batch.FollowUp[T]{OnSuccess: h, OnFailure: h}) })
+}
+
+func background(ctx context.Context, run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { check(q.Run(ctx, h)) })
+	wg.Go(func() { check(run(ctx)) })
 	return func() {
 		cancel()
 		wg.Wait()

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
@@ -17,12 +20,16 @@ type (
 )
 
 var (
-	ctx            context.Context
-	c              *client.Client
-	albums, crawls *batch.Set[string]
-	j              *queue.Job[Page]
-	pages          *queue.Queue[Page]
-	url            string
-	makeThumbnail  func(context.Context, Photo) (string, error)
-	writeGallery   func(context.Context, []client.KV) error
+	ctx             context.Context
+	c               *client.Client
+	albums, crawls  *batch.Set[string]
+	imports, second *batch.Set[string]
+	b               *batch.Batch
+	addRows         func(*batch.Batch) error
+	g               *errgroup.Group
+	j               *queue.Job[Page]
+	pages           *queue.Queue[Page]
+	url             string
+	makeThumbnail   func(context.Context, Photo) (string, error)
+	writeGallery    func(context.Context, []client.KV) error
 )
