@@ -2,7 +2,6 @@ package sweep
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"slices"
@@ -12,9 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
-
-// cancelEachMax is up to how many jobs CancelAll cancels one by one, and so stops each handler.
-const cancelEachMax = 60
 
 // jobIDs is a set of the jobs of one queue.
 type jobIDs map[queue.ID]bool
@@ -82,38 +78,11 @@ func (s *Sweeper) unfinished(ctx context.Context, ref store.Ref) (map[string]job
 	return byQueue, nil
 }
 
-// cancelIn cancels the claimed jobs last. Otherwise their workers would start others, which CancelAll can fail to stop.
 func (s *Sweeper) cancelIn(ctx context.Context, name string, ids jobIDs) error {
 	q, err := openExisting(ctx, s.conf.Client, name)
 	if err != nil {
 		return err
 	}
-	var claimed jobIDs
-	if len(ids) > cancelEachMax {
-		claimed, err = claimedAmong(ctx, q, ids)
-		if err != nil {
-			return err
-		}
-	}
-	waiting := slices.DeleteFunc(slices.Collect(maps.Keys(ids)), func(id queue.ID) bool { return claimed[id] })
-	_, err = q.CancelAll(ctx, waiting...)
-	if err != nil {
-		return err
-	}
-	_, err = q.CancelAll(ctx, slices.Collect(maps.Keys(claimed))...)
+	_, err = q.CancelAll(ctx, slices.Collect(maps.Keys(ids))...)
 	return err
-}
-
-// claimedAmong takes a request for each claimed job of the queue.
-func claimedAmong(ctx context.Context, q *queue.Queue[json.RawMessage], ids jobIDs) (jobIDs, error) {
-	claimed := make(jobIDs)
-	for job, err := range q.Items(ctx, queue.Filter{State: queue.Running}) {
-		if err != nil {
-			return nil, err
-		}
-		if ids[job.ID] {
-			claimed[job.ID] = true
-		}
-	}
-	return claimed, nil
 }

@@ -75,13 +75,6 @@ func (a *Admin) change(ctx context.Context, id string, write func(context.Contex
 
 // Purge deletes the items that match, and returns how many jobs they had.
 func (a *Admin) Purge(ctx context.Context, f Filter) (n int, err error) {
-	return a.purge(ctx, f, func(j Job) bool { // the cursor's own chunk is kept
-		return (j.State != Running || f.State == Running) && j.Cursor() > f.After
-	})
-}
-
-// purge is Purge for the items that selects accepts.
-func (a *Admin) purge(ctx context.Context, f Filter, selects func(Job) bool) (n int, err error) {
 	q, err := a.store.Load(ctx)
 	if err != nil {
 		return 0, err
@@ -95,7 +88,7 @@ func (a *Admin) purge(ctx context.Context, f Filter, selects func(Job) bool) (n 
 		return err == nil && (f.Limit <= 0 || n < f.Limit)
 	}
 	readErr := a.eachItem(ctx, f, false, func(j Job) bool {
-		if !selects(j) {
+		if j.State == Running && f.State != Running || j.Cursor() <= f.After { // the cursor's own chunk is kept
 			return true
 		}
 		j.Payload, j.value = nil, nil
@@ -187,7 +180,7 @@ func (a *Admin) EachDead(ctx context.Context, ids []string, f func(*store.Queue,
 	if err != nil {
 		return err
 	}
-	for kv, err := range a.letters(ctx, keys) {
+	for kv, err := range a.withValues(ctx, keys) {
 		if err == nil {
 			err = f(q, kv)
 		}
