@@ -131,7 +131,7 @@ func endWhileFull(t *testing.T, r *rig) {
 }
 
 func TestBatchesEndInAFullStore(t *testing.T) {
-	inBubble(t, endWhileFull, func(conf *server.Config) { conf.QuotaBytes = smallQuota })
+	inBubble(t, endWhileFull, withQuota(smallQuota))
 }
 
 func TestBatchesEndInAFullPrefix(t *testing.T) {
