@@ -2,6 +2,7 @@ package queue_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,4 +90,61 @@ func TestCancelAllFindsJobsThatMove(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Looking up a job that is gone reads the keys of all delayed jobs in its shard.
+func TestCancelAllDoesNotLookUpJobsThatHaveLeftTheirChunks(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open()
+		var doomed []queue.ID
+		for range manyJobs {
+			doomed = append(doomed, p.pack("kept", "doomed")[1])
+		}
+		removed, err := p.CancelAll(t.Context(), doomed...)
+		require.NoError(t, err)
+		require.Equal(t, manyJobs, removed)
+
+		var traffic fixture.Traffic
+		removed, err = r.openWith(traffic.Config().DialOptions...).CancelAll(t.Context(), doomed...)
+		require.NoError(t, err)
+		require.Zero(t, removed)
+		require.Less(t, traffic.Requests.Load(), int64(manyJobs/2))
+	})
+}
+
+// The first call deletes the jobs, and stops before it has told the worker, which has read them ahead.
+func TestRepeatedCancelAllStopsJobsThatWereReadAhead(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open()
+		p.enqueue("first")
+		proceed := make(chan struct{})
+		p.work(func(_ context.Context, j *queue.Job[string]) error {
+			r.add(j.Value, 1)
+			<-proceed
+			return nil
+		}, queue.WithConcurrency(1))
+		r.Elapse(time.Second)
+		doomed := p.enqueueMany("doomed")
+		r.Elapse(3 * time.Second)
+
+		first, stop := context.WithCancel(t.Context())
+		defer stop()
+		isSignal := func(op *pb.RequestOp) bool { return strings.HasSuffix(string(op.GetRequestPut().GetKey()), "/purge") }
+		interrupt := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			if txn, ok := req.(*pb.TxnRequest); ok && slices.ContainsFunc(txn.GetSuccess(), isSignal) {
+				stop()
+			}
+			return invoke(ctx, method, req, reply, cc, opts...)
+		}
+		q := r.openWith(grpc.WithChainUnaryInterceptor(interrupt))
+		_, err := q.CancelAll(first, doomed...)
+		require.Error(t, err)
+		_, err = q.CancelAll(t.Context(), doomed...)
+		require.NoError(t, err)
+
+		r.Elapse(3 * time.Second)
+		close(proceed)
+		r.Elapse(10 * time.Second)
+		require.Equal(t, []int{1, 0}, []int{r.count("first"), r.count("doomed")})
+	})
 }

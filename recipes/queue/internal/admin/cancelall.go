@@ -17,9 +17,9 @@ import (
 // For more it works in rounds, because jobs move meanwhile. A round lists the queue's keys, reads the values of those
 // that can hold a wanted job, and deletes them. Jobs that a round finds but none can remove are looked up one by one.
 func (a *Admin) CancelAll(ctx context.Context, ids []string) (int, error) {
-	c := canceler{admin: a, wanted: make(map[string]bool, len(ids))}
+	c := canceler{admin: a, wanted: make(map[string]segments, len(ids))}
 	for _, id := range ids {
-		c.wanted[id] = true
+		c.wanted[id] = segmentsOf(id)
 	}
 	if len(c.wanted) > itemsPerTxn {
 		if err := c.cancelInRounds(ctx); err != nil {
@@ -32,9 +32,26 @@ func (a *Admin) CancelAll(ctx context.Context, ids []string) (int, error) {
 
 // canceler is one call of CancelAll.
 type canceler struct {
-	admin   *Admin
-	wanted  map[string]bool // the IDs of the jobs that may still exist
-	removed int             // jobs
+	admin    *Admin
+	wanted   map[string]segments // the jobs that may still exist, by their IDs
+	removed  int                 // jobs
+	unpacked int                 // jobs that were found to have left their chunks
+}
+
+// segments are the last segments that the key of a job can have.
+type segments struct {
+	letter string
+	item   string
+	chunk  string // empty if the job is in no chunk
+}
+
+func segmentsOf(id string) segments {
+	_, _, record, _ := schema.ParseJobID(id)
+	s := segments{letter: id, item: record}
+	if chunk, _, packed := schema.ParsePartID(record); packed {
+		s.chunk = chunk
+	}
+	return s
 }
 
 func (c *canceler) cancelEach(ctx context.Context, ids []string) error {
@@ -53,17 +70,19 @@ func (c *canceler) cancelEach(ctx context.Context, ids []string) error {
 // cancelInRounds ends when no job is wanted, or a round has made no progress.
 func (c *canceler) cancelInRounds(ctx context.Context) error {
 	for len(c.wanted) > 0 {
-		wantedBefore := len(c.wanted)
-		removedBefore := c.removed
+		before := c.progress()
 		if err := c.round(ctx); err != nil {
 			return err
 		}
-		if len(c.wanted) == wantedBefore && c.removed == removedBefore {
+		if c.progress() == before {
 			break
 		}
 	}
 	return nil
 }
+
+// progress grows with each job that is removed, unpacked or no longer wanted.
+func (c *canceler) progress() int { return c.removed + c.unpacked - len(c.wanted) }
 
 // round removes the running jobs last. Otherwise their workers would start others, which it can fail to stop.
 func (c *canceler) round(ctx context.Context) error {
@@ -76,12 +95,9 @@ func (c *canceler) round(ctx context.Context) error {
 		return err
 	}
 	c.forgetUnlisted(keys)
-	if len(keys) == 0 {
-		return nil
-	}
 	before := c.removed
 	rest, err := c.removeWaiting(ctx, q, keys)
-	if err == nil || c.removed > before {
+	if err == nil || c.removed > before { // also without any key: an earlier call may have stopped before this step
 		err = errors.Join(err, announcePurge(ctx, q))
 	}
 	if err != nil {
@@ -98,38 +114,31 @@ func (c *canceler) round(ctx context.Context) error {
 	return nil
 }
 
-// segmentsOf returns the last segments that a job's key can have: as a dead letter, as an item, and in a chunk.
-func segmentsOf(id string) []string {
-	_, _, record, _ := schema.ParseJobID(id)
-	chunk, _, _ := schema.ParsePartID(record)
-	return []string{id, record, chunk}
-}
-
 // list returns the keys that can hold a wanted job. It reads at one revision, so that it misses no job that moves,
 // unless that revision is compacted meanwhile.
 func (c *canceler) list(ctx context.Context) ([]client.KV, error) {
-	segments := make(map[string]bool)
-	for id := range c.wanted {
-		for _, segment := range segmentsOf(id) {
-			segments[segment] = true
-		}
+	endings := make(map[string]bool)
+	for _, s := range c.wanted {
+		endings[s.letter] = true
+		endings[s.item] = true
+		endings[s.chunk] = true
 	}
-	keys, err := keysEndingIn(ctx, c.admin.store.Snapshot(), segments)
+	keys, err := keysEndingIn(ctx, c.admin.store.Snapshot(), endings)
 	if errors.Is(err, client.ErrCompacted) {
-		return keysEndingIn(ctx, c.admin.store.Latest(), segments)
+		return keysEndingIn(ctx, c.admin.store.Latest(), endings)
 	}
 	return keys, err
 }
 
 // keysEndingIn returns the keys of the items and dead letters that have one of the last segments.
-func keysEndingIn(ctx context.Context, r *store.Reader, segments map[string]bool) ([]client.KV, error) {
+func keysEndingIn(ctx context.Context, r *store.Reader, endings map[string]bool) ([]client.KV, error) {
 	var keys []client.KV
 	for _, prefix := range []string{schema.ItemPrefix, schema.DeadPrefix} {
 		for kv, err := range r.Keys(ctx, store.Below(prefix)) {
 			if err != nil {
 				return nil, err
 			}
-			if segments[schema.Record(kv.Key)] {
+			if endings[schema.Record(kv.Key)] {
 				keys = append(keys, kv)
 			}
 		}
@@ -143,9 +152,8 @@ func (c *canceler) forgetUnlisted(keys []client.KV) {
 	for _, kv := range keys {
 		listed[schema.Record(kv.Key)] = true
 	}
-	isListed := func(segment string) bool { return listed[segment] }
-	for id := range c.wanted {
-		if !slices.ContainsFunc(segmentsOf(id), isListed) {
+	for id, s := range c.wanted {
+		if !listed[s.letter] && !listed[s.item] && !listed[s.chunk] {
 			delete(c.wanted, id)
 		}
 	}
@@ -173,8 +181,9 @@ func (c *canceler) removeWaiting(ctx context.Context, q *store.Queue, keys []cli
 		item := jobOf(kv, claims, now)
 		item.Payload = nil
 		item.value = nil
+		c.noteUnpacked(item)
 		parts := c.wantedParts(item)
-		isWhole := c.wanted[item.Job] || len(parts) > 0 && len(parts) == item.left()
+		isWhole := c.isWanted(item.Job) || len(parts) > 0 && len(parts) == item.left()
 		switch {
 		case !isWhole:
 			rest.shared = append(rest.shared, parts...)
@@ -193,12 +202,30 @@ func (c *canceler) removeWaiting(ctx context.Context, q *store.Queue, keys []cli
 	return rest, c.remove(ctx, q, waiting)
 }
 
+func (c *canceler) isWanted(id string) bool {
+	_, ok := c.wanted[id]
+	return ok
+}
+
+// noteUnpacked makes the next round look for the wanted jobs that have left a chunk only at keys of their own.
+func (c *canceler) noteUnpacked(chunk Job) {
+	for part := range chunk.Chunk {
+		id := schema.PartID(chunk.Job, part)
+		s := c.wanted[id]
+		if s.chunk != "" && chunk.ended().Has(part) {
+			s.chunk = ""
+			c.wanted[id] = s
+			c.unpacked++
+		}
+	}
+}
+
 // wantedParts returns the wanted jobs that are still in a chunk.
 func (c *canceler) wantedParts(chunk Job) []string {
 	var ids []string
 	for part := range chunk.Chunk {
 		id := schema.PartID(chunk.Job, part)
-		if c.wanted[id] && !chunk.ended().Has(part) {
+		if c.isWanted(id) && !chunk.ended().Has(part) {
 			ids = append(ids, id)
 		}
 	}
