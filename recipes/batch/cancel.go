@@ -13,6 +13,9 @@ import (
 // one that has started during the call may run to its end, without its Tx.
 // Cancel leaves an ended batch alone. It is a request, whose timeout applies to each step.
 //
+// During a [Set.Retry], the batch ends only after that call. If the call has failed, that can take a minute, and 50 ms for
+// each failed job.
+//
 // If the error is [client.ErrUncertain], the batch may be closed. A sweep or another call then cancels the remaining jobs.
 func (s *Set[T]) Cancel(ctx context.Context, id string) error {
 	var b store.Batch

@@ -403,3 +403,40 @@ func TestRestoredHoldLapses(t *testing.T) {
 		require.NoError(t, r.finish("a").Err())
 	})
 }
+
+func TestRetryWithATakenUniqueKeyDoesNotHoldTheBatch(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		jobs := items(4)
+		with(jobs[:1], queue.Unique("u"))
+		o := r.failBatch(jobs)
+		o.repaired.Store(true)
+		holder := must(r.q.Enqueue(r.ctx, 1, queue.Unique("u"), queue.Delay(time.Hour)))
+
+		began := time.Now()
+		redriven, err := r.set.Retry(r.ctx, "a")
+		require.ErrorIs(t, err, queue.ErrDuplicate)
+		require.ErrorIs(t, err, client.ErrUncertain)
+		require.ErrorContains(t, err, "when the job that has its unique key has ended")
+		require.Equal(t, 1, redriven)
+		require.Equal(t, counts{succeeded: 3, failed: 1}, countsOf(r.finish("a").Status))
+		require.Less(t, time.Since(began), 30*time.Second)
+
+		require.NoError(t, r.q.Cancel(r.ctx, holder))
+		must(r.set.Retry(r.ctx, "a"))
+		require.NoError(t, r.finish("a").Err())
+	})
+}
+
+func TestDeleteNamesTheHoldOfACrashedRetry(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.failBatch(items(3))
+		r.crashRetry()
+		require.NoError(t, r.set.Cancel(r.ctx, "a"))
+		err := r.set.Delete(r.ctx, "a")
+		require.ErrorIs(t, err, batch.ErrBusy)
+		require.ErrorContains(t, err, "a retry keeps it open until")
+
+		require.True(t, r.finish("a").Canceled)
+		require.NoError(t, r.set.Delete(r.ctx, "a"))
+	})
+}
