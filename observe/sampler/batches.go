@@ -21,10 +21,11 @@ type BatchSet struct {
 	Omitted int
 	// Pending, Succeeded and Failed count the jobs of the open batches, as of their last sweep.
 	Pending, Succeeded, Failed int
-	// Oldest is the open batch that started first. It is zero if there is none.
+	// Oldest is the open batch that started first. It is zero if there is none. A retried batch keeps its start.
 	Oldest batch.Status
 	// UnsweptSince is since when batches have been open without a Sweeper, or with a SweepError. It is zero for the first
-	// minute. If the sampler has never seen the set swept, it is when Oldest started.
+	// minute. If the sampler has never seen the set swept, it is when Oldest started. A batch that the sampler has seen
+	// opened again by a retry counts from then.
 	UnsweptSince time.Time
 	// Unsealed has the batches that have waited for their seal for five minutes, and were not seen to gain a job in the
 	// last five. The oldest comes first.
@@ -67,7 +68,7 @@ func (s *Sampler) readBatchSet(name string) (BatchSet, error) {
 		out.Oldest = open[0]
 	}
 	progress := s.history.batches.add(name, stats, open)
-	out.UnsweptSince = progress.unsweptSince(out.Oldest)
+	out.UnsweptSince = progress.unsweptSince()
 	out.Unsealed = progress.unsealed(open)
 	return out, nil
 }

@@ -9,15 +9,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // startBatches starts empty batches, which stay open until something sweeps them.
@@ -156,7 +159,8 @@ func TestUnsweptBatchesAreReportedAfterAMinute(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var h batchHistory
 		oldest := batch.Status{Started: time.Now().Add(-time.Hour)}
-		sample := func(stats batch.Stats) time.Time { return h.add("albums", stats, nil).unsweptSince(oldest) }
+		open := []batch.Status{oldest}
+		sample := func(stats batch.Stats) time.Time { return h.add("albums", stats, open).unsweptSince() }
 		require.Equal(t, oldest.Started, sample(batch.Stats{}), "the first sample reports an old batch")
 
 		for _, unswept := range []batch.Stats{{}, {Sweeper: "a:1", SweepError: "permission denied"}} {
@@ -170,10 +174,27 @@ func TestUnsweptBatchesAreReportedAfterAMinute(t *testing.T) {
 			require.Equal(t, stopped, sample(unswept))
 		}
 
-		oldest = batch.Status{}
+		open = nil
 		require.Zero(t, sample(batch.Stats{}), "no batch is open")
-		oldest.Started = time.Now()
+		open = []batch.Status{{Started: time.Now()}}
 		require.Zero(t, sample(batch.Stats{}), "the batch is new")
+	})
+}
+
+func TestLaterBatchWithAnIDIsUnsweptSinceItsOwnStart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var h batchHistory
+		sample := func(started time.Time) time.Time {
+			return h.add("albums", batch.Stats{Open: 1}, []batch.Status{{ID: "nightly", Started: started}}).unsweptSince()
+		}
+		first := time.Now().Add(-time.Hour)
+		require.Equal(t, first, sample(first))
+		time.Sleep(time.Second)
+		second := time.Now()
+		time.Sleep(time.Second)
+		require.Zero(t, sample(second))
+		time.Sleep(sweepGrace)
+		require.Equal(t, second, sample(second))
 	})
 }
 
@@ -232,5 +253,88 @@ func TestSweeperWithoutAPermissionIsReported(t *testing.T) {
 		require.NoError(t, grant("q/resize/"))
 		time.Sleep(15 * time.Second)
 		require.Zero(t, fresh(t, s).Namespaces[0].BatchSets[0].UnsweptSince)
+	})
+}
+
+// failBatch returns a set with the batch "may", which has failed and can be retried. One of its two jobs is dead.
+func failBatch(t *testing.T, c *client.Client) *batch.Set[int] {
+	ctx := t.Context()
+	set, err := batch.Open[int](ctx, c, "albums", batch.AllowRetry())
+	require.NoError(t, err)
+	q := openQueue(t, c, "resize")
+	require.NoError(t, set.Create(ctx, "may", 0, func(b *batch.Batch) error {
+		return batch.AddAll(ctx, b, q, batch.Item[int]{Key: "good"}, batch.Item[int]{Key: "bad"})
+	}))
+	for _, result := range []error{nil, queue.Discard(errors.New("no JPEG"))} {
+		for job, err := range q.Jobs(ctx) {
+			require.NoError(t, err)
+			require.NoError(t, job.Finish(ctx, result))
+			break
+		}
+	}
+	running, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	follow := func(context.Context, *queue.Job[batch.Ended[int]]) error { return nil }
+	require.NoError(t, set.Run(running, batch.FollowUp[int]{OnSuccess: follow, OnFailure: follow}))
+	return set
+}
+
+func TestRetriedBatchIsUnsweptOnlySinceItsRetry(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t).Client()
+		set := failBatch(t, c)
+		time.Sleep(2 * sealGrace)
+		s := start(t, c, Config{})
+		survey := fresh(t, s)
+		require.Equal(t, `"" [albums.done resize] [] []; `, describe(survey))
+		require.Empty(t, survey.Namespaces[0].Names.Services, "the kept keys belong to no other recipe")
+		require.Equal(t, []BatchSet{{Name: "albums", Stats: batch.Stats{Ended: 1}}}, survey.Namespaces[0].BatchSets)
+
+		time.Sleep(2 * sweepGrace)
+		_, err := set.Retry(t.Context(), "may")
+		require.NoError(t, err)
+		retried := time.Now()
+		albums := fresh(t, s).Namespaces[0].BatchSets[0]
+		require.Equal(t, batch.Stats{Open: 1}, albums.Stats)
+		require.Equal(t, 1, albums.Succeeded)
+		require.Zero(t, albums.UnsweptSince)
+
+		time.Sleep(sweepGrace)
+		require.WithinDuration(t, retried, fresh(t, s).Namespaces[0].BatchSets[0].UnsweptSince, time.Second)
+	})
+}
+
+func TestBatchThatARetryHoldsIsNotUnsealed(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		c := cluster.Client()
+		failBatch(t, c)
+		time.Sleep(2 * sealGrace)
+
+		// The call ends after the write that opens the batch, and so leaves its hold.
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var wire clienttest.Wire
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if call.Puts() {
+				_, err := call.Deliver()
+				assert.NoError(t, err)
+				cancel()
+			}
+			return clienttest.Arrives
+		})
+		set, err := batch.OpenExisting(ctx, fixture.NewClient(t, cluster.Endpoints(), wire.Config()), "albums")
+		require.NoError(t, err)
+		_, err = set.Retry(ctx, "may")
+		require.Error(t, err)
+		header, err := c.GetOne(t.Context(), "batch/albums/o/may")
+		require.NoError(t, err)
+		require.Contains(t, string(header.Value), `"sealed":false`)
+
+		albums := fresh(t, start(t, c, Config{})).Namespaces[0].BatchSets[0]
+		require.Equal(t, 1, albums.Open)
+		require.Empty(t, albums.Unsealed)
 	})
 }

@@ -28,6 +28,14 @@ type setProgress struct {
 	// sweepsStopped is the time of the first sample without sweeps. It is zero if no earlier sample had them.
 	sweepsStopped time.Time
 	filling       map[string]fillProgress // the batches that wait for their seal, by ID
+	open          map[string]opening      // by ID
+	complete      bool                    // open has all open batches
+}
+
+// opening is since when a batch has been open.
+type opening struct {
+	started time.Time // tells the batch from an earlier one with its ID
+	since   time.Time // started, or the time of the first sample after a retry
 }
 
 // fillProgress is how far a producer has come.
@@ -62,16 +70,33 @@ func (p setProgress) next(stats batch.Stats, open []batch.Status) setProgress {
 		swept:         stats.Sweeper != "" && stats.SweepError == "",
 		sweepsStopped: p.sweepsStopped,
 		filling:       make(map[string]fillProgress),
+		open:          make(map[string]opening),
+		complete:      stats.Open <= ListMax,
 	}
 	if p.swept && !next.swept {
 		next.sweepsStopped = next.sampled
 	}
 	for _, b := range open {
+		next.open[b.ID] = p.openingOf(b, next.sampled)
 		if !b.Sealed && !b.Canceled && !b.Abandoned {
 			next.filling[b.ID] = p.filling[b.ID].next(b, next.sampled)
 		}
 	}
 	return next
+}
+
+// openingOf returns the opening of a batch in the sample after p. A batch keeps its start when it is retried. So one that
+// is older than p, but was not open in p, has been opened again.
+func (p setProgress) openingOf(b batch.Status, now time.Time) opening {
+	known := p.open[b.ID]
+	switch {
+	case known.started.Equal(b.Started):
+		return known
+	case p.complete && b.Started.Before(p.sampled):
+		return opening{started: b.Started, since: now}
+	default:
+		return opening{started: b.Started, since: b.Started}
+	}
 }
 
 func (f fillProgress) next(b batch.Status, now time.Time) fillProgress {
@@ -87,8 +112,13 @@ func (f fillProgress) next(b batch.Status, now time.Time) fillProgress {
 }
 
 // unsweptSince returns [BatchSet.UnsweptSince].
-func (p setProgress) unsweptSince(oldest batch.Status) time.Time {
-	since := oldest.Started
+func (p setProgress) unsweptSince() time.Time {
+	var since time.Time
+	for _, o := range p.open {
+		if since.IsZero() || o.since.Before(since) {
+			since = o.since
+		}
+	}
 	if p.swept || since.IsZero() {
 		return time.Time{}
 	}
