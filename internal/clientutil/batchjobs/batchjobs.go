@@ -43,8 +43,8 @@ func (r Reader) Pending(ctx context.Context, set, id string, queuesMax, jobsMax 
 		if err != nil {
 			return nil, false, err
 		}
-		if len(next.KVs) == 0 || len(queues) == queuesMax {
-			return queues, len(next.KVs) > 0, nil
+		if len(next.KVs) == 0 {
+			return queues, false, nil
 		}
 		prefix := section + queuePart(strings.TrimPrefix(next.KVs[0].Key, section))
 		q, err := r.readQueue(ctx, prefix, jobsMax)
@@ -52,6 +52,9 @@ func (r Reader) Pending(ctx context.Context, set, id string, queuesMax, jobsMax 
 			return nil, false, err
 		}
 		queues = merge(queues, q, jobsMax)
+		if len(queues) > queuesMax {
+			return queues[:queuesMax], true, nil
+		}
 		from = keyrange.PrefixEnd(prefix)
 	}
 }
