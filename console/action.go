@@ -62,7 +62,7 @@ var pageParams = []string{"name", "group", "key", "state", "q", "kind"}
 // runner makes a change and says what it has done.
 type runner func(ctx context.Context, v *visitor, p url.Values) (string, error)
 
-var actions = merged(generalActions, queueActions, topicActions)
+var actions = merged(generalActions, queueActions, batchActions, topicActions)
 
 func merged(tables ...map[string]action) map[string]action {
 	all := make(map[string]action)
@@ -125,6 +125,9 @@ func (a action) planRun(_ context.Context, v *visitor, p url.Values) (plan, erro
 func (a action) nextPage(p url.Values) string {
 	if a.page == "keys" {
 		return link(a.page, "prefix", parentOf(p.Get("key")))
+	}
+	if a.page == "batch" {
+		return link(a.page, "name", p.Get("name"), "id", p.Get("id"))
 	}
 	var pairs []string
 	for _, name := range pageParams {
@@ -249,6 +252,7 @@ func (c *Console) act(r *http.Request, a action) (outcome, error) {
 	if err == nil {
 		out.Message, err = p.run(ctx)
 		v.sampler.Refresh()
+		v.endedBatches.Forget()
 		v.views.Forget()
 	} else if p.params == nil {
 		p.params = r.Form

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/batch"
-	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 const (
@@ -42,15 +41,13 @@ type endedList struct {
 	kept int // how many the server has sorted
 }
 
-// has reports whether the list has that batch, and not only an earlier one with its ID.
-func (l endedList) has(b batchView) bool {
-	return slices.ContainsFunc(l.Rows, func(ended batchView) bool { return ended.ID == b.ID && ended.Started.Equal(b.Started) })
-}
-
-// Rows returns the open batches, and then the ended ones. One that ended between the two reads comes once.
+// Rows returns the open batches, and then the ended ones. An ID that is in both lists comes once, as open: the list of
+// the ended ones can be older than a retry, or than a later batch with the ID.
 func (s setView) Rows() []batchView {
-	open := slices.DeleteFunc(slices.Clone(s.OpenRows), s.Latest.has)
-	return append(open, s.Latest.Rows...)
+	isOpen := func(ended batchView) bool {
+		return slices.ContainsFunc(s.OpenRows, func(open batchView) bool { return open.ID == ended.ID })
+	}
+	return slices.Concat(s.OpenRows, slices.DeleteFunc(slices.Clone(s.Latest.Rows), isOpen))
 }
 
 type batchesPage struct {
@@ -129,63 +126,4 @@ func openBatches(ctx context.Context, set *rawSet, n int) ([]batchView, error) {
 		}
 	}
 	return rows, nil
-}
-
-type batchPage struct {
-	batchView
-	Set          setView  // without its batches
-	FollowUp     *jobView // nil unless the job is in its queue
-	FollowUpErr  error    // why it could not be read
-	Failures     []batch.Failure
-	MoreFailures bool
-}
-
-func (v *visitor) batch(ctx context.Context, r request) (batchPage, error) {
-	out := batchPage{Set: setView{Name: r.Get("name")}}
-	set, err := batch.OpenExisting(ctx, v.client, out.Set.Name)
-	if err != nil {
-		return out, err
-	}
-	out.Status, err = set.Status(ctx, r.Get("id"))
-	if err != nil {
-		return out, err
-	}
-	out.Set.Stats, err = set.Stats(ctx)
-	if err != nil {
-		return out, err
-	}
-	out.readFollowUp(ctx, set)
-	err = out.readFailures(ctx, set)
-	return out, err
-}
-
-// readFollowUp keeps its error for the page: a visitor may read the set without being allowed to read its queue.
-func (p *batchPage) readFollowUp(ctx context.Context, set *rawSet) {
-	if p.Open() {
-		return
-	}
-	job, err := set.FollowUpJob(ctx, p.ID)
-	switch {
-	case err == nil:
-		p.FollowUp = &jobView{Info: job}
-	case !errors.Is(err, queue.ErrNotFound):
-		p.FollowUpErr = err
-	}
-}
-
-func (p *batchPage) readFailures(ctx context.Context, set *rawSet) error {
-	if p.Failed == 0 {
-		return nil
-	}
-	for failure, err := range set.Failures(ctx, p.ID) {
-		if err != nil {
-			return err
-		}
-		if len(p.Failures) == pageSize {
-			p.MoreFailures = true
-			break
-		}
-		p.Failures = append(p.Failures, failure)
-	}
-	return nil
 }

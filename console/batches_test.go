@@ -32,8 +32,8 @@ type batchRig struct {
 	photos *queue.Queue[string]
 }
 
-func newBatchRig(t *testing.T, c *client.Client, name string) batchRig {
-	set, err := batch.Open[string](t.Context(), c, name)
+func newBatchRig(t *testing.T, c *client.Client, name string, opts ...batch.Option) batchRig {
+	set, err := batch.Open[string](t.Context(), c, name, opts...)
 	require.NoError(t, err)
 	photos, err := queue.Open[string](t.Context(), c, "photos", queue.WithShards(1))
 	require.NoError(t, err)
@@ -62,6 +62,28 @@ func (r batchRig) finish(result error) {
 func (r batchRig) wait(id string) {
 	status, err := r.set.Wait(r.t.Context(), id)
 	require.NotZero(r.t, status.Ended, err)
+}
+
+// settle calls Run until a batch has ended, and its follow-up has succeeded.
+func (r batchRig) settle(id string) {
+	ctx, cancel := context.WithCancel(r.t.Context())
+	follow := func(context.Context, *queue.Job[batch.Ended[string]]) error { return nil }
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() {
+		assert.NoError(r.t, r.set.Run(ctx, batch.FollowUp[string]{OnSuccess: follow, OnFailure: follow}))
+	})
+	status, err := r.set.WaitFollowUp(ctx, id)
+	require.NotZero(r.t, status.Ended, err)
+}
+
+// fail starts a batch with one job that succeeds and one that dies, and settles the batch.
+func (r batchRig) fail(id string) {
+	r.start(id, "a.jpg", "b.jpg")
+	r.finish(nil)
+	r.finish(queue.Discard(errors.New("no JPEG")))
+	r.settle(id)
 }
 
 // run sweeps until the test ends. Each follow-up waits for its result from the returned channel.
@@ -270,13 +292,15 @@ func TestBatchSweepErrorIsShown(t *testing.T) {
 	require.Regexp(t, "app-1:7 cannot sweep .*: permission denied", mustRender("sweeping", set))
 }
 
-func TestBatchThatEndsDuringTheReadIsListedOnce(t *testing.T) {
-	running := batchView{batch.Status{ID: "trip", Started: time.Unix(1, 0)}}
+func TestOpenBatchReplacesTheEndedOneWithItsID(t *testing.T) {
+	retried := batchView{batch.Status{ID: "trip", Started: time.Unix(1, 0)}}
 	ended := batchView{batch.Status{ID: "trip", Started: time.Unix(1, 0), Ended: time.Unix(2, 0)}}
 	again := batchView{batch.Status{ID: "trip", Started: time.Unix(3, 0)}}
-	latest := endedList{Rows: []batchView{ended}}
-	require.Equal(t, []batchView{ended}, setView{OpenRows: []batchView{running}, Latest: latest}.Rows())
-	require.Equal(t, []batchView{again, ended}, setView{OpenRows: []batchView{again}, Latest: latest}.Rows())
+	other := batchView{batch.Status{ID: "other", Started: time.Unix(1, 0), Ended: time.Unix(2, 0)}}
+	latest := endedList{Rows: []batchView{ended, other}}
+	assert.Equal(t, []batchView{retried, other}, setView{OpenRows: []batchView{retried}, Latest: latest}.Rows())
+	assert.Equal(t, []batchView{again, other}, setView{OpenRows: []batchView{again}, Latest: latest}.Rows())
+	assert.Equal(t, []batchView{ended, other}, latest.Rows, "the shared list is unchanged")
 }
 
 func TestBatchStatesAndBars(t *testing.T) {

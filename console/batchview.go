@@ -22,8 +22,14 @@ func (b batchView) Label() string {
 	return shorten(b.ID)
 }
 
+// Identity tells the batch from others with its ID. A retry does not change it.
+func (b batchView) Identity() int64 { return b.Started.UnixNano() }
+
 // Open reports whether the batch has not ended.
 func (b batchView) Open() bool { return b.Ended.IsZero() }
+
+// Undecided reports whether the batch is open, and its jobs still decide whether it succeeds.
+func (b batchView) Undecided() bool { return b.Open() && !b.Canceled && !b.Abandoned }
 
 // Finished is the number of jobs whose outcome is recorded.
 func (b batchView) Finished() int { return b.Succeeded + b.Failed }

@@ -131,6 +131,7 @@
 // The pages have these actions:
 //
 //	Queues        retry, run now, cancel, pause, resume, redrive, purge
+//	Batches       retry, delete
 //	Topics        seek, redrive, delete
 //	Locks         request release, break
 //	Elections     step down, hand over
@@ -149,7 +150,7 @@
 //   - A question can be answered once, within 10 minutes. Only the console that asked it knows it.
 //   - Revoking a lease, resetting a barrier and requesting a release would also affect what has arrived since the
 //     question. So they do nothing if a key, party or holder was added.
-//   - A button or a question is void once its queue, topic, group, dead letter, instance or candidate has been
+//   - A button or a question is void once its queue, batch, topic, group, dead letter, instance or candidate has been
 //     replaced, or the cluster restored or re-created. That is checked just before the change, not in its transaction.
 //   - An action stops at its first error, after 10 minutes, or when its page is closed. The result and the log say how
 //     many rows it had changed. If a response from the cluster is lost, the result says that the outcome is unknown,
@@ -171,7 +172,9 @@
 //   - A short job ID: the keys of all the queue's jobs, for at most 3 seconds.
 //   - Batches: the counts of the first open ones of at most 10 sets. For the ended ones, the server sorts all that a
 //     set keeps. That list is reused for a second per 10,000 batches, and the page shows its age.
-//   - A batch: its counts, its follow-up and its first failures.
+//   - A batch: its counts, its follow-up and its first failures. While it is open, also 5 pending jobs in each of at
+//     most 10 queues. The server counts the keys of the others, but does not send them.
+//   - A job of a batch: that batch's state. For a list of dead letters, at most 5 batches.
 //   - The leases, or the keys of a lease: the whole list, because the API has no paging for it. It is reused for a
 //     second per 1,000 entries, and the page shows its age.
 //   - The list of namespaces: a sample of values, for the sizes.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -32,6 +33,7 @@ type target struct {
 
 var (
 	queueTarget     = &target{"the queue was deleted and created again", queueIdentity}
+	batchTarget     = &target{"the batch was deleted and created again", batchIdentity}
 	groupTarget     = &target{"the group was deleted or replaced, or the topic was deleted and created again", groupIdentity}
 	letterTarget    = &target{"this is a later dead letter of the same message", letterIdentity}
 	candidateTarget = &target{"the candidate has left and joined again", candidateIdentity}
@@ -81,6 +83,15 @@ func queueIdentity(ctx context.Context, v *visitor, p url.Values) (int64, error)
 		return 0, err
 	}
 	return int64(q.Created()), nil
+}
+
+func batchIdentity(ctx context.Context, v *visitor, p url.Values) (int64, error) {
+	set, err := batch.OpenExisting(ctx, v.client, p.Get("name"))
+	if err != nil {
+		return 0, err
+	}
+	status, err := set.Status(ctx, p.Get("id"))
+	return batchView{status}.Identity(), err
 }
 
 // groupIdentity is the revision at which the group was created. A group is deleted with its topic, so that covers both.

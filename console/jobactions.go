@@ -52,6 +52,11 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 			return plan{}, err
 		}
 		what, applies := describe(s)
+		batchLetters := false
+		keep := func(job queue.Info) queue.ID {
+			batchLetters = batchLetters || job.State == queue.Dead && wasAddedToBatch(job)
+			return job.ID
+		}
 		jobs, err := choose(p, source[queue.Info]{
 			rows: s.rows(ctx, ""),
 			look: func(job queue.Info) candidate {
@@ -66,8 +71,11 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 				}
 				return job, err
 			},
-		}, func(job queue.Info) queue.ID { return job.ID })
+		}, keep)
 		what.of = "queue " + q.Name()
+		if batchLetters {
+			what.effect += " This includes dead letters of a batch. A batch that has ended succeeds only by Retry on its own page, which needs them."
+		}
 		return jobs.plan(what), err
 	}
 }

@@ -202,6 +202,7 @@ type jobPage struct {
 	jobView
 	Result  *queue.Result
 	Created client.Revision // of the queue
+	Batch   *jobBatch       // nil unless the job is in one
 }
 
 func (v *visitor) job(ctx context.Context, r request) (jobPage, error) {
@@ -222,7 +223,7 @@ func (v *visitor) job(ctx context.Context, r request) (jobPage, error) {
 			return jobPage{jobView: jobView{Info: queue.Info{ID: id}}, Result: &result}, nil
 		}
 	}
-	return jobPage{jobView: viewJob(job, v.sampler.Queue(ctx, q.Name())), Created: created}, err
+	return jobPage{jobView: viewJob(job, v.sampler.Queue(ctx, q.Name())), Created: created, Batch: v.batchOf(ctx, job)}, err
 }
 
 // findJob is getJob, which searches the keys of all delayed jobs of a shard. So the link to such a job names its page.

@@ -243,7 +243,8 @@ func statusOf(err error) int {
 		pubsub.ErrName, discovery.ErrName, batch.ErrInvalid):
 		return http.StatusBadRequest
 	case is(errChanged, lock.ErrNotHeld, lock.ErrConflict, lock.ErrUnreachable, election.ErrConflict, election.ErrNoLeader,
-		election.ErrNoCandidate, election.ErrUnheard, queue.ErrClaimed, queue.ErrDead, queue.ErrOption):
+		election.ErrNoCandidate, election.ErrUnheard, queue.ErrClaimed, queue.ErrDead, queue.ErrOption,
+		batch.ErrBusy, batch.ErrNotRetryable):
 		return http.StatusConflict
 	case is(errUnreachable, client.ErrUnavailable, client.ErrNoLeader, context.DeadlineExceeded, context.Canceled):
 		return http.StatusServiceUnavailable

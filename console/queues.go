@@ -29,6 +29,7 @@ type queuePage struct {
 	Charts     []chart
 	Jobs       results[queue.Info]
 	ByID       bool // the search is for one job
+	Batches    letterBatches
 	WorkerList listing[queue.Worker]
 	Crons      listing[cronRow]
 }
@@ -66,6 +67,7 @@ func (v *visitor) queue(ctx context.Context, r request) (queuePage, error) {
 		out.Crons, err = listCrons(ctx, q, r)
 	default:
 		err = out.searchJobs(ctx, q, r)
+		out.Batches = v.batchesOfLetters(ctx, out.Jobs.Rows)
 	}
 	return out, err
 }

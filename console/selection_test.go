@@ -89,9 +89,9 @@ func (r *topicRig) page(target string) string {
 	return r.browser.page(target)
 }
 
-func (r *topicRig) forgetSamples() {
-	v, err := r.handler.(*Console).visitors.find(r.t.Context(), "")
-	require.NoError(r.t, err)
+func (b *browser) forgetSamples() {
+	v, err := b.handler.(*Console).visitors.find(b.t.Context(), "")
+	require.NoError(b.t, err)
 	v.sampler.Refresh()
 	v.views.Forget()
 }
