@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -24,6 +25,9 @@ func TestBatches(t *testing.T) {
 	ctx, base := startBrowser(t), serve(t, c, console.Config{})
 	t.Run("progress", func(t *testing.T) { batchProgress(tab{t, ctx, base}, c) })
 	t.Run("long text", func(t *testing.T) { batchWithLongText(tab{t, ctx, base}, c) })
+	t.Run("retry and delete", func(t *testing.T) { batchRetryAndDelete(tab{t, ctx, base}, c) })
+	t.Run("not retryable", func(t *testing.T) { batchWithoutRetry(tab{t, ctx, base}, c) })
+	t.Run("pending jobs", func(t *testing.T) { batchThatWaits(tab{t, ctx, base}, c) })
 }
 
 // startBatch starts a batch with a job for each key. Its set and its queue have the same name.
@@ -130,4 +134,101 @@ func batchWithLongText(b tab, c *client.Client) {
 	b.click(".search button")
 	b.click("#failures a")
 	b.see("pre.error", shown)
+	b.see("#batch-hint a", shown)
+	check("letter")
+	b.click("h1 a + a")
+	b.see("section #batch-hint a", shown)
+	check("letters")
+
+	startBatch(b, c, name, "waiting", long)
+	b.open("batch?id=waiting&name=" + url.QueryEscape(name))
+	b.see("#waits li a", shown)
+	check("waiting")
+}
+
+// followUp sweeps a set until the test ends, and lets its follow-ups succeed.
+func followUp(b tab, set *batch.Set[string]) {
+	succeed := func(context.Context, *queue.Job[batch.Ended[string]]) error { return nil }
+	background(b, func(ctx context.Context) error {
+		return set.Run(ctx, batch.FollowUp[string]{OnSuccess: succeed, OnFailure: succeed})
+	})
+}
+
+// addRows adds n jobs to a batch in a queue, and returns that queue.
+func addRows(b tab, c *client.Client, to *batch.Batch, name string, n int) *queue.Queue[string] {
+	q := must(queue.Open[string](b.t.Context(), c, name, queue.WithShards(1)))(b)
+	items := make([]batch.Item[string], n)
+	for i := range items {
+		items[i].Key = fmt.Sprintf("row-%04d", i+1)
+	}
+	require.NoError(b.t, batch.AddAll(b.t.Context(), to, q, items...))
+	return q
+}
+
+func batchRetryAndDelete(b tab, c *client.Client) {
+	set := must(batch.Open[string](b.t.Context(), c, "imports", batch.AllowRetry()))(b)
+	var rows *queue.Queue[string]
+	require.NoError(b.t, set.Create(b.t.Context(), "monday", "", func(created *batch.Batch) error {
+		rows = addRows(b, c, created, "rows", 4)
+		return nil
+	}))
+	down := queue.Discard(errors.New("the database is down"))
+	finishJobs(b, rows, nil, down, down, nil)
+	followUp(b, set)
+
+	b.open("queue?name=rows&state=dead")
+	b.see("#batch-hint", "use Retry on the batch's page")
+	b.fits("dead letters of a batch")
+	b.save("batch-letters")
+	b.click("td a.mono")
+	b.see("#batch-hint", "the batch stays failed")
+	b.fits("dead letter of a batch")
+	b.save("batch-letter")
+	b.click("#batch-hint a")
+	b.see("[data-action=batch-delete]", "Delete")
+	b.fits("retryable batch")
+	b.save("batch-retryable")
+
+	b.click("[data-action=batch-retry] button")
+	b.see("dialog", "Retry batch monday of imports, which has 2 failed jobs?")
+	b.save("batch-question")
+	b.click("dialog[open] [value=yes]")
+	b.see("#toast", "2 jobs put back")
+	b.see("#waits", "2 jobs")
+	b.see("#about-delete", "has not ended")
+	finishJobs(b, rows, nil, nil)
+	b.see("#about-retry", "has succeeded")
+	b.wait("document.querySelector('[aria-describedby=about-retry]').disabled")
+
+	b.confirm("batch-delete", "Batch deleted.")
+	b.see("main", "This set has no batches")
+}
+
+func batchWithoutRetry(b tab, c *client.Client) {
+	set, q := startBatch(b, c, "reports", "june", "north", "south")
+	finishJobs(b, q, nil, queue.Discard(errors.New("no data for the region")))
+	buryFollowUps(b, set, "the mail server is down")
+	b.open("batch?name=reports&id=june")
+	b.see("#about-retry", "without AllowRetry")
+	b.see("#about-delete", "The follow-up is dead")
+	require.Equal(b.t, 2, eval[int](b, "document.querySelectorAll('#actions button:disabled').length"))
+	b.fits("batch without a retry")
+	b.save("batch-not-retryable")
+}
+
+func batchThatWaits(b tab, c *client.Client) {
+	set := must(batch.Open[string](b.t.Context(), c, "exports", batch.AllowRetry()))(b)
+	require.NoError(b.t, set.Create(b.t.Context(), "tuesday", "", func(created *batch.Batch) error {
+		addRows(b, c, created, "invoices", 120)
+		addRows(b, c, created, "archive", 1)
+		return nil
+	}))
+	followUp(b, set)
+	b.open("batch?name=exports&id=tuesday")
+	b.see("#waits [data-key=invoices]", "and 115 more")
+	b.wait("!document.querySelector('.sweeping')")
+	b.fits("batch that waits")
+	b.save("batch-waiting")
+	b.click("#waits [data-key=archive] li a")
+	b.see("dd", "tuesday of exports")
 }
