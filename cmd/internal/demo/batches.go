@@ -26,7 +26,7 @@ type photo struct {
 func (p photo) damaged() bool { return p.Album%4 == 1 && p.Number == 3 }
 
 func openAlbums(ctx context.Context, c *client.Client) (*batch.Set[int64], error) {
-	return batch.Open[int64](ctx, c, "albums", batch.WithKeep(5*time.Minute), batch.WithSealTimeout(time.Minute))
+	return batch.Open[int64](ctx, c, "albums", batch.AllowRetry(), batch.WithKeep(5*time.Minute), batch.WithSealTimeout(time.Minute))
 }
 
 // openPhotos keeps enough dead letters for the batches that are kept.
