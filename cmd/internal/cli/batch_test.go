@@ -48,6 +48,10 @@ func (s *batchShell) startBatch(id string, keys ...string) {
 	for _, key := range keys {
 		items = append(items, batch.Item[[]byte]{Key: key, Value: []byte(key)})
 	}
+	s.startItems(id, items)
+}
+
+func (s *batchShell) startItems(id string, items []batch.Item[[]byte]) {
 	ctx := s.t.Context()
 	require.NoError(s.t, s.albums.Start(ctx, id, "", func(b *batch.Batch) error { return batch.AddAll(ctx, b, s.resize, items...) }))
 }
@@ -61,14 +65,14 @@ func (s *batchShell) background(f func(context.Context) error) {
 
 // runJobs starts a worker. A job whose key begins with "bad" becomes a dead letter, with the key as its error.
 func (s *batchShell) runJobs() {
-	s.background(func(ctx context.Context) error {
-		return s.resize.Run(ctx, func(_ context.Context, j *queue.Job[[]byte]) error {
-			if key := string(j.Value); strings.HasPrefix(key, "bad") {
-				return queue.Discard(errors.New(key))
-			}
-			return nil
-		})
-	})
+	s.background(func(ctx context.Context) error { return s.resize.Run(ctx, discardBadJobs) })
+}
+
+func discardBadJobs(_ context.Context, j *queue.Job[[]byte]) error {
+	if key := string(j.Value); strings.HasPrefix(key, "bad") {
+		return queue.Discard(errors.New(key))
+	}
+	return nil
 }
 
 // runFollowUps starts Run, and lets it catch up. OnFailure becomes a dead letter, with the batch's ID as its error.
@@ -250,7 +254,7 @@ func TestBatchCommandsRefuseBadArgumentsAndWriteNothing(t *testing.T) {
 		sh.expect("list albums --limit=-1", 2, noOutput, "--limit -1 is negative")
 		sh.expect("list album", 1, noOutput, `"album".*batch list prints the sets`)
 		require.Empty(t, sh.complete("batch wait album "))
-		for _, command := range []string{"status", "failures", "wait", "wait --wait=0", "cancel"} {
+		for _, command := range []string{"status", "failures", "wait", "wait --wait=0", "cancel", "retry"} {
 			sh.expect(command+" albums", 2, noOutput, "takes SET and ID, not 1 argument")
 			sh.expect(command+" album summer", 1, noOutput, `"album".*batch list prints the sets`)
 			sh.expect(command+" albums sumer", 1, noOutput, `"sumer".*batch list SET prints the batches`)
@@ -272,13 +276,7 @@ func TestBatchCommandsWithAReadOnlyRole(t *testing.T) {
 		sh.startBatch("winter", "a")
 		require.NoError(t, sh.albums.Cancel(t.Context(), "winter"))
 		sh.fails(cmdutil.ExitBatchFailed, "batch", "wait", "albums", "winter")
-		require.NoError(t, sh.client.Close())
-		for _, line := range []string{
-			"user add root:r", "role add root", "user grant-role root root", "user add ann:p", "role add a",
-			"role grant-permission a read batch/ --prefix", "user grant-role ann a", "auth enable",
-		} {
-			sh.must("", strings.Fields(line)...)
-		}
+		sh.addUser("read batch/")
 		sh.expect("list --user=ann:p", 0, "^albums\n$", noOutput)
 		sh.expect("list albums --user=ann:p", 0, "^summer.*\nwinter.*\n$", noSweeper)
 		sh.expect("failures albums winter --user=ann:p", 0, "\tremoved\ta\t", noOutput)
@@ -309,8 +307,11 @@ func TestBatchCommandsPrintOnlyText(t *testing.T) {
 		}
 		sh.startBatch(id, key)
 		sh.startBatch(id+"2", key)
+		sh.allowRetry()
+		sh.startBatch(id+"4", key)
 		requireText(0, "cancel", "albums", id+"2")
 		requireText(124, "wait", "albums", id, "--wait=0")
+		requireText(0, "status", "albums", id+"4")
 		sh.runJobs()
 		sh.runFollowUps()
 		requireText(0, "list", "albums")
@@ -321,6 +322,13 @@ func TestBatchCommandsPrintOnlyText(t *testing.T) {
 		requireText(1, "status", "albums", id+"3")
 		requireText(1, "list", key)
 		require.Contains(t, sh.must("", "batch", "failures", "albums", id), "\tdead\t"+strconv.Quote(key)+"\t")
+		require.NotRegexp(t, "[\x1b\u009b\u202e\r]|\nforged", sh.fails(0, "queue", "dead", "resize"))
+		requireText(1, "retry", "albums", id)
+		requireText(1, "delete", "albums", id)
+		requireText(0, "delete", "albums", id+"3")
+		sh.must("", "queue", "pause", "resize")
+		sh.must("", "queue", "purge", "albums.done", "--state=dead")
+		requireText(0, "retry", "albums", id+"4")
 		require.Empty(t, sh.complete("batch status albums "))
 	})
 }

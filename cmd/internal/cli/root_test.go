@@ -215,7 +215,7 @@ func TestNobodyAnswers(t *testing.T) {
 		"service register s h:1 -- true", "service list s", "service watch s", "service drain s i",
 		"queue push q j", "queue work q -- true", "queue list q", "queue stats q", "queue pause q", "queue dead q", "queue purge q",
 		"batch list", "batch list s", "batch status s b", "batch failures s b", "batch cancel s b",
-		"batch wait s b", "batch wait s b --wait=1m",
+		"batch wait s b", "batch wait s b --wait=1m", "batch retry s b", "batch delete s b",
 		"rate wait n k --rate=1", "rate wait n k --rate=1 --try", "rate wait n k --rate=1 --wait=1m",
 		"topic pub t m", "topic sub t", "topic list", "topic groups t", "topic seek t g --latest",
 		"member list", "move-leader 1", "user list", "role list", "auth status", "alarm list", "quota list", "compact 1", "cluster-health",

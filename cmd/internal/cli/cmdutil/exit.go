@@ -55,6 +55,11 @@ func (e ExitCode) Error() string {
 
 func (e ExitCode) Unwrap() error { return e.Err }
 
+// Uncertain returns the error for an unknown outcome, with advice that replaces that of [App.Explain].
+func Uncertain(err error, advice string) error {
+	return ExitCode{exitUncertain, errors.New(err.Error() + ": " + advice)}
+}
+
 // CodeOf says what to exit with after err.
 func CodeOf(err error) int {
 	var usage UsageError

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -14,10 +15,10 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-const batchLong = `Inspect, wait for and cancel batches.
+const batchLong = `Inspect, wait for, cancel, retry and delete batches.
 
 A batch is a number of jobs with one follow-up, which runs when all of them have ended. Programs start batches with the
-package recipes/batch: SET is the name that they give to Open, and ID the one that they give to Start.
+package recipes/batch: SET is the name that they give to Open, and ID the one that they give to Create or Start.
 
 The counts are those of the last sweep. A program's Run sweeps all batches of its set, and batch wait sweeps one.`
 
@@ -27,23 +28,40 @@ type batchSet = batch.Set[json.RawMessage]
 func newBatchCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "batch",
-		Short: "inspect, wait for and cancel batches of jobs",
+		Short: "inspect, wait for, cancel, retry and delete batches of jobs",
 		Long:  batchLong,
 		Example: `  latchkey batch list albums
   latchkey batch status albums summer
-  latchkey batch wait albums summer --wait=1h && ./announce.sh`,
+  latchkey batch wait albums summer --wait=1h && ./announce.sh
+  latchkey batch retry albums summer`,
 		Args: cobra.ArbitraryArgs,
 		RunE: cmdutil.RunGroup,
 	}
 	c.AddCommand(
 		newBatchListCommand(a), newBatchStatusCommand(a), newBatchFailuresCommand(a), newBatchWaitCommand(a), newBatchCancelCommand(a),
+		newBatchRetryCommand(a), newBatchDeleteCommand(a),
 	)
 	return c
 }
 
-// withBatchSet is useBatchSet with a client of its own.
-func (a *app) withBatchSet(ctx context.Context, name string, f func(*batchSet) error) error {
-	return a.WithClient(func(cl *client.Client) error { return useBatchSet(ctx, cl, name, f) })
+// namedBatch is a batch that a command line or a job names. It may not exist.
+type namedBatch struct {
+	client *client.Client
+	set    *batchSet
+	name   string // of the set
+	id     string
+}
+
+// withBatch is useBatch with a client of its own.
+func (a *app) withBatch(ctx context.Context, args []string, f func(namedBatch) error) error {
+	return a.WithClient(func(cl *client.Client) error { return useBatch(ctx, cl, args, f) })
+}
+
+// useBatch is useBatchSet for the arguments SET and ID.
+func useBatch(ctx context.Context, cl *client.Client, args []string, f func(namedBatch) error) error {
+	return useBatchSet(ctx, cl, args[0], func(set *batchSet) error {
+		return f(namedBatch{client: cl, set: set, name: args[0], id: args[1]})
+	})
 }
 
 // useBatchSet opens an existing set for f. If the set or a batch is missing, the error says how to find the right name.
@@ -149,9 +167,14 @@ func (a *app) printBatches(ctx context.Context, cl *client.Client, name string, 
 	return err
 }
 
-const batchStatusLong = `Show a batch's state, its counts, its follow-up, and the process that sweeps its set.
+const batchStatusLong = `Show a batch's state, its counts, the jobs that it waits for, its follow-up, and the process that sweeps its set.
 
 ` + batchStatesLong + `
+
+` + batchPendingLong + `
+
+A failed batch that has kept what batch retry needs has the line "retryable true". For each failed batch, a note on
+standard error says how it can run again.
 
 The follow-up is none while the batch is open. Then it is a job in the queue SET.done: ready, delayed, running or dead,
 and finished when it has succeeded or was removed. It is unknown to a user who may not read that queue.
@@ -161,39 +184,37 @@ The exit code is 0 in every state. That of batch wait is the outcome.`
 func newBatchStatusCommand(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "status SET ID",
-		Short:   "show a batch's state, counts and follow-up",
+		Short:   "show a batch's state, counts, pending jobs and follow-up",
 		Long:    batchStatusLong,
 		Example: "  latchkey batch status albums summer --output=json",
 		Args:    cmdutil.Exactly("SET", "ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withBatchSet(c.Context(), args[0], func(set *batchSet) error {
-				return a.printBatchStatus(c.Context(), set, args[0], args[1])
-			})
+			return a.withBatch(c.Context(), args, func(b namedBatch) error { return a.printBatchStatus(c.Context(), b) })
 		},
 	})
 }
 
-func (a *app) printBatchStatus(ctx context.Context, set *batchSet, name, id string) error {
-	status, err := set.Status(ctx, id)
+func (a *app) printBatchStatus(ctx context.Context, b namedBatch) error {
+	status, err := b.set.Status(ctx, b.id)
 	if err != nil {
 		return err
 	}
-	stats, err := set.Stats(ctx)
+	stats, err := b.set.Stats(ctx)
 	if err != nil {
 		return err
 	}
-	followUp := followUpJSON{State: followUpNone, Queue: batch.FollowUpQueue(name)}
+	followUp := followUpJSON{State: followUpNone, Queue: batch.FollowUpQueue(b.name)}
 	if status.Ended.IsZero() {
-		a.noteSweeper(name, stats)
-		return a.Print(batchStatusAnswer(status, followUp, stats))
+		a.noteSweeper(b.name, stats)
+		return a.Print(batchStatusAnswer(status, a.readPending(ctx, b), followUp, stats))
 	}
-	job, err := set.FollowUpJob(ctx, id)
+	job, err := b.set.FollowUpJob(ctx, b.id)
 	switch {
 	case err == nil:
 		followUp.State = job.State
 		followUp.Job = job.ID
 		followUp.LastError = job.LastError
-		a.noteFollowUp(name, followUp, stats)
+		a.noteFollowUp(b.name, followUp, stats)
 	case errors.Is(err, queue.ErrNotFound), errors.Is(err, queue.ErrNoQueue):
 		followUp.State = followUpFinished
 	case errors.Is(err, client.ErrPermissionDenied):
@@ -202,7 +223,27 @@ func (a *app) printBatchStatus(ctx context.Context, set *batchSet, name, id stri
 	default:
 		return err
 	}
-	return a.Print(batchStatusAnswer(status, followUp, stats))
+	if batchState(status) == batchFailed {
+		a.Notef("%s", b.rerunAdvice(ctx, status))
+	}
+	return a.Print(batchStatusAnswer(status, pendingJSON{}, followUp, stats))
+}
+
+// readPending returns as much as it can read within --timeout, and tells the user what it has left out.
+func (a *app) readPending(ctx context.Context, b namedBatch) pendingJSON {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	pending, err := b.pending(ctx)
+	if err != nil {
+		a.Notef("cannot read all that the batch waits for: %v", err)
+	}
+	if a.Output == "table" && len(pending.Queues) > 0 {
+		a.Notef("the batch waits for %s", pending.summary())
+	}
+	if pending.MoreQueues {
+		a.Notef("showing only the first %d queues with pending jobs", pendingQueuesMax)
+	}
+	return pending
 }
 
 // noteFollowUp tells the user what keeps a stored follow-up from running, if anything does.
@@ -220,8 +261,9 @@ const batchFailuresLong = `List the jobs of a batch that have failed so far.
 A line has a job's queue, its ID, the reason, its key in the batch and the start of its error, separated by tabs.
 The reason is dead (it became a dead letter), expired (its TTL passed) or removed (it was canceled, purged or lost).
 
-latchkey queue get and latchkey queue redrive take the queue and the ID of a dead job. An open batch waits for a job
-that is redriven. The outcome and the failures of an ended batch do not change.`
+latchkey queue get takes the queue and the ID of a dead job. When you have fixed the cause, latchkey batch retry runs
+all dead jobs again, if the batch was started with AllowRetry. latchkey queue redrive helps only an open batch, which
+waits for a job that is redriven. After the end it runs the job, but OnSuccess does not follow.`
 
 func newBatchFailuresCommand(a *app) *cobra.Command {
 	var limit int
@@ -230,28 +272,37 @@ func newBatchFailuresCommand(a *app) *cobra.Command {
 		Short: "list the failed jobs of a batch",
 		Long:  batchFailuresLong,
 		Example: `  latchkey batch failures albums summer --output=table
-  latchkey batch failures albums summer --limit=0 | awk '$3 == "dead" {print $1,$2}' | xargs -rn2 latchkey queue redrive`,
+  latchkey batch failures albums summer --limit=0 --output=json`,
 		Args: cmdutil.Exactly("SET", "ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := c.Context()
-			return a.withBatchSet(ctx, args[0], func(set *batchSet) error {
-				status, err := set.Status(ctx, args[1])
-				if err != nil {
-					return err
-				}
-				failures, err := collect(set.Failures(ctx, args[1]), limit)
-				if err != nil {
-					return err
-				}
-				if status.Ended.IsZero() {
-					a.checkSweeper(ctx, set, args[0])
-				}
-				return a.Print(batchFailuresAnswer(cutList(a, failures, limit)))
-			})
+			return a.withBatch(c.Context(), args, func(b namedBatch) error { return a.printBatchFailures(c.Context(), b, limit) })
 		},
 	}
 	c.Flags().IntVar(&limit, "limit", listDefault, "how many at most; 0 for all")
 	return a.AddGlobals(c)
+}
+
+func (a *app) printBatchFailures(ctx context.Context, b namedBatch, limit int) error {
+	status, err := b.set.Status(ctx, b.id)
+	if err != nil {
+		return err
+	}
+	failures, err := collect(b.set.Failures(ctx, b.id), limit)
+	if err != nil {
+		return err
+	}
+	if err := a.Print(batchFailuresAnswer(cutList(a, failures, limit))); err != nil {
+		return err
+	}
+	if status.Ended.IsZero() {
+		a.checkSweeper(ctx, b.set, b.name)
+	}
+	isDead := func(f batch.Failure) bool { return f.Reason == batch.Dead }
+	hasAdvice := batchState(status) == batchFailed || slices.ContainsFunc(failures, isDead)
+	if hasAdvice && a.wantsAdvice(status) {
+		a.Notef("%s", b.rerunAdvice(ctx, status))
+	}
+	return nil
 }
 
 const batchCancelLong = `Close a batch to new jobs, remove its pending jobs, and stop those that run. It is safe to repeat.
@@ -267,29 +318,27 @@ func newBatchCancelCommand(a *app) *cobra.Command {
 		Example: "  latchkey batch cancel albums summer",
 		Args:    cmdutil.Exactly("SET", "ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withBatchSet(c.Context(), args[0], func(set *batchSet) error {
-				return a.cancelBatch(c.Context(), set, args[0], args[1])
-			})
+			return a.withBatch(c.Context(), args, func(b namedBatch) error { return a.cancelBatch(c.Context(), b) })
 		},
 	})
 }
 
-func (a *app) cancelBatch(ctx context.Context, set *batchSet, name, id string) error {
+func (a *app) cancelBatch(ctx context.Context, b namedBatch) error {
 	stop := a.ShowStep(ctx, "canceling")
-	err := set.Cancel(ctx, id)
+	err := b.set.Cancel(ctx, b.id)
 	stop()
 	if err != nil {
 		return err
 	}
-	status, err := set.Status(ctx, id)
+	status, err := b.set.Status(ctx, b.id)
 	if err != nil {
-		return fmt.Errorf("batch %q is canceled unless it had ended, but its status cannot be read: %w", id, err)
+		return fmt.Errorf("batch %q is canceled unless it had ended, but its status cannot be read: %w", b.id, err)
 	}
 	if !status.Canceled {
-		return fmt.Errorf("batch %q has already ended: its state is %s", id, batchState(status))
+		return fmt.Errorf("batch %q has already ended: its state is %s", b.id, batchState(status))
 	}
 	if status.Ended.IsZero() {
-		a.checkSweeper(ctx, set, name)
+		a.checkSweeper(ctx, b.set, b.name)
 	}
-	return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("batch %s is canceled", id), JSON: batchOf(status)})
+	return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("batch %s is canceled", b.id), JSON: batchOf(status)})
 }

@@ -12,8 +12,13 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-const batchStatesLong = `An open batch is unsealed (Start has not finished), running, canceling or abandoning (it was not sealed in time).
+const batchStatesLong = `An open batch is unsealed (jobs are still being added), running, canceling or abandoning (it was not sealed in time).
 The state of an ended batch is succeeded, failed, canceled or abandoned.`
+
+// batchFailed is the state of a batch that has ended without success only because jobs have failed.
+const batchFailed = "failed"
+
+func endedWithoutSuccess(s batch.Status) bool { return !s.Ended.IsZero() && s.Err() != nil }
 
 // batchState returns one of the words of batchStatesLong.
 func batchState(s batch.Status) string {
@@ -32,7 +37,7 @@ func batchState(s batch.Status) string {
 	case s.Abandoned:
 		return "abandoned"
 	case s.Err() != nil:
-		return "failed"
+		return batchFailed
 	}
 	return "succeeded"
 }
@@ -46,12 +51,13 @@ type batchJSON struct {
 	Failed    int          `json:"failed"`
 	Started   time.Time    `json:"started"`
 	Ended     time.Time    `json:"ended,omitzero"`
+	Retryable bool         `json:"retryable,omitempty"`
 }
 
 func batchOf(s batch.Status) batchJSON {
 	return batchJSON{
 		ID: cmdutil.Text(s.ID), State: batchState(s), Pending: s.Pending, Succeeded: s.Succeeded, Failed: s.Failed,
-		Started: s.Started.UTC(), Ended: s.Ended.UTC(),
+		Started: s.Started.UTC(), Ended: s.Ended.UTC(), Retryable: s.Retryable,
 	}
 }
 
@@ -121,8 +127,10 @@ type followUpJSON struct {
 	LastError string      `json:"last_error,omitempty"`
 }
 
-// batchStatusAnswer is batchAnswer with the follow-up and the set's sweeper.
-func batchStatusAnswer(status batch.Status, followUp followUpJSON, stats batch.Stats) cmdutil.Answer {
+// batchStatusAnswer is batchAnswer with the pending jobs, the set's sweeper and the follow-up. Scripts may rely on the
+// first and the last lines, and on the columns. So what only some batches have is in the middle of the simple
+// form, like the line "ended", and is not in the table.
+func batchStatusAnswer(status batch.Status, pending pendingJSON, followUp followUpJSON, stats batch.Stats) cmdutil.Answer {
 	sweeper := cmp.Or(stats.Sweeper, "none")
 	brief := batchAnswer(status)
 	t := brief.Table
@@ -131,6 +139,10 @@ func batchStatusAnswer(status batch.Status, followUp followUpJSON, stats batch.S
 	return cmdutil.Answer{
 		Simple: func(w *cmdutil.Printer) {
 			brief.Simple(w)
+			if status.Retryable {
+				fmt.Fprintln(w, "retryable true")
+			}
+			pending.writeLines(w)
 			fmt.Fprintln(w, "sweeper", cmdutil.Printable(sweeper))
 			fmt.Fprintln(w, "follow-up", followUp.State)
 			if followUp.Job != "" {
@@ -146,7 +158,8 @@ func batchStatusAnswer(status batch.Status, followUp followUpJSON, stats batch.S
 			Sweeper    string       `json:"sweeper"`
 			SweepError string       `json:"sweep_error,omitempty"`
 			FollowUp   followUpJSON `json:"follow_up"`
-		}{batchOf(status), stats.Sweeper, stats.SweepError, followUp},
+			pendingJSON
+		}{batchOf(status), stats.Sweeper, stats.SweepError, followUp, pending},
 	}
 }
 

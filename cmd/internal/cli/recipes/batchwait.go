@@ -17,7 +17,8 @@ import (
 const batchWaitLong = `Wait until a batch has ended, and print its state and counts. A terminal shows the progress meanwhile.
 
 It sweeps the batch itself, so it needs no program that calls Run, but the same permissions. It outlasts outages, and
-does not wait for the follow-up. A signal ends only the wait, not the batch.
+does not wait for the follow-up. A signal ends only the wait, not the batch. If --wait expires, the error names the
+queues that the batch waits for.
 
 Exit codes:
   0    the batch has succeeded
@@ -55,7 +56,7 @@ func newBatchWaitCommand(a *app) *cobra.Command {
 			ctx := c.Context()
 			o.bounded = c.Flags().Changed("wait")
 			err := a.WithClientAs(client.Config{Logger: a.WarningsAboveProgress()}, func(cl *client.Client) error {
-				return useBatchSet(ctx, cl, args[0], func(set *batchSet) error { return a.printBatchOutcome(ctx, set, args[1], o) })
+				return useBatch(ctx, cl, args, func(b namedBatch) error { return a.printBatchOutcome(ctx, b, o) })
 			})
 			return a.waited(ctx, err)
 		},
@@ -65,8 +66,8 @@ func newBatchWaitCommand(a *app) *cobra.Command {
 }
 
 // printBatchOutcome prints a batch when it has ended, and returns an ExitCode unless it has succeeded.
-func (a *app) printBatchOutcome(ctx context.Context, set *batchSet, id string, o batchWaitOptions) error {
-	status, outcome := a.awaitBatch(ctx, set, id, o)
+func (a *app) printBatchOutcome(ctx context.Context, b namedBatch, o batchWaitOptions) error {
+	status, outcome := a.awaitBatch(ctx, b, o)
 	if outcome != nil && !errors.Is(outcome, batch.ErrFailed) {
 		return outcome
 	}
@@ -79,37 +80,45 @@ func (a *app) printBatchOutcome(ctx context.Context, set *batchSet, id string, o
 	if status.Failed > 0 {
 		outcome = fmt.Errorf("%w: latchkey batch failures lists the failed jobs", outcome)
 	}
+	if batchState(status) == batchFailed {
+		outcome = fmt.Errorf("%w; %s", outcome, b.rerunAdvice(ctx, status))
+	}
 	return cmdutil.ExitCode{Code: cmdutil.ExitBatchFailed, Err: outcome}
 }
 
 // awaitBatch calls Wait within --wait, and shows the progress.
-func (a *app) awaitBatch(ctx context.Context, set *batchSet, id string, o batchWaitOptions) (batch.Status, error) {
-	stop := a.ShowProgress(ctx, batchProgress(set, id))
+func (a *app) awaitBatch(ctx context.Context, b namedBatch, o batchWaitOptions) (batch.Status, error) {
+	stop := a.ShowProgress(ctx, batchProgress(b.set, b.id))
 	defer stop()
 	if !o.bounded {
-		return set.Wait(ctx, id)
+		return b.set.Wait(ctx, b.id)
 	}
-	limit := a.limitWait(max(o.wait, lastSweepTime), func(ctx context.Context) error { return batchObstacle(ctx, set, id) })
+	limit := a.limitWait(max(o.wait, lastSweepTime), b.obstacle)
 	lastSweep := limit.deadline.Add(-lastSweepTime)
 	early, cancel := context.WithDeadline(ctx, lastSweep)
 	defer cancel()
-	status, err := set.Wait(early, id)
+	status, err := b.set.Wait(early, b.id)
 	if time.Now().Before(lastSweep) {
 		return status, err
 	}
-	return awaitWithin(ctx, limit, func(ctx context.Context) (batch.Status, error) { return set.Wait(ctx, id) })
+	return awaitWithin(ctx, limit, func(ctx context.Context) (batch.Status, error) { return b.set.Wait(ctx, b.id) })
 }
 
-// batchObstacle returns what keeps the next sweep from ending a batch.
-func batchObstacle(ctx context.Context, set *batchSet, id string) error {
-	status, err := set.Status(ctx, id)
+// obstacle returns what keeps the next sweep from ending the batch.
+func (b namedBatch) obstacle(ctx context.Context) error {
+	status, err := b.set.Status(ctx, b.id)
 	switch {
 	case err != nil:
 		return err
 	case status.Canceled:
 		return nil
 	case status.Pending > 0, !status.Sealed && !status.Abandoned:
-		return blockedf("batch %q is %s, with %d of %d jobs pending", id, batchState(status), status.Pending, batchSize(status))
+		state := batchState(status)
+		pending, err := b.pending(ctx)
+		if err == nil && len(pending.Queues) > 0 { // otherwise the counts alone explain the wait
+			state += " and waits for " + pending.summary()
+		}
+		return blockedf("batch %q is %s, with %d of %d jobs pending", b.id, state, status.Pending, batchSize(status))
 	}
 	return nil
 }

@@ -91,9 +91,18 @@ func TestBatchOutput(t *testing.T) {
 			{ID: "g", Failed: 1, Canceled: true, Started: started, Ended: ended},
 			{ID: "two\nlines", Abandoned: true, Started: started, Ended: ended},
 		}),
-		"batch-status": batchStatusAnswer(failed,
+		"batch-status": batchStatusAnswer(failed, pendingJSON{},
 			followUpJSON{State: queue.Dead, Queue: "albums.done", Job: job, LastError: "no mail server"},
 			batch.Stats{Sweeper: "host:17", SweepError: "permission denied"}),
+		"batch-status-open": batchStatusAnswer(batch.Status{ID: "b", Pending: 41, Sealed: true, Started: started},
+			pendingJSON{MoreQueues: true, Queues: []pendingQueueJSON{
+				{Queue: "resize", Pending: 40, Condition: queueHasWorkers, Jobs: []pendingJobJSON{
+					{Job: job, Key: "a.jpg", State: jobRetrying, Due: ended.UTC(), LastError: "panic\nstack"},
+					{Job: job, Key: "\xff", State: queue.Running},
+				}},
+				{Queue: "tag", Pending: 1, Condition: queuePaused, Jobs: []pendingJobJSON{{Job: job, Key: "a.jpg", State: queue.Ready}}},
+			}},
+			followUpJSON{State: followUpNone, Queue: "albums.done"}, batch.Stats{Sweeper: "host:17"}),
 		"batch-failures": batchFailuresAnswer([]batch.Failure{
 			{Queue: "resize", Key: "a.jpg", Job: job, Reason: batch.Dead, Error: "panic\nstack"},
 			{Queue: "resize", Key: "\xff", Job: job, Reason: batch.Removed},

@@ -78,14 +78,23 @@ func (a *app) withQueue(ctx context.Context, name string, f func(*queue.Queue[[]
 	return a.openQueue(ctx, name, []queue.Option{queue.MustExist()}, f)
 }
 
-func (a *app) openQueue(ctx context.Context, name string, opts []queue.Option, f func(*queue.Queue[[]byte]) error) error {
+// withClientAndQueue is withQueue for a command that also reads other keys.
+func (a *app) withClientAndQueue(ctx context.Context, name string, f func(*client.Client, *queue.Queue[[]byte]) error) error {
 	return a.WithClient(func(cl *client.Client) error {
-		q, err := queue.Open[[]byte](ctx, cl, name, append(opts, queue.WithCodec[[]byte](bytesCodec{}))...)
-		if err != nil {
-			return withHint(err)
-		}
-		return f(q)
+		return useQueue(ctx, cl, name, []queue.Option{queue.MustExist()}, func(q *queue.Queue[[]byte]) error { return f(cl, q) })
 	})
+}
+
+func (a *app) openQueue(ctx context.Context, name string, opts []queue.Option, f func(*queue.Queue[[]byte]) error) error {
+	return a.WithClient(func(cl *client.Client) error { return useQueue(ctx, cl, name, opts, f) })
+}
+
+func useQueue(ctx context.Context, cl *client.Client, name string, opts []queue.Option, f func(*queue.Queue[[]byte]) error) error {
+	q, err := queue.Open[[]byte](ctx, cl, name, append(opts, queue.WithCodec[[]byte](bytesCodec{}))...)
+	if err != nil {
+		return withHint(err)
+	}
+	return f(q)
 }
 
 // jobJSON is a job in JSON.
@@ -225,23 +234,31 @@ func newQueueDeadCommand(a *app) *cobra.Command {
 		Args:    someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
-			return a.withQueue(ctx, args[0], func(q *queue.Queue[[]byte]) error {
+			return a.withClientAndQueue(ctx, args[0], func(cl *client.Client, q *queue.Queue[[]byte]) error {
+				jobs, err := deadJobs(ctx, q, args[1:])
+				if err != nil {
+					return err
+				}
 				if purge {
-					return a.changeDead(ctx, q, args[1:], "purged", func(ctx context.Context, ids ...queue.ID) (int, error) {
+					return a.changeDead(ctx, q, jobs, "purged", func(ctx context.Context, ids ...queue.ID) (int, error) {
 						if len(ids) == 0 {
 							return q.Purge(ctx, queue.Filter{State: queue.Dead})
 						}
 						return q.CancelAll(ctx, ids...)
 					})
 				}
-				jobs, err := deadJobs(ctx, q, args[1:])
 				if len(args) == 1 {
 					jobs, err = collect(q.Items(ctx, queue.Filter{State: queue.Dead}), limit)
 				}
 				if err != nil {
 					return err
 				}
-				return a.Print(jobsAnswer(cutList(a, jobs, limit)))
+				jobs = cutList(a, jobs, limit)
+				if err := a.Print(jobsAnswer(jobs)); err != nil {
+					return err
+				}
+				a.noteBatchesOf(ctx, cl, jobs)
+				return nil
 			})
 		},
 	}
@@ -267,16 +284,37 @@ func newQueueRedriveCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "redrive QUEUE [ID]...",
 		Short: "put dead jobs back into the queue: those named, or all",
+		Long: `Put dead jobs back into the queue: those named, or all.
+
+For the jobs of a batch, use latchkey batch retry. If the batch has ended, a redrive runs its jobs, but OnSuccess does
+not follow. A note names such batches among the first 100 jobs: on a terminal all, otherwise those that are retryable.`,
 		Example: `  latchkey queue redrive mail
   latchkey queue redrive mail 0003-00-000000000000002a-8f14e45f-000000000001`,
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
-				return a.changeDead(c.Context(), q, args[1:], "redriven", q.Dead().Redrive)
+			return a.withClientAndQueue(c.Context(), args[0], func(cl *client.Client, q *queue.Queue[[]byte]) error {
+				return a.redrive(c.Context(), cl, q, args[1:])
 			})
 		},
 	}
 	return a.AddGlobals(c)
+}
+
+// redrive redrives the named dead letters, or all. It changes nothing if an id is wrong.
+func (a *app) redrive(ctx context.Context, cl *client.Client, q *queue.Queue[[]byte], ids []string) error {
+	named, err := deadJobs(ctx, q, ids)
+	if err != nil {
+		return err
+	}
+	letters := named
+	if len(ids) == 0 {
+		letters = a.firstDeadLetters(ctx, q)
+	}
+	if err := a.changeDead(ctx, q, named, "redriven", q.Dead().Redrive); err != nil {
+		return err
+	}
+	a.noteBatchesOf(ctx, cl, letters)
+	return nil
 }
 
 func newQueueCancelCommand(a *app) *cobra.Command {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -18,12 +19,16 @@ func newQueueGetCommand(a *app) *cobra.Command {
   latchkey queue get mail 8f14e45f-1   # the short ID that the console shows`,
 		Args: cmdutil.Exactly("QUEUE", "ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
+			return a.withClientAndQueue(c.Context(), args[0], func(cl *client.Client, q *queue.Queue[[]byte]) error {
 				jobs, err := findJobs(c.Context(), q, args[1:])
 				if err != nil {
 					return err
 				}
-				return a.Print(jobAnswer(jobs[0]))
+				if err := a.Print(jobAnswer(jobs[0])); err != nil {
+					return err
+				}
+				a.noteBatchesOf(c.Context(), cl, jobs)
+				return nil
 			})
 		},
 	}

@@ -128,14 +128,10 @@ func (a *app) changeJobs(ctx context.Context, q *queue.Queue[[]byte], ids []stri
 	return a.printCount(done, len(jobs), err)
 }
 
-// changeDead applies change to the named dead letters, or to all, and prints their number. It changes nothing if an id is wrong.
-func (a *app) changeDead(ctx context.Context, q *queue.Queue[[]byte], args []string, done string,
+// changeDead applies change to the given dead letters, or to all if there are none, and prints their number.
+func (a *app) changeDead(ctx context.Context, q *queue.Queue[[]byte], jobs []queue.Info, done string,
 	change func(context.Context, ...queue.ID) (int, error),
 ) error {
-	jobs, err := deadJobs(ctx, q, args)
-	if err != nil {
-		return err
-	}
 	var ids []queue.ID
 	for _, job := range jobs {
 		ids = append(ids, job.ID)

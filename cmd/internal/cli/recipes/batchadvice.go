@@ -1,0 +1,135 @@
+package recipes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/clientutil/batchjobs"
+	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/batch"
+	"github.com/latchkey-go/latchkey/recipes/names"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// These limit what is read only to give advice.
+const (
+	adviceJobsMax    = 100
+	adviceBatchesMax = 5
+)
+
+func batchReader(cl *client.Client) batchjobs.Reader {
+	return batchjobs.Reader{Client: cl, Join: names.Join}
+}
+
+func (b namedBatch) setArg() cmdutil.Arg { return cmdutil.Arg{Text: b.name, Placeholder: "SET"} }
+
+// command returns the command line that applies a subcommand to the batch.
+func (b namedBatch) command(verb string) string {
+	return cmdutil.Suggest("batch "+verb, b.setArg(), cmdutil.Arg{Text: b.id, Placeholder: "ID"})
+}
+
+// recreateAdvice is the advice for an ended batch that cannot be retried.
+func (b namedBatch) recreateAdvice() string {
+	return b.command("delete") + " frees the ID, so that the program can create the batch again"
+}
+
+// rerunAdvice says how the failed jobs of a batch can run again.
+func (b namedBatch) rerunAdvice(ctx context.Context, status batch.Status) string {
+	if reason := b.whyNoRetry(ctx, status); reason != "" {
+		return fmt.Sprintf("the batch cannot be retried, because %s: %s", reason, b.recreateAdvice())
+	}
+	if status.Ended.IsZero() { // its status does not show AllowRetry
+		return fmt.Sprintf("when the cause is fixed, %s runs the dead jobs again; without AllowRetry, redrive them before the batch ends",
+			b.command("retry"))
+	}
+	return fmt.Sprintf("when the cause is fixed, %s runs the dead jobs again, and lets the batch succeed", b.command("retry"))
+}
+
+// whyNoRetry returns why Retry would refuse the batch, or "". It reads only the first failures, and no dead letter.
+func (b namedBatch) whyNoRetry(ctx context.Context, status batch.Status) string {
+	switch {
+	case status.Canceled:
+		return "it was canceled"
+	case status.Abandoned:
+		return "it was abandoned"
+	case status.Ended.IsZero():
+		return ""
+	case !status.Retryable:
+		return "it was started without AllowRetry, or ended by an earlier release"
+	}
+	failures, err := collect(b.set.Failures(ctx, b.id), adviceJobsMax)
+	if err != nil { // the status decides
+		return ""
+	}
+	for _, f := range failures {
+		if f.Reason != batch.Dead {
+			return fmt.Sprintf("its job %q is %s", f.Key, f.Reason)
+		}
+	}
+	return ""
+}
+
+// wantsAdvice reports whether a command that lists or redrives a batch's failed jobs adds advice. A script may take any
+// text on standard error for a failure. So it gets advice only if its program has chosen AllowRetry.
+func (a *app) wantsAdvice(status batch.Status) bool {
+	_, terminal := cmdutil.TerminalOf(a.ErrOut)
+	return status.Retryable || terminal
+}
+
+// noteBatchesOf tells the user which batches have dead letters among the jobs, and what helps those batches. It takes at
+// most --timeout, and leaves out a batch that it cannot read.
+func (a *app) noteBatchesOf(ctx context.Context, cl *client.Client, jobs []queue.Info) {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	var seen []string
+	noted := false
+	for _, job := range jobs {
+		header := job.Header[layout.BatchJobHeader]
+		if job.State != queue.Dead || header == "" || slices.Contains(seen, header) {
+			continue
+		}
+		if len(seen) == adviceBatchesMax {
+			if noted {
+				a.Notef("only the first %d batches of these dead letters were checked: latchkey batch list SET shows all", len(seen))
+			}
+			return
+		}
+		seen = append(seen, header)
+		if note := a.batchNote(ctx, cl, job); note != "" {
+			a.Notef("%s", note)
+			noted = true
+		}
+	}
+}
+
+// batchNote returns the advice for the batch of a dead letter, or "". An open batch needs none: it waits for a redriven job.
+func (a *app) batchNote(ctx context.Context, cl *client.Client, letter queue.Info) string {
+	of, found, err := batchReader(cl).Of(ctx, letter.Header)
+	if err != nil || !found {
+		return ""
+	}
+	set, err := batch.OpenExisting(ctx, cl, of.Set)
+	if err != nil {
+		return ""
+	}
+	status, err := set.Status(ctx, of.ID)
+	if err != nil || !endedWithoutSuccess(status) || !a.wantsAdvice(status) {
+		return ""
+	}
+	b := namedBatch{client: cl, set: set, name: of.Set, id: of.ID}
+	return fmt.Sprintf("batch %q of set %q has ended, so OnSuccess does not follow a redrive; %s", b.id, b.name, b.rerunAdvice(ctx, status))
+}
+
+// firstDeadLetters returns the letters for noteBatchesOf before a redrive of all, or none if it cannot read them in time.
+func (a *app) firstDeadLetters(ctx context.Context, q *queue.Queue[[]byte]) []queue.Info {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	letters, err := collect(q.Items(ctx, queue.Filter{State: queue.Dead, Limit: adviceJobsMax}), 0)
+	if err != nil {
+		return nil
+	}
+	return letters
+}
