@@ -94,7 +94,10 @@ groups:
           summary: >-
             {{ with $labels.queue }}queue {{ . }}{{ else }}group {{ $labels.group }} of topic {{ $labels.topic }}{{ end }}
             {{- with $labels.namespace }} in {{ . }}{{ end }} has dead letters
-          description: "The console shows their last errors. Fix the cause, then redrive or delete them."
+          description: >-
+            The console shows their last errors. Fix the cause, then redrive or delete them.
+            {{- if $labels.queue }} For the jobs of a batch, use Retry (latchkey batch retry) instead:
+            after a redrive alone, an ended batch stays failed.{{ end }}
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters
       - alert: LatchkeyWorkDropped
         expr: |
@@ -134,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "batch set {{ $labels.set }}{{ with $labels.namespace }} in {{ . }}{{ end }} has a batch that is not sealed"
-          description: "Its producer has failed or is blocked. The console shows the batch. Repeat its Start, or cancel it."
+          description: "Its producer has failed or is blocked. The console shows the batch. Repeat its Create or Start, or cancel it."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#batch-not-sealed
       - alert: LatchkeyFollowUpDead
         expr: latchkey_batch_dead_follow_ups > 0
@@ -142,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "batch set {{ $labels.set }}{{ with $labels.namespace }} in {{ . }}{{ end }} has dead follow-ups"
-          description: "The console shows their batches and errors. Fix the cause, then redrive them."
+          description: "The console shows their batches and errors. Fix the cause, then redrive them. Until then, their batches cannot be retried or deleted."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#follow-up-dead
       - alert: LatchkeyElectionHasNoLeader
         expr: latchkey_election_leaderless > 0

@@ -67,7 +67,9 @@ tests:
           - exp_labels: {severity: warning, queue: a, state: dead}
             exp_annotations:
               summary: "queue a has dead letters"
-              description: "The console shows their last errors. Fix the cause, then redrive or delete them."
+              description: >-
+                The console shows their last errors. Fix the cause, then redrive or delete them.
+                For the jobs of a batch, use Retry (latchkey batch retry) instead: after a redrive alone, an ended batch stays failed.
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters
   - interval: 1m
     input_series:
@@ -358,7 +360,7 @@ tests:
           - exp_labels: {severity: warning, namespace: shop/, set: a}
             exp_annotations:
               summary: "batch set a in shop/ has a batch that is not sealed"
-              description: "Its producer has failed or is blocked. The console shows the batch. Repeat its Start, or cancel it."
+              description: "Its producer has failed or is blocked. The console shows the batch. Repeat its Create or Start, or cancel it."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#batch-not-sealed
   - interval: 1m
     input_series:
@@ -374,7 +376,7 @@ tests:
           - exp_labels: {severity: warning, namespace: shop/, set: a, queue: a.done}
             exp_annotations:
               summary: "batch set a in shop/ has dead follow-ups"
-              description: "The console shows their batches and errors. Fix the cause, then redrive them."
+              description: "The console shows their batches and errors. Fix the cause, then redrive them. Until then, their batches cannot be retried or deleted."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#follow-up-dead
       - eval_time: 30m
         alertname: LatchkeyDeadLetters
@@ -382,5 +384,7 @@ tests:
           - exp_labels: {severity: warning, queue: a.done, state: dead}
             exp_annotations:
               summary: "queue a.done has dead letters"
-              description: "The console shows their last errors. Fix the cause, then redrive or delete them."
+              description: >-
+                The console shows their last errors. Fix the cause, then redrive or delete them.
+                For the jobs of a batch, use Retry (latchkey batch retry) instead: after a redrive alone, an ended batch stays failed.
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters
