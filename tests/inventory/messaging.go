@@ -57,7 +57,8 @@ func (p *program) useBatches() {
 	type data map[string]string
 	q, err := queue.Open[string](p.ctx, p.client, "mail", queue.MustExist())
 	p.must(err)
-	set, err := batch.Open[data](p.ctx, p.client, p.made.add(batchSets, "letters"), batch.WithSealTimeout(time.Hour), batch.WithKeep(time.Hour))
+	set, err := batch.Open[data](p.ctx, p.client, p.made.add(batchSets, "letters"),
+		batch.WithSealTimeout(time.Hour), batch.WithKeep(time.Hour), batch.AllowRetry(), batch.WithFollowUpTimeout(time.Hour))
 	p.must(err)
 	p.made.add(queues, batch.FollowUpQueue("letters"))
 	followed := make(chan struct{}, 2)

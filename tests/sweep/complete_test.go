@@ -46,7 +46,7 @@ var noRow = []string{
 
 	// They only change the process.
 	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Admit", "fence.Gate.Do", "fence.Gate.DoContext",
-	"fence.Gate.Forget", "fence.Gate.Raise",
+	"fence.Gate.Forget", "fence.Gate.Raise", "batch.Batch.Skip",
 	"election.Election.IsLeader", "cache.Cache.Close", "discovery.Provider.Close", "client.Client.Begin", "client.Client.Go", "client.Client.Namespace",
 	"client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
 	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.Tx.StageLate", "client.TxLocal", "client.WithReserve",

@@ -36,6 +36,7 @@ func batchRows() []sweep.Row {
 	return []sweep.Row{
 		{Name: "batch.Open", Setup: openBatches},
 		batchRow("Set.Start", startBatch),
+		batchRow("Set.Create", createBatch),
 		addRow("Add", func(ctx context.Context, b *batch.Batch, q *jobQueue) error {
 			return batch.Add(ctx, b, q, subjectJob, subjectJob, queue.Unique("key"))
 		}),
@@ -46,6 +47,10 @@ func batchRows() []sweep.Row {
 		batchRow("Set.Wait", awaitBatch),
 		batchRow("Set.WaitFollowUp", awaitFollowUp),
 		batchRow("Set.Run", followBatch),
+		batchRow("Set.Delete", deleteFailedBatch),
+		batchRow("Set.Delete/last", deleteLastBatch),
+		batchRow("Set.Retry", retryEndedBatch),
+		batchRow("Set.Retry/open", retryOpenBatch),
 	}
 }
 
@@ -63,7 +68,9 @@ func batchRow(name string, complete func(t batchTrial, op *sweep.Op)) sweep.Row 
 			},
 		}
 		complete(t, &op)
-		op.Repeat = op.Call
+		if op.Repeat == nil {
+			op.Repeat = op.Call
+		}
 		return op
 	}}
 }
@@ -77,8 +84,8 @@ func newBatchTrial(trial *sweep.Trial) batchTrial {
 	return t
 }
 
-func (t batchTrial) open(c *client.Client) *batchSet {
-	set, err := batch.Open[string](t.Ctx, c, sweep.Name)
+func (t batchTrial) open(c *client.Client, opts ...batch.Option) *batchSet {
+	set, err := batch.Open[string](t.Ctx, c, sweep.Name, opts...)
 	require.NoError(t, err)
 	return set
 }
@@ -114,6 +121,8 @@ func (t batchTrial) status() batch.Status {
 	require.NoError(t, ignore(err, batch.ErrNotFound))
 	return status
 }
+
+func countsOf(s batch.Status) []int { return []int{s.Pending, s.Succeeded, s.Failed} }
 
 // followUps counts those that are queued or have committed.
 func (t batchTrial) followUps() int {
@@ -153,15 +162,15 @@ func openBatches(t *sweep.Trial) sweep.Op {
 	}
 }
 
-// startBatch counts the subjects of a sealed batch. The other writer is a producer that adds the same job and gives up.
+// startBatch counts the subjects of an open, sealed batch. The other writer is a producer that adds the same job and gives up.
 func startBatch(t batchTrial, op *sweep.Op) {
 	op.Call = func(ctx context.Context) error { return startWith(ctx, t.set, t.jobs.q, "first", subjectJob) }
 	op.Effects = func() int {
 		status := t.status()
-		if !status.Sealed {
+		if !status.Sealed || !status.Ended.IsZero() {
 			return 0
 		}
-		require.Equal(t, 2, status.Pending, "jobs of the sealed batch")
+		require.Equal(t, []int{2, 0, 0}, countsOf(status), "jobs of the sealed batch")
 		return t.jobs.queued()
 	}
 	op.Interfere = func() {
@@ -172,6 +181,23 @@ func startBatch(t batchTrial, op *sweep.Op) {
 		})
 		require.NoError(t, ignore(err, gaveUp))
 	}
+}
+
+// createBatch is startBatch with Create. Only after an uncertain call may the next one find that the batch exists.
+func createBatch(t batchTrial, op *sweep.Op) {
+	startBatch(t, op)
+	uncertain := false
+	op.Call = func(ctx context.Context) error {
+		err := t.set.Create(ctx, batchID, "data", func(b *batch.Batch) error {
+			return batch.AddAll(ctx, b, t.jobs.q, batchItems("first", subjectJob)...)
+		})
+		if !uncertain {
+			require.NotErrorIs(t, err, batch.ErrExists)
+		}
+		uncertain = errors.Is(err, client.ErrUncertain)
+		return err
+	}
+	op.Repeat = func(ctx context.Context) error { return ignore(op.Call(ctx), batch.ErrExists) }
 }
 
 // addRow adds the subject to a sealed batch, as the handler of one of its jobs does.
@@ -216,7 +242,7 @@ func awaitBatch(t batchTrial, op *sweep.Op) {
 			require.Error(t, err)
 			return errors.Join(client.ErrUncertain, err) // an error of Wait does not say that the batch is open
 		}
-		require.Equal(t, []int{0, 1, 1}, []int{status.Pending, status.Succeeded, status.Failed})
+		require.Equal(t, []int{0, 1, 1}, countsOf(status))
 		return nil
 	}
 	op.Effects = t.followUps

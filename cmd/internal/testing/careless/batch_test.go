@@ -26,22 +26,8 @@ type batchRow struct {
 // batchRows are the careless functions, by the call that runs them. Follow-ups are no column of the handlers' table,
 // which needs ordered deliveries and its own number of attempts.
 var batchRows = map[string][]batchRow{
-	"Set.Start": {
-		{"fails", fillEndsBadly(func(*batchRig, *batch.Batch) error { return errCareless })},
-		{"panics", fillEndsBadly(func(*batchRig, *batch.Batch) error { panic(errCareless) })},
-		{"calls Goexit", fillEndsBadly(func(*batchRig, *batch.Batch) error { runtime.Goexit(); return nil })},
-		{"returns a typed nil", fillEndsBadly(func(*batchRig, *batch.Batch) error { return (*nilError)(nil) })},
-		{"returns another batch's error", fillEndsBadly(addsToASealedBatch)},
-		{"ignores a bad key", fillEndsBadly(ignoresAdd("", nil))},
-		{"ignores a job that is too large", fillEndsBadly(ignoresAdd(second, make([]byte, 2<<20)))},
-		{"ignores a canceled Add", fillEndsBadly(ignoresACanceledAdd)},
-		{"reuses its buffers", fillReusesBuffers},
-		{"adds each job from many goroutines", fillAddsConcurrently},
-		{"does not wait for its goroutines", fillLeavesGoroutines},
-		{"calls itself", fillCallsItself},
-		{"cancels its batch", fillCancels},
-		{"hangs", fillHangs},
-	},
+	"Set.Start":  fillRows,
+	"Set.Create": fillRows,
 	"Set.Run": {
 		{"fails", followUpFailsOnce(func(*followUpJob) error { return errCareless })},
 		{"panics", followUpFailsOnce(func(*followUpJob) error { panic(errCareless) })},
@@ -55,12 +41,29 @@ var batchRows = map[string][]batchRow{
 	},
 }
 
+var fillRows = []batchRow{
+	{"fails", fillEndsBadly(func(*batchRig, *batch.Batch) error { return errCareless })},
+	{"panics", fillEndsBadly(func(*batchRig, *batch.Batch) error { panic(errCareless) })},
+	{"calls Goexit", fillEndsBadly(func(*batchRig, *batch.Batch) error { runtime.Goexit(); return nil })},
+	{"returns a typed nil", fillEndsBadly(func(*batchRig, *batch.Batch) error { return (*nilError)(nil) })},
+	{"returns another batch's error", fillEndsBadly(addsToASealedBatch)},
+	{"ignores a bad key", fillEndsBadly(ignoresAdd("", nil))},
+	{"ignores a job that is too large", fillEndsBadly(ignoresAdd(second, make([]byte, 2<<20)))},
+	{"ignores a canceled Add", fillEndsBadly(ignoresACanceledAdd)},
+	{"reuses its buffers", fillReusesBuffers},
+	{"adds each job from many goroutines", fillAddsConcurrently},
+	{"does not wait for its goroutines", fillLeavesGoroutines},
+	{"calls itself", fillCallsItself},
+	{"cancels its batch", fillCancels},
+	{"hangs", fillHangs},
+}
+
 func TestCarelessBatches(t *testing.T) {
 	for call, rows := range batchRows {
 		for _, row := range sample(0, rows) {
 			t.Run(row.name+"/"+call, func(t *testing.T) {
 				t.Parallel()
-				bubble.Test(t, func(t *testing.T) { row.test(newBatchRig(t)) })
+				bubble.Test(t, func(t *testing.T) { row.test(newBatchRig(t, call)) })
 			})
 		}
 	}
@@ -78,9 +81,12 @@ type followUpJob = queue.Job[batch.Ended[[]byte]]
 type batchRig struct {
 	*process
 	set *batch.Set[[]byte]
+	// produce is Start or Create, and ifSealed is what that call returns for a sealed batch.
+	produce  func(ctx context.Context, id string, data []byte, fill func(*batch.Batch) error) error
+	ifSealed error
 }
 
-func newBatchRig(t *testing.T) *batchRig {
+func newBatchRig(t *testing.T, call string) *batchRig {
 	p := newRig(t, way{consume: runQueue}).driver
 	p.start(func(_ context.Context, d *delivery) error {
 		p.called(string(d.value), 1)
@@ -88,11 +94,14 @@ func newBatchRig(t *testing.T) *batchRig {
 	})
 	set, err := batch.Open[[]byte](t.Context(), p.client, name, batch.WithSealTimeout(sealTimeout), batch.WithKeep(time.Second))
 	require.NoError(t, err)
-	return &batchRig{process: p, set: set}
+	if call == "Set.Create" {
+		return &batchRig{process: p, set: set, produce: set.Create, ifSealed: batch.ErrExists}
+	}
+	return &batchRig{process: p, set: set, produce: set.Start}
 }
 
 func (r *batchRig) fill(f func(*batch.Batch) error) error {
-	return r.set.Start(r.Context(), batchID, []byte(batchData), f)
+	return r.produce(r.Context(), batchID, []byte(batchData), f)
 }
 
 func (r *batchRig) add(b *batch.Batch, value string) error {
@@ -140,11 +149,15 @@ func (r *batchRig) requireFollowUp(calls int) {
 // requireSuccess starts the batch with f, and runs a careful follow-up.
 func (r *batchRig) requireSuccess(f func(*batch.Batch) error) {
 	require.NoError(r, r.fill(f))
+	r.requireCarefulFollowUp()
+}
+
+func (r *batchRig) requireCarefulFollowUp() {
 	r.follow(func(*followUpJob, int) error { return nil })
 	r.requireFollowUp(1)
 }
 
-// fillEndsBadly calls end after the first job. The batch must stay unsealed, so that another Start adds the second.
+// fillEndsBadly calls end after the first job. The batch must stay unsealed, so that another call adds the second.
 func fillEndsBadly(end func(*batchRig, *batch.Batch) error) func(*batchRig) {
 	return func(r *batchRig) {
 		var producer sync.WaitGroup
@@ -192,7 +205,7 @@ func ignoresACanceledAdd(r *batchRig, b *batch.Batch) error {
 
 func fillReusesBuffers(r *batchRig) {
 	data := []byte(batchData)
-	require.NoError(r, r.set.Start(r.Context(), batchID, data, func(b *batch.Batch) error {
+	require.NoError(r, r.produce(r.Context(), batchID, data, func(b *batch.Batch) error {
 		clear(data)
 		buffer := make([]byte, 0, len(second))
 		for _, value := range []string{first, second} {
@@ -202,7 +215,8 @@ func fillReusesBuffers(r *batchRig) {
 		}
 		return nil
 	}))
-	r.requireSuccess(func(*batch.Batch) error { return errCareless }) // it is not called
+	require.ErrorIs(r, r.fill(func(*batch.Batch) error { return errCareless }), r.ifSealed) // the function is not called
+	r.requireCarefulFollowUp()
 }
 
 func fillAddsConcurrently(r *batchRig) {
@@ -241,10 +255,12 @@ func fillLeavesGoroutines(r *batchRig) {
 }
 
 func fillCallsItself(r *batchRig) {
-	r.requireSuccess(func(b *batch.Batch) error {
+	err := r.fill(func(b *batch.Batch) error {
 		require.NoError(r, r.fill(r.addBoth))
 		return r.addBoth(b)
 	})
+	require.ErrorIs(r, err, r.ifSealed)
+	r.requireCarefulFollowUp()
 }
 
 func fillCancels(r *batchRig) {
