@@ -54,11 +54,16 @@ func newRig(t *testing.T, members int) *rig {
 	}))
 	r.token.Store(new(""))
 	r.driver = fixture.NewClient(t, r.cluster.Endpoints(), client.Config{Username: "root", Password: password})
-	r.subject = fixture.NewClient(t, r.cluster.Endpoints(), client.Config{
-		RequestTimeout: requestTimeout, SessionTTL: sessionTTL, Dialer: r.dial,
+	r.subject = r.newSubject(sessionTTL)
+	return r
+}
+
+// newSubject returns a client that suffers the outage.
+func (r *rig) newSubject(ttl time.Duration, opts ...grpc.DialOption) *client.Client {
+	return fixture.NewClient(r.t, r.cluster.Endpoints(), client.Config{
+		RequestTimeout: requestTimeout, SessionTTL: ttl, Dialer: r.dial, DialOptions: opts,
 		Token: func(context.Context) (string, error) { return *r.token.Load(), nil },
 	})
-	return r
 }
 
 // login returns a new token of root.
