@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -38,6 +37,12 @@ var batchRows = map[string][]batchRow{
 		{"returns queue.Discard", followUpDiscards},
 		{"hangs", followUpHangs},
 		{"uses its ended batch", followUpUsesItsBatch},
+		{"waits for itself until its timeout", followUpWaitsForItself},
+		{"ignores its timeout", followUpIgnoresItsTimeout},
+		{"deletes its batch", followUpDeletesItsBatch},
+		{"retries its batch in OnFailure", onFailureCalls(retryBatch)},
+		{"deletes its batch in OnFailure", onFailureCalls(deleteBatch)},
+		{"retries its batch until that succeeds", onFailureInsists},
 	},
 }
 
@@ -56,6 +61,16 @@ var fillRows = []batchRow{
 	{"calls itself", fillCallsItself},
 	{"cancels its batch", fillCancels},
 	{"hangs", fillHangs},
+	{"skips another key", fillEndsBadly(skipsInstead(name, first))},
+	{"skips in another queue", fillEndsBadly(skipsInstead("other", second))},
+	{"swaps the arguments of Skip", fillEndsBadly(skipsInstead(second, name))},
+	{"skips before Add fails", fillEndsBadly(skipsTooEarly)},
+	{"skips one job of a failed AddAll", fillEndsBadly(skipsOneOfAll)},
+	{"skips the jobs that it has added", fillSkipsAddedJobs},
+	{"skips and then fails", fillEndsBadly(skipsAndFails)},
+	{"keeps its Batch", fillKeepsItsBatch},
+	{"keeps its Batch until the ID is used again", fillKeepsADeletedBatch},
+	{"retries and deletes its batch", fillRetriesAndDeletes},
 }
 
 func TestCarelessBatches(t *testing.T) {
@@ -73,35 +88,52 @@ const (
 	batchID     = "id"
 	batchData   = "data"
 	sealTimeout = 20 * time.Second
+	// diesOnce is a job that succeeds only after a redrive.
+	diesOnce = "dies once"
 )
 
-type followUpJob = queue.Job[batch.Ended[[]byte]]
+type (
+	batchSet    = batch.Set[[]byte]
+	followUpJob = queue.Job[batch.Ended[[]byte]]
+)
 
 // batchRig is a process with a set, and a worker that counts its calls.
 type batchRig struct {
 	*process
-	set *batch.Set[[]byte]
+	set *batchSet
 	// produce is Start or Create, and ifSealed is what that call returns for a sealed batch.
-	produce  func(ctx context.Context, id string, data []byte, fill func(*batch.Batch) error) error
+	produce  func(s *batchSet, ctx context.Context, id string, data []byte, fill func(*batch.Batch) error) error
 	ifSealed error
 }
 
 func newBatchRig(t *testing.T, call string) *batchRig {
 	p := newRig(t, way{consume: runQueue}).driver
 	p.start(func(_ context.Context, d *delivery) error {
-		p.called(string(d.value), 1)
+		calls := p.called(string(d.value), 1)
+		if string(d.value) == diesOnce && calls == 1 {
+			return queue.Discard(errCareless)
+		}
 		return nil
 	})
-	set, err := batch.Open[[]byte](t.Context(), p.client, name, batch.WithSealTimeout(sealTimeout), batch.WithKeep(time.Second))
-	require.NoError(t, err)
+	r := &batchRig{process: p, produce: (*batchSet).Start}
 	if call == "Set.Create" {
-		return &batchRig{process: p, set: set, produce: set.Create, ifSealed: batch.ErrExists}
+		r.produce = (*batchSet).Create
+		r.ifSealed = batch.ErrExists
 	}
-	return &batchRig{process: p, set: set, produce: set.Start}
+	r.open()
+	return r
+}
+
+// open replaces the set by one with further options.
+func (r *batchRig) open(opts ...batch.Option) {
+	opts = append([]batch.Option{batch.WithSealTimeout(sealTimeout), batch.WithKeep(time.Second)}, opts...)
+	set, err := batch.Open[[]byte](r.Context(), r.client, name, opts...)
+	require.NoError(r, err)
+	r.set = set
 }
 
 func (r *batchRig) fill(f func(*batch.Batch) error) error {
-	return r.produce(r.Context(), batchID, []byte(batchData), f)
+	return r.produce(r.set, r.Context(), batchID, []byte(batchData), f)
 }
 
 func (r *batchRig) add(b *batch.Batch, value string) error {
@@ -120,21 +152,29 @@ func (r *batchRig) status(id string) batch.Status {
 
 // follow runs the set. The follow-up checks what it gets, stages the effect, and calls h.
 func (r *batchRig) follow(h func(j *followUpJob, call int) error) {
-	followUp := batch.FollowUp[[]byte]{
-		OnSuccess: func(_ context.Context, j *followUpJob) error {
+	r.followWith(func(_ context.Context, j *followUpJob, call int) error { return h(j, call) })
+}
+
+// followWith is follow for a function that uses the handler's context.
+func (r *batchRig) followWith(h func(ctx context.Context, j *followUpJob, call int) error) {
+	r.run(batch.FollowUp[[]byte]{
+		OnSuccess: func(ctx context.Context, j *followUpJob) error {
 			if j.Value.ID != batchID {
 				return nil
 			}
 			assert.Equal(r, batchData, string(j.Value.Data))
 			assert.Equal(r, 2, j.Value.Succeeded)
 			j.Tx().Put(effectKey, nil)
-			return h(j, r.called(batchID, 1))
+			return h(ctx, j, r.called(batchID, 1))
 		},
 		OnFailure: func(_ context.Context, j *followUpJob) error {
 			r.Errorf("the batch has failed: %+v", j.Value)
 			return nil
 		},
-	}
+	})
+}
+
+func (r *batchRig) run(followUp batch.FollowUp[[]byte]) {
 	r.background(func(ctx context.Context) { assert.NoError(r, r.set.Run(ctx, followUp, queue.WithConcurrency(1))) })
 }
 
@@ -203,9 +243,88 @@ func ignoresACanceledAdd(r *batchRig, b *batch.Batch) error {
 	return nil
 }
 
+// skipsInstead calls Skip for another job than the one that Add has refused.
+func skipsInstead(queue, key string) func(*batchRig, *batch.Batch) error {
+	return func(r *batchRig, open *batch.Batch) error {
+		defer open.Skip(queue, key)
+		return ignoresACanceledAdd(r, open)
+	}
+}
+
+func skipsTooEarly(r *batchRig, open *batch.Batch) error {
+	open.Skip(name, second)
+	return ignoresACanceledAdd(r, open)
+}
+
+// skipsOneOfAll skips the job with the bad key, although AddAll has left out the other one too.
+func skipsOneOfAll(r *batchRig, open *batch.Batch) error {
+	err := batch.AddAll(r.Context(), open, r.queue, batch.Item[[]byte]{}, batch.Item[[]byte]{Key: second, Value: []byte(second)})
+	assert.ErrorIs(r, err, batch.ErrInvalid)
+	open.Skip(name, "")
+	return nil
+}
+
+func skipsAndFails(r *batchRig, open *batch.Batch) error {
+	err := batch.Add(r.Context(), open, r.queue, "", nil)
+	open.Skip(name, "")
+	return err
+}
+
+func fillSkipsAddedJobs(r *batchRig) {
+	r.requireSuccess(func(open *batch.Batch) error {
+		open.Skip(name, first)
+		defer open.Skip(name, second)
+		return r.addBoth(open)
+	})
+}
+
+// fillAndKeep seals the batch with both jobs, and returns the Batch that its function got.
+func (r *batchRig) fillAndKeep() (kept *batch.Batch) {
+	require.NoError(r, r.fill(func(b *batch.Batch) error {
+		kept = b
+		return r.addBoth(b)
+	}))
+	return kept
+}
+
+func fillKeepsItsBatch(r *batchRig) {
+	kept := r.fillAndKeep()
+	require.ErrorIs(r, r.add(kept, "third"), batch.ErrClosed)
+	kept.Skip(name, first)
+	r.requireCarefulFollowUp()
+	require.ErrorIs(r, r.add(kept, "third"), batch.ErrClosed)
+	require.Zero(r, r.called("third", 0))
+}
+
+// fillKeepsADeletedBatch uses the old Batch while a later batch with its ID takes jobs.
+func fillKeepsADeletedBatch(r *batchRig) {
+	r.open(batch.WithKeep(time.Hour))
+	kept := r.fillAndKeep()
+	r.requireCarefulFollowUp()
+	require.NoError(r, r.set.Delete(r.Context(), batchID))
+	require.ErrorIs(r, r.add(kept, "third"), batch.ErrNotFound)
+	require.NoError(r, r.fill(func(b *batch.Batch) error {
+		require.ErrorIs(r, r.add(kept, "third"), batch.ErrClosed)
+		return r.addBoth(b)
+	}))
+	r.await("the later follow-up", func() bool { return r.commits() == 2 })
+	require.Zero(r, r.called("third", 0))
+}
+
+func fillRetriesAndDeletes(r *batchRig) {
+	r.open(batch.AllowRetry())
+	r.requireSuccess(func(b *batch.Batch) error {
+		require.NoError(r, r.add(b, first))
+		require.ErrorIs(r, retryBatch(r.Context(), r.set), batch.ErrBusy)
+		require.ErrorIs(r, deleteBatch(r.Context(), r.set), batch.ErrBusy)
+		require.False(r, r.status(batchID).Sealed)
+		return r.add(b, second)
+	})
+}
+
 func fillReusesBuffers(r *batchRig) {
 	data := []byte(batchData)
-	require.NoError(r, r.produce(r.Context(), batchID, data, func(b *batch.Batch) error {
+	require.NoError(r, r.produce(r.set, r.Context(), batchID, data, func(b *batch.Batch) error {
 		clear(data)
 		buffer := make([]byte, 0, len(second))
 		for _, value := range []string{first, second} {
@@ -281,71 +400,4 @@ func fillHangs(r *batchRig) {
 	require.True(r, status.Abandoned)
 	require.Equal(r, 1, status.Succeeded)
 	require.Contains(r, r.logged(), "batch was abandoned")
-}
-
-func followUpFailsOnce(fail func(*followUpJob) error) func(*batchRig) {
-	return func(r *batchRig) {
-		require.NoError(r, r.fill(r.addBoth))
-		r.follow(func(j *followUpJob, call int) error {
-			if call == 1 {
-				return fail(j)
-			}
-			return nil
-		})
-		r.requireFollowUp(2)
-	}
-}
-
-func editsItsBatch(j *followUpJob) error {
-	clear(j.Payload)
-	clear(j.Value.Data)
-	j.Value.Failed = 1
-	j.Tx().If(client.Exists("missing"))
-	return nil
-}
-
-// followUpDiscards leaves a dead letter, which keeps the batch until it is redriven.
-func followUpDiscards(r *batchRig) {
-	require.NoError(r, r.fill(r.addBoth))
-	r.follow(func(_ *followUpJob, call int) error {
-		if call == 1 {
-			return queue.Discard(errCareless)
-		}
-		return nil
-	})
-	r.member.Elapse(30 * time.Second)
-	info, err := r.set.FollowUpJob(r.Context(), batchID)
-	require.NoError(r, err)
-	require.Equal(r, queue.Dead, info.State)
-	require.Contains(r, r.logged(), errCareless.Error())
-
-	followUps, err := queue.Open[batch.Ended[[]byte]](r.Context(), r.client, batch.FollowUpQueue(name))
-	require.NoError(r, err)
-	_, err = followUps.Dead().Redrive(r.Context(), info.ID)
-	require.NoError(r, err)
-	r.requireFollowUp(2)
-}
-
-// followUpHangs occupies the only handler of its Run, which must go on sweeping.
-func followUpHangs(r *batchRig) {
-	require.NoError(r, r.fill(r.addBoth))
-	r.follow(func(*followUpJob, int) error {
-		<-r.Context().Done()
-		return nil
-	})
-	r.await("the follow-up", func() bool { return r.called(batchID, 0) > 0 })
-	require.NoError(r, r.set.Start(r.Context(), "other", nil, r.addBoth))
-	r.await("the other batch", func() bool { return r.status("other").Err() == nil })
-}
-
-func followUpUsesItsBatch(r *batchRig) {
-	require.NoError(r, r.fill(r.addBoth))
-	r.follow(func(j *followUpJob, _ int) error {
-		assert.ErrorIs(r, r.add(r.set.Of(j.RawJob), "third"), batch.ErrNotFound)
-		assert.NoError(r, r.fill(r.addBoth))
-		assert.NoError(r, r.set.Cancel(r.Context(), batchID))
-		_, err := r.set.Wait(r.Context(), batchID)
-		return err
-	})
-	r.requireFollowUp(1)
 }
