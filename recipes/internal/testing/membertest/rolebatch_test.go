@@ -2,6 +2,7 @@ package membertest
 
 import (
 	"context"
+	"os"
 	"strconv"
 	"testing"
 	"time"
@@ -78,6 +79,15 @@ func useBatches(r *roleRig, a, b *client.Client) {
 	r.member.Elapse(25 * time.Second)
 	require.Len(r, followed, 2)
 	require.ErrorIs(r, errOf(set.Status(r.ctx, "deleted")), batch.ErrNotFound)
+
+	r.ok(createBatch(r, openBatches(r, a, batch.AllowRetry()), q))
+	finishJobs(r, q)
+	require.ErrorIs(r, errOf(set.WaitFollowUp(r.ctx, failedID)), batch.ErrFailed)
+	r.ok(errOf(set.Retry(r.ctx, failedID)))
+	finishJobs(r, q)
+	require.ErrorIs(r, errOf(set.WaitFollowUp(r.ctx, failedID)), batch.ErrFailed)
+	require.Len(r, followed, 4)
+	r.ok(set.Delete(r.ctx, failedID))
 }
 
 func inspectBatches(r *roleRig, c *client.Client) {
@@ -158,4 +168,32 @@ func TestRunOfBatchesLacksAPermission(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first Run takes the sweeper's key, and cannot read the queue. The second must not wait behind it.
+func TestRunWithoutPermissionBlocksNoOther(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRoleRig(t)
+		set, q := openBatches(r, r.root), openJobs(r, r.root)
+		first := runBatches(r, addSweeper(r, nil))
+		permitted := r.addUser("permitted", client.ReadWrite, manualRoles(t)[batchRow].grants)
+		for access, grants := range sweeperGrants(t) {
+			r.grant("permitted", access, grants)
+		}
+		second := runBatches(r, openBatches(r, permitted))
+
+		for i, id := range []string{"before the takeover", "after it"} {
+			startBatch(r, set, q, id, 1)
+			finishJobs(r, q)
+			r.member.Elapse(3 * time.Second)
+			require.Equal(t, i+1, len(first)+len(second), "follow-ups")
+			stats, err := set.Stats(r.ctx)
+			r.ok(err)
+			require.NotEmpty(t, stats.Sweeper)
+			require.Empty(t, stats.SweepError)
+		}
+		log, err := os.ReadFile(r.auditLog)
+		r.ok(err)
+		require.Contains(t, string(log), jobsPrefix+"r/", "the first Run was never denied")
+	})
 }
