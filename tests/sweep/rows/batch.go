@@ -36,7 +36,9 @@ func batchRows() []sweep.Row {
 	return []sweep.Row{
 		{Name: "batch.Open", Setup: openBatches},
 		batchRow("Set.Start", startBatch),
+		batchRow("Set.Start/expired", afterExpiry(startBatch)),
 		batchRow("Set.Create", createBatch),
+		batchRow("Set.Create/expired", afterExpiry(createBatch)),
 		addRow("Add", func(ctx context.Context, b *batch.Batch, q *jobQueue) error {
 			return batch.Add(ctx, b, q, subjectJob, subjectJob, queue.Unique("key"))
 		}),
