@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
@@ -32,14 +33,17 @@ type batches struct {
 	random     *random
 	handler    *handler
 	ledger     *batchLedger
-	newProcess func() *process
+	newProcess func(...grpc.DialOption) *process
 
 	admin    *batchView // without faults
 	operator *batchView
 	mayStay  bool // some batches are kept beyond the run
 	plans    []*plan
+	// needsChildren is that of each batchProgram.
+	needsChildren bool
 
 	callersCtx context.Context // of the producers and waiters
+	endCallers context.CancelFunc
 	callers    sync.WaitGroup
 	calling    atomic.Int64
 }
@@ -52,13 +56,17 @@ type batchView struct {
 }
 
 func runBatches(r *run) {
+	b := newBatches(r)
+	defer b.stopCallers()
+	r.play(b, func() { checkBatches(r.t, b.admin, b.ledger) })
+}
+
+func newBatches(r *run) *batches {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	b := &batches{
 		t: r.t, random: r.random.split(), handler: r.handler, ledger: newBatchLedger(), newProcess: r.newProcess,
-		mayStay: r.random.oneIn(3), callersCtx: ctx,
+		mayStay: r.random.oneIn(3), callersCtx: ctx, endCallers: cancel,
 	}
-	defer b.callers.Wait()
-	defer cancel()
 	r.handler.snooze = queue.Snooze
 	for _, name := range taskQueues {
 		_, err := queue.Open[task](ctx, r.admin, name, queue.WithShards(r.random.between(1, 3)))
@@ -69,7 +77,16 @@ func runBatches(r *run) {
 	require.NoError(r.t, err)
 	b.operator, err = b.open(ctx, r.newProcess().client)
 	require.NoError(r.t, err)
-	r.play(b, func() { checkBatches(r.t, b.admin, b.ledger) })
+	return b
+}
+
+func (b *batches) stopCallers() {
+	b.endCallers()
+	b.callers.Wait()
+}
+
+func (b *batches) program(view *batchView, proc *process) batchProgram {
+	return batchProgram{batchView: view, random: proc.random, handler: b.handler, ledger: b.ledger, needsChildren: b.needsChildren}
 }
 
 func (b *batches) open(ctx context.Context, c *client.Client, opts ...batch.Option) (*batchView, error) {
@@ -103,7 +120,7 @@ func (b *batches) send(_ context.Context, _, single int) {
 			b.produceUntilKilled(ctx, killed, p)
 			b.produce(ctx, last, p)
 			backoff.Sleep(ctx, maxLateness)
-			b.ledger.update(p.id, func(h *history) { h.producers-- })
+			b.ledger.update(p.name, func(h *history) { h.producers-- })
 		})
 	}
 	for range pick(b.random, 0, 0, 1, 3) {
@@ -136,8 +153,7 @@ func (b *batches) produce(ctx context.Context, proc *process, p *plan) {
 	if err != nil {
 		return // ctx has ended
 	}
-	program := batchProgram{batchView: view, random: proc.random, handler: b.handler, ledger: b.ledger}
-	assert.NoError(b.t, program.start(ctx, p), "Start of %s", p.id)
+	assert.NoError(b.t, b.program(view, proc).start(ctx, p), "Start of %s", p.id)
 }
 
 // wait calls Wait once, when the batch exists.
@@ -157,11 +173,13 @@ func (b *batches) wait(ctx context.Context, id string) {
 }
 
 func (b *batches) consume(ctx context.Context, proc *process) error {
-	view, err := b.open(ctx, proc.client)
+	var drawn plan
+	batchOptions.Draw(proc.random.split().source, &drawn)
+	view, err := b.open(ctx, proc.client, drawn.opts...)
 	if err != nil {
 		return err
 	}
-	return batchProgram{batchView: view, random: proc.random, handler: b.handler, ledger: b.ledger}.run(ctx)
+	return b.program(view, proc).run(ctx)
 }
 
 func (b *batches) operate(ctx context.Context) {
@@ -170,10 +188,7 @@ func (b *batches) operate(ctx context.Context) {
 	case 1, 2:
 		_ = q.Reshard(client.WithReserve(ctx), b.random.between(1, 4))
 	case 3, 4:
-		if id, ok := b.pickJob(ctx, q); ok {
-			b.ledger.cancelJob(id)
-			_ = q.Cancel(ctx, id)
-		}
+		b.cancelJob(ctx, q)
 	case 5, 6:
 		if id, ok := b.pickJob(ctx, q); ok {
 			_ = q.Reschedule(ctx, id, time.Now().Add(b.random.upTo(maxPause)))
@@ -183,6 +198,13 @@ func (b *batches) operate(ctx context.Context) {
 	case 10, 11:
 		recent := b.plans[max(0, len(b.plans)-3):]
 		b.cancel(ctx, pick(b.random, recent...).id)
+	}
+}
+
+func (b *batches) cancelJob(ctx context.Context, q *queue.Queue[task]) {
+	if id, ok := b.pickJob(ctx, q); ok {
+		b.ledger.cancelJob(id)
+		_ = q.Cancel(ctx, id)
 	}
 }
 
@@ -217,7 +239,7 @@ func (b *batches) backlog(ctx context.Context) (string, error) {
 		}
 	}
 	if calling > 0 {
-		return fmt.Sprint(calling, " calls of Start or Wait"), nil
+		return fmt.Sprint(calling, " callers"), nil
 	}
 	for _, name := range allQueues {
 		q, err := queue.Open[task](ctx, b.admin.client, name)

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"path"
@@ -24,15 +25,20 @@ const (
 	reportPrefix = "reports/"
 )
 
+func reportsOf(planName string) string { return reportPrefix + planName + "/" }
+
 // report is what a follow-up has seen.
 type report struct {
+	Job       queue.ID
 	Value     batch.Ended[string]
 	OnSuccess bool
 	Failures  []batch.Failure
 	End       client.Revision // at which the batch ended
+
+	committed client.Revision
 }
 
-// batchCheck compares the report of one batch with its history and its effects. Its maps are by effect key.
+// batchCheck compares a report of one batch with its history and its effects. Its maps are by effect key.
 type batchCheck struct {
 	t        *testing.T
 	history  *history
@@ -47,11 +53,15 @@ func checkBatches(t *testing.T, admin *batchView, l *batchLedger) {
 	defer l.mu.Unlock()
 	totals := make(map[string]int)
 	for id, h := range l.histories {
-		c := newBatchCheck(t, admin.client, h)
+		reports := storedReports(t, admin.client, h.plan)
+		require.Len(t, reports, 1, "follow-up: commits for %s", id)
+		c := newBatchCheck(t, admin.client, h, reports[0])
+		assert.Len(t, h.followUps, 1, "follow-up: jobs for %s", id)
 		c.checkFollowUp()
 		c.checkFlags()
 		c.checkCounts()
 		c.checkEffects()
+		c.checkRedriven()
 		c.checkReasons(l.canceledJobs)
 		c.addTo(totals)
 		if _, err := admin.set.Status(t.Context(), id); err != nil {
@@ -73,25 +83,35 @@ func storedKeys(t *testing.T, c *client.Client, prefix string) map[string]client
 	return keys
 }
 
-func newBatchCheck(t *testing.T, admin *client.Client, h *history) *batchCheck {
-	id := h.plan.id
-	c := &batchCheck{t: t, history: h, effects: storedKeys(t, admin, effectsOf(id)), failures: make(map[string]batch.Failure)}
-	stored, err := admin.GetOne(t.Context(), reportPrefix+id)
-	require.NoError(t, err, "follow-up: that of %s has not committed", id)
-	assert.EqualValues(t, 1, stored.Version, "follow-up: commits for %s", id)
-	require.NoError(t, json.Unmarshal(stored.Value, &c.report))
+// storedReports returns the reports of a plan's batch, in the order of their commits.
+func storedReports(t *testing.T, admin *client.Client, p *plan) (reports []report) {
+	for key, stored := range storedKeys(t, admin, reportsOf(p.name)) {
+		assert.EqualValues(t, 1, stored.Version, "follow-up: commits of %s", key)
+		r := report{committed: stored.CreateRevision}
+		require.NoError(t, json.Unmarshal(stored.Value, &r))
+		reports = append(reports, r)
+	}
+	slices.SortFunc(reports, func(a, b report) int { return cmp.Compare(a.committed, b.committed) })
+	return reports
+}
+
+func newBatchCheck(t *testing.T, admin *client.Client, h *history, r report) *batchCheck {
+	name := h.plan.name
+	c := &batchCheck{t: t, history: h, report: r, effects: storedKeys(t, admin, effectsOf(name)), failures: make(map[string]batch.Failure)}
 	for _, f := range c.report.Failures {
-		c.failures[task{Batch: id, Queue: f.Queue, Key: f.Key}.effectKey()] = f
+		c.failures[task{Batch: name, Queue: f.Queue, Key: f.Key}.effectKey()] = f
 	}
 	return c
 }
 
 func (c *batchCheck) checkFollowUp() {
 	status := c.report.Value.Status
-	assert.Len(c.t, c.history.followUps, 1, "follow-up: jobs for %s", status.ID)
+	assert.Equal(c.t, c.history.plan.id, status.ID, "follow-up: the ID")
 	assert.Equal(c.t, c.history.plan.data(), c.report.Value.Data, "follow-up: the data")
 	succeeded := status.Sealed && !status.Canceled && len(c.failures) == 0
 	assert.Equal(c.t, succeeded, c.report.OnSuccess, "follow-up: the handler for %+v", status)
+	retryable := c.history.plan.allowsRetry && status.Sealed && !status.Canceled && !succeeded
+	assert.Equal(c.t, retryable, status.Retryable, "follow-up: Retryable of %+v", status)
 	for _, awaited := range c.history.awaited {
 		assert.Equal(c.t, inUTC(status), inUTC(awaited), "follow-up: the status of Wait")
 	}
@@ -157,7 +177,6 @@ func (c *batchCheck) checkCounts() {
 }
 
 func (c *batchCheck) checkEffects() {
-	var openUntil client.Revision // the last commit of a job that never died
 	for key, effect := range c.effects {
 		assert.EqualValues(c.t, 1, effect.Version, "exactly once: commits of %s", key)
 		if c.hasSucceeded(key) {
@@ -165,12 +184,23 @@ func (c *batchCheck) checkEffects() {
 		}
 		if c.history.discarded[key] == "" {
 			assert.LessOrEqual(c.t, effect.CreateRevision, c.history.canceledBy, "end: %s has committed after Cancel", key)
+		}
+		if f, failed := c.failures[key]; failed {
+			assert.Equal(c.t, batch.Dead, f.Reason, "reasons: %s has committed", key)
+		}
+	}
+}
+
+// checkRedriven checks that a redriven job counts if it has succeeded before another job.
+func (c *batchCheck) checkRedriven() {
+	var openUntil client.Revision // the last commit of a job that never died
+	for key, effect := range c.effects {
+		if c.history.discarded[key] == "" {
 			openUntil = max(openUntil, effect.CreateRevision)
 		}
 	}
-	for key, f := range c.failures {
+	for key := range c.failures {
 		if effect, committed := c.effects[key]; committed {
-			assert.Equal(c.t, batch.Dead, f.Reason, "reasons: %s has committed", key)
 			assert.Greater(c.t, effect.CreateRevision, openUntil, "counts: %s has succeeded in time, and is counted as failed", key)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 // batchLedger records what the processes have done to the batches.
 type batchLedger struct {
-	mu           bubble.Mutex // protects the fields below, and the histories
-	histories    map[string]*history
+	mu           bubble.Mutex        // protects the fields below, and the histories
+	histories    map[string]*history // by the name of the plan
 	canceledJobs map[queue.ID]bool
 }
 
@@ -29,6 +29,8 @@ type history struct {
 	cancelCalled bool
 	canceledBy   client.Revision // at which a Cancel had returned nil; otherwise the maximum
 
+	repairErr error // of the Retry after the repair
+
 	followUps map[queue.ID]bool
 	awaited   []batch.Status
 }
@@ -40,17 +42,17 @@ func newBatchLedger() *batchLedger {
 func (l *batchLedger) add(p *plan, producers int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.histories[p.id] = &history{
+	l.histories[p.name] = &history{
 		plan: p, producers: producers, canceledBy: math.MaxInt64,
 		added: make(map[string]task), discarded: make(map[string]queue.ID), followUps: make(map[queue.ID]bool),
 	}
 }
 
 // update calls change with the lock held.
-func (l *batchLedger) update(id string, change func(*history)) {
+func (l *batchLedger) update(planName string, change func(*history)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	change(l.histories[id])
+	change(l.histories[planName])
 }
 
 func (l *batchLedger) added(t task) {

@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ const (
 	// defaultTime is the default of both options.
 	defaultTime = 24 * time.Hour
 	crawlDepth  = 2
+	dataPrefix  = "data of "
 )
 
 // taskQueues are the queues of a batch's jobs.
@@ -24,7 +26,8 @@ var taskQueues = []string{"pages", "images"}
 
 // task is the value of a batch's job. Each key is used in both queues.
 type task struct {
-	Batch, Queue, Key string
+	Batch      string // the name of its plan
+	Queue, Key string
 
 	Depth   int  // the levels of jobs that it adds
 	Bad     bool // handlers may discard it until they are repaired
@@ -34,7 +37,7 @@ type task struct {
 // effectKey identifies the task, and is written by its transaction.
 func (t task) effectKey() string { return effectsOf(t.Batch) + t.Queue + "/" + t.Key }
 
-func effectsOf(batchID string) string { return effectPrefix + batchID + "/" }
+func effectsOf(planName string) string { return effectPrefix + planName + "/" }
 
 // children returns the tasks that the handler adds. All parents in a queue add the second one.
 func (t task) children() []task {
@@ -49,16 +52,21 @@ func (t task) children() []task {
 
 // plan is what the producers of one batch are to do. It does not change.
 type plan struct {
-	id    string
+	name  string // unique
+	id    string // of the batch; a later plan may have it too
 	roots []batch.Item[task]
 	// unfinished says that fill always fails after it has added the roots.
 	unfinished bool
 
 	opts              []batch.Option
 	sealTimeout, keep time.Duration
+	allowsRetry       bool
 }
 
-func (p *plan) data() string { return "data of " + p.id }
+func (p *plan) data() string { return dataPrefix + p.name }
+
+// planNameIn returns the name of the plan that has the data.
+func planNameIn(data string) string { return strings.TrimPrefix(data, dataPrefix) }
 
 func (p *plan) setSealTimeout(d time.Duration) {
 	p.sealTimeout = d
@@ -70,9 +78,18 @@ func (p *plan) setKeep(d time.Duration) {
 	p.opts = append(p.opts, batch.WithKeep(d))
 }
 
+func (p *plan) allowRetry() {
+	p.allowsRetry = true
+	p.opts = append(p.opts, batch.AllowRetry())
+}
+
 var batchOptions = optiontest.Generator[plan]{
 	"WithSealTimeout": func(r *rand.Rand, p *plan) { p.setSealTimeout(optiontest.OrExtreme(r, drawShortTime(r))) },
 	"WithKeep":        func(r *rand.Rand, p *plan) { p.setKeep(optiontest.OrExtreme(r, drawShortTime(r))) },
+	"AllowRetry":      func(_ *rand.Rand, p *plan) { p.allowRetry() },
+	"WithFollowUpTimeout": func(r *rand.Rand, p *plan) {
+		p.opts = append(p.opts, batch.WithFollowUpTimeout(optiontest.OrExtreme(r, handlerTimeout)))
+	},
 }
 
 func TestBatchOptionsAreComplete(t *testing.T) { batchOptions.Complete(t, "../../recipes/batch") }
@@ -82,7 +99,7 @@ func drawShortTime(r *rand.Rand) time.Duration { return shortTime >> r.IntN(7) }
 
 // newPlan draws a plan. Unless mayStay is set, the batch is deleted within the run.
 func newPlan(r *random, id string, mayStay bool) *plan {
-	p := &plan{id: id, unfinished: r.oneIn(8), sealTimeout: defaultTime, keep: defaultTime}
+	p := &plan{name: id, id: id, unfinished: r.oneIn(8), sealTimeout: defaultTime, keep: defaultTime}
 	source := r.split().source
 	batchOptions.Draw(source, p)
 	if p.unfinished {

@@ -22,6 +22,8 @@ type batchProgram struct {
 	random  *random
 	handler *handler
 	ledger  *batchLedger
+	// needsChildren makes a job die if its batch takes no more jobs, so that a retry adds them.
+	needsChildren bool
 }
 
 // start repeats Start while that can help. It returns only an error that Start must not have.
@@ -30,10 +32,10 @@ func (p batchProgram) start(ctx context.Context, planned *plan) error {
 		err := p.set.Start(ctx, planned.id, planned.data(), func(b *batch.Batch) error { return p.fill(ctx, b, planned) })
 		switch {
 		case err == nil:
-			p.ledger.update(planned.id, func(h *history) { h.started = true })
+			p.ledger.update(planned.name, func(h *history) { h.started = true })
 			return nil
 		case errors.Is(err, batch.ErrClosed):
-			p.ledger.update(planned.id, func(h *history) { h.refused = true })
+			p.ledger.update(planned.name, func(h *history) { h.refused = true })
 			return nil
 		case errors.Is(err, errUnfinished), ctx.Err() != nil:
 			return nil
@@ -104,7 +106,11 @@ func (p batchProgram) handle(ctx context.Context, j *queue.Job[task]) error {
 	}
 	for _, child := range t.children() {
 		err := p.add(ctx, p.set.Of(j.RawJob), child)
-		if errors.Is(err, batch.ErrClosed) || errors.Is(err, batch.ErrNotFound) {
+		closed := errors.Is(err, batch.ErrClosed) || errors.Is(err, batch.ErrNotFound)
+		if closed && p.needsChildren {
+			return p.discard(j, err)
+		}
+		if closed {
 			break // the check requires the children of a job that has succeeded in time
 		}
 		if err != nil {
@@ -112,29 +118,34 @@ func (p batchProgram) handle(ctx context.Context, j *queue.Job[task]) error {
 		}
 	}
 	if t.Bad && !p.handler.repaired.Load() && !p.random.oneIn(3) {
-		p.ledger.update(t.Batch, func(h *history) { h.discarded[t.effectKey()] = j.ID })
-		return queue.Discard(errBad)
+		return p.discard(j, errBad)
 	}
 	j.Tx().Put(t.effectKey(), nil)
 	return nil
 }
 
+func (p batchProgram) discard(j *queue.Job[task], cause error) error {
+	p.ledger.update(j.Value.Batch, func(h *history) { h.discarded[j.Value.effectKey()] = j.ID })
+	return queue.Discard(cause)
+}
+
 // followUp returns a handler that commits a report.
 func (p batchProgram) followUp(onSuccess bool) queue.Handler[batch.Ended[string]] {
 	return func(ctx context.Context, j *queue.Job[batch.Ended[string]]) error {
+		name := planNameIn(j.Value.Data)
 		var producing bool
-		p.ledger.update(j.Value.ID, func(h *history) {
+		p.ledger.update(name, func(h *history) {
 			h.followUps[j.ID] = true
 			producing = h.producers > 0
 		})
 		if producing { // the batch must stay: once its ID is free, a producer would rightly start it again
 			return queue.Snooze(maxLateness)
 		}
-		value, err := p.report(ctx, report{Value: j.Value, OnSuccess: onSuccess})
+		value, err := p.report(ctx, report{Job: j.ID, Value: j.Value, OnSuccess: onSuccess})
 		if err != nil {
 			return queue.Retry(err, time.Second)
 		}
-		j.Tx().Put(reportPrefix+j.Value.ID, value)
+		j.Tx().Put(reportsOf(name)+string(j.ID), value)
 		if err := p.handler.work(ctx); err != nil {
 			return queue.Retry(err, time.Second)
 		}

@@ -31,6 +31,19 @@
 //  9. End: no job commits after its batch has ended, or after Cancel has returned, except a redriven one.
 //  10. Cleanup: a batch is kept for its time and for its follow-up. Then neither its keys nor its jobs' results are left.
 //
+// # Retried batches
+//
+// In these runs most batches allow a retry, and an ID has up to three batches in turn, through Delete or expiry and Create.
+// One or two processes for each ID call Retry throughout the faults, at the same moments. Calls are killed midway, and are
+// repeated at once after an error. A watch records each change of the stored batches. Invariants 2 and 5 to 7 hold, and these:
+//
+//  11. Ends: each end has one follow-up, which commits before the batch is opened again or deleted. OnSuccess is the last.
+//  12. Keys: an end stores the numbers of the job keys. It keeps the data and those keys if the batch is retryable.
+//  13. Atomicity: a batch is open or ended at each revision, and is deleted with all its keys and results.
+//  14. Hold: a batch is opened again with a hold, and does not end in it. An early release follows the redrive of all letters.
+//  15. Refusal: a Retry whose error is not ErrUncertain has stored no hold, and has redriven nothing.
+//  16. Repair: once the handlers are repaired, one Retry leads to OnSuccess, or is refused for a cause that the run gave.
+//
 // # Seeds
 //
 // A seed fixes the settings, the items and the incidents. The faults of requests and the outcomes of handlers come from the

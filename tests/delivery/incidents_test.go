@@ -66,9 +66,15 @@ func (r *run) cutOff(p *process, d time.Duration) {
 
 func (r *run) compact(ctx context.Context) {
 	root := r.cluster.Client()
-	if res, err := root.Get(ctx, frozenKey); err == nil {
-		_ = root.Compact(ctx, res.Revision)
+	res, err := root.Get(ctx, frozenKey)
+	if err != nil {
+		return
 	}
+	revision := res.Revision
+	if r.timeline != nil {
+		revision = min(revision, r.timeline.reached())
+	}
+	_ = root.Compact(ctx, revision)
 }
 
 // fillQuota adds or removes keys, so that the namespace uses about target bytes if it would use fewer without them.

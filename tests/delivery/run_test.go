@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
@@ -63,6 +64,7 @@ type run struct {
 	handler *handler
 	recipe  recipe
 
+	timeline   *timeline // if set, compactions leave the history that it has not seen
 	fillsQuota bool
 	consumers  [consumers]*process
 	background sync.WaitGroup
@@ -121,11 +123,11 @@ func newRun(t *testing.T, random *random, members int) *run {
 	return r
 }
 
-func (r *run) newProcess() *process {
+func (r *run) newProcess(opts ...grpc.DialOption) *process {
 	p := &process{link: clienttest.NewLink(), random: r.random.split()}
 	route := &route{network: r.network, random: r.random.split()}
 	p.client = fixture.NewClient(r.t, r.cluster.Endpoints(), client.Config{
-		Namespace: namespace, Dialer: p.link.Dial, DialOptions: route.dialOptions(),
+		Namespace: namespace, Dialer: p.link.Dial, DialOptions: append(opts, route.dialOptions()...),
 	})
 	return p
 }
