@@ -38,6 +38,7 @@ func checkRetries(r *retries) {
 			checkHolds(r.t, life, r.calls.all)
 			c.addTo(totals)
 			totals["reopenings"] += len(life.ends) - 1
+			totals["follow-ups"] += len(r.ledger.histories[p.name].followUps)
 			totals["holds"] += len(life.holds)
 			totals["lapsed"] += life.lapsed
 		}

@@ -183,6 +183,7 @@ func (r *run) heal() {
 	require.NoError(r.t, r.fillQuota(r.t.Context(), 0))
 	_, err := r.admin.Delete(r.t.Context(), frozenKey)
 	require.NoError(r.t, err)
+	r.t.Logf("faults: %d lost responses, %d late requests", r.network.lost.Load(), r.network.late.Load())
 	assert.Positive(r.t, r.network.lost.Load(), "no response was lost")
 	assert.Positive(r.t, r.network.late.Load(), "no request was late")
 }
