@@ -34,8 +34,14 @@ func runBatches(t *testing.T, endpoints []string) {
 	for name, test := range map[string]func(*batchRig){
 		"success": batchSucceeds, "failures": batchFails, "crawler": batchGrows, "cancel": batchIsCanceled,
 		"redrive": batchAwaitsARedrive, "listing": batchesAreListed, "cleanup": batchesAreDeleted,
+		"skip": skipLeavesOutADuplicate, "idle": idleSetNoticesABatch, "cancel-among-others": cancelLeavesOtherJobs,
+		"create": createReportsATakenID, "delete": deleteFreesAnID, "expired": expiredIDIsFree,
+		"retry": retrySucceeds, "retry-busy": retryWaitsForTheFollowUp, "retry-refused": retryIsRefused,
 	} {
-		t.Run(name, func(t *testing.T) { test(newBatchRig(t, endpoints, name+"/")) })
+		t.Run(name, func(t *testing.T) {
+			t.Parallel() // some wait for a batch to expire
+			test(newBatchRig(t, endpoints, name+"/"))
+		})
 	}
 }
 
@@ -43,21 +49,29 @@ func runBatches(t *testing.T, endpoints []string) {
 type batchRig struct {
 	*testing.T
 	ctx    context.Context
+	config client.Config
 	client *client.Client
 	set    *batch.Set[string]
 	jobs   *queue.Queue[int]
 }
 
 func newBatchRig(t *testing.T, endpoints []string, namespace string) *batchRig {
-	c, err := client.New(client.Config{Endpoints: endpoints, Namespace: namespace, Logger: slog.New(slog.DiscardHandler)})
+	config := client.Config{Endpoints: endpoints, Namespace: namespace, Logger: slog.New(slog.DiscardHandler)}
+	c, err := client.New(config)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	r := &batchRig{T: t, ctx: interoptest.Context(t), client: c}
-	r.set, err = batch.Open[string](r.ctx, c, batchSet)
-	require.NoError(t, err)
+	r := &batchRig{T: t, ctx: interoptest.Context(t), config: config, client: c}
+	r.open()
 	r.jobs, err = queue.Open[int](r.ctx, c, "resize", queue.WithShards(2))
 	require.NoError(t, err)
 	return r
+}
+
+// open replaces the set by one with other options.
+func (r *batchRig) open(opts ...batch.Option) {
+	var err error
+	r.set, err = batch.Open[string](r.ctx, r.client, batchSet, opts...)
+	require.NoError(r, err)
 }
 
 // numberedJobs returns jobs with the values and keys 0 to n-1.
@@ -68,8 +82,13 @@ func numberedJobs(n int) (items []batch.Item[int]) {
 	return items
 }
 
+// adding returns a function that fills a batch.
+func (r *batchRig) adding(items []batch.Item[int]) func(*batch.Batch) error {
+	return func(b *batch.Batch) error { return batch.AddAll(r.ctx, b, r.jobs, items...) }
+}
+
 func (r *batchRig) start(id string, items []batch.Item[int]) {
-	require.NoError(r, r.set.Start(r.ctx, id, "data", func(b *batch.Batch) error { return batch.AddAll(r.ctx, b, r.jobs, items...) }))
+	require.NoError(r, r.set.Start(r.ctx, id, "data", r.adding(items)))
 }
 
 // background runs f until the test ends.
@@ -92,14 +111,19 @@ func (r *batchRig) follow() {
 			return nil
 		}
 	}
+	set := r.set
 	r.background(func() error {
-		return r.set.Run(r.ctx, batch.FollowUp[string]{OnSuccess: record("success"), OnFailure: record("failure")})
+		return set.Run(r.ctx, batch.FollowUp[string]{OnSuccess: record("success"), OnFailure: record("failure")})
 	})
 }
 
+// await calls done at once, and after each change of the namespace, until it returns true.
 func (r *batchRig) await(what string, done func() bool) {
-	for !done() {
-		require.True(r, backoff.Sleep(r.ctx, 50*time.Millisecond), "waiting for %s", what)
+	for _, err := range r.client.WatchBatches(r.ctx, "", client.Prefix()) {
+		require.NoError(r, err, "waiting for %s", what)
+		if done() {
+			return
+		}
 	}
 }
 
@@ -109,12 +133,18 @@ func (r *batchRig) keys(prefix string) []client.KV {
 	return res.KVs
 }
 
-func (r *batchRig) requireFollowUp(want string) {
+func (r *batchRig) requireFollowUp(want string) { r.requireNthFollowUp(1, want) }
+
+// requireNthFollowUp waits without sweeping.
+func (r *batchRig) requireNthFollowUp(n int64, want string) {
 	const key = "followed/" + batchID
-	r.await("the follow-up", func() bool { return len(r.keys(key)) > 0 })
+	r.await("the follow-up", func() bool {
+		followed := r.keys(key)
+		return len(followed) > 0 && followed[0].Version >= n
+	})
 	followed := r.keys(key)[0]
 	require.Equal(r, want, string(followed.Value))
-	require.EqualValues(r, 1, followed.Version)
+	require.Equal(r, n, followed.Version)
 }
 
 func (r *batchRig) failures() []batch.Failure { return collectAll(r.T, r.set.Failures(r.ctx, batchID)) }
@@ -140,11 +170,10 @@ func batchSucceeds(r *batchRig) {
 	for i := range items {
 		items[i].Opts = []queue.EnqueueOption{queue.Unique(items[i].Key)}
 	}
-	gaveUp := errors.New("gave up")
 	require.ErrorIs(r, r.set.Start(r.ctx, batchID, "data", func(b *batch.Batch) error {
 		require.NoError(r, batch.AddAll(r.ctx, b, r.jobs, items[:50]...))
-		return gaveUp
-	}), gaveUp)
+		return errGaveUp
+	}), errGaveUp)
 	r.start(batchID, items)
 	require.Len(r, collectAll(r.T, r.jobs.Items(r.ctx, queue.Filter{})), manyJobs)
 
@@ -214,6 +243,28 @@ func batchIsCanceled(r *batchRig) {
 	r.requireFollowUp("failure: 0 succeeded, 300 failed")
 }
 
+// skipLeavesOutADuplicate has a job whose unique key belongs to a job of no batch.
+func skipLeavesOutADuplicate(r *batchRig) {
+	_, err := r.jobs.Enqueue(r.ctx, 0, queue.Unique("taken"), queue.Delay(time.Hour))
+	require.NoError(r, err)
+	ignoreDuplicate := func(b *batch.Batch) error {
+		require.ErrorIs(r, batch.Add(r.ctx, b, r.jobs, "duplicate", 0, queue.Unique("taken")), queue.ErrDuplicate)
+		return batch.AddAll(r.ctx, b, r.jobs, numberedJobs(2)...)
+	}
+	require.ErrorIs(r, r.set.Create(r.ctx, batchID, "data", ignoreDuplicate), queue.ErrDuplicate)
+	require.False(r, r.status(batchID).Sealed)
+
+	require.NoError(r, r.set.Create(r.ctx, batchID, "data", func(album *batch.Batch) error {
+		require.NoError(r, ignoreDuplicate(album))
+		album.Skip(r.jobs.Name(), "duplicate")
+		return nil
+	}))
+	r.work(func(context.Context, *queue.Job[int]) error { return nil })
+	r.follow()
+	r.requireFollowUp("success: 2 succeeded, 0 failed")
+	require.Len(r, r.jobsIn(queue.Delayed), 1)
+}
+
 func batchAwaitsARedrive(r *batchRig) {
 	r.start(batchID, []batch.Item[int]{{Key: "dies"}, {Key: "last", Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}}})
 	var repaired atomic.Bool
@@ -267,13 +318,11 @@ func batchesAreListed(r *batchRig) {
 // batchesAreDeleted has more batches than one transaction deletes.
 func batchesAreDeleted(r *batchRig) {
 	const batches = 45
-	var err error
-	r.set, err = batch.Open[string](r.ctx, r.client, batchSet, batch.WithKeep(time.Millisecond))
-	require.NoError(r, err)
+	r.open(batch.WithKeep(time.Millisecond))
 	for i := range batches {
 		r.start(fmt.Sprint(i), numberedJobs(1))
 	}
-	_, err = r.jobs.Purge(r.ctx, queue.Filter{})
+	_, err := r.jobs.Purge(r.ctx, queue.Filter{})
 	require.NoError(r, err)
 	r.follow()
 	r.await("the cleanup", func() bool { return len(r.keys(layout.BatchRoot)) == 1 })
