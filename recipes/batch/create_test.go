@@ -39,6 +39,7 @@ func TestCreateReportsATakenID(t *testing.T) {
 		}
 		require.NoError(t, r.create("sealed", "", items(1)...))
 		refused("sealed", "", "running")
+		refused("sealed", "", "wait for it")
 
 		require.NoError(t, r.create("ended", ""))
 		must(r.set.Wait(r.ctx, "ended"))
@@ -55,6 +56,15 @@ func TestCreateReportsATakenID(t *testing.T) {
 		require.ErrorIs(t, err, batch.ErrFailed)
 		refused("late", "first data", "abandoned")
 		require.Empty(t, r.log.Lines("already sealed"))
+	})
+}
+
+func TestCreateAdvisesARetryOfARetryableBatch(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.failBatch(items(2))
+		err := r.create("a", "", items(2)...)
+		require.ErrorIs(t, err, batch.ErrExists)
+		require.ErrorContains(t, err, "retry it")
 	})
 }
 
