@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,6 +18,7 @@ import (
 type (
 	Photo struct{ File string }
 	Page  struct{ URL string }
+	Row   struct{ ID string }
 )
 
 var (
@@ -29,7 +31,11 @@ var (
 	g               *errgroup.Group
 	j               *queue.Job[Page]
 	pages           *queue.Queue[Page]
-	url             string
+	url, date       string
+	rows            *queue.Queue[Row]
+	importRow       queue.Handler[Row]
+	followUps       batch.FollowUp[string]
+	parseFile       func(string) ([]Row, error)
 	makeThumbnail   func(context.Context, Photo) (string, error)
 	writeGallery    func(context.Context, []client.KV) error
 )
