@@ -440,3 +440,16 @@ func TestDeleteNamesTheHoldOfACrashedRetry(t *testing.T) {
 		require.NoError(t, r.set.Delete(r.ctx, "a"))
 	})
 }
+
+// Dead jobs are checked seldom, and the check during the hold comes before the redrive.
+func TestRedrivenJobsCountAsPendingAfterARetry(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.failBatch(items(400))
+		require.NoError(t, r.q.Pause(r.ctx))
+		letter := collect(r.set.Failures(r.ctx, "a"))[0].Job
+		must(r.q.Dead().Redrive(r.ctx, letter)) // while a job is pending, no sweep tries to end the batch
+		must(r.retryWith(r.ctx, func() { time.Sleep(2 * time.Second) }))
+		time.Sleep(3 * time.Second)
+		require.Equal(t, counts{pending: 200, succeeded: 200}, r.counts("a"))
+	})
+}

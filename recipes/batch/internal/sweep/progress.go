@@ -31,6 +31,10 @@ type progress struct {
 }
 
 func (p *progress) observe(h store.Header, now time.Time) {
+	// A retry has redriven jobs. It changes SealBy, which shows even if no sweep has seen its hold.
+	if h.Held != p.last.Held || !h.SealBy.Equal(p.last.SealBy) {
+		p.deadChecked = time.Time{}
+	}
 	if h != p.last {
 		p.last = h
 		p.changed = now
