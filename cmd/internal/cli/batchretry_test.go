@@ -208,6 +208,8 @@ func TestBatchCommandsCanBeRepeatedAfterALostResponse(t *testing.T) {
 		code, output := sh.runLosingTheWrite("retry albums summer")
 		require.Equal(t, 3, code, output)
 		require.Regexp(t, "^latchkey: .*0 jobs redriven.*repeat latchkey batch retry albums summer\n$", output)
+		sh.expect("wait albums summer --wait=0", 124, noOutput, "no pending job.*repeat latchkey batch retry albums summer\n$")
+		sh.expect("delete albums summer", 1, noOutput, "a retry keeps it open.*latchkey batch retry albums summer finishes")
 		sh.expect("retry albums summer", 0, "1 job redriven", noSweeper)
 
 		sh.fail("summer")
@@ -265,6 +267,18 @@ func TestHintsForTheDeadJobsOfAnEndedBatch(t *testing.T) {
 	})
 }
 
+func TestHintsRepeatTheNamespace(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newBatchShell(t)
+		stage := sh.cluster.Client().Namespace("stage/")
+		albums, err := batch.Open[string](t.Context(), stage, "albums")
+		require.NoError(t, err)
+		require.ErrorIs(t, albums.Create(t.Context(), "fall", "", func(*batch.Batch) error { return io.EOF }), io.EOF)
+		sh.expect("delete albums fall --namespace=stage/", 1, noOutput, "latchkey batch cancel --namespace=stage/ albums fall\n$")
+	})
+}
+
 func TestScriptsGetNoHintsWithoutAllowRetry(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {
@@ -275,12 +289,15 @@ func TestScriptsGetNoHintsWithoutAllowRetry(t *testing.T) {
 		sh.runJobs()
 		sh.runFollowUps()
 		const advice = "without AllowRetry.*latchkey batch delete albums plain0 frees"
-		sh.expect("status albums plain0", 0, "Z\nsweeper", advice)
+		sh.expect("status albums plain0", 0, "Z\nsweeper", "^latchkey: the follow-up is a dead letter.*\n$")
 		sh.expect("wait albums plain0", cmdutil.ExitBatchFailed, "^state failed\n", advice)
 		sh.must("", "batch", "failures", "albums", "plain0")
 		sh.must("", "queue", "get", "resize", sh.firstFailure("plain0"))
 		sh.must("", "queue", "dead", "resize")
 		require.Equal(t, "6\n", sh.must("", "queue", "redrive", "resize"))
+
+		sh.startItems("open", []batch.Item[[]byte]{{Key: "late", Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}}})
+		sh.must("", "batch", "status", "albums", "open", "-wtable")
 	})
 }
 
@@ -315,6 +332,7 @@ func TestBatchStatusShowsWhatItWaitsFor(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {
 		sh := newBatchShell(t)
+		sh.allowRetry()
 		sh.startItems("summer", []batch.Item[[]byte]{
 			{Key: "a", Value: []byte("fail")},
 			{Key: "b", Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}},
@@ -352,6 +370,7 @@ func TestBatchStatusShowsOnlyTheFirstQueues(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {
 		sh := newBatchShell(t)
+		sh.allowRetry()
 		ctx := t.Context()
 		require.NoError(t, sh.albums.Create(ctx, "summer", "", func(b *batch.Batch) error {
 			for i := range 11 {

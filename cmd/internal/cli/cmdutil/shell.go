@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -17,23 +18,43 @@ type Arg struct {
 	Placeholder string // replaces a text that is too long, or that no shell can pass
 }
 
+func (arg Arg) isReplaced() bool {
+	return len(arg.Text) > suggestedBytesMax || strings.ContainsRune(arg.Text, 0)
+}
+
+func (arg Arg) word() string {
+	if arg.isReplaced() {
+		return arg.Placeholder
+	}
+	return shellWord(arg.Text)
+}
+
+// Suggester writes command lines for the user.
+type Suggester struct{ flags []string }
+
+// Suggester returns a Suggester whose commands act on this run's cluster and namespace. Another one may have the same names.
+func (a *App) Suggester() Suggester {
+	var s Suggester
+	if !slices.Equal(a.Endpoints, splitAtSpaces(a.defaultEndpoints())) {
+		s.flags = append(s.flags, "--endpoints="+Arg{strings.Join(a.Endpoints, ","), "ENDPOINTS"}.word())
+	}
+	if a.namespace != "" || a.Getenv("LATCHKEY_NAMESPACE") != "" {
+		s.flags = append(s.flags, "--namespace="+Arg{a.namespace, "PREFIX"}.word())
+	}
+	return s
+}
+
 // Suggest returns a command line that the user can copy into a shell. It is one line of printable text.
-func Suggest(subcommand string, args ...Arg) string {
-	command := "latchkey " + subcommand
-	var words []string
-	endsFlags := false
+func (s Suggester) Suggest(subcommand string, args ...Arg) string {
+	words := append([]string{"latchkey", subcommand}, s.flags...)
+	looksLikeFlag := func(arg Arg) bool { return !arg.isReplaced() && strings.HasPrefix(arg.Text, "-") }
+	if slices.ContainsFunc(args, looksLikeFlag) {
+		words = append(words, "--")
+	}
 	for _, arg := range args {
-		if len(arg.Text) > suggestedBytesMax || strings.ContainsRune(arg.Text, 0) {
-			words = append(words, arg.Placeholder)
-			continue
-		}
-		endsFlags = endsFlags || strings.HasPrefix(arg.Text, "-")
-		words = append(words, shellWord(arg.Text))
+		words = append(words, arg.word())
 	}
-	if endsFlags {
-		command += " --"
-	}
-	return command + " " + strings.Join(words, " ")
+	return strings.Join(words, " ")
 }
 
 // plainWord matches a text that no shell changes.

@@ -20,7 +20,20 @@ func TestSuggest(t *testing.T) {
 		"a\x00":                  "s ID",
 		strings.Repeat("-", 201): "s ID",
 	} {
-		require.Equal(t, "latchkey batch retry "+want, Suggest("batch retry", Arg{"s", "SET"}, Arg{text, "ID"}))
+		require.Equal(t, "latchkey batch retry "+want, Suggester{}.Suggest("batch retry", Arg{"s", "SET"}, Arg{text, "ID"}))
+	}
+}
+
+func TestSuggestedCommandKeepsTheClusterAndTheNamespace(t *testing.T) {
+	t.Parallel()
+	usual := []string{DefaultEndpoint}
+	for want, a := range map[string]*App{
+		"":                       {Endpoints: []string{"a:1"}, Environ: []string{"LATCHKEY_ENDPOINTS=a:1"}},
+		" --endpoints='a:1,b:1'": {Endpoints: []string{"a:1", "b:1"}},
+		" --namespace=stage/":    {Endpoints: usual, namespace: "stage/"},
+		" --namespace=''":        {Endpoints: usual, Environ: []string{"LATCHKEY_NAMESPACE=stage/"}},
+	} {
+		require.Equal(t, "latchkey get"+want+" key", a.Suggester().Suggest("get", Arg{Text: "key"}))
 	}
 }
 
@@ -34,7 +47,7 @@ func TestShellReadsASuggestedCommand(t *testing.T) {
 	for _, arg := range args {
 		want += arg.Text + "\x00"
 	}
-	line := Suggest("get", args...)
+	line := Suggester{}.Suggest("get", args...)
 	require.Equal(t, line, oneLine(line))
 	script := `latchkey() { printf '%s\0' "$@"; }; ` + line
 	out, err := exec.CommandContext(t.Context(), testrun.Program(t, "bash"), "-c", script).Output()

@@ -50,17 +50,22 @@ type namedBatch struct {
 	set    *batchSet
 	name   string // of the set
 	id     string
+	shell  cmdutil.Suggester
+}
+
+func (a *app) nameBatch(cl *client.Client, set *batchSet, name, id string) namedBatch {
+	return namedBatch{client: cl, set: set, name: name, id: id, shell: a.Suggester()}
 }
 
 // withBatch is useBatch with a client of its own.
 func (a *app) withBatch(ctx context.Context, args []string, f func(namedBatch) error) error {
-	return a.WithClient(func(cl *client.Client) error { return useBatch(ctx, cl, args, f) })
+	return a.WithClient(func(cl *client.Client) error { return a.useBatch(ctx, cl, args, f) })
 }
 
 // useBatch is useBatchSet for the arguments SET and ID.
-func useBatch(ctx context.Context, cl *client.Client, args []string, f func(namedBatch) error) error {
+func (a *app) useBatch(ctx context.Context, cl *client.Client, args []string, f func(namedBatch) error) error {
 	return useBatchSet(ctx, cl, args[0], func(set *batchSet) error {
-		return f(namedBatch{client: cl, set: set, name: args[0], id: args[1]})
+		return f(a.nameBatch(cl, set, args[0], args[1]))
 	})
 }
 
@@ -173,8 +178,8 @@ const batchStatusLong = `Show a batch's state, its counts, the jobs that it wait
 
 ` + batchPendingLong + `
 
-A failed batch that has kept what batch retry needs has the line "retryable true". For each failed batch, a note on
-standard error says how it can run again.
+A failed batch that has kept what batch retry needs has the line "retryable true". A note on standard error says how
+a failed batch can run again. Notes on that and on pending jobs need a terminal, or a batch with AllowRetry.
 
 The follow-up is none while the batch is open. Then it is a job in the queue SET.done: ready, delayed, running or dead,
 and finished when it has succeeded or was removed. It is unknown to a user who may not read that queue.
@@ -206,7 +211,7 @@ func (a *app) printBatchStatus(ctx context.Context, b namedBatch) error {
 	followUp := followUpJSON{State: followUpNone, Queue: batch.FollowUpQueue(b.name)}
 	if status.Ended.IsZero() {
 		a.noteSweeper(b.name, stats)
-		return a.Print(batchStatusAnswer(status, a.readPending(ctx, b), followUp, stats))
+		return a.Print(batchStatusAnswer(status, a.readPending(ctx, b, status), followUp, stats))
 	}
 	job, err := b.set.FollowUpJob(ctx, b.id)
 	switch {
@@ -223,17 +228,21 @@ func (a *app) printBatchStatus(ctx context.Context, b namedBatch) error {
 	default:
 		return err
 	}
-	if batchState(status) == batchFailed {
+	if batchState(status) == batchFailed && a.wantsAdvice(ctx, b, status) {
 		a.Notef("%s", b.rerunAdvice(ctx, status))
 	}
 	return a.Print(batchStatusAnswer(status, pendingJSON{}, followUp, stats))
 }
 
 // readPending returns as much as it can read within --timeout, and tells the user what it has left out.
-func (a *app) readPending(ctx context.Context, b namedBatch) pendingJSON {
+func (a *app) readPending(ctx context.Context, b namedBatch, status batch.Status) pendingJSON {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
+	wantsNotes := a.wantsAdvice(ctx, b, status)
 	pending, err := b.pending(ctx)
+	if !wantsNotes {
+		return pending
+	}
 	if err != nil {
 		a.Notef("cannot read all that the batch waits for: %v", err)
 	}
@@ -299,7 +308,7 @@ func (a *app) printBatchFailures(ctx context.Context, b namedBatch, limit int) e
 	}
 	isDead := func(f batch.Failure) bool { return f.Reason == batch.Dead }
 	hasAdvice := batchState(status) == batchFailed || slices.ContainsFunc(failures, isDead)
-	if hasAdvice && a.wantsAdvice(status) {
+	if hasAdvice && a.wantsAdvice(ctx, b, status) {
 		a.Notef("%s", b.rerunAdvice(ctx, status))
 	}
 	return nil

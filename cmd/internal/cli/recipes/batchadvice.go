@@ -28,7 +28,7 @@ func (b namedBatch) setArg() cmdutil.Arg { return cmdutil.Arg{Text: b.name, Plac
 
 // command returns the command line that applies a subcommand to the batch.
 func (b namedBatch) command(verb string) string {
-	return cmdutil.Suggest("batch "+verb, b.setArg(), cmdutil.Arg{Text: b.id, Placeholder: "ID"})
+	return b.shell.Suggest("batch "+verb, b.setArg(), cmdutil.Arg{Text: b.id, Placeholder: "ID"})
 }
 
 // recreateAdvice is the advice for an ended batch that cannot be retried.
@@ -41,11 +41,25 @@ func (b namedBatch) rerunAdvice(ctx context.Context, status batch.Status) string
 	if reason := b.whyNoRetry(ctx, status); reason != "" {
 		return fmt.Sprintf("the batch cannot be retried, because %s: %s", reason, b.recreateAdvice())
 	}
-	if status.Ended.IsZero() { // its status does not show AllowRetry
-		return fmt.Sprintf("when the cause is fixed, %s runs the dead jobs again; without AllowRetry, redrive them before the batch ends",
-			b.command("retry"))
+	if !b.allowsRetry(ctx, status) { // the batch is open
+		return "when the cause is fixed, latchkey queue redrive QUEUE ID runs a dead job again, which counts only before the batch ends"
 	}
-	return fmt.Sprintf("when the cause is fixed, %s runs the dead jobs again, and lets the batch succeed", b.command("retry"))
+	return fmt.Sprintf("when the cause is fixed, %s runs the dead jobs again; do not purge their dead letters", b.command("retry"))
+}
+
+// allowsRetry reports whether the batch has what AllowRetry keeps. After an error it reports false.
+func (b namedBatch) allowsRetry(ctx context.Context, status batch.Status) bool {
+	if !status.Ended.IsZero() {
+		return status.Retryable
+	}
+	lacks, err := batchReader(b.client).OpenWithoutRetry(ctx, b.name, b.id)
+	return err == nil && !lacks
+}
+
+// mayBeHeld reports whether a retry may be what keeps the batch from ending. Its status does not show the hold.
+func (b namedBatch) mayBeHeld(ctx context.Context, status batch.Status) bool {
+	isComplete := status.Sealed && !status.Canceled && status.Pending == 0
+	return isComplete && status.Ended.IsZero() && b.allowsRetry(ctx, status)
 }
 
 // whyNoRetry returns why Retry would refuse the batch, or "". It reads only the first failures, and no dead letter.
@@ -72,11 +86,11 @@ func (b namedBatch) whyNoRetry(ctx context.Context, status batch.Status) string 
 	return ""
 }
 
-// wantsAdvice reports whether a command that lists or redrives a batch's failed jobs adds advice. A script may take any
-// text on standard error for a failure. So it gets advice only if its program has chosen AllowRetry.
-func (a *app) wantsAdvice(status batch.Status) bool {
+// wantsAdvice reports whether a command that succeeds adds advice on a batch. A script may take any text on standard
+// error for a failure. So it gets advice only if its program has chosen AllowRetry.
+func (a *app) wantsAdvice(ctx context.Context, b namedBatch, status batch.Status) bool {
 	_, terminal := cmdutil.TerminalOf(a.ErrOut)
-	return status.Retryable || terminal
+	return terminal || b.allowsRetry(ctx, status)
 }
 
 // noteBatchesOf tells the user which batches have dead letters among the jobs, and what helps those batches. It takes at
@@ -115,11 +129,11 @@ func (a *app) batchNote(ctx context.Context, cl *client.Client, letter queue.Inf
 	if err != nil {
 		return ""
 	}
+	b := a.nameBatch(cl, set, of.Set, of.ID)
 	status, err := set.Status(ctx, of.ID)
-	if err != nil || !endedWithoutSuccess(status) || !a.wantsAdvice(status) {
+	if err != nil || !endedWithoutSuccess(status) || !a.wantsAdvice(ctx, b, status) {
 		return ""
 	}
-	b := namedBatch{client: cl, set: set, name: of.Set, id: of.ID}
 	return fmt.Sprintf("batch %q of set %q has ended, so OnSuccess does not follow a redrive; %s", b.id, b.name, b.rerunAdvice(ctx, status))
 }
 

@@ -29,7 +29,7 @@ func newBatchDeleteCommand(a *app) *cobra.Command {
 			return a.WithClient(func(cl *client.Client) error {
 				set, err := openEvenIfEmpty(ctx, cl, args[0])
 				if err == nil {
-					err = a.deleteBatch(ctx, namedBatch{client: cl, set: set, name: args[0], id: args[1]})
+					err = a.deleteBatch(ctx, a.nameBatch(cl, set, args[0], args[1]))
 				}
 				return explainDenial(args[0], err)
 			})
@@ -65,7 +65,7 @@ func (a *app) deleteBatch(ctx context.Context, b namedBatch) error {
 	case err != nil:
 		return b.explainRefusal(ctx, err)
 	case missing:
-		list := cmdutil.Suggest("batch list", b.setArg())
+		list := b.shell.Suggest("batch list", b.setArg())
 		a.Notef("nothing was deleted: set %q has no batch %q; %s prints its batches", b.name, b.id, list)
 		return a.printCount("deleted", 0, nil)
 	case status.Failed > 0:

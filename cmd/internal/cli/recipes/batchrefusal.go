@@ -34,7 +34,7 @@ func (b namedBatch) explainRefusal(ctx context.Context, refusal error) error {
 	case err != nil:
 		advice = b.command("status") + " shows the batch"
 	case status.Ended.IsZero() && busy:
-		advice = b.openAdvice(status)
+		advice = b.openAdvice(ctx, status)
 	case status.Ended.IsZero():
 		advice = b.redriveAdvice(status)
 	case busy:
@@ -46,12 +46,14 @@ func (b namedBatch) explainRefusal(ctx context.Context, refusal error) error {
 }
 
 // openAdvice says how an open batch comes to its end.
-func (b namedBatch) openAdvice(status batch.Status) string {
+func (b namedBatch) openAdvice(ctx context.Context, status batch.Status) string {
 	switch {
 	case status.Canceled:
 		return b.command("wait") + " waits for its end"
 	case !status.Sealed && !status.Abandoned:
 		return "if the producer has stopped, repeat its Create or Start, or give up with " + b.command("cancel")
+	case b.mayBeHeld(ctx, status):
+		return fmt.Sprintf("%s waits, and %s finishes a retry that was interrupted", b.command("wait"), b.command("retry"))
 	}
 	return fmt.Sprintf("%s waits, and %s cancels", b.command("wait"), b.command("cancel"))
 }
@@ -71,9 +73,9 @@ func (b namedBatch) followUpAdvice(ctx context.Context) string {
 		return "repeat the command"
 	}
 	args := []cmdutil.Arg{{Text: batch.FollowUpQueue(b.name), Placeholder: "SET.done"}, {Text: string(job.ID), Placeholder: "JOB"}}
-	cancel := cmdutil.Suggest("queue cancel", args...)
+	cancel := b.shell.Suggest("queue cancel", args...)
 	if job.State == queue.Dead {
-		return fmt.Sprintf("%s runs it again, and %s drops it; then repeat the command", cmdutil.Suggest("queue redrive", args...), cancel)
+		return fmt.Sprintf("%s runs it again, and %s drops it; then repeat the command", b.shell.Suggest("queue redrive", args...), cancel)
 	}
 	return fmt.Sprintf("the program that calls Run runs it, and %s drops it; then repeat the command", cancel)
 }

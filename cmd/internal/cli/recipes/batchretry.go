@@ -33,7 +33,7 @@ func newBatchRetryCommand(a *app) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
 			return a.WithClient(func(cl *client.Client) error {
-				err := useBatch(ctx, cl, args, func(b namedBatch) error { return a.retryBatch(ctx, b) })
+				err := a.useBatch(ctx, cl, args, func(b namedBatch) error { return a.retryBatch(ctx, b) })
 				return explainDenial(args[0], err)
 			})
 		},

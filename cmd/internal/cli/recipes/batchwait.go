@@ -56,7 +56,7 @@ func newBatchWaitCommand(a *app) *cobra.Command {
 			ctx := c.Context()
 			o.bounded = c.Flags().Changed("wait")
 			err := a.WithClientAs(client.Config{Logger: a.WarningsAboveProgress()}, func(cl *client.Client) error {
-				return useBatch(ctx, cl, args, func(b namedBatch) error { return a.printBatchOutcome(ctx, b, o) })
+				return a.useBatch(ctx, cl, args, func(b namedBatch) error { return a.printBatchOutcome(ctx, b, o) })
 			})
 			return a.waited(ctx, err)
 		},
@@ -101,7 +101,12 @@ func (a *app) awaitBatch(ctx context.Context, b namedBatch, o batchWaitOptions) 
 	if time.Now().Before(lastSweep) {
 		return status, err
 	}
-	return awaitWithin(ctx, limit, func(ctx context.Context) (batch.Status, error) { return b.set.Wait(ctx, b.id) })
+	status, err = awaitWithin(ctx, limit, func(ctx context.Context) (batch.Status, error) { return b.set.Wait(ctx, b.id) })
+	if errors.Is(err, errWaited) && !isBlocked(err) && b.mayBeHeld(ctx, status) {
+		held := blockedf("batch %q has no pending job; if a retry was interrupted, repeat %s", b.id, b.command("retry"))
+		return status, limit.expiry(held)
+	}
+	return status, err
 }
 
 // obstacle returns what keeps the next sweep from ending the batch.
