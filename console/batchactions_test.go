@@ -231,7 +231,7 @@ func TestRefusalOfABatchActionIsShown(t *testing.T) {
 		require.Contains(t, buttonsOf(b.current(tripPage)), "batch-retry", "a held batch can be retried again")
 		r.settle("trip")
 
-		_, err = r.photos.Dead().Purge(ctx)
+		_, err = r.photos.Purge(ctx, queue.Filter{State: queue.Dead})
 		require.NoError(t, err)
 		require.Contains(t, b.ask(buttons["batch-retry"], "").answer(http.StatusConflict), "has no dead letter any more")
 	})

@@ -51,7 +51,7 @@ func (v *visitor) batchOf(ctx context.Context, job queue.Info) *jobBatch {
 	}
 }
 
-// letterBatches are the batches of the dead letters in a list of jobs.
+// letterBatches are the retryable batches of the dead letters in a list of jobs.
 type letterBatches struct {
 	Links []batchLink
 	More  bool // not all were looked up
@@ -73,9 +73,8 @@ func (v *visitor) batchesOfLetters(ctx context.Context, jobs []queue.Info) lette
 			break
 		}
 		seen[header] = true
-		b, found, err := v.batchJobs().Of(ctx, job.Header)
-		if err == nil && found {
-			out.Links = append(out.Links, batchLink(b))
+		if b := v.batchOf(ctx, job); b != nil && b.Retryable {
+			out.Links = append(out.Links, b.batchLink)
 		}
 	}
 	return out

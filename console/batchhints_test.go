@@ -48,6 +48,7 @@ func TestDeadLetterLeadsToItsBatch(t *testing.T) {
 		newBatchRig(t, c, "albums").fail("trip")
 		require.Empty(t, batchLinks(b.current(letter)), "the letter is of the deleted batch")
 		require.Contains(t, b.page(jobLinks(b.page(trip))[0]), "does not make the batch succeed")
+		require.Empty(t, batchLinks(b.current(deadPhotos)), "no batch can be retried")
 
 		for i := range hintedBatchesMax {
 			r.fail(fmt.Sprint("more-", i))
