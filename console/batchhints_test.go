@@ -56,6 +56,12 @@ func TestDeadLetterLeadsToItsBatch(t *testing.T) {
 		list = b.current(deadPhotos)
 		require.Len(t, batchLinks(list), hintedBatchesMax)
 		require.Contains(t, list, "and perhaps of others")
+
+		plain := newBatchRig(t, c, "albums")
+		for i := range hintedBatchesMax {
+			plain.fail(fmt.Sprint("plain-", i))
+		}
+		require.Contains(t, b.current(deadPhotos), "dead letters of many batches")
 	})
 }
 
