@@ -53,7 +53,7 @@ func (b namedBatch) openAdvice(ctx context.Context, status batch.Status) string 
 	case !status.Sealed && !status.Abandoned:
 		return "if the producer has stopped, repeat its Create or Start, or give up with " + b.command("cancel")
 	case b.mayBeHeld(ctx, status):
-		return fmt.Sprintf("%s waits, and %s finishes a retry that was interrupted", b.command("wait"), b.command("retry"))
+		return fmt.Sprintf("%s waits; if a retry was interrupted, %s finishes it", b.command("wait"), b.command("retry"))
 	}
 	return fmt.Sprintf("%s waits, and %s cancels", b.command("wait"), b.command("cancel"))
 }
