@@ -35,6 +35,12 @@ type pendingJobs struct {
 	Err        error // why they could not be read
 }
 
+// Runbook returns the entry for a batch whose jobs stay pending.
+func (pendingJobs) Runbook() runbookEntry { return runbookBatchWaits }
+
+// Runbook returns the entry for a batch with failed jobs.
+func (batchPage) Runbook() runbookEntry { return runbookBatchFailed }
+
 type pendingQueue struct{ batchjobs.Queue }
 
 // Unlisted is the number of pending jobs beyond the first ones.

@@ -35,6 +35,8 @@ const (
 
 // The entries on batches and SQL outboxes. Only alerts link to the latter, because the console reads no SQL database.
 const (
+	runbookBatchFailed   runbookEntry = "batch-failed"
+	runbookBatchWaits    runbookEntry = "batch-does-not-end"
 	runbookBatchUnswept  runbookEntry = "batch-not-swept"
 	runbookBatchUnsealed runbookEntry = "batch-not-sealed"
 	runbookFollowUpDead  runbookEntry = "follow-up-dead"
