@@ -32,15 +32,20 @@ func TestBatches(t *testing.T) {
 
 // startBatch starts a batch with a job for each key. Its set and its queue have the same name.
 func startBatch(b tab, c *client.Client, name, id string, keys ...string) (*batch.Set[string], *queue.Queue[string]) {
+	set := must(batch.Open[string](b.t.Context(), c, name))(b)
+	return set, startBatchOf(b, c, set, name, id, keys...)
+}
+
+// startBatchOf is startBatch for a set that has options.
+func startBatchOf(b tab, c *client.Client, set *batch.Set[string], name, id string, keys ...string) *queue.Queue[string] {
 	ctx := b.t.Context()
-	set := must(batch.Open[string](ctx, c, name))(b)
 	q := must(queue.Open[string](ctx, c, name, queue.WithShards(1)))(b)
 	var items []batch.Item[string]
 	for _, key := range keys {
 		items = append(items, batch.Item[string]{Key: key})
 	}
 	require.NoError(b.t, set.Start(ctx, id, "", func(started *batch.Batch) error { return batch.AddAll(ctx, started, q, items...) }))
-	return set, q
+	return q
 }
 
 // finishJobs ends the next jobs of a queue with the results.
@@ -115,7 +120,8 @@ func batchWithLongText(b tab, c *client.Client) {
 		b.fits(page)
 		b.save("long-" + page)
 	}
-	set, q := startBatch(b, c, name, long, "\xff\x1b"+long[:4094])
+	set := must(batch.Open[string](b.t.Context(), c, name, batch.AllowRetry()))(b)
+	q := startBatchOf(b, c, set, name, long, "\xff\x1b"+long[:4094])
 	finishJobs(b, q, queue.Discard(errors.New(long)))
 	buryFollowUps(b, set, long)
 	startBatch(b, c, "albums", "wedding", "a.jpg")
