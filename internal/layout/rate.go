@@ -8,7 +8,10 @@ const RateRoot = "rate/"
 // RateKey returns the key of a token bucket. The limiter's name and its user's key were escaped by names.Join.
 func RateKey(name, key string) string { return RateRoot + name + "/" + key }
 
-// BucketStart is how the value of a token bucket begins.
+// RateTurnSuffix follows a [RateKey] in the key that exists while only one client may write that token bucket.
+const RateTurnSuffix = ".turn"
+
+// BucketStart is how the value of a token bucket begins. That of a turn begins so too, so that a scan skips both.
 const BucketStart = `{"tokens":`
 
 // RateRootOf returns the namespace and [RateRoot] of a key that has the form of a [RateKey], or "". Only the value tells a

@@ -3,7 +3,12 @@ package rate
 import (
 	"context"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/forever"
 )
+
+// An Allow that waits for the next permit lasts at most reserveAhead plus so many round trips, which suffice for a turn.
+const patientRoundTrips = 10
 
 // call is a call of WaitN or AllowN.
 type call struct {
@@ -13,7 +18,9 @@ type call struct {
 	began   time.Time
 	result  chan error
 
-	finished bool // belongs to the goroutine that serves the bucket
+	// These belong to the goroutine that serves the bucket.
+	finished     bool
+	patientUntil time.Time // until when an Allow may wait, because it has lost its permits to a faster client
 }
 
 func newCall(ctx context.Context, permits int, waits bool) *call {
@@ -29,10 +36,39 @@ func (c *call) finish(err error) {
 
 func (c *call) ended() bool { return c.finished || c.ctx.Err() != nil }
 
+func (c *call) isWait() bool { return c.waits }
+
+// bePatient lets an Allow use permits that are due within patience, if it has the time to take them.
+func (c *call) bePatient(patience, roundTrip time.Duration, now time.Time) {
+	ageMax := reserveAhead + patientRoundTrips*roundTrip
+	patience = min(patience, ageMax-now.Sub(c.began), c.timeLeft(now)-turnRoundTrips*roundTrip)
+	c.patientUntil = now.Add(patience)
+}
+
 // canWaitUntil reports whether the call can use permits that are due at a later time.
 func (c *call) canWaitUntil(due time.Time) bool {
+	if !c.waits {
+		return due.Before(c.patientUntil)
+	}
 	deadline, limited := c.ctx.Deadline()
-	return c.waits && (!limited || due.Before(deadline))
+	return !limited || due.Before(deadline)
+}
+
+// timeLeft returns the time until the call's deadline.
+func (c *call) timeLeft(now time.Time) time.Duration {
+	deadline, limited := c.ctx.Deadline()
+	if !limited {
+		return forever.Duration
+	}
+	return deadline.Sub(now)
+}
+
+// longestTimeLeft returns the time until the last deadline of some calls.
+func longestTimeLeft(calls []*call, now time.Time) (longest time.Duration) {
+	for _, c := range calls {
+		longest = max(longest, c.timeLeft(now))
+	}
+	return longest
 }
 
 func permitsOf(calls []*call) (permits float64) {

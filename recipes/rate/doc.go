@@ -20,8 +20,9 @@
 //
 //   - Bounded: the calls for one key that begin and end within a time t get at most burst + rate × t permits.
 //   - Stored first: only a nil error grants permits, and only after the cluster has stored that they were taken.
-//   - Turns: waiting clients take turns, however many callers each has. They take precedence over Allow. The limits
-//     below have an exception for distant clients.
+//   - Turns: waiting clients take turns, however many callers each has. A client gets permits even if others are closer to the
+//     cluster; see "Distant clients".
+//   - Precedence: waiters come before Allow. If they leave a client's Allow no permit of a key for a minute, it logs a warning.
 //   - Wrong clocks: a wrong clock blocks no client. Each jump forward gains at most one burst and the reserved permits, for
 //     each key.
 //   - Idle keys: a key is deleted burst ÷ rate after its last grant, plus a tenth of that time and a few seconds.
@@ -36,16 +37,30 @@
 //     reserve, which locks need too, only if its context has [client.WithReserve].
 //   - A Wait is canceled: that costs nothing before it has reserved its permits, which it does one second and a tenth of
 //     its wait before they are due. Afterwards the client's next caller gets the permits, or they lapse.
+//   - A client dies or pauses during its turn: the key's other callers wait for up to three seconds, the TTL of a lease. A
+//     change of the cluster's leader restarts that time. A client that gives up or is closed ends its turn at once.
 //   - The rate or the burst is changed: each caller applies its own, at once. During a deploy the larger ones bound the total.
 //   - The cluster is restored, or a key is deleted: the key can grant one more burst.
+//
+// # Distant clients
+//
+// A grant is a compare-and-swap, so of two simultaneous ones, that of the client closer to the cluster wins. A client that has
+// lost twice, and for 20 ms, therefore takes a turn: the others do not write the key for one of its round trips, or for two if
+// it must renew a lease. It then writes once in every two to five of its round trips, and its concurrent calls share that write.
+// The others lose no permits if the burst is at least the rate times the length of a turn.
+//
+// An Allow that has lost its permit to a faster Allow may wait for the next permit. It waits no longer than its client has
+// spent on lost writes since its last grant, and at most a second and ten round trips. So if permits are more than a second
+// apart, the first Allow to reach the cluster gets each one: use Wait there.
+//
+// A client takes no turn if its round trip is a second or more, or if its callers' deadlines leave less than three round trips.
+// A client whose role covers only the bucket's key neither takes nor respects turns. A client that loses every write for three
+// seconds logs a warning.
 //
 // # Limits and keys
 //
 // A grant takes a write, which concurrent calls of one client for one key share. So the limiter suits outgoing calls, not
 // incoming traffic, and etcd needs auto-compaction. A refusal changes no key, and may rest on a read that is a second old.
-//
-// The write is a compare-and-swap. A client gets no turn while clients that are closer to the cluster write the key during
-// each of its round trips, and logs a warning then. So give each region its own key.
 //
 // After a fast clock has written a key, a new process cannot credit the time for which the key was idle before. So
 // short-lived processes get too few permits until the key is deleted. A clock that is a minute ahead is logged.

@@ -5,13 +5,17 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/rate"
 )
 
@@ -103,15 +107,51 @@ func TestSlowClusterStillGrants(t *testing.T) {
 	})
 }
 
-func TestDistantClientThatGetsNoTurnWarns(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		l := r.load(20, 1, 10*time.Second)
-		l.add(r.c, 1, 1)
-		l.add(r.faultyClient(func(context.Context) error {
-			time.Sleep(200 * time.Millisecond)
-			return nil
-		}), 1, 1)
-		l.finish(1)
-		require.NotEmpty(t, r.log.Lines("other clients always write the key first"))
+// Clients at random distances wait or call Allow, and lose responses. For odd seeds, some of them ignore turns.
+func TestRandomFleets(t *testing.T) {
+	for seed := range uint64(testrun.Size(6, 30, 300)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				random := rand.New(rand.NewPCG(seed, 2))
+				mixed := seed%2 == 1
+				waits := seed%3 != 0
+				l := r.load(pick[rate.Limit](random, 5, 20, 50), pick(random, 1, 5, 20), 10*time.Second)
+				for i := range 3 + random.IntN(4) {
+					roundTrip := pick[time.Duration](random, 1, 3, 6, 30, 100) * time.Millisecond
+					faults := []grpc.UnaryClientInterceptor{away(roundTrip), losingResponses(random.Uint64())}
+					if mixed && i%2 == 0 {
+						faults = slices.Insert(faults, 1, ignoringTurns)
+					}
+					if waits {
+						l.add(r.clientWith(faults...), pick(random, 1, 5), 1)
+					} else {
+						l.addAllow(r.clientWith(faults...))
+					}
+				}
+				l.finishWhole()
+				require.GreaterOrEqual(t, len(l.grants), 40, "%v", l.shares)
+				if !mixed {
+					require.Positive(t, slices.Min(l.shares), "%v", l.shares)
+				}
+				time.Sleep(20 * time.Second)
+				require.Empty(t, r.keys())
+			})
+		})
+	}
+}
+
+func pick[T any](random *rand.Rand, values ...T) T { return values[random.IntN(len(values))] }
+
+// losingResponses loses the response to one transaction in twenty.
+func losingResponses(seed uint64) grpc.UnaryClientInterceptor {
+	var mu sync.Mutex // protects random
+	random := rand.New(rand.NewPCG(seed, 3))
+	return afterSwap(func(context.Context, *pb.TxnResponse) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if random.IntN(20) == 0 {
+			return errLost
+		}
+		return nil
 	})
 }

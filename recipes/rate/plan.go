@@ -32,6 +32,12 @@ func (s settings) tokensAt(r record, at int64) float64 {
 	return min(s.burst, r.Tokens+seconds*s.limit)
 }
 
+// hasReservation reports whether a record's writer has taken permits that were not due yet.
+func (s settings) hasReservation(r record) bool { return s.timeFor(-r.Tokens) > 0 }
+
+// hasWaiter reports whether a record's writer has reserved permits for a Wait.
+func (s settings) hasWaiter(r record) bool { return s.hasReservation(r) && !r.Allow }
+
 // ttl returns a time within which a bucket with so many tokens becomes full. It has few values, so that keys share leases.
 func (s settings) ttl(tokens float64) time.Duration {
 	ttl := s.timeFor(s.burst) + 2*reserveAhead

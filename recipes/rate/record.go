@@ -27,6 +27,8 @@ type record struct {
 	// TTL is the longest time, in seconds, for which any writer has needed the key. Otherwise a caller with a small burst
 	// would let the key expire, and so fill the bucket of a caller with a large one.
 	TTL uint32 `json:"ttl"`
+	// Allow marks a reservation that is for no waiter. See bucket.judgeAllows.
+	Allow bool `json:"allow,omitempty"`
 }
 
 // fullBucket is what a missing key means, for any burst.
@@ -39,6 +41,7 @@ var fullBucket = record{Tokens: math.Inf(1)}
 type cachedKey struct {
 	client *client.Client
 	key    string
+	turn   turn
 
 	value  []byte // nil if the key is missing
 	record record
@@ -47,7 +50,7 @@ type cachedKey struct {
 }
 
 func newCachedKey(c *client.Client, key string) cachedKey {
-	return cachedKey{client: c, key: key, record: fullBucket, nextID: rand.Uint32()}
+	return cachedKey{client: c, key: key, turn: newTurn(c, key), record: fullBucket, nextID: rand.Uint32()}
 }
 
 // refresh reads the key.
@@ -59,8 +62,17 @@ func (k *cachedKey) refresh(ctx context.Context) error {
 	return k.observe(res.KVs)
 }
 
-// swap stores a record for at least ttl, if the copy is current. Otherwise it updates the copy and returns false.
-func (k *cachedKey) swap(ctx context.Context, r record, ttl time.Duration) (swapped bool, _ error) {
+// swapResult is the result of a swap that has no error.
+type swapResult int
+
+const (
+	lost    swapResult = iota // the copy was outdated, and is updated
+	blocked                   // the copy is current, but another client has the turn
+	won
+)
+
+// swap stores a record for at least ttl, if the copy is current. timeLeft is how long its callers will wait.
+func (k *cachedKey) swap(ctx context.Context, r record, ttl, timeLeft time.Duration) (swapResult, error) {
 	ctx, cancel := retry.Bounded(ctx, k.client)
 	defer cancel()
 	r.ID = k.nextID
@@ -68,44 +80,53 @@ func (k *cachedKey) swap(ctx context.Context, r record, ttl time.Duration) (swap
 	ttl = time.Duration(r.TTL) * time.Second
 	value, err := json.Marshal(r)
 	if err != nil {
-		return false, err
+		return lost, err
 	}
 	leases := leasepool.New(k.client)
 	lease, err := leases.Get(ctx, ttl)
 	if err != nil {
-		return false, err
+		return lost, err
 	}
-	res, err := k.putIfUnchanged(ctx, value, lease)
+	res, err := k.turn.commit(ctx, k.putIfUnchanged(value, lease), timeLeft)
 	if errors.Is(err, client.ErrLeaseNotFound) {
+		k.turn.release()
 		_, err = leases.Replace(ctx, ttl, lease)
-		return false, err
+		return lost, err
 	}
 	if err != nil {
-		return false, err
+		return lost, err
 	}
 	if !res.Succeeded {
 		found := res.Results[0].Get.KVs
 		if len(found) == 0 || !bytes.Equal(found[0].Value, value) {
-			return false, k.observe(found)
+			return k.observeLoss(found)
 		}
 	}
+	k.turn.end()
 	k.set(value, r)
-	return true, nil
+	return won, nil
 }
 
-// putIfUnchanged writes the key, or else reads it. It sends the request again after a lost response.
-func (k *cachedKey) putIfUnchanged(ctx context.Context, value []byte, lease client.LeaseID) (*client.TxnResult, error) {
+// putIfUnchanged returns a request that writes the key, or else reads it.
+func (k *cachedKey) putIfUnchanged(value []byte, lease client.LeaseID) swapRequest {
 	unchanged := client.Missing(k.key)
 	if k.value != nil {
 		unchanged = client.Value(k.key).Equal(k.value)
 	}
-	put := client.OpPut(k.key, value, client.WithLease(lease))
-	var res *client.TxnResult
-	err := retry.Do(ctx, func() (err error) {
-		res, err = k.client.Txn().If(unchanged).Then(put).Else(client.OpGet(k.key)).Commit(ctx)
-		return err
-	})
-	return res, err
+	return swapRequest{unchanged: unchanged, put: client.OpPut(k.key, value, client.WithLease(lease)), get: client.OpGet(k.key)}
+}
+
+// observeLoss updates the copy from what a failed swap has read.
+func (k *cachedKey) observeLoss(found []client.KV) (swapResult, error) {
+	compared := k.value
+	if err := k.observe(found); err != nil {
+		return lost, err
+	}
+	k.turn.lost(k.record.At)
+	if bytes.Equal(k.value, compared) && !k.turn.held {
+		return blocked, nil
+	}
+	return lost, nil
 }
 
 // refund returns permits of the last swap that no caller has got. No other request may have followed that swap.

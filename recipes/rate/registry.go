@@ -143,6 +143,7 @@ func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Contex
 // deactivate makes a bucket idle. r.mu is held.
 func (r *registry) deactivate(e *entry) {
 	e.bucket.calls = nil
+	e.bucket.stored.turn.release()
 	e.inbox = nil
 	e.idle = r.idle.PushBack(e)
 	if r.idle.Len() > idleMax {
@@ -171,6 +172,7 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 		case err == nil:
 			failures = 0
 			r.reportLosing(e)
+			r.reportStarvation(e)
 			r.reportSkew(e)
 		case ctx.Err() == nil:
 			r.fail(e, retry.NotApplied(timeoutAsUnavailable(err)))
@@ -203,8 +205,17 @@ func (r *registry) fail(e *entry, err error) {
 
 func (r *registry) reportLosing(e *entry) {
 	if e.bucket.losingFor > losingMax {
-		const message = "cannot take permits, because other clients always write the key first; divide the rate among several keys"
+		const message = "cannot take permits, because other clients always write the key first; " +
+			"upgrade all clients, let their roles write the limiter's whole prefix, or divide the rate among several keys"
 		reporter.For(r.client, e.id.name).Blocked(message, client.ErrConflict, "key", e.id.key)
+	}
+}
+
+func (r *registry) reportStarvation(e *entry) {
+	const message = "Allow gets no permits, because callers of Wait take them all; " +
+		"give the two kinds of callers separate keys, and divide the rate between the keys"
+	if lasted := e.bucket.starvation.takeReport(); lasted > 0 {
+		reporter.For(r.client, e.id.name).Event(message, ErrLimited, "key", e.id.key, "for", lasted.Round(time.Second))
 	}
 }
 

@@ -2,8 +2,10 @@ package rate_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -11,9 +13,12 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/rate"
@@ -22,9 +27,10 @@ import (
 )
 
 const (
-	name   = "crm"
-	tenant = "acme"
-	stored = "rate/crm/acme"
+	name    = "crm"
+	tenant  = "acme"
+	stored  = "rate/crm/acme"
+	turnKey = "rate/crm/acme.turn"
 )
 
 // rig has one member in virtual time.
@@ -62,23 +68,52 @@ func (r *rig) canceledAfter(d time.Duration) context.Context {
 
 // faultyClient returns a client that calls fault between each swap and its response.
 func (r *rig) faultyClient(fault func(context.Context) error) *client.Client {
-	intercept := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	return r.clientWith(afterSwap(func(ctx context.Context, _ *pb.TxnResponse) error { return fault(ctx) }))
+}
+
+// afterSwap calls fault between each swap and its response.
+func afterSwap(fault func(context.Context, *pb.TxnResponse) error) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		err := invoke(ctx, method, req, reply, cc, opts...)
 		if txn, ok := req.(*pb.TxnRequest); ok && err == nil && len(txn.GetFailure()) > 0 {
-			return fault(ctx)
+			return fault(ctx, reply.(*pb.TxnResponse))
 		}
 		return err
 	}
+}
+
+func (r *rig) clientWith(interceptors ...grpc.UnaryClientInterceptor) *client.Client {
 	c, _ := r.member.ClientWith(client.Config{
 		Logger:      r.log.Logger(slog.LevelWarn),
-		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)},
+		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(interceptors...)},
 	})
 	return c
 }
 
+// away adds a round trip to each request.
+func away(roundTrip time.Duration) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		backoff.Sleep(ctx, roundTrip/2)
+		err := invoke(ctx, method, req, reply, cc, opts...)
+		if !backoff.Sleep(ctx, roundTrip/2) {
+			return status.FromContextError(ctx.Err()).Err()
+		}
+		return err
+	}
+}
+
+// ignoringTurns refuses the transactions that name the turn key. The client then sends those of release 0.7.0.
+func ignoringTurns(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	txn, _ := req.(*pb.TxnRequest)
+	if slices.ContainsFunc(txn.GetCompare(), func(c *pb.Compare) bool { return string(c.GetKey()) == turnKey }) {
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	return invoke(ctx, method, req, reply, cc, opts...)
+}
+
 func (r *rig) keys() []client.KV { return must(r.c.Get(r.ctx, "rate/", client.Prefix())).KVs }
 
-// load calls Wait in loops, and records when the calls return.
+// load takes permits in loops, and records the calls that have got them.
 type load struct {
 	t     *testing.T
 	ctx   context.Context
@@ -87,50 +122,88 @@ type load struct {
 	wg    sync.WaitGroup
 
 	mu     sync.Mutex
-	grants []time.Time // one for each permit
-	shares []int       // the permits of each call of add
+	grants []grant // one for each permit, in the order of their ends
+	shares []int   // the permits of each client
 }
+
+type grant struct{ began, ended time.Time }
 
 func (r *rig) load(limit rate.Limit, burst int, d time.Duration) *load {
 	return &load{t: r.t, ctx: r.canceledAfter(d), limit: limit, burst: burst}
 }
 
+// add starts callers of WaitN.
 func (l *load) add(c *client.Client, callers, permits int) {
+	l.start(callers, permits, func() error { return rate.New(c, name, l.limit, l.burst).WaitN(l.ctx, tenant, permits) })
+}
+
+// addAllow starts a caller of Allow, which calls again after RetryAfter.
+func (l *load) addAllow(c *client.Client) {
+	l.start(1, 1, func() error { return rate.New(c, name, l.limit, l.burst).Allow(l.ctx, tenant) })
+}
+
+func (l *load) start(callers, permits int, take func() error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	share := len(l.shares)
 	l.shares = append(l.shares, 0)
 	for range callers {
 		l.wg.Go(func() {
-			for {
-				if err := rate.New(c, name, l.limit, l.burst).WaitN(l.ctx, tenant, permits); err != nil {
+			for l.ctx.Err() == nil {
+				began := time.Now()
+				err := take()
+				if limited, ok := errors.AsType[*rate.LimitedError](err); ok {
+					backoff.Sleep(l.ctx, limited.RetryAfter)
+				} else if err == nil {
+					l.record(share, permits, began)
+				} else {
 					assert.ErrorIs(l.t, err, context.Canceled)
 					return
 				}
-				l.record(share, permits)
 			}
 		})
 	}
 }
 
-func (l *load) record(share, permits int) {
+func (l *load) record(share, permits int, began time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.shares[share] += permits
 	for range permits {
-		l.grants = append(l.grants, time.Now())
+		l.grants = append(l.grants, grant{began, time.Now()})
 	}
 }
 
-// finish waits for the callers, and checks that no window exceeds the bound by more than extra permits.
+// finish waits for the callers, and checks that the calls that end within any window exceed the bound by at most extra permits.
 func (l *load) finish(extra float64) {
 	l.t.Helper()
 	l.wg.Wait()
 	most := math.Inf(-1)
 	for i, first := range l.grants {
 		for j, last := range l.grants[i:] {
-			most = max(most, float64(j+1-l.burst)-last.Sub(first).Seconds()*float64(l.limit))
+			most = max(most, l.excess(j+1, first.ended, last.ended))
 		}
 	}
 	require.LessOrEqual(l.t, most, extra+0.01, "permits beyond burst + rate × t")
+}
+
+// finishWhole is finish for the calls that begin and end within a window. No delay of a client lets those exceed the bound.
+func (l *load) finishWhole() {
+	l.t.Helper()
+	l.wg.Wait()
+	most := math.Inf(-1)
+	for _, first := range l.grants {
+		permits := 0
+		for _, last := range l.grants {
+			if !last.began.Before(first.began) {
+				permits++
+				most = max(most, l.excess(permits, first.began, last.ended))
+			}
+		}
+	}
+	require.LessOrEqual(l.t, most, 0.01, "permits beyond burst + rate × t")
+}
+
+func (l *load) excess(permits int, from, to time.Time) float64 {
+	return float64(permits-l.burst) - to.Sub(from).Seconds()*float64(l.limit)
 }

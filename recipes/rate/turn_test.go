@@ -1,0 +1,211 @@
+package rate_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/rate"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+const (
+	near = time.Millisecond
+	far  = 30 * time.Millisecond
+	// ample is a rate that no test reaches.
+	ample = 100_000
+)
+
+// ways are the two ways to add a client with one caller.
+var ways = map[string]func(*load, *client.Client){
+	"Wait":  func(l *load, c *client.Client) { l.add(c, 1, 1) },
+	"Allow": (*load).addAllow,
+}
+
+func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
+	for way, add := range ways {
+		for _, s := range []struct{ limit, burst int }{{5, 1}, {50, 1}, {100, 20}} {
+			t.Run(fmt.Sprint(way, s), func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *rig) {
+					const permits = 150
+					l := r.load(rate.Limit(s.limit), s.burst, permits*time.Second/time.Duration(s.limit))
+					for _, roundTrip := range []time.Duration{near, near, far} {
+						add(l, r.clientWith(away(roundTrip)))
+					}
+					l.finishWhole()
+					require.GreaterOrEqual(t, len(l.grants), permits*9/10)
+					require.GreaterOrEqual(t, l.shares[2], len(l.grants)/10, "%v", l.shares)
+					require.Empty(t, r.log.String())
+				})
+			})
+		}
+	}
+}
+
+func TestDistantClientGetsPermitsFarBelowTheLimit(t *testing.T) {
+	for way, add := range ways {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(ample, ample, time.Second)
+				add(l, r.clientWith(away(3*time.Millisecond)))
+				add(l, r.clientWith(away(6*time.Millisecond)))
+				add(l, r.clientWith(away(far)))
+				l.finishWhole()
+				require.GreaterOrEqual(t, slices.Min(l.shares), 5, "%v", l.shares)
+			})
+		})
+	}
+}
+
+// The turn is hardly ever free, so only the age of its ticket helps the distant client.
+func TestCrowdDoesNotKeepTheTurnFromADistantClient(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(ample, ample, 5*time.Second)
+		for i := range 30 {
+			l.add(r.clientWith(away(far+time.Duration(i)*100*time.Microsecond)), 1, 1)
+		}
+		l.add(r.clientWith(away(5*far)), 1, 1)
+		l.finishWhole()
+		require.GreaterOrEqual(t, slices.Min(l.shares), 2, "%v", l.shares)
+	})
+}
+
+func TestUncontendedGrantIsOneRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var traffic fixture.Traffic
+		c, _ := r.member.ClientWith(traffic.Config())
+		for range 10 {
+			require.NoError(t, rate.New(c, name, 10, 10).Wait(r.ctx, tenant))
+		}
+		require.EqualValues(t, 10, traffic.Requests.Load())
+		require.Len(t, r.keys(), 1)
+	})
+}
+
+// onTurn calls fault once, when the cluster has given the client the turn and the response is on its way.
+func onTurn(fault func(context.Context, *pb.TxnResponse) error) grpc.UnaryClientInterceptor {
+	var once sync.Once
+	return afterSwap(func(ctx context.Context, res *pb.TxnResponse) (err error) {
+		for _, op := range res.GetResponses() {
+			nested := op.GetResponseTxn().GetResponses()
+			if len(nested) > 0 && nested[0].GetResponsePut() != nil {
+				once.Do(func() { err = fault(ctx, res) })
+			}
+		}
+		return err
+	})
+}
+
+// longestGap returns the longest time between two grants.
+func (l *load) longestGap() (longest time.Duration) {
+	for i, g := range l.grants[1:] {
+		longest = max(longest, g.ended.Sub(l.grants[i].ended))
+	}
+	return longest
+}
+
+func TestPausedClientKeepsTheTurnForThreeSeconds(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, 6*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		var turn string
+		l.add(r.clientWith(away(far), onTurn(func(_ context.Context, res *pb.TxnResponse) error {
+			turn = string(res.GetResponses()[2].GetResponseRange().GetKvs()[0].GetValue())
+			time.Sleep(4 * time.Second)
+			return nil
+		})), 1, 1)
+		l.finishWhole()
+		require.Regexp(t, `^\{"tokens":0,"turn":"00009466\d{11}-[0-9a-f]{8}"\}$`, turn)
+		require.InDelta(t, 2.6, l.longestGap().Seconds(), 0.6)
+		require.GreaterOrEqual(t, l.shares[1], 5, "the paused client resumes")
+	})
+}
+
+func TestClientThatGivesUpReleasesTheTurn(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		t.Run(fmt.Sprint("closes=", closes), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(50, 1, time.Second)
+				l.add(r.clientWith(away(near)), 1, 1)
+				ctx, giveUp := context.WithCancel(r.ctx)
+				defer giveUp()
+				c := r.clientWith(away(far), onTurn(func(context.Context, *pb.TxnResponse) error {
+					giveUp()
+					return nil
+				}))
+				require.ErrorIs(t, rate.New(c, name, 50, 1).Wait(ctx, tenant), context.Canceled)
+				if closes {
+					require.NoError(t, c.Close())
+				}
+				l.finishWhole()
+				require.Less(t, l.longestGap(), 2*far)
+				require.Greater(t, len(l.grants), 45)
+			})
+		})
+	}
+}
+
+func TestTurnSurvivesALostResponse(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		l.add(r.clientWith(away(far), onTurn(func(context.Context, *pb.TxnResponse) error { return errLost })), 1, 1)
+		l.finishWhole()
+		require.Less(t, l.longestGap(), 4*far)
+		require.GreaterOrEqual(t, slices.Min(l.shares), 5, "%v", l.shares)
+	})
+}
+
+func TestTurnsThatAreIgnoredStopNoOtherClient(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, 5*time.Second)
+		l.add(r.clientWith(away(near), ignoringTurns), 1, 1)
+		l.add(r.clientWith(away(near)), 1, 1)
+		l.add(r.clientWith(away(5*far)), 1, 1)
+		l.finishWhole()
+		require.GreaterOrEqual(t, l.shares[1], len(l.grants)/4, "%v", l.shares)
+		require.NotEmpty(t, r.log.Lines("other clients always write the key first; upgrade all clients"))
+	})
+}
+
+func TestClientWithoutTimeForATurnTakesNone(t *testing.T) {
+	for way, call := range map[string]struct{ roundTrip, timeout time.Duration }{
+		"slow":      {1100 * time.Millisecond, time.Minute},
+		"impatient": {5 * far, 8 * far},
+	} {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(20, 1, 10*time.Second)
+				l.add(r.clientWith(away(near)), 1, 1)
+				limiter := rate.New(r.clientWith(away(call.roundTrip)), name, 20, 1)
+				for l.ctx.Err() == nil {
+					ctx, cancel := context.WithTimeout(l.ctx, call.timeout)
+					_ = limiter.Wait(ctx, tenant)
+					cancel()
+				}
+				l.finishWhole()
+				require.LessOrEqual(t, l.longestGap(), 101*time.Millisecond)
+			})
+		})
+	}
+}
+
+func TestNoSpaceForTheTurnFailsNoCall(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		time.Sleep(10 * time.Second) // until the cluster has its version
+		require.NoError(t, r.c.SetQuota(r.ctx, turnKey, 1))
+		l := r.load(50, 1, 2*time.Second)
+		l.addAllow(r.clientWith(away(near)))
+		l.addAllow(r.clientWith(away(far)))
+		l.finishWhole()
+		require.Greater(t, len(l.grants), 90)
+	})
+}
