@@ -12,6 +12,11 @@ import (
 	_ "github.com/lib/pq" // the driver "postgres"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/mysqldialect"
+	"github.com/uptrace/bun/dialect/pgdialect"
+	_ "github.com/uptrace/bun/driver/pgdriver" // the driver "pg"
+	"github.com/uptrace/bun/schema"
 	gormmysql "gorm.io/driver/mysql"
 	gormpostgres "gorm.io/driver/postgres"
 	"gorm.io/gorm"
@@ -40,6 +45,8 @@ func TestDrivers(t *testing.T) {
 			"pq, binary parameters":       databaseSQL("postgres", "&binary_parameters=yes"),
 			"GORM":                        gormWith(gormpostgres.Open, &gorm.Config{}),
 			"GORM, PrepareStmt":           gormWith(gormpostgres.Open, &gorm.Config{PrepareStmt: true}),
+			"Bun":                         bunWith("pg", pgdialect.New()),
+			"Bun, pgx":                    bunWith("pgx", pgdialect.New()),
 		},
 		database.MariaDB: {
 			"mysql":                    databaseSQL("mysql", ""),
@@ -49,6 +56,7 @@ func TestDrivers(t *testing.T) {
 			"mysql, ANSI":              databaseSQL("mysql", "&sql_mode='ANSI,TRADITIONAL,ONLY_FULL_GROUP_BY,NO_BACKSLASH_ESCAPES'"),
 			"GORM":                     gormWith(gormmysql.Open, &gorm.Config{}),
 			"GORM, PrepareStmt":        gormWith(gormmysql.Open, &gorm.Config{PrepareStmt: true}),
+			"Bun":                      bunWith("mysql", mysqldialect.New()),
 		},
 	}
 	onEachDatabase(t, func(r *rig) {
@@ -118,6 +126,15 @@ func gormWith(dialector func(dsn string) gorm.Dialector, config *gorm.Config) li
 		require.NoError(r, err)
 		return db, func(body func(outbox.Tx) error) error {
 			return orm.Transaction(func(tx *gorm.DB) error { return body(tx.Statement.ConnPool.(outbox.Tx)) })
+		}
+	}
+}
+
+func bunWith(driverName string, dialect schema.Dialect) library {
+	return func(r *rig) (*sql.DB, transactor) {
+		orm := bun.NewDB(r.openPool(driverName, r.dsn), dialect)
+		return orm.DB, func(body func(outbox.Tx) error) error {
+			return orm.RunInTx(r.ctx, nil, func(_ context.Context, tx bun.Tx) error { return body(tx.Tx) })
 		}
 	}
 }

@@ -8,6 +8,9 @@ import (
 
 // Tx is a transaction in the outbox's database, such as a *sql.Tx. That of GORM is tx.Statement.ConnPool.(outbox.Tx), and
 // [Pgx] adapts that of pgx. The outbox never calls Commit: the method keeps a *sql.DB from compiling.
+//
+// With Bun, pass tx.Tx. A bun.Tx compiles too, but drops the arguments of PostgreSQL's placeholders, so the insert fails
+// with "there is no parameter $1".
 type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 	Commit() error
