@@ -1,5 +1,5 @@
 // Package demo runs a three-member cluster in this process, with the programs of a
-// made-up online shop that use every recipe. It gives the console something to show.
+// made-up online shop that use most recipes. It gives the console something to show.
 package demo
 
 import (

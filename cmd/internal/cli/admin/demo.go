@@ -17,7 +17,7 @@ func newDemoCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "demo",
 		Short: "run a cluster, a small fleet and the console, to look around",
-		Long: `Start three members in a temporary directory, a small fleet that uses every recipe, and the web console, and print
+		Long: `Start three members in a temporary directory, a small fleet that uses most recipes, and the web console, and print
 its URL. Break locks and purge queues as you like: the fleet recovers. Ctrl-C stops it and removes the directory.`,
 		Example: `  latchkey demo
   latchkey demo --listen=127.0.0.1:8080`,
