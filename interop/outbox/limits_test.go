@@ -1,0 +1,92 @@
+package outbox_test
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+func TestAWindowCountsFromTheRelay(t *testing.T) {
+	onEachDatabase(t, func(r *rig) {
+		const window = 100 * time.Millisecond
+		mail := r.queue("mail")
+		news := r.topic("news", pubsub.WithDedupWindow(window))
+		commit := func(value, key string) {
+			mail.commit(value, queue.Unique(key, queue.Window(window)))
+			news.commit(value, pubsub.DedupID(key))
+		}
+		commit("first", "digest")
+		commit("first period", "digest/1")
+		backoff.Sleep(r.ctx, window+window/10+time.Second) // a window is rounded up
+		commit("second", "digest")
+		commit("second period", "digest/2")
+
+		r.start(news.Run)
+		r.drain(mail)
+		r.requireStored(mail, "first", "first period", "second period")
+		r.requireStored(news, "first", "first period", "second period")
+		require.Equal(r, 1, r.hooks.dropped("queue/mail", hooks.Duplicate))
+		require.Equal(r, 1, r.hooks.dropped("topic/news", hooks.Duplicate))
+	})
+}
+
+func TestRowsFollowTheirInsertsAndNotTheirCommits(t *testing.T) {
+	onEachDestination(t, func(r *rig, open opener) {
+		b := open(r)
+		slow := r.begin(b, "committed last")
+		r.commit(b, "committed first")
+		require.NoError(r, slow.Commit())
+
+		r.drain(b)
+		require.Equal(r, []string{"committed last", "committed first"}, r.handle(b, 2))
+	})
+}
+
+func TestRowsThatAreAddedAfterAWriteFollowTheWrites(t *testing.T) {
+	onEachDestination(t, func(r *rig, open opener) {
+		const writes = 100
+		r.exec("DROP TABLE IF EXISTS account")
+		r.exec("CREATE TABLE account (id integer PRIMARY KEY, version integer NOT NULL)")
+		r.exec("INSERT INTO account VALUES (1, 0)")
+		b := open(r)
+		r.start(b.Run)
+
+		var writers errgroup.Group
+		writers.SetLimit(4)
+		var want []string
+		for i := range writes {
+			want = append(want, strconv.Itoa(i+1))
+			writers.Go(func() error { return r.updateThenAdd(b) })
+		}
+		require.NoError(r, writers.Wait())
+		require.Equal(r, want, r.handle(b, writes))
+	})
+}
+
+// updateThenAdd increments the account's version, and adds the new version to b in the same transaction.
+func (r *rig) updateThenAdd(b box) error {
+	tx, err := r.db.BeginTx(r.ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }() // fails after a commit
+	if _, err := tx.ExecContext(r.ctx, "UPDATE account SET version = version + 1 WHERE id = 1"); err != nil {
+		return err
+	}
+	var version string
+	if err := tx.QueryRowContext(r.ctx, "SELECT version FROM account WHERE id = 1").Scan(&version); err != nil {
+		return err
+	}
+	if err := b.add(r.ctx, tx, version); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
