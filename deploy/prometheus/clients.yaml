@@ -60,7 +60,7 @@ groups:
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
       - alert: LatchkeyWorkDropped
         # A series begins with its first drop, which increase() does not see. The gap of a failed scrape is no beginning.
-        # A duplicate in an outbox is no lost work.
+        # An outbox drops duplicates in normal operation, so they must not fire.
         expr: >
           sum by (recipe, name, group, reason) (
             (latchkey_client_dropped_total{reason!="duplicate"} unless last_over_time(latchkey_client_dropped_total[5m] offset 10m))

@@ -21,7 +21,7 @@
 //   - Relayed once: each committed row becomes one job or message, and no other row does. That holds for any number of
 //     relays, however long one of them is paused.
 //   - Order: the rows of one queue or topic keep their order within a transaction, and if one was committed before the
-//     other was inserted.
+//     other was inserted. So enqueue after the write or lock that orders two transactions.
 //   - Several databases: any number of databases may feed one queue or topic.
 //
 // # Failure handling
@@ -31,6 +31,9 @@
 //     wait, which is logged. A deleted queue is created again, as by [queue.Queue.Enqueue].
 //   - A [queue.Unique] key or a [pubsub.DedupID] is taken, or a [queue.TTL] has passed: the row is logged and deleted.
 //     If the response to that commit is lost, the log says "outbox row may have been dropped".
+//   - Rows with a [queue.Window] or a DedupID wait: the window starts when a row is relayed. So a row that was committed
+//     outside the window can be deleted as a duplicate, and one that was committed inside can pass. Put the period in the
+//     key, and make the window longer than the period plus an outage.
 //   - A row is damaged, or the destination refuses its size or options: the column "refused" gets the reason, and later
 //     rows pass. Set the column to NULL to try again.
 //   - A row's first byte is that of a later format: it and the later rows wait for a relay of a later release.
@@ -40,8 +43,13 @@
 //
 // # Limits and keys
 //
-// Every statement must reach the primary, and commits must be durable. One cluster serves the rows of a namespace and name.
-// Empty both tables in a copy of a database before the copy feeds the same cluster.
+// Every statement must reach the primary, and commits must be durable.
+//
+// One cluster must serve the rows of a namespace and name. With relays of two clusters, each row goes to either or to both,
+// and nothing reports that. Give each cluster its own database, namespace or names.
+//
+// Empty both tables in a copy of a database before a relay connects to the copy. Otherwise its waiting rows are relayed
+// again. In the same cluster later rows can repeat too, because both databases have the same identity.
 //
 // An idle relay queries the database at least every 250 ms, and sooner after its own client has added a row. It holds no
 // SQL transaction open. Relays and writers count the rows every five seconds, or less often if that is slow.
