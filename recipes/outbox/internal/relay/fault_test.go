@@ -1,15 +1,12 @@
 package relay_test
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 )
-
-var errInjected = errors.New("injected failure")
 
 // pausedRelay waits in its probe.
 type pausedRelay struct {

@@ -67,6 +67,19 @@ func TestNoRowPassesOneOfALaterFormat(t *testing.T) {
 	})
 }
 
+func TestARowThatSurvivesItsDeletionIsNotRepeated(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.table.keepRows.Store(true)
+		r.add("a")
+		r.start(nil)
+		time.Sleep(drainTimeMax)
+		require.Contains(t, r.log.String(), "still exists after its deletion")
+
+		r.table.keepRows.Store(false)
+		r.requireDrained()
+	})
+}
+
 func TestADuplicateIsDroppedAndLogged(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		duplicate := r.addTwice("a")

@@ -3,6 +3,8 @@ package relay_test
 import (
 	"bytes"
 	"context"
+	"errors"
+	"net"
 	"path"
 	"slices"
 	"time"
@@ -15,6 +17,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/outbox/internal/relay"
 	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
 )
+
+var errInjected = errors.New("injected failure")
 
 // A probe is called at each point of a relay's work, such as "before Delete" or "after Commit". Its error fails the step.
 // After the step, that is a lost response.
@@ -44,7 +48,20 @@ func requestStep(ctx context.Context, method string, req, reply any, cc *grpc.Cl
 	if txn, ok := req.(*pb.TxnRequest); ok && slices.ContainsFunc(txn.GetSuccess(), putsReceipt) {
 		name = "Commit"
 	}
-	return step(ctx, name, func() error { return invoke(ctx, method, req, reply, cc, opts...) })
+	err := step(ctx, name, func() error { return invoke(ctx, method, req, reply, cc, opts...) })
+	if errors.Is(err, errInjected) {
+		markSent(opts)
+	}
+	return err
+}
+
+// markSent makes a request look lost on its way. The client would repeat an unsent request, and the relay see no failure.
+func markSent(opts []grpc.CallOption) {
+	for _, opt := range opts {
+		if p, ok := opt.(grpc.PeerCallOption); ok {
+			p.PeerAddr.Addr = &net.TCPAddr{}
+		}
+	}
 }
 
 func putsReceipt(op *pb.RequestOp) bool {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
@@ -12,7 +13,8 @@ import (
 
 // memoryTable is a relay.Table in memory. Like a statement, each call is atomic.
 type memoryTable struct {
-	removed wakeup.Signal // from waiting
+	removed  wakeup.Signal // notified when a row stops waiting
+	keepRows atomic.Bool   // Delete succeeds without an effect, as under a trigger or a policy
 
 	mu      sync.Mutex
 	waiting []table.Row
@@ -77,6 +79,9 @@ func (m *memoryTable) Oldest(_ context.Context, _ string, rowsMax, bytesMax int)
 }
 
 func (m *memoryTable) Delete(_ context.Context, ids []string) error {
+	if m.keepRows.Load() {
+		return nil
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, id := range ids {
