@@ -78,6 +78,18 @@ func TestCrowdDoesNotKeepTheTurnFromADistantClient(t *testing.T) {
 	})
 }
 
+// The most distant client finds a reservation of another Allow each time, and must not take it for a waiter's.
+func TestReservationsOfAllowTakeNoPrecedence(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(5, 1, 20*time.Second)
+		for _, roundTrip := range []time.Duration{near, far, far, far, far, far, far, 5 * far} {
+			l.addAllow(r.clientWith(away(roundTrip)))
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, slices.Min(l.shares), 4, "%v", l.shares)
+	})
+}
+
 func TestUncontendedGrantIsOneRequest(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var traffic fixture.Traffic
@@ -115,7 +127,11 @@ func (l *load) longestGap() (longest time.Duration) {
 func TestPausedClientKeepsTheTurnForThreeSeconds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(50, 1, 6*time.Second)
-		l.add(r.clientWith(away(near)), 1, 1)
+		swaps := 0
+		l.add(r.clientWith(away(near), afterSwap(func(context.Context, *pb.TxnResponse) error {
+			swaps++
+			return nil
+		})), 1, 1)
 		var turn string
 		l.add(r.clientWith(away(far), onTurn(func(_ context.Context, res *pb.TxnResponse) error {
 			turn = string(res.GetResponses()[2].GetResponseRange().GetKvs()[0].GetValue())
@@ -126,24 +142,29 @@ func TestPausedClientKeepsTheTurnForThreeSeconds(t *testing.T) {
 		require.Regexp(t, `^\{"tokens":0,"turn":"00009466\d{11}-[0-9a-f]{8}"\}$`, turn)
 		require.InDelta(t, 2.6, l.longestGap().Seconds(), 0.6)
 		require.GreaterOrEqual(t, l.shares[1], 5, "the paused client resumes")
+		require.Less(t, swaps, 1000, "the other client pauses between its attempts")
 	})
 }
 
 func TestClientThatGivesUpReleasesTheTurn(t *testing.T) {
-	for _, closes := range []bool{false, true} {
-		t.Run(fmt.Sprint("closes=", closes), func(t *testing.T) {
+	for _, c := range []struct{ afterResponse, closes bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				l := r.load(50, 1, time.Second)
 				l.add(r.clientWith(away(near)), 1, 1)
 				ctx, giveUp := context.WithCancel(r.ctx)
 				defer giveUp()
-				c := r.clientWith(away(far), onTurn(func(context.Context, *pb.TxnResponse) error {
+				interceptors := []grpc.UnaryClientInterceptor{away(far), onTurn(func(context.Context, *pb.TxnResponse) error {
 					giveUp()
 					return nil
-				}))
-				require.ErrorIs(t, rate.New(c, name, 50, 1).Wait(ctx, tenant), context.Canceled)
-				if closes {
-					require.NoError(t, c.Close())
+				})}
+				if c.afterResponse {
+					slices.Reverse(interceptors)
+				}
+				distant := r.clientWith(interceptors...)
+				require.ErrorIs(t, rate.New(distant, name, 50, 1).Wait(ctx, tenant), context.Canceled)
+				if c.closes {
+					require.NoError(t, distant.Close())
 				}
 				l.finishWhole()
 				require.Less(t, l.longestGap(), 2*far)
@@ -183,16 +204,19 @@ func TestClientWithoutTimeForATurnTakesNone(t *testing.T) {
 	} {
 		t.Run(way, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				l := r.load(20, 1, 10*time.Second)
+				l := r.load(10, 1, 20*time.Second)
 				l.add(r.clientWith(away(near)), 1, 1)
-				limiter := rate.New(r.clientWith(away(call.roundTrip)), name, 20, 1)
+				limiter := rate.New(r.clientWith(away(call.roundTrip), onTurn(func(context.Context, *pb.TxnResponse) error {
+					t.Error("the client has taken the turn")
+					return nil
+				})), name, 10, 1)
 				for l.ctx.Err() == nil {
 					ctx, cancel := context.WithTimeout(l.ctx, call.timeout)
 					_ = limiter.Wait(ctx, tenant)
 					cancel()
 				}
 				l.finishWhole()
-				require.LessOrEqual(t, l.longestGap(), 101*time.Millisecond)
+				require.GreaterOrEqual(t, len(l.grants), 195)
 			})
 		})
 	}
