@@ -4,8 +4,8 @@
 // Invariants:
 //
 //  1. Refs with the same client, namespace, type and key hold the same value at any one time.
-//  2. A value is freed when it has not been held for its idle time, and at most two sweeps later. The next Hold makes a
-//     new one.
+//  2. A value is freed when it has not been held for its idle time and is not needed, and at most two sweeps later.
+//     The next Hold makes a new one.
 //  3. A client has one goroutine for this while it has values, and none otherwise.
 package shared
 
@@ -28,7 +28,9 @@ type Config[T any] struct {
 	New func() *T
 	// Idle is how long the value stays useful after its last release.
 	Idle time.Duration
-	// Brief drops the value at its last release, for keys that can be many. Idle and Free then do not apply.
+	// Needed, if set, keeps an idle value for as long as it returns true. It must not block.
+	Needed func(*T) bool
+	// Brief drops the value at its last release, for keys that can be many. Idle, Needed and Free then do not apply.
 	Brief bool
 	// Free, if set, removes what the value has left in the store. Its context ends with the client.
 	Free func(context.Context, *T)
@@ -59,6 +61,7 @@ type table struct {
 type entry struct {
 	value   any // a *T
 	free    func(context.Context)
+	needed  func() bool
 	idle    time.Duration
 	release func()
 
@@ -103,6 +106,9 @@ func (r Ref[T]) newEntry() *entry {
 			delete(t.entries, r.id)
 		}
 	}
+	if needed := r.conf.Needed; needed != nil {
+		e.needed = func() bool { return needed(value) }
+	}
 	if free := r.conf.Free; free != nil {
 		e.free = func(ctx context.Context) { free(ctx, value) }
 	}
@@ -140,7 +146,7 @@ func (t *table) takeIdle() (idle []*entry, more bool) {
 	now := time.Now()
 	for key, e := range t.entries {
 		switch {
-		case e.holders > 0:
+		case e.holders > 0, e.needed != nil && e.needed():
 		case e.idleSince.IsZero():
 			e.idleSince = now
 		case now.Sub(e.idleSince) >= e.idle:

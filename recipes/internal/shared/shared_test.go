@@ -54,6 +54,19 @@ func TestValueIsFreedWhenIdle(t *testing.T) {
 	})
 }
 
+func TestIdleValueIsKeptWhileItIsNeeded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ref := NewRef(offlinetest.NewClient(t), "k", Config[atomic.Bool]{Needed: (*atomic.Bool).Load})
+		v := valueOf(ref)
+		v.Store(true)
+		time.Sleep(5 * sweepPause)
+		require.Same(t, v, valueOf(ref))
+		v.Store(false)
+		time.Sleep(3 * sweepPause)
+		require.NotSame(t, v, valueOf(ref))
+	})
+}
+
 func TestBriefValueEndsWithItsLastRelease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ref := NewRef(offlinetest.NewClient(t), "k", Config[int]{Brief: true})
