@@ -63,12 +63,26 @@ func (c *call) timeLeft(now time.Time) time.Duration {
 	return deadline.Sub(now)
 }
 
-// longestTimeLeft returns the time until the last deadline of some calls.
-func longestTimeLeft(calls []*call, now time.Time) (longest time.Duration) {
+// deadlines is how long some calls can wait for a swap.
+type deadlines struct {
+	// longest is the time until all calls have ended.
+	longest time.Duration
+	// urgent is the time until all calls or any Allow have ended. A single Wait does not count: under overload, one is always
+	// about to end.
+	urgent time.Duration
+}
+
+func deadlinesOf(calls []*call, now time.Time) deadlines {
+	d := deadlines{urgent: forever.Duration}
 	for _, c := range calls {
-		longest = max(longest, c.timeLeft(now))
+		left := c.timeLeft(now)
+		d.longest = max(d.longest, left)
+		if !c.waits {
+			d.urgent = min(d.urgent, left)
+		}
 	}
-	return longest
+	d.urgent = min(d.urgent, d.longest)
+	return d
 }
 
 func permitsOf(calls []*call) (permits float64) {

@@ -47,15 +47,17 @@
 // A grant is a compare-and-swap, so of two simultaneous ones, that of the client closer to the cluster wins. A client that has
 // lost twice, and for 20 ms, therefore takes a turn: the others do not write the key for one of its round trips, or for two if
 // it must renew a lease. It then writes once in every two to five of its round trips, and its concurrent calls share that write.
-// The others lose no permits if the burst is at least the rate times the length of a turn.
+// The others lose no permits if the burst is at least the rate times the length of a turn. A key that is written all the time
+// by equally distant clients gets about a quarter fewer writes than one such client could make alone.
 //
 // An Allow that has lost its permit to a faster Allow may wait for the next permit. It waits no longer than its client has
 // spent on lost writes since its last grant, and at most a second and ten round trips. So if permits are more than a second
 // apart, the first Allow to reach the cluster gets each one: use Wait there.
 //
 // A client takes no turn if its round trip is a second or more, or if its callers' deadlines leave less than three round trips.
-// A client whose role covers only the bucket's key neither takes nor respects turns. A client that loses every write for three
-// seconds logs a warning.
+// A call that has waited for a turn for half its time ignores the turn, so deadlines below four round trips of a distant client
+// can keep permits from that client. A client whose role covers only the bucket's key neither takes nor respects turns. A
+// client that loses every write for three seconds logs a warning.
 //
 // # Limits and keys
 //

@@ -86,3 +86,12 @@ func (s settings) untilReservation(permits float64, delay, waited time.Duration)
 	}
 	return time.Duration(float64(excess) / speed)
 }
+
+// patienceAfter returns how far ahead an Allow may reserve: the time that its bucket has lost, which is little close to the
+// cluster. It reserves behind another reservation only after a long loss, or distant clients would leave close ones no permit.
+func patienceAfter(lostTime time.Duration, tokens float64) time.Duration {
+	if tokens < 0 && lostTime < reserveAhead {
+		return 0
+	}
+	return lostTime
+}

@@ -71,8 +71,8 @@ const (
 	won
 )
 
-// swap stores a record for at least ttl, if the copy is current. timeLeft is how long its callers will wait.
-func (k *cachedKey) swap(ctx context.Context, r record, ttl, timeLeft time.Duration) (swapResult, error) {
+// swap stores a record for at least ttl, if the copy is current.
+func (k *cachedKey) swap(ctx context.Context, r record, ttl time.Duration, callers deadlines) (swapResult, error) {
 	ctx, cancel := retry.Bounded(ctx, k.client)
 	defer cancel()
 	r.ID = k.nextID
@@ -87,7 +87,7 @@ func (k *cachedKey) swap(ctx context.Context, r record, ttl, timeLeft time.Durat
 	if err != nil {
 		return lost, err
 	}
-	res, err := k.turn.commit(ctx, k.putIfUnchanged(value, lease), timeLeft)
+	res, err := k.turn.commit(ctx, k.putIfUnchanged(value, lease), callers)
 	if errors.Is(err, client.ErrLeaseNotFound) {
 		k.turn.release()
 		_, err = leases.Replace(ctx, ttl, lease)
@@ -102,7 +102,7 @@ func (k *cachedKey) swap(ctx context.Context, r record, ttl, timeLeft time.Durat
 			return k.observeLoss(found)
 		}
 	}
-	k.turn.end()
+	k.turn.won()
 	k.set(value, r)
 	return won, nil
 }
@@ -122,11 +122,12 @@ func (k *cachedKey) observeLoss(found []client.KV) (swapResult, error) {
 	if err := k.observe(found); err != nil {
 		return lost, err
 	}
-	k.turn.lost(k.record.At)
+	result := lost
 	if bytes.Equal(k.value, compared) && !k.turn.held {
-		return blocked, nil
+		result = blocked
 	}
-	return lost, nil
+	k.turn.failed(result, k.record.At)
+	return result, nil
 }
 
 // refund returns permits of the last swap that no caller has got. No other request may have followed that swap.

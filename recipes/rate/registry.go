@@ -39,6 +39,9 @@ type registry struct {
 	mu      sync.Mutex // protects what follows
 	entries map[bucketID]*entry
 	idle    list.List // of *entry, the least recently used first
+	// keptUntil is when the last caller that waiters have kept from a permit is expected to call again. Until then the
+	// registry is not freed, so that its buckets can tell how long that lasts.
+	keptUntil time.Time
 }
 
 type entry struct {
@@ -60,7 +63,13 @@ type inbox struct {
 
 func holdRegistry(c *client.Client) (_ *registry, release func()) {
 	create := func() *registry { return &registry{client: c, entries: make(map[bucketID]*entry)} }
-	return shared.NewRef(c, struct{}{}, shared.Config[registry]{New: create}).Hold()
+	return shared.NewRef(c, struct{}{}, shared.Config[registry]{New: create, Needed: (*registry).isKept}).Hold()
+}
+
+func (r *registry) isKept() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Now().Before(r.keptUntil)
 }
 
 // submit returns the result of a call, or the reason for which its context has ended.
@@ -144,6 +153,9 @@ func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Contex
 func (r *registry) deactivate(e *entry) {
 	e.bucket.calls = nil
 	e.bucket.stored.turn.release()
+	if until := e.bucket.starvation.expectedUntil; until.After(r.keptUntil) {
+		r.keptUntil = until
+	}
 	e.inbox = nil
 	e.idle = r.idle.PushBack(e)
 	if r.idle.Len() > idleMax {

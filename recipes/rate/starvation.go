@@ -3,35 +3,37 @@ package rate
 import "time"
 
 const (
-	// starvedAfter is how long waiters may leave Allow no permit before that is logged.
+	// Waiters may leave Allow no permit for starvedAfter before that is logged. It takes refusalsMin refusals, because a
+	// program may call Allow before and after a Wait.
 	starvedAfter = time.Minute
+	refusalsMin  = 3
 	// returnMax is how long after their permits were due refused callers are expected to call again.
 	returnMax = 2 * staggerMax
 )
 
-// starvation measures for how long reservations have kept a bucket's calls of Allow from getting permits. Its methods have
-// no clock.
+// starvation is a series of calls of Allow that were refused because of waiters. Its methods have no clock.
 type starvation struct {
-	since   time.Time // when the permits of the first refusal were due
-	lastDue time.Time // when those of the last one are due
-	lasted  time.Duration
+	since         time.Time // when the permits of the first call were due
+	expectedUntil time.Time // a later refusal starts a new series
+	refusals      int
+	unreported    time.Duration // the length of the series at its last refusal, if that is to be logged
 }
 
-// refused records that a reservation has postponed the permits of a call until due.
+// refused records that a waiter has postponed the permits of a call until due.
 func (s *starvation) refused(now, due time.Time) {
-	if now.Sub(s.lastDue) > returnMax {
-		s.since = due
+	if now.After(s.expectedUntil) {
+		*s = starvation{since: due}
 	}
-	s.lastDue = due
-	s.lasted = now.Sub(s.since)
+	s.expectedUntil = due.Add(returnMax)
+	s.refusals++
+	if lasted := now.Sub(s.since); lasted >= starvedAfter && s.refusals >= refusalsMin {
+		s.unreported = lasted
+	}
 }
 
-// takeReport returns how long the starvation has lasted, if a refusal since the last call has made that too long, or else 0.
+// takeReport returns the length of the series if a refusal since the last call is to be logged, or else 0.
 func (s *starvation) takeReport() time.Duration {
-	lasted := s.lasted
-	s.lasted = 0
-	if lasted < starvedAfter {
-		return 0
-	}
+	lasted := s.unreported
+	s.unreported = 0
 	return lasted
 }

@@ -53,6 +53,22 @@ func TestAllowWarnsWhenWaitersLeaveItNoPermitForAMinute(t *testing.T) {
 	}
 }
 
+func TestAllowWarnsOfWaitersAtALowRate(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limit := rate.Every(3 * time.Minute)
+		l := r.load(limit, 1, 14*time.Minute)
+		l.add(r.member.Client(), 1, 1)
+		time.Sleep(4 * time.Minute)
+		for range 3 {
+			var limited *rate.LimitedError
+			require.ErrorAs(t, rate.New(r.c, name, limit, 1).Allow(r.ctx, tenant), &limited)
+			time.Sleep(limited.RetryAfter + time.Second)
+		}
+		l.finishWhole()
+		require.NotEmpty(t, r.log.Lines(starved))
+	})
+}
+
 func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 	for cause, refuse := range map[string]func(*rig){
 		"the rate is low": func(r *rig) {
@@ -66,7 +82,7 @@ func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 		},
 		"refusals are rare": func(r *rig) {
 			limiter := rate.New(r.c, name, 1, 1)
-			for i := range 7 {
+			for i := range 13 {
 				require.NoError(r.t, limiter.Wait(r.ctx, tenant))
 				require.NoError(r.t, limiter.Wait(r.ctx, tenant))
 				if i%6 == 0 {
@@ -74,6 +90,27 @@ func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 				}
 				time.Sleep(30 * time.Second)
 			}
+		},
+		"other calls of Allow get permits": func(r *rig) {
+			limiter := rate.New(r.c, name, 1, 1)
+			other := rate.New(r.member.Client(), name, 1, 1)
+			for range 10 {
+				require.NoError(r.t, other.Allow(r.ctx, tenant))
+				require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
+				require.NoError(r.t, limiter.Wait(r.ctx, tenant))
+				require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
+				time.Sleep(10 * time.Second)
+			}
+		},
+		"Allow comes before and after a Wait": func(r *rig) {
+			l := r.load(1, 1, 80*time.Second)
+			l.add(r.member.Client(), 1, 1)
+			for range 2 {
+				time.Sleep(5500 * time.Millisecond)
+				require.ErrorIs(r.t, rate.New(r.c, name, 1, 1).Allow(r.ctx, tenant), rate.ErrLimited)
+				time.Sleep(time.Minute)
+			}
+			l.finishWhole()
 		},
 		"Allow gets some permits": func(r *rig) {
 			limiter := rate.New(r.c, name, 1, 1)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -15,10 +16,6 @@ import (
 )
 
 const (
-	// A client requests the turn when it has lost lossesMin swaps in a row, and the first of them is losingMin ago. Its first
-	// loss may be due to an old copy of the key. Between equal clients close to the cluster, turns would cost more than races.
-	lossesMin = 2
-	losingMin = 20 * time.Millisecond
 	// turnTTL is for the lease pool, whose leases last a second longer.
 	turnTTL = 2 * time.Second
 	// turnRoundTrips is how many round trips pass at most from the grant of a turn's lease to the holder's swap.
@@ -27,15 +24,11 @@ const (
 	roundTripMax = (turnTTL + time.Second) / turnRoundTrips
 	// seniority is by how much a ticket must be older than the holder's to take the turn away, which wastes a round trip.
 	seniority = 100 * time.Millisecond
-	// A client that waits for another's turn tries again after 1/blockedShare of the time since its first loss.
-	blockedShare    = 8
-	blockedPauseMin = time.Millisecond
-	blockedPauseMax = 50 * time.Millisecond
 )
 
 // turn sends a client's swaps of one key. The client with the shortest round trip wins every race between swaps, so a client
 // that keeps losing requests the turn: if its next swap is lost too, the same transaction stores its ticket in the turn key.
-// No other client can swap while that key exists. One goroutine at a time uses a turn.
+// The other clients wait while that key exists. One goroutine at a time uses a turn.
 //
 // Invariants:
 //
@@ -47,19 +40,12 @@ type turn struct {
 	client *client.Client
 	key    string
 
-	denied    bool          // the client's role covers the bucket's key alone
-	roundTrip time.Duration // of the last transaction
-	losses    losses
-	held      bool
+	contention contention
+	denied     bool   // the client's role covers the bucket's key alone
+	ticket     ticket // zero until a swap is lost
+	held       bool
 	// cleanedUp lets Client.Close continue. It is set while the turn key may have the ticket.
 	cleanedUp func()
-}
-
-// losses are a client's consecutive lost swaps.
-type losses struct {
-	count  int
-	since  time.Time
-	ticket ticket
 }
 
 // ticket is a client's place among those that have lost swaps.
@@ -85,44 +71,38 @@ func newTurn(c *client.Client, bucketKey string) turn {
 	return turn{client: c, key: bucketKey + layout.RateTurnSuffix}
 }
 
-// lost counts a lost swap. at is the time of the record that the swap has found.
-func (t *turn) lost(at int64) {
-	if t.losses.count == 0 {
-		t.losses = losses{since: time.Now(), ticket: newTicket(at)}
+// failed records a swap that was lost or blocked. at is the time of the record that the swap has found.
+func (t *turn) failed(result swapResult, at int64) {
+	if t.ticket == (ticket{}) {
+		t.ticket = newTicket(at)
 	}
-	t.losses.count++
+	t.contention.failed(result, time.Now())
 }
 
-// expectLosses lets a distant client that has just needed the turn request it with its next swap, which halves the time between
-// its writes. The others then wait twice as often, so the bucket must save their permits: it is full after refill.
+// won records a successful swap.
+func (t *turn) won() {
+	t.contention.sinceWin = 0
+	t.end()
+}
+
+// expectLosses is for a client that has needed the turn to write a record with the time at. See [contention.expectLosses].
 func (t *turn) expectLosses(at int64, refill time.Duration) {
-	if t.roundTrip >= losingMin && t.roundTrip <= refill {
-		t.losses = losses{count: lossesMin, since: time.Now().Add(-t.roundTrip), ticket: newTicket(at)}
+	if t.contention.expectLosses(refill, time.Now()) {
+		t.ticket = newTicket(at)
 	}
 }
 
-// isWanted reports whether the client needs the turn, and can use it within timeLeft.
-func (t *turn) isWanted(timeLeft time.Duration) bool {
-	losing := t.losses.count >= lossesMin && time.Since(t.losses.since) >= losingMin
-	return losing && t.roundTrip < roundTripMax && turnRoundTrips*t.roundTrip < timeLeft
-}
-
-// pause returns how long to wait after another client's turn has stopped a swap. That turn is likely to end soon, but lasts
-// for seconds if its client has died.
-func (t *turn) pause() time.Duration {
-	return min(max(time.Since(t.losses.since)/blockedShare, blockedPauseMin), blockedPauseMax)
-}
-
-// commit sends a swap for callers that wait for timeLeft. Unless the swap succeeds, the client may hold the turn afterwards,
-// and must then swap again at once or call release.
-func (t *turn) commit(ctx context.Context, s swapRequest, timeLeft time.Duration) (*client.TxnResult, error) {
-	if t.denied {
-		return t.send(ctx, []client.Compare{s.unchanged}, []client.Op{s.put}, s.get)
+// commit sends a swap. Unless the swap succeeds, the client may hold the turn afterwards, and must then swap again at once or
+// call release.
+func (t *turn) commit(ctx context.Context, s swapRequest, callers deadlines) (*client.TxnResult, error) {
+	now := time.Now()
+	if t.denied || t.contention.mustOvertake(callers.urgent, now) {
+		return t.ignore(ctx, s)
 	}
 	if t.held {
 		return t.use(ctx, s)
 	}
-	if !t.isWanted(timeLeft) {
+	if !t.contention.wantsTurn(callers.longest, now) {
 		return t.respect(ctx, s)
 	}
 	res, err := t.request(ctx, s)
@@ -134,11 +114,16 @@ func (t *turn) commit(ctx context.Context, s swapRequest, timeLeft time.Duration
 	return res, err
 }
 
+// ignore swaps even if another client has the turn.
+func (t *turn) ignore(ctx context.Context, s swapRequest) (*client.TxnResult, error) {
+	return t.send(ctx, []client.Compare{s.unchanged}, []client.Op{s.put}, s.get)
+}
+
 // respect swaps unless another client has the turn.
 func (t *turn) respect(ctx context.Context, s swapRequest) (*client.TxnResult, error) {
 	res, err := t.send(ctx, []client.Compare{s.unchanged, client.Missing(t.key)}, []client.Op{s.put}, s.get)
 	if errors.Is(err, client.ErrPermissionDenied) {
-		res, err = t.send(ctx, []client.Compare{s.unchanged}, []client.Op{s.put}, s.get)
+		res, err = t.ignore(ctx, s)
 		t.denied = err == nil
 	}
 	return res, err
@@ -150,15 +135,15 @@ func (t *turn) request(ctx context.Context, s swapRequest) (*client.TxnResult, e
 	if err != nil {
 		return nil, err
 	}
-	muchYounger := ticket{at: t.losses.ticket.at + seniority.Microseconds()}
+	muchYounger := ticket{at: t.ticket.at + seniority.Microseconds()}
 	taken := client.Value(t.key).Less(muchYounger.value())
-	take := client.OpTxn([]client.Compare{taken}, nil, []client.Op{client.OpPut(t.key, t.losses.ticket.value(), client.WithLease(lease))})
-	t.cleanedUp = t.client.Cleanup()
+	take := client.OpTxn([]client.Compare{taken}, nil, []client.Op{client.OpPut(t.key, t.ticket.value(), client.WithLease(lease))})
+	t.cleanedUp = delayClose(t.client)
 	res, err := t.send(ctx, []client.Compare{s.unchanged, client.Missing(t.key)}, []client.Op{s.put}, s.get, take, client.OpGet(t.key))
 	if err != nil {
 		return nil, err
 	}
-	t.held = bytes.Equal(holderAfter(res), t.losses.ticket.value())
+	t.held = bytes.Equal(holderAfter(res), t.ticket.value())
 	if !t.held {
 		t.notHeld()
 	}
@@ -191,21 +176,23 @@ func holderAfter(res *client.TxnResult) []byte {
 	return found[0].Value
 }
 
-// end is for a client that needs no further swap for now. It releases the turn, and forgets the losses.
+// end is for a client that needs no further swap for now. It gives up the ticket. If the turn key may have the ticket, end
+// deletes that key in the background.
 func (t *turn) end() {
-	t.release()
-	t.losses = losses{}
-}
-
-// release deletes the turn key in the background, if that may have the client's ticket. The ticket ends then.
-func (t *turn) release() {
-	if t.cleanedUp == nil {
-		return
+	if t.cleanedUp != nil {
+		commitInBackground(t.client, t.deleteOwn(), t.cleanedUp)
 	}
-	commitInBackground(t.client, t.deleteOwn(), t.cleanedUp)
 	t.cleanedUp = nil
 	t.held = false
-	t.losses = losses{}
+	t.ticket = ticket{}
+	t.contention.series = series{}
+}
+
+// release is end if the client may hold the turn. Otherwise the losses still count for the client's next call.
+func (t *turn) release() {
+	if t.cleanedUp != nil {
+		t.end()
+	}
 }
 
 // notHeld records that the turn key does not have the ticket.
@@ -213,6 +200,17 @@ func (t *turn) notHeld() {
 	t.cleanedUp()
 	t.cleanedUp = nil
 	t.held = false
+}
+
+// delayClose makes Client.Close wait until done is called, so that a program that exits releases its turn. That ends after
+// roundTripMax, because in an outage Close would wait in vain, and then warn of lost work.
+func delayClose(c *client.Client) (done func()) {
+	cleanedUp := sync.OnceFunc(c.Cleanup())
+	limit := time.AfterFunc(roundTripMax, cleanedUp)
+	return func() {
+		limit.Stop()
+		cleanedUp()
+	}
 }
 
 func commitInBackground(c *client.Client, release client.Op, done func()) {
@@ -227,7 +225,7 @@ func commitInBackground(c *client.Client, release client.Op, done func()) {
 	}
 }
 
-func (t *turn) isOwn() client.Compare { return client.Value(t.key).Equal(t.losses.ticket.value()) }
+func (t *turn) isOwn() client.Compare { return client.Value(t.key).Equal(t.ticket.value()) }
 
 func (t *turn) deleteOwn() client.Op {
 	return client.OpTxn([]client.Compare{t.isOwn()}, []client.Op{client.OpDelete(t.key)}, nil)
@@ -240,7 +238,7 @@ func (t *turn) send(ctx context.Context, conditions []client.Compare, then []cli
 		sent := time.Now()
 		res, err = t.client.Txn().If(conditions...).Then(then...).Else(otherwise...).Commit(ctx)
 		if err == nil {
-			t.roundTrip = time.Since(sent)
+			t.contention.roundTrip = time.Since(sent)
 		}
 		return err
 	})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,15 +79,125 @@ func TestCrowdDoesNotKeepTheTurnFromADistantClient(t *testing.T) {
 	})
 }
 
-// The most distant client finds a reservation of another Allow each time, and must not take it for a waiter's.
-func TestReservationsOfAllowTakeNoPrecedence(t *testing.T) {
+// The most distant client finds a reservation of another Allow each time, and must not take it for a waiter's. The closest
+// client hardly ever reserves, and must not be left without permits.
+func TestReservationsOfAllowStarveNoClient(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(5, 1, 20*time.Second)
 		for _, roundTrip := range []time.Duration{near, far, far, far, far, far, far, 5 * far} {
 			l.addAllow(r.clientWith(away(roundTrip)))
 		}
 		l.finishWhole()
-		require.GreaterOrEqual(t, slices.Min(l.shares), 4, "%v", l.shares)
+		require.GreaterOrEqual(t, slices.Min(l.shares), 3, "%v", l.shares)
+	})
+}
+
+func TestRetryAfterIsExactAfterALostSwap(t *testing.T) {
+	for _, waits := range []bool{false, true} {
+		t.Run(fmt.Sprint("waits=", waits), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				distant := rate.New(r.clientWith(away(5*far)), name, 1, 1)
+				require.NoError(t, distant.Allow(r.ctx, "another key")) // connects
+				require.NoError(t, rate.New(r.c, name, 1, 1).Allow(r.ctx, tenant))
+				if waits {
+					require.NoError(t, rate.New(r.c, name, 1, 1).Wait(r.ctx, tenant))
+				}
+				due := time.Now().Add(time.Second)
+				var limited *rate.LimitedError
+				require.ErrorAs(t, distant.Allow(r.ctx, tenant), &limited)
+				require.InDelta(t, time.Until(due), limited.RetryAfter, float64(time.Millisecond))
+			})
+		})
+	}
+}
+
+// countTurns counts the turns that a client gets.
+func countTurns(turns *atomic.Int64) grpc.UnaryClientInterceptor {
+	return afterSwap(func(_ context.Context, res *pb.TxnResponse) error {
+		if givesTurn(res) {
+			turns.Add(1)
+		}
+		return nil
+	})
+}
+
+func TestTurnsEndWithTheContention(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var turns atomic.Int64
+		distant := r.clientWith(away(far), countTurns(&turns))
+		l := r.load(50, 20, 2*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		for l.ctx.Err() == nil {
+			require.NoError(t, rate.New(distant, name, 50, 20).Wait(r.ctx, tenant))
+		}
+		l.finishWhole()
+		require.Positive(t, turns.Swap(0))
+		for range 5 {
+			time.Sleep(time.Second)
+			require.NoError(t, rate.New(r.c, name, 50, 20).Wait(r.ctx, tenant))
+			require.NoError(t, rate.New(distant, name, 50, 20).Wait(r.ctx, tenant))
+		}
+		require.Zero(t, turns.Load())
+	})
+}
+
+func TestTurnTimesOutNoCallOfAnotherClient(t *testing.T) {
+	for way, take := range map[string]func(*rate.Limiter, context.Context, string) error{
+		"Wait": (*rate.Limiter).Wait, "Allow": (*rate.Limiter).Allow,
+	} {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				var turns atomic.Int64
+				l := r.load(ample, ample, 3*time.Second)
+				l.add(r.clientWith(away(5*far), countTurns(&turns)), 1, 1)
+				limiter := rate.New(r.clientWith(away(near)), name, ample, ample)
+				for l.ctx.Err() == nil {
+					require.NoError(t, take(limiter, r.within(100*time.Millisecond), tenant))
+					time.Sleep(20 * time.Millisecond)
+				}
+				l.finishWhole()
+				require.Positive(t, turns.Load())
+			})
+		})
+	}
+}
+
+func TestDistantClientWithShortDeadlinesGetsPermits(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 20, 3*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		time.Sleep(time.Second) // until the burst is used
+		limiter := rate.New(r.clientWith(away(far)), name, 50, 20)
+		granted := 0
+		for l.ctx.Err() == nil {
+			if limiter.Wait(r.within(6*far), tenant) == nil {
+				granted++
+			}
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, granted, 10)
+	})
+}
+
+func TestCloseInAnOutageDoesNotWarnOfATurn(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		hangs := make(chan struct{})
+		distant := r.clientWith(away(far), onTurn(func(ctx context.Context, _ *pb.TxnResponse) error {
+			close(hangs)
+			<-ctx.Done()
+			return errLost
+		}))
+		waited := make(chan error, 1)
+		go func() { waited <- rate.New(distant, name, 50, 1).Wait(r.ctx, tenant) }()
+		<-hangs
+		began := time.Now()
+		require.NoError(t, distant.Close())
+		require.LessOrEqual(t, time.Since(began), time.Second)
+		require.ErrorIs(t, <-waited, client.ErrClosed)
+		l.finishWhole()
+		require.Empty(t, r.log.String())
 	})
 }
 
@@ -106,13 +217,17 @@ func TestUncontendedGrantIsOneRequest(t *testing.T) {
 func onTurn(fault func(context.Context, *pb.TxnResponse) error) grpc.UnaryClientInterceptor {
 	var once sync.Once
 	return afterSwap(func(ctx context.Context, res *pb.TxnResponse) (err error) {
-		for _, op := range res.GetResponses() {
-			nested := op.GetResponseTxn().GetResponses()
-			if len(nested) > 0 && nested[0].GetResponsePut() != nil {
-				once.Do(func() { err = fault(ctx, res) })
-			}
+		if givesTurn(res) {
+			once.Do(func() { err = fault(ctx, res) })
 		}
 		return err
+	})
+}
+
+func givesTurn(res *pb.TxnResponse) bool {
+	return slices.ContainsFunc(res.GetResponses(), func(op *pb.ResponseOp) bool {
+		nested := op.GetResponseTxn().GetResponses()
+		return len(nested) > 0 && nested[0].GetResponsePut() != nil
 	})
 }
 
@@ -195,31 +310,6 @@ func TestTurnsThatAreIgnoredStopNoOtherClient(t *testing.T) {
 		require.GreaterOrEqual(t, l.shares[1], len(l.grants)/4, "%v", l.shares)
 		require.NotEmpty(t, r.log.Lines("other clients always write the key first; upgrade all clients"))
 	})
-}
-
-func TestClientWithoutTimeForATurnTakesNone(t *testing.T) {
-	for way, call := range map[string]struct{ roundTrip, timeout time.Duration }{
-		"slow":      {1100 * time.Millisecond, time.Minute},
-		"impatient": {5 * far, 8 * far},
-	} {
-		t.Run(way, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
-				l := r.load(10, 1, 20*time.Second)
-				l.add(r.clientWith(away(near)), 1, 1)
-				limiter := rate.New(r.clientWith(away(call.roundTrip), onTurn(func(context.Context, *pb.TxnResponse) error {
-					t.Error("the client has taken the turn")
-					return nil
-				})), name, 10, 1)
-				for l.ctx.Err() == nil {
-					ctx, cancel := context.WithTimeout(l.ctx, call.timeout)
-					_ = limiter.Wait(ctx, tenant)
-					cancel()
-				}
-				l.finishWhole()
-				require.GreaterOrEqual(t, len(l.grants), 195)
-			})
-		})
-	}
 }
 
 func TestNoSpaceForTheTurnFailsNoCall(t *testing.T) {
