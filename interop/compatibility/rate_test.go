@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -28,6 +29,8 @@ const (
 func runRates(t *testing.T, endpoints []string) {
 	for name, test := range map[string]func(*rateRig){
 		"burst": rateSharesItsBurst, "windows": rateBoundsEveryWindow, "turns": rateGivesTurns, "expiry": rateKeysExpire,
+		"distant": rateServesADistantClient, "seniority": rateTurnGoesToTheOlderTicket, "release": rateTurnIsReleased,
+		"lost-turn": rateTurnEndsWithALostSwap,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -44,8 +47,8 @@ type rateRig struct {
 	namespace string
 }
 
-func (r *rateRig) connect() *client.Client {
-	c, err := client.New(client.Config{Endpoints: r.endpoints, Namespace: r.namespace, Logger: slog.New(slog.DiscardHandler)})
+func (r *rateRig) connect(opts ...grpc.DialOption) *client.Client {
+	c, err := client.New(client.Config{Endpoints: r.endpoints, Namespace: r.namespace, Logger: slog.New(slog.DiscardHandler), DialOptions: opts})
 	require.NoError(r, err)
 	r.Cleanup(func() { _ = c.Close() })
 	return c
