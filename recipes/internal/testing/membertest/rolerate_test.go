@@ -1,11 +1,22 @@
 package membertest
 
 import (
+	"context"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/recipes/rate"
 )
 
@@ -21,4 +32,83 @@ func useRate(r *roleRig, a, b *client.Client) {
 	r.ok(limiter(b).WaitN(r.ctx, key, 2))
 	r.member.Elapse(time.Minute) // the key and its lease expire
 	r.ok(limiter(a).AllowN(r.ctx, key, 2))
+}
+
+// contendedKey is the limiter's key in the tests of turns.
+const contendedKey = "acme"
+
+// rateWaiter is a client of a user, at a distance from the member.
+type rateWaiter struct {
+	user      string
+	roundTrip time.Duration
+
+	permits int
+	log     logtest.Recorder
+}
+
+func (w *rateWaiter) delay(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	time.Sleep(w.roundTrip / 2)
+	defer time.Sleep(w.roundTrip / 2)
+	return invoke(ctx, method, req, reply, cc, opts...)
+}
+
+// contend lets clients wait for 50 permits a second, for five seconds. No client may get an error.
+func (r *roleRig) contend(waiters ...*rateWaiter) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	var running sync.WaitGroup
+	for _, w := range waiters {
+		c := r.loginWith(w.user, client.Config{
+			Logger:      w.log.Logger(slog.LevelInfo),
+			DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(w.delay)},
+		})
+		running.Go(func() {
+			for {
+				if err := rate.New(c, roleName, 50, 1).Wait(ctx, contendedKey); err != nil {
+					assert.ErrorIs(r, err, context.Canceled)
+					return
+				}
+				w.permits++
+			}
+		})
+	}
+	r.member.Elapse(5 * time.Second)
+	cancel()
+	running.Wait()
+}
+
+func TestRoleOfTheManualTakesTurnsOfARate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRoleRig(t)
+		r.addUser("app", client.ReadWrite, manualRoles(t)["rate"].grants)
+		distant := &rateWaiter{user: "app", roundTrip: 60 * time.Millisecond}
+		r.contend(distant, &rateWaiter{user: "app", roundTrip: time.Millisecond}, &rateWaiter{user: "app", roundTrip: time.Millisecond})
+		require.GreaterOrEqual(t, distant.permits, 10)
+		require.Empty(t, distant.log.String())
+		require.Contains(t, r.writtenKeys(), layout.RateKey(roleName, contendedKey)+layout.RateTurnSuffix)
+		r.requireNoDenials()
+	})
+}
+
+// A role that covers only the bucket cannot read the turn key. A distant client with the manual's role takes turns meanwhile.
+func TestRoleOfOneBucketGetsPermits(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRoleRig(t)
+		bucket := layout.RateKey(roleName, contendedKey)
+		r.addUser("narrow", client.ReadWrite, []grant{{key: bucket}})
+		r.addUser("app", client.ReadWrite, manualRoles(t)["rate"].grants)
+		narrow := []*rateWaiter{{user: "narrow", roundTrip: time.Millisecond}, {user: "narrow", roundTrip: 2 * time.Millisecond}}
+		r.contend(narrow[0], narrow[1], &rateWaiter{user: "app", roundTrip: 60 * time.Millisecond})
+		for _, w := range narrow {
+			require.GreaterOrEqual(t, w.permits, 60)
+			require.Empty(t, w.log.String())
+		}
+		require.Contains(t, r.writtenKeys(), bucket+layout.RateTurnSuffix)
+
+		r.member.Elapse(2 * time.Second)
+		audit, err := os.ReadFile(r.auditLog)
+		r.ok(err)
+		require.Equal(t, len(narrow), strings.Count(string(audit), "denied"), "%s", audit)
+	})
 }

@@ -96,8 +96,13 @@ func (r *roleRig) ok(errs ...error) {
 	require.NoError(r, errors.Join(errs...))
 }
 
-func (r *roleRig) login(user string) *client.Client {
-	c, _ := r.member.ClientWith(client.Config{Username: user, Password: "secret", Namespace: "shop/"})
+func (r *roleRig) login(user string) *client.Client { return r.loginWith(user, client.Config{}) }
+
+func (r *roleRig) loginWith(user string, config client.Config) *client.Client {
+	config.Username = user
+	config.Password = "secret"
+	config.Namespace = "shop/"
+	c, _ := r.member.ClientWith(config)
 	return c
 }
 
