@@ -14,13 +14,28 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// putBuckets stores n copies of a real token bucket, and returns them as a scan lists them.
+// takeTurn makes a limiter write the bucket "0" with a turn, and returns the turn's value. The limiter needs the turn because
+// the turn key exists, and gets it because that key's value sorts after all tickets.
+func takeTurn(t *testing.T, c *client.Client) string {
+	const key = "rate/crm/0.turn"
+	youngest, err := c.Put(t.Context(), key, []byte("~"))
+	require.NoError(t, err)
+	require.NoError(t, rate.New(c, "crm", rate.Every(time.Hour), 2).Allow(t.Context(), "0"))
+	res, err := c.Get(t.Context(), key, client.AtRevision(youngest.Revision+1))
+	require.NoError(t, err)
+	require.Len(t, res.KVs, 1)
+	require.EqualValues(t, 2, res.KVs[0].Version)
+	return string(res.KVs[0].Value)
+}
+
+// putBuckets stores n copies of a real token bucket, and a turn for a tenth of them. It returns the keys as a scan lists them.
 func putBuckets(t *testing.T, c *client.Client, n int) []client.KV {
-	require.NoError(t, rate.New(c, "crm", rate.Every(time.Hour), 1).Allow(t.Context(), "0"))
+	turn := takeTurn(t, c)
 	first, err := c.Get(t.Context(), "rate/crm/0")
 	require.NoError(t, err)
 	require.Len(t, first.KVs, 1)
 	putMany(t, c, "rate/crm/%d", n, string(first.KVs[0].Value), client.WithLease(first.KVs[0].Lease))
+	putMany(t, c, "rate/crm/%d.turn", n/10, turn, client.WithLease(first.KVs[0].Lease))
 	all, err := c.Get(t.Context(), "rate/", client.Prefix(), client.KeysOnly())
 	require.NoError(t, err)
 	return all.KVs

@@ -3,9 +3,11 @@ package inventory
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/counter"
@@ -117,7 +119,7 @@ func (p *program) useMembership() {
 	p.awaitKeys(p.made.add(locks, "app/team.shares/eu")) // a share is a lock
 }
 
-// useRates leaves many token buckets, and some whose names and keys resemble those of other recipes.
+// useRates leaves many token buckets with turns, and some whose names and keys resemble those of other recipes.
 func (p *program) useRates() {
 	take := func(name, key string) { p.must(rate.New(p.client, name, rate.Every(time.Hour), 1).Allow(p.ctx, key)) }
 	for tenant := range 50 {
@@ -133,6 +135,19 @@ func (p *program) useRates() {
 	p.must(err)
 	bucket := res.KVs[0]
 	p.must(errorOf(p.client.Put(p.ctx, "rate/faq/"+bucket.Lease.String(), bucket.Value, client.WithLease(bucket.Lease))))
+	p.addTurns(bucket.Lease)
+}
+
+// addTurns gives each token bucket a turn. A limiter would keep one only for a round trip.
+func (p *program) addTurns(lease client.LeaseID) {
+	const turn = layout.BucketStart + `0,"turn":"0001800000000000000-0000002a"}`
+	res, err := p.client.Get(p.ctx, layout.RateRoot, client.Prefix())
+	p.must(err)
+	for _, kv := range res.KVs {
+		if strings.HasPrefix(string(kv.Value), layout.BucketStart) {
+			p.must(errorOf(p.client.Put(p.ctx, kv.Key+layout.RateTurnSuffix, []byte(turn), client.WithLease(lease))))
+		}
+	}
 }
 
 func (p *program) useValues() {
