@@ -129,7 +129,7 @@ func (c *core[T, O]) stats(ctx context.Context) (Stats, error) {
 	ctx, cancel := retry.Bounded(ctx, c.client)
 	defer cancel()
 	stats, err := c.table.Stats(ctx)
-	return Stats(stats), c.wrap("read", err)
+	return Stats{Waiting: stats.Waiting, Refused: stats.Refused, OldestAge: stats.OldestAge}, c.wrap("read", err)
 }
 
 func (c *core[T, O]) wrap(verb string, err error) error {

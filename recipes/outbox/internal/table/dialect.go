@@ -1,7 +1,7 @@
 package table
 
 import (
-	"strconv"
+	"encoding/json"
 	"strings"
 )
 
@@ -16,13 +16,13 @@ type dialect struct {
 	probe        string // destination; only this kind of database accepts it
 	unsafe       string // → name and value of each setting that an outbox cannot work with; may be empty
 	insert       string // id, destination, data
-	poll         string // destination → the database's identity or NULL, if a row waits
+	poll         string // destination → the table's bytes; NULL if no row waits, else the database's identity or ''
 	createSource string // identity
 	oldest       string // destination, identity, most rows, most bytes → id, data
 	refuse       string // reason, id
-	stats        string // destination, destination → refused rows, waiting rows, age in seconds or NULL
+	stats        string // destination, destination → refused rows, waiting rows, first seq or 0, age in seconds or NULL
 
-	delete func(n int) string // n ids
+	delete func(ids []string) (statement string, args []any)
 }
 
 var dialects = []*dialect{&postgreSQL, &mySQL}
@@ -32,8 +32,10 @@ var postgreSQL = dialect{
 
 	probe:  `SELECT id FROM latchkey_outbox WHERE destination = $1 LIMIT 0`,
 	insert: `INSERT INTO latchkey_outbox (id, destination, data) VALUES ($1, $2, $3)`,
-	poll: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox
-		WHERE destination = $1 AND refused IS NULL ORDER BY seq LIMIT 1`,
+	poll: `SELECT pg_relation_size('latchkey_outbox'), (
+			SELECT coalesce((SELECT id FROM latchkey_outbox_source), '') FROM latchkey_outbox
+			WHERE destination = $1 AND refused IS NULL ORDER BY seq LIMIT 1
+		)`,
 	createSource: `INSERT INTO latchkey_outbox_source (one, id) VALUES (1, $1) ON CONFLICT DO NOTHING`,
 	// Without statistics, the planner expects fewer rows than a plain LIMIT, and sorts the whole backlog in each round.
 	oldest: `SELECT id, data FROM (
@@ -47,7 +49,7 @@ var postgreSQL = dialect{
 	delete: postgreSQLDelete,
 	refuse: `UPDATE latchkey_outbox SET refused = $1 WHERE id = $2`,
 	stats: `SELECT (SELECT count(*) FROM latchkey_outbox WHERE destination = $1 AND refused IS NOT NULL),
-			count(*), date_part('epoch', CURRENT_TIMESTAMP - min(created_at))
+			count(*), coalesce(min(seq), 0), date_part('epoch', CURRENT_TIMESTAMP - min(created_at))
 		FROM latchkey_outbox WHERE destination = $2 AND refused IS NULL`,
 }
 
@@ -59,8 +61,11 @@ var mySQL = dialect{
 		WHERE Variable_name IN ('autocommit', 'transaction_isolation', 'tx_isolation') AND Value IN ('OFF', 'READ-UNCOMMITTED')
 		OR Variable_name = 'sql_safe_updates' AND Value = 'ON'`,
 	insert: `INSERT INTO latchkey_outbox (id, destination, data) VALUES (?, ?, ?)`,
-	poll: `SELECT (SELECT id FROM latchkey_outbox_source) FROM latchkey_outbox FORCE INDEX (latchkey_outbox_next)
-		WHERE destination = ? AND waiting = 1 LIMIT 1`,
+	// The statements name their indexes, so the table's size does not matter.
+	poll: `SELECT 0, (
+			SELECT coalesce((SELECT id FROM latchkey_outbox_source), '') FROM latchkey_outbox FORCE INDEX (latchkey_outbox_next)
+			WHERE destination = ? AND waiting = 1 LIMIT 1
+		)`,
 	createSource: `INSERT IGNORE INTO latchkey_outbox_source (one, id) VALUES (1, ?)`,
 	// MySQL copies the columns of a derived table, so data is joined last.
 	oldest: `SELECT o.id, o.data FROM (
@@ -74,21 +79,23 @@ var mySQL = dialect{
 	delete: mySQLDelete,
 	refuse: `UPDATE latchkey_outbox SET refused = ? WHERE id = ?`,
 	stats: `SELECT (SELECT count(*) FROM latchkey_outbox WHERE destination = ? AND waiting = 0),
-			count(*), timestampdiff(MICROSECOND, min(created_at), utc_timestamp(6)) / 1e6
+			count(*), coalesce(min(seq), 0), timestampdiff(MICROSECOND, min(created_at), utc_timestamp(6)) / 1e6
 		FROM latchkey_outbox WHERE destination = ? AND waiting = 1`,
 }
 
-func postgreSQLDelete(n int) string {
-	placeholders := make([]string, n)
-	for i := range placeholders {
-		placeholders[i] = "$" + strconv.Itoa(i+1)
-	}
-	return `DELETE FROM latchkey_outbox WHERE id IN (` + strings.Join(placeholders, ", ") + `)`
+// postgreSQLDelete has one text, and so one cached plan, for any number of ids. Every driver can send JSON, unlike an array.
+func postgreSQLDelete(ids []string) (statement string, args []any) {
+	list, _ := json.Marshal(ids) // strings always encode
+	return `DELETE FROM latchkey_outbox WHERE id = ANY (ARRAY(SELECT json_array_elements_text($1)))`, []any{string(list)}
 }
 
 // mySQLDelete looks up each id. For a list after IN, MariaDB scans a small table despite FORCE INDEX, and then waits for the
 // rows of every open transaction.
-func mySQLDelete(n int) string {
-	return `DELETE o FROM (SELECT ? AS id` + strings.Repeat(` UNION ALL SELECT ?`, n-1) + `) relayed
+func mySQLDelete(ids []string) (statement string, args []any) {
+	for _, id := range ids {
+		args = append(args, id)
+	}
+	statement = `DELETE o FROM (SELECT ? AS id` + strings.Repeat(` UNION ALL SELECT ?`, len(ids)-1) + `) relayed
 		STRAIGHT_JOIN latchkey_outbox o FORCE INDEX (PRIMARY) ON o.id = CONVERT(relayed.id USING ascii) COLLATE ascii_bin`
+	return statement, args
 }

@@ -51,3 +51,16 @@ func query[R any](ctx context.Context, db *sql.DB, scan func(*sql.Rows, *R) erro
 	}
 	return rows, nil
 }
+
+// queryOne returns the only row of a result.
+func queryOne[R any](ctx context.Context, db *sql.DB, scan func(*sql.Rows, *R) error, statement string, args ...any) (R, error) {
+	var none R
+	rows, err := query(ctx, db, scan, statement, args...)
+	if err != nil {
+		return none, err
+	}
+	if len(rows) == 0 {
+		return none, sql.ErrNoRows
+	}
+	return rows[0], nil
+}

@@ -35,6 +35,7 @@ type Table struct {
 	db          *sql.DB
 	sql         *dialect
 	destination string
+	plans       plans
 }
 
 // Open checks the tables and the connection's settings, and finds the database's dialect.
@@ -105,14 +106,14 @@ func (t *Table) Insert(ctx context.Context, tx Execer, data []byte) error {
 
 // Poll returns "" if no row waits. Otherwise it returns the database's identity, which it creates if necessary.
 func (t *Table) Poll(ctx context.Context) (source string, _ error) {
-	scan := func(r *sql.Rows, id *sql.NullString) error { return r.Scan(id) }
 	for range 2 {
-		ids, err := query(ctx, t.db, scan, t.sql.poll, t.destination)
-		if err != nil || len(ids) == 0 {
+		found, err := queryOne(ctx, t.db, scanPoll, t.plans.label(t.sql.poll), t.destination)
+		if err != nil {
 			return "", err
 		}
-		if ids[0].String != "" {
-			return ids[0].String, nil
+		t.plans.observe(found.tableBytes)
+		if !found.source.Valid || found.source.String != "" {
+			return found.source.String, nil
 		}
 		if err := exec(ctx, t.db, t.sql.createSource, rand.Text()); err != nil {
 			return "", err
@@ -120,6 +121,13 @@ func (t *Table) Poll(ctx context.Context) (source string, _ error) {
 	}
 	return "", errors.New("latchkey_outbox_source has no id after an insert; every statement must reach the primary")
 }
+
+type pollResult struct {
+	tableBytes int64
+	source     sql.NullString
+}
+
+func scanPoll(r *sql.Rows, p *pollResult) error { return r.Scan(&p.tableBytes, &p.source) }
 
 // Row is a committed row.
 type Row struct {
@@ -131,7 +139,7 @@ type Row struct {
 // the identity source.
 func (t *Table) Oldest(ctx context.Context, source string, rowsMax, bytesMax int) ([]Row, error) {
 	scan := func(r *sql.Rows, row *Row) error { return r.Scan(&row.ID, &row.Data) }
-	return query(ctx, t.db, scan, t.sql.oldest, t.destination, source, rowsMax, bytesMax)
+	return query(ctx, t.db, scan, t.plans.label(t.sql.oldest), t.destination, source, rowsMax, bytesMax)
 }
 
 // Delete deletes rows, which need not exist.
@@ -139,18 +147,15 @@ func (t *Table) Delete(ctx context.Context, ids []string) error {
 	if len(ids) == 0 {
 		return nil
 	}
-	args := make([]any, len(ids))
-	for i, id := range ids {
-		args[i] = id
-	}
-	return exec(ctx, t.db, t.sql.delete(len(ids)), args...)
+	statement, args := t.sql.delete(ids)
+	return exec(ctx, t.db, t.plans.label(statement), args...)
 }
 
 // Refuse sets a row aside. The reason is stored as printable ASCII, which every encoding has.
 func (t *Table) Refuse(ctx context.Context, id, reason string) error {
 	reason = strings.Map(printable, reason)
 	reason = reason[:min(len(reason), reasonBytesMax)]
-	return exec(ctx, t.db, t.sql.refuse, reason, id)
+	return exec(ctx, t.db, t.plans.label(t.sql.refuse), reason, id)
 }
 
 func printable(r rune) rune {
@@ -160,28 +165,23 @@ func printable(r rune) rune {
 	return r
 }
 
-// Stats is outbox.Stats, which documents it.
+// Stats has the fields of outbox.Stats, which documents them.
 type Stats struct {
 	Waiting   int64
 	Refused   int64
 	OldestAge time.Duration
+	// FirstSeq is the column seq of the row that is relayed next, or zero.
+	FirstSeq int64
 }
 
 // Stats counts the rows.
 func (t *Table) Stats(ctx context.Context) (Stats, error) {
-	rows, err := query(ctx, t.db, scanStats, t.sql.stats, t.destination, t.destination)
-	if err != nil {
-		return Stats{}, err
-	}
-	if len(rows) == 0 {
-		return Stats{}, sql.ErrNoRows
-	}
-	return rows[0], nil
+	return queryOne(ctx, t.db, scanStats, t.plans.label(t.sql.stats), t.destination, t.destination)
 }
 
 func scanStats(r *sql.Rows, stats *Stats) error {
 	var seconds sql.NullFloat64
-	err := r.Scan(&stats.Refused, &stats.Waiting, &seconds)
+	err := r.Scan(&stats.Refused, &stats.Waiting, &stats.FirstSeq, &seconds)
 	stats.OldestAge = time.Duration(max(0, seconds.Float64) * float64(time.Second))
 	return err
 }
