@@ -59,13 +59,26 @@ func TestAWriterWarnsIfNoRelayRuns(t *testing.T) {
 	})
 }
 
+func TestAWriterSeesThatAnotherProcessMovesRows(t *testing.T) {
+	onEachDatabase(t, func(r *rig) {
+		r.commit(r.queue("mail"), "first", "second")
+		writer := r.withClient()
+		writer.commit(writer.queue("mail"), "third")
+		r.await("the writer has counted the rows", func() bool { return len(writer.hooks.backlogs.all()) > 0 })
+		// One statement makes the rows old, and sets the first aside as a relay would.
+		r.exec(`UPDATE latchkey_outbox SET created_at = created_at - INTERVAL '1' HOUR,
+			refused = CASE WHEN id = ? THEN 'damaged' END`, r.waiting()[0])
+		writer.awaitLog(logOldRows + "; a relay is moving them")
+	})
+}
+
 func TestAStuckRelayReportsItsBacklog(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
 		r.commitBacklog(r.queue("mail"))
 		r.replaceData(r.waiting()[0], "\x02")
 		relay := r.withClient()
 		stop := relay.start(relay.queue("mail").Run)
-		relay.awaitLog(logOldRows)
+		relay.awaitLog(logOldRows + "; this process runs a relay")
 		backlogs := &relay.hooks.backlogs
 		r.await("the backlog is reported", func() bool { return len(backlogs.all()) > 0 })
 		first := backlogs.all()[0]

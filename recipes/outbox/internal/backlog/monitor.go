@@ -99,6 +99,12 @@ func (m *Monitor) stopIfUnneeded(rowsWait bool) bool {
 	return true
 }
 
+func (m *Monitor) hasRelay() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.relays > 0
+}
+
 // run calls measured after each measurement, and when it returns.
 func (m *Monitor) run(ctx context.Context, measured func()) {
 	defer measured()
@@ -113,7 +119,7 @@ func (m *Monitor) run(ctx context.Context, measured func()) {
 		case err == nil:
 			last = stats
 			m.callHook(hooks.Backlog{Series: series, Waiting: stats.Waiting, Refused: stats.Refused, OldestAge: stats.OldestAge})
-			log.record(stats)
+			log.record(stats, m.hasRelay())
 		case errors.Is(err, table.ErrClosed):
 			last = table.Stats{}
 		case ctx.Err() == nil:

@@ -92,6 +92,40 @@ func TestMonitorOutlastsErrorsAndEndsWithTheLastRelay(t *testing.T) {
 	})
 }
 
+func TestWarningOfOldRowsSaysWhatIsKnownOfTheRelay(t *testing.T) {
+	oldFrom := func(seq int64) table.Stats { return table.Stats{Waiting: 100, OldestAge: tooOld, FirstSeq: seq} }
+	young := table.Stats{Waiting: 100, FirstSeq: 5}
+	for name, test := range map[string]struct {
+		relaysHere    bool
+		before, after table.Stats
+		want          string
+	}{
+		"rows stay":                         {false, young, oldFrom(5), relayUnknown},
+		"rows stay beside a relay":          {true, young, oldFrom(5), relayIsHere},
+		"another process moves rows":        {false, young, oldFrom(6), relayIsSlow},
+		"this process moves rows":           {true, young, oldFrom(6), relayIsSlow},
+		"a long transaction commits":        {false, table.Stats{}, oldFrom(5), relayUnknown},
+		"an earlier row is committed later": {false, young, oldFrom(4), relayUnknown},
+		"a relay starts with old rows":      {true, oldFrom(5), oldFrom(5), relayIsHere},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				r.stats.Store(&test.before)
+				if test.relaysHere {
+					defer r.monitor.RelayStarted()()
+				}
+				r.monitor.RowAdded()
+				time.Sleep(pauseMin / 2)
+				r.stats.Store(&test.after)
+				time.Sleep(pauseMin)
+				require.Len(t, r.log.Lines("outbox rows have waited too long"), 1)
+				require.Contains(t, r.log.String(), test.want)
+			})
+		})
+	}
+}
+
 func TestShortProgramWarnsBeforeItsClientCloses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t)
