@@ -36,6 +36,11 @@ var (
 	failurePauses = backoff.Policy{Min: 50 * time.Millisecond, Max: time.Second}
 )
 
+// commitPauses precede the polls that follow an insert of this process. Those without a pause last about as long as a commit
+// on a fast disk; a timer takes at least a millisecond. A relay has them once for each round that finds rows, so that a long
+// transaction or a series of rollbacks does not keep it polling.
+var commitPauses = []time.Duration{0, 0, 0, 0, 0, time.Millisecond, time.Millisecond}
+
 // Table is what a relay needs of a [table.Table].
 type Table interface {
 	Poll(ctx context.Context) (source string, _ error)
@@ -60,9 +65,16 @@ type Config struct {
 type relay struct {
 	conf Config
 
-	rowsMax    int // of the next round
-	idleRounds int // since a row was relayed or added
-	failures   int // consecutive
+	rowsMax  int // of the next round
+	failures int // consecutive
+	idle     idleState
+}
+
+// idleState ends when a round finds rows.
+type idleState struct {
+	rounds        int  // since a row was relayed or added
+	commitPolls   int  // how many of commitPauses are used up
+	expectsCommit bool // the next of commitPauses is due without another insert
 }
 
 // Run relays rows. It returns nil when ctx ends, or client.ErrClosed.
@@ -99,7 +111,7 @@ func (r *relay) step(ctx context.Context) {
 		r.failures++
 	case found:
 		r.failures = 0
-		r.idleRounds = 0
+		r.idle = idleState{}
 	default:
 		r.failures = 0
 		r.awaitRows(ctx)
@@ -118,12 +130,31 @@ func (r *relay) reportFailure(err error) {
 
 // awaitRows pauses until the next poll.
 func (r *relay) awaitRows(ctx context.Context) {
+	if r.idle.expectsCommit {
+		r.awaitCommit(ctx)
+		return
+	}
 	select {
 	case <-r.conf.Added:
-		r.idleRounds = 0
-		idlePauses.Wait(ctx, 0)
-	case <-time.After(idlePauses.Delay(r.idleRounds)):
-		r.idleRounds++
+		r.idle.rounds = 0
+		r.awaitCommit(ctx)
+	case <-time.After(idlePauses.Delay(r.idle.rounds)):
+		r.idle.rounds++
 	case <-ctx.Done():
+	}
+}
+
+// awaitCommit pauses after an insert.
+func (r *relay) awaitCommit(ctx context.Context) {
+	pause := idlePauses.Delay(0)
+	if r.idle.commitPolls < len(commitPauses) {
+		pause = commitPauses[r.idle.commitPolls]
+		r.idle.commitPolls++
+	}
+	r.idle.expectsCommit = r.idle.commitPolls < len(commitPauses)
+	backoff.Sleep(ctx, pause)
+	select {
+	case <-r.conf.Added: // a further insert of the transaction must not use up the pauses for the next one
+	default:
 	}
 }

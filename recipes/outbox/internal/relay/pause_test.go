@@ -1,0 +1,166 @@
+package relay
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+const (
+	// statementTime is how long a poll or an insert takes.
+	statementTime = 150 * time.Microsecond
+	fastCommit    = 400 * time.Microsecond
+)
+
+// polledTable is a Table with at most one row, and a writer in the relay's process.
+type polledTable struct {
+	added wakeup.Signal
+	found chan time.Time // takes the end of the first poll after a commit
+	polls atomic.Int64
+
+	row    atomic.Pointer[table.Row]
+	unseen atomic.Bool
+}
+
+// startRelay returns the table of a relay that has become idle.
+func startRelay(t *testing.T) *polledTable {
+	p := &polledTable{added: wakeup.New(), found: make(chan time.Time, 1)}
+	c := fixture.Start(t).Client()
+	conf := Config{
+		Client:      c,
+		Destination: "mail",
+		Table:       p,
+		Stage:       func(*client.Tx, []byte) error { return nil },
+		Added:       p.added,
+		Subject:     (&report.Recipe{Name: hooks.Outbox}).For(c, "mail"),
+	}
+	var running sync.WaitGroup
+	running.Go(func() { assert.NoError(t, Run(t.Context(), conf)) })
+	t.Cleanup(running.Wait)
+	time.Sleep(time.Second)
+	return p
+}
+
+func (p *polledTable) Poll(context.Context) (string, error) {
+	p.polls.Add(1)
+	time.Sleep(statementTime)
+	if p.row.Load() == nil {
+		return "", nil
+	}
+	if p.unseen.Swap(false) {
+		p.found <- time.Now()
+	}
+	return "database", nil
+}
+
+func (p *polledTable) Oldest(context.Context, string, int, int) ([]table.Row, error) {
+	if row := p.row.Load(); row != nil {
+		return []table.Row{*row}, nil
+	}
+	return nil, nil
+}
+
+func (p *polledTable) Delete(_ context.Context, ids []string) error {
+	if row := p.row.Load(); row != nil && slices.Contains(ids, row.ID) {
+		p.row.Store(nil)
+	}
+	return nil
+}
+
+func (p *polledTable) Refuse(context.Context, string, string) error { return nil }
+
+func (p *polledTable) insert() {
+	time.Sleep(statementTime)
+	p.added.Notify()
+}
+
+// transact commits a transaction, and returns the time from the end of the commit to the poll that finds it.
+func (p *polledTable) transact(inserts int, commit time.Duration) time.Duration {
+	for range inserts {
+		p.insert()
+	}
+	time.Sleep(commit)
+	committed := time.Now()
+	p.unseen.Store(true)
+	p.row.Store(&table.Row{ID: rand.Text()})
+	found := <-p.found
+	time.Sleep(time.Second)
+	return found.Sub(committed)
+}
+
+func (p *polledTable) pollsDuring(f func()) int {
+	before := p.polls.Load()
+	f()
+	return int(p.polls.Load() - before)
+}
+
+func TestRelayFindsACommitOfItsProcessSoon(t *testing.T) {
+	for name, test := range map[string]struct {
+		inserts          int
+		commit, delayMax time.Duration
+	}{
+		"fast disk":        {1, fastCommit, statementTime},
+		"several inserts":  {2, fastCommit, statementTime},
+		"slow disk":        {1, 2 * time.Millisecond, time.Millisecond + statementTime},
+		"slower disk":      {1, 5 * time.Millisecond, 8 * time.Millisecond},
+		"long transaction": {1000, fastCommit, 4*time.Millisecond + statementTime},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				p := startRelay(t)
+				p.transact(1, 0)
+				for range 20 {
+					require.LessOrEqual(t, p.transact(test.inserts, test.commit), test.delayMax)
+				}
+			})
+		})
+	}
+}
+
+func TestInsertsWithoutACommitDoNotKeepARelayPolling(t *testing.T) {
+	for _, gap := range []time.Duration{0, time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond} {
+		t.Run(gap.String(), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				p := startRelay(t)
+				began := time.Now()
+				polls := p.pollsDuring(func() {
+					for range 1000 {
+						p.insert()
+						time.Sleep(gap)
+					}
+				})
+				shortestPause := idlePauses.Min / 2
+				require.LessOrEqual(t, polls, len(commitPauses)+int(time.Since(began)/shortestPause))
+
+				p.transact(1, fastCommit)
+				require.LessOrEqual(t, p.transact(2, fastCommit), statementTime, "after the next commit")
+			})
+		})
+	}
+}
+
+func TestIdleRelayPollsFourToEightTimesASecond(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := startRelay(t)
+		p.insert() // and roll back
+		time.Sleep(time.Second)
+		polls := p.pollsDuring(func() { time.Sleep(time.Minute) })
+		require.GreaterOrEqual(t, polls, 4*60)
+		require.LessOrEqual(t, polls, 8*60)
+	})
+}
