@@ -56,8 +56,8 @@
 //
 // If PostgreSQL's default isolation level is SERIALIZABLE, a relay can cause serialization failures, which writers must retry.
 //
-// A sudden backlog drains slowly on PostgreSQL until autovacuum has analyzed the table, by default within a minute. Each
-// row with a unique key or a dedup id costs the relay a read.
+// If PostgreSQL has vacuumed a large table with only a few rows left, a backlog can drain slowly until autovacuum has analyzed
+// the table, by default within a minute. Each row with a unique key or a dedup id costs the relay a read.
 //
 // Each destination and database have one key under "outbox/"; [docs/internals/keys.md] describes it and the rows.
 //
