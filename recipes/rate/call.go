@@ -67,8 +67,8 @@ func (c *call) timeLeft(now time.Time) time.Duration {
 type deadlines struct {
 	// longest is the time until all calls have ended.
 	longest time.Duration
-	// urgent is the time until all calls or any Allow have ended. A single Wait does not count: under overload, one is always
-	// about to end.
+	// urgent is the time until the first call ends. Among several calls, a Wait counts with at least half its whole timeout:
+	// under overload, one is always about to end.
 	urgent time.Duration
 }
 
@@ -77,9 +77,11 @@ func deadlinesOf(calls []*call, now time.Time) deadlines {
 	for _, c := range calls {
 		left := c.timeLeft(now)
 		d.longest = max(d.longest, left)
-		if !c.waits {
-			d.urgent = min(d.urgent, left)
+		if c.waits {
+			timeout := now.Sub(c.began) + left
+			left = max(left, timeout/2)
 		}
+		d.urgent = min(d.urgent, left)
 	}
 	d.urgent = min(d.urgent, d.longest)
 	return d

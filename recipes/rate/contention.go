@@ -29,7 +29,8 @@ type contention struct {
 type series struct {
 	losses        int
 	since         time.Time // the first loss
-	blockedSince  time.Time // zero unless a turn has stopped the last swap
+	blockedSince  time.Time // the first swap that a turn has stopped, or zero
+	lastBlocked   time.Time // the last such swap
 	expectedUntil time.Time // until when a swap is expected to be lost
 }
 
@@ -41,10 +42,18 @@ func (c *contention) failed(result swapResult, now time.Time) {
 	c.series.losses++
 	c.sinceWin++
 	if result != blocked {
-		c.series.blockedSince = time.Time{}
-	} else if c.series.blockedSince.IsZero() {
+		return
+	}
+	if c.series.blockedSince.IsZero() {
 		c.series.blockedSince = now
 	}
+	c.series.lastBlocked = now
+}
+
+// interrupt is for a series whose calls have ended. Its losses still count for the next call, but not its time behind turns.
+func (c *contention) interrupt() {
+	c.series.blockedSince = time.Time{}
+	c.series.lastBlocked = time.Time{}
 }
 
 // expectLosses lets a distant client that has just needed the turn request it with its next swap, if that follows at once. This
@@ -72,8 +81,9 @@ func (c *contention) wantsTurn(timeLeft time.Duration, now time.Time) bool {
 }
 
 // mustOvertake reports whether other clients' turns have taken half the time of a call, which would otherwise time out.
+// That ends after a while without a blocked swap, because a distant client loses each swap that overtakes.
 func (c *contention) mustOvertake(timeLeft time.Duration, now time.Time) bool {
-	return !c.series.blockedSince.IsZero() && now.Sub(c.series.blockedSince) > timeLeft
+	return now.Sub(c.series.blockedSince) > timeLeft && now.Sub(c.series.lastBlocked) < timeLeft
 }
 
 // blockedPause returns how long to wait after another client's turn has stopped a swap. That turn is likely to end soon, but

@@ -32,3 +32,22 @@ func TestWhenAClientWantsTheTurn(t *testing.T) {
 		require.Equal(t, c.want, recent.wantsTurn(c.timeLeft, now), name)
 	}
 }
+
+func TestWhenAClientOvertakes(t *testing.T) {
+	const timeLeft = time.Second
+	var recent contention
+	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
+	require.False(t, recent.mustOvertake(timeLeft, at(0)))
+	recent.failed(blocked, at(0))
+	recent.failed(lost, at(500))
+	recent.failed(blocked, at(900))
+	require.False(t, recent.mustOvertake(timeLeft, at(950)))
+	require.True(t, recent.mustOvertake(timeLeft, at(1050)), "the time counts from the first blocked swap")
+	recent.failed(lost, at(1100))
+	require.True(t, recent.mustOvertake(timeLeft, at(1150)))
+	require.False(t, recent.mustOvertake(timeLeft, at(1950)), "a client that keeps losing must request the turn again")
+
+	recent.interrupt()
+	recent.failed(blocked, at(2000))
+	require.False(t, recent.mustOvertake(timeLeft, at(2050)), "an earlier call's time does not count")
+}

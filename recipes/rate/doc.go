@@ -52,12 +52,17 @@
 //
 // An Allow that has lost its permit to a faster Allow may wait for the next permit. It waits no longer than its client has
 // spent on lost writes since its last grant, and at most a second and ten round trips. So if permits are more than a second
-// apart, the first Allow to reach the cluster gets each one: use Wait there.
+// apart, the first Allow to reach the cluster gets each one. Use Wait there, with time for all waiting clients to get a permit.
 //
-// A client takes no turn if its round trip is a second or more, or if its callers' deadlines leave less than three round trips.
-// A call that has waited for a turn for half its time ignores the turn, so deadlines below four round trips of a distant client
-// can keep permits from that client. A client whose role covers only the bucket's key neither takes nor respects turns. A
-// client that loses every write for three seconds logs a warning.
+// Deadlines limit turns:
+//
+//   - A client whose callers have less than ten round trips left takes a turn only after six losses.
+//   - It takes none if they have less than three left, or if a round trip takes a second or more.
+//   - A call that has waited for turns for half its time ignores them. So deadlines below four round trips of a distant client
+//     can keep permits from that client.
+//
+// A client whose role covers only the bucket's key neither takes nor respects turns. A client that loses every write for three
+// seconds logs a warning.
 //
 // # Limits and keys
 //

@@ -96,11 +96,11 @@ func (t *turn) expectLosses(at int64, refill time.Duration) {
 // call release.
 func (t *turn) commit(ctx context.Context, s swapRequest, callers deadlines) (*client.TxnResult, error) {
 	now := time.Now()
-	if t.denied || t.contention.mustOvertake(callers.urgent, now) {
-		return t.ignore(ctx, s)
-	}
 	if t.held {
 		return t.use(ctx, s)
+	}
+	if t.denied || t.contention.mustOvertake(callers.urgent, now) {
+		return t.ignore(ctx, s)
 	}
 	if !t.contention.wantsTurn(callers.longest, now) {
 		return t.respect(ctx, s)
@@ -190,6 +190,7 @@ func (t *turn) end() {
 
 // release is end if the client may hold the turn. Otherwise the losses still count for the client's next call.
 func (t *turn) release() {
+	t.contention.interrupt()
 	if t.cleanedUp != nil {
 		t.end()
 	}

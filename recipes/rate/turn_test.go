@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -30,6 +31,9 @@ var ways = map[string]func(*load, *client.Client){
 	"Wait":  func(l *load, c *client.Client) { l.add(c, 1, 1) },
 	"Allow": (*load).addAllow,
 }
+
+// takes are the two ways to take a permit.
+var takes = map[string]func(*rate.Limiter, context.Context, string) error{"Wait": (*rate.Limiter).Wait, "Allow": (*rate.Limiter).Allow}
 
 func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
 	for way, add := range ways {
@@ -142,9 +146,7 @@ func TestTurnsEndWithTheContention(t *testing.T) {
 }
 
 func TestTurnTimesOutNoCallOfAnotherClient(t *testing.T) {
-	for way, take := range map[string]func(*rate.Limiter, context.Context, string) error{
-		"Wait": (*rate.Limiter).Wait, "Allow": (*rate.Limiter).Allow,
-	} {
+	for way, take := range takes {
 		t.Run(way, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var turns atomic.Int64
@@ -157,6 +159,41 @@ func TestTurnTimesOutNoCallOfAnotherClient(t *testing.T) {
 				}
 				l.finishWhole()
 				require.Positive(t, turns.Load())
+			})
+		})
+	}
+}
+
+// Servers call for each request, with its deadline, while other calls are in progress.
+func TestPausedClientTimesOutNoCallOfServers(t *testing.T) {
+	for way, take := range takes {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				const timeout = 500 * time.Millisecond
+				l := r.load(ample, ample, 2*time.Second)
+				var paused atomic.Bool
+				l.add(r.clientWith(away(far), onTurn(func(ctx context.Context, _ *pb.TxnResponse) error {
+					paused.Store(true)
+					<-ctx.Done()
+					return nil
+				})), 1, 1)
+				var servers []*rate.Limiter
+				for range 6 {
+					servers = append(servers, rate.New(r.clientWith(away(near)), name, ample, ample))
+				}
+				var calls sync.WaitGroup
+				for i := 0; l.ctx.Err() == nil; i++ {
+					ctx := r.within(timeout)
+					calls.Go(func() {
+						began := time.Now()
+						assert.NoError(t, take(servers[i%len(servers)], ctx, tenant))
+						assert.Less(t, time.Since(began), timeout*3/4)
+					})
+					time.Sleep(7 * time.Millisecond)
+				}
+				calls.Wait()
+				l.finishWhole()
+				require.True(t, paused.Load())
 			})
 		})
 	}
