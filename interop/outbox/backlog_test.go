@@ -68,10 +68,13 @@ func (r *backlogRig) cachePlans() {
 	r.relay(7*manyRows, 7*manyRows)
 }
 
-func (r *backlogRig) rowsRead() int {
+func (r *backlogRig) rowsRead() int { return r.counter("seq_tup_read + idx_tup_fetch") }
+
+// counter returns an expression of the table's statistics.
+func (r *backlogRig) counter(expression string) int {
 	r.Helper()
 	r.exec("SELECT pg_stat_force_next_flush()")
-	counts := r.column("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'latchkey_outbox'")
+	counts := r.column("SELECT " + expression + " FROM pg_stat_user_tables WHERE relname = 'latchkey_outbox'")
 	n, err := strconv.Atoi(counts[0])
 	require.NoError(r, err)
 	return n
@@ -148,4 +151,20 @@ func TestAnotherDestinationsBacklogIsNotReadInEachRound(t *testing.T) {
 		r.insert("other", backlogRows)
 		useEachStatement()
 	})
+}
+
+// The planner expects so few rows that it would scan the table for ten ids.
+func TestASingleRowIsDeletedWithoutAScan(t *testing.T) {
+	t.Parallel()
+	r := newBacklogRig(t, "auto")
+	r.insert("other", backlogRows)
+	r.insert("last", 3)
+	r.exec("DELETE FROM latchkey_outbox WHERE destination = 'other'")
+	r.exec("VACUUM ANALYZE latchkey_outbox")
+	const rows = 20
+	before := r.counter("seq_scan")
+	for range rows {
+		r.relay(1, 1)
+	}
+	require.Less(r, r.counter("seq_scan")-before, rows/2, "scans")
 }

@@ -2,6 +2,7 @@ package table
 
 import (
 	"encoding/json"
+	"strconv"
 	"strings"
 )
 
@@ -83,10 +84,22 @@ var mySQL = dialect{
 		FROM latchkey_outbox WHERE destination = ? AND waiting = 1`,
 }
 
-// postgreSQLDelete has one text, and so one cached plan, for any number of ids. Every driver can send JSON, unlike an array.
+// assumedArrayLength is what PostgreSQL's planner assumes of an array that it cannot see.
+const assumedArrayLength = 10
+
+// postgreSQLDelete shows the planner as few ids as it can, because it scans the table if they may match most of its rows.
+// Every driver can send JSON, unlike an array.
 func postgreSQLDelete(ids []string) (statement string, args []any) {
-	list, _ := json.Marshal(ids) // strings always encode
-	return `DELETE FROM latchkey_outbox WHERE id = ANY (ARRAY(SELECT json_array_elements_text($1)))`, []any{string(list)}
+	if len(ids) > assumedArrayLength {
+		list, _ := json.Marshal(ids) // strings always encode
+		return `DELETE FROM latchkey_outbox WHERE id = ANY (ARRAY(SELECT json_array_elements_text($1)))`, []any{string(list)}
+	}
+	var placeholders []string
+	for i, id := range ids {
+		placeholders = append(placeholders, "$"+strconv.Itoa(i+1))
+		args = append(args, id)
+	}
+	return `DELETE FROM latchkey_outbox WHERE id IN (` + strings.Join(placeholders, ", ") + `)`, args
 }
 
 // mySQLDelete looks up each id. For a list after IN, MariaDB scans a small table despite FORCE INDEX, and then waits for the
