@@ -56,8 +56,10 @@
 //
 // If PostgreSQL's default isolation level is SERIALIZABLE, a relay can cause serialization failures, which writers must retry.
 //
-// If PostgreSQL has vacuumed a large table with only a few rows left, a backlog can drain slowly until autovacuum has analyzed
-// the table, by default within a minute. Each row with a unique key or a dedup id costs the relay a read.
+// On PostgreSQL, a sudden backlog drains slowly in two cases: the table is partitioned or behind a view, or a vacuum has left
+// only a few rows in a large table. ANALYZE ends that, and autovacuum runs it by default within a minute.
+//
+// Each row with a unique key or a dedup id costs the relay a read.
 //
 // Each destination and database have one key under "outbox/"; [docs/internals/keys.md] describes it and the rows.
 //

@@ -14,7 +14,7 @@ const tooOld = 30 * time.Second
 // The warnings of old rows. Only the last one leaves open whether a relay runs.
 const (
 	oldRows      = "outbox rows have waited too long; "
-	relayIsSlow  = oldRows + "a relay is moving them, so if their number does not fall, add fewer rows or look for a slow database"
+	relayIsSlow  = oldRows + "a relay is moving them, so if their number does not fall, read its log and look for a slow database or cluster"
 	relayIsHere  = oldRows + "this process runs a relay, so if they do not move, look for its errors in this log or for a slow database"
 	relayUnknown = oldRows + "read the log of the process that calls Run for this outbox, or start one if there is none"
 )
@@ -45,6 +45,9 @@ func (l *statsLog) record(stats table.Stats, relaysHere bool) {
 	}
 	l.last = stats
 }
+
+// recordFailure forgets the last measurement, because rows that move after it may have stopped long before the next.
+func (l *statsLog) recordFailure() { l.last = table.Stats{} }
 
 func (l *statsLog) oldRowsWarning(stats table.Stats, relaysHere bool) string {
 	switch {

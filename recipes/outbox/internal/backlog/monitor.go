@@ -123,6 +123,7 @@ func (m *Monitor) run(ctx context.Context, measured func()) {
 		case errors.Is(err, table.ErrClosed):
 			last = table.Stats{}
 		case ctx.Err() == nil:
+			log.recordFailure()
 			m.conf.Subject.Warn("outbox cannot count its rows", err)
 		}
 		measured()

@@ -126,6 +126,20 @@ func TestWarningOfOldRowsSaysWhatIsKnownOfTheRelay(t *testing.T) {
 	}
 }
 
+func TestProgressBeforeAnOutageIsNotReportedAsARelay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.stats.Store(&table.Stats{Waiting: 100, FirstSeq: 5})
+		r.monitor.RowAdded()
+		time.Sleep(pauseMin / 2)
+		r.stats.Store(nil)
+		time.Sleep(10 * time.Minute)
+		r.stats.Store(&table.Stats{Waiting: 99, OldestAge: 10 * time.Minute, FirstSeq: 6})
+		time.Sleep(pauseMin)
+		require.Contains(t, r.log.String(), relayUnknown)
+	})
+}
+
 func TestShortProgramWarnsBeforeItsClientCloses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t)
