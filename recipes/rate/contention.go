@@ -3,10 +3,12 @@ package rate
 import "time"
 
 const (
-	// A client requests the turn when it has lost lossesMin swaps in a row, and the first of them is losingMin ago. Its first
-	// loss may be due to an old copy of the key. Between equal clients close to the cluster, turns would cost more than races.
+	// A client requests the turn when it has lost lossesMin swaps in a row, which have taken losingMin. Its first loss
+	// may be due to an old copy of the key. Between equal clients close to the cluster, turns would cost more than races.
 	lossesMin = 2
-	losingMin = 20 * time.Millisecond
+	losingMin = 50 * time.Millisecond
+	// distantFrom is the round trip from which a client that has needed the turn is likely to need it again.
+	distantFrom = 20 * time.Millisecond
 	// A turn takes a round trip for its lease, and delays the others. So for calls with fewer than ampleRoundTrips left, races
 	// are better unless the client has lost hurriedLossesMin swaps since it has won one.
 	ampleRoundTrips  = 10
@@ -28,7 +30,7 @@ type contention struct {
 // series is the attempts at one write.
 type series struct {
 	losses        int
-	since         time.Time // the first loss
+	since         time.Time // when the first lost swap was sent
 	blockedSince  time.Time // the first swap that a turn has stopped, or zero
 	lastBlocked   time.Time // the last such swap
 	expectedUntil time.Time // until when a swap is expected to be lost
@@ -37,7 +39,7 @@ type series struct {
 // failed counts a swap that was lost or blocked.
 func (c *contention) failed(result swapResult, now time.Time) {
 	if c.series.losses == 0 {
-		c.series.since = now
+		c.series.since = now.Add(-c.roundTrip)
 	}
 	c.series.losses++
 	c.sinceWin++
@@ -60,7 +62,7 @@ func (c *contention) interrupt() {
 // halves the time between the client's writes. The others then wait twice as often, so the bucket must save their permits: it
 // is full after refill. expectLosses reports whether that applies.
 func (c *contention) expectLosses(refill time.Duration, now time.Time) bool {
-	if c.roundTrip < losingMin || c.roundTrip > refill {
+	if c.roundTrip < distantFrom || c.roundTrip > refill {
 		return false
 	}
 	c.series.expectedUntil = now.Add(turnRoundTrips * c.roundTrip)

@@ -16,8 +16,8 @@ func TestWhenAClientWantsTheTurn(t *testing.T) {
 	}{
 		"one loss":                     {30 * ms, time.Minute, 1, false},
 		"two losses":                   {30 * ms, time.Minute, 2, true},
-		"close, for a short time":      {ms, time.Minute, 10, false},
-		"close, for long":              {ms, time.Minute, 30, true},
+		"close, for a short time":      {ms, time.Minute, 49, false},
+		"close, for long":              {ms, time.Minute, 50, true},
 		"too slow for the lease":       {time.Second, time.Minute, 30, false},
 		"no time for a turn":           {30 * ms, 90 * ms, 30, false},
 		"little time, and few losses":  {30 * ms, 200 * ms, 5, false},
