@@ -41,7 +41,7 @@ var fullBucket = record{Tokens: math.Inf(1)}
 type cachedKey struct {
 	client *client.Client
 	key    string
-	turn   turn
+	turn   *turn // nil while the key has no calls, unless it is contended
 
 	value  []byte // nil if the key is missing
 	record record
@@ -50,7 +50,22 @@ type cachedKey struct {
 }
 
 func newCachedKey(c *client.Client, key string) cachedKey {
-	return cachedKey{client: c, key: key, turn: newTurn(c, key), record: fullBucket, nextID: rand.Uint32()}
+	return cachedKey{client: c, key: key, record: fullBucket, nextID: rand.Uint32()}
+}
+
+// beginUse precedes a series of calls.
+func (k *cachedKey) beginUse() {
+	if k.turn == nil {
+		k.turn = newTurn(k.client, k.key)
+	}
+}
+
+// endUse follows the last call. It releases the turn, and frees its memory, because a client caches many keys.
+func (k *cachedKey) endUse() {
+	k.turn.release()
+	if k.turn.isBlank() {
+		k.turn = nil
+	}
 }
 
 // refresh reads the key.

@@ -152,9 +152,9 @@ func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Contex
 // deactivate makes a bucket idle. r.mu is held.
 func (r *registry) deactivate(e *entry) {
 	e.bucket.calls = nil
-	e.bucket.stored.turn.release()
-	if until := e.bucket.starvation.expectedUntil; until.After(r.keptUntil) {
-		r.keptUntil = until
+	e.bucket.stored.endUse()
+	if s := e.bucket.starvation; s != nil && s.expectedUntil.After(r.keptUntil) {
+		r.keptUntil = s.expectedUntil
 	}
 	e.inbox = nil
 	e.idle = r.idle.PushBack(e)
@@ -171,6 +171,7 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 	if e.id.reserve {
 		life = client.WithReserve(life)
 	}
+	e.bucket.stored.beginUse()
 	failures := 0
 	for {
 		ctx, more := r.beginStep(life, e)
@@ -226,6 +227,9 @@ func (r *registry) reportLosing(e *entry) {
 func (r *registry) reportStarvation(e *entry) {
 	const message = "Allow gets no permits, because callers of Wait take them all; " +
 		"give the two kinds of callers separate keys, and divide the rate between the keys"
+	if e.bucket.starvation == nil {
+		return
+	}
 	if lasted := e.bucket.starvation.takeReport(); lasted > 0 {
 		reporter.For(r.client, e.id.name).Event(message, ErrLimited, "key", e.id.key, "for", lasted.Round(time.Second))
 	}

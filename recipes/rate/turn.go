@@ -67,8 +67,13 @@ type swapRequest struct {
 	put, get  client.Op
 }
 
-func newTurn(c *client.Client, bucketKey string) turn {
-	return turn{client: c, key: bucketKey + layout.RateTurnSuffix}
+func newTurn(c *client.Client, bucketKey string) *turn {
+	return &turn{client: c, key: bucketKey + layout.RateTurnSuffix}
+}
+
+// isBlank reports whether the client's next call needs nothing that earlier calls have found out.
+func (t *turn) isBlank() bool {
+	return !t.denied && t.contention.sinceWin == 0 && t.contention.series == series{}
 }
 
 // failed records a swap that was lost or blocked. at is the time of the record that the swap has found.
