@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/rate"
 )
@@ -31,8 +32,8 @@ func away(roundTrip time.Duration) grpc.DialOption {
 	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 	) error {
-		time.Sleep(roundTrip / 2)
-		defer time.Sleep(roundTrip / 2)
+		backoff.Sleep(ctx, roundTrip/2)
+		defer backoff.Sleep(ctx, roundTrip/2)
 		return invoke(ctx, method, req, reply, cc, opts...)
 	})
 }

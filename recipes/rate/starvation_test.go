@@ -77,7 +77,7 @@ func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 			require.NoError(r.t, limiter.Wait(r.ctx, tenant))
 			for range 25 {
 				require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
-				time.Sleep(10 * time.Second)
+				r.member.Elapse(10 * time.Second)
 			}
 		},
 		"refusals are rare": func(r *rig) {
@@ -88,7 +88,7 @@ func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 				if i%6 == 0 {
 					require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
 				}
-				time.Sleep(30 * time.Second)
+				r.member.Elapse(30 * time.Second)
 			}
 		},
 		"other calls of Allow get permits": func(r *rig) {
@@ -99,16 +99,16 @@ func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 				require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
 				require.NoError(r.t, limiter.Wait(r.ctx, tenant))
 				require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
-				time.Sleep(10 * time.Second)
+				r.member.Elapse(10 * time.Second)
 			}
 		},
 		"Allow comes before and after a Wait": func(r *rig) {
 			l := r.load(1, 1, 80*time.Second)
 			l.add(r.member.Client(), 1, 1)
 			for range 2 {
-				time.Sleep(5500 * time.Millisecond)
+				r.member.Elapse(5500 * time.Millisecond)
 				require.ErrorIs(r.t, rate.New(r.c, name, 1, 1).Allow(r.ctx, tenant), rate.ErrLimited)
-				time.Sleep(time.Minute)
+				r.member.Elapse(time.Minute)
 			}
 			l.finishWhole()
 		},
@@ -118,7 +118,7 @@ func TestAllowDoesNotBlameWaitersWithoutCause(t *testing.T) {
 				require.NoError(r.t, limiter.Allow(r.ctx, tenant))
 				require.NoError(r.t, limiter.Wait(r.ctx, tenant))
 				require.ErrorIs(r.t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
-				time.Sleep(10 * time.Second)
+				r.member.Elapse(10 * time.Second)
 			}
 		},
 	} {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
@@ -49,8 +50,8 @@ type rateWaiter struct {
 func (w *rateWaiter) delay(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
-	time.Sleep(w.roundTrip / 2)
-	defer time.Sleep(w.roundTrip / 2)
+	backoff.Sleep(ctx, w.roundTrip/2)
+	defer backoff.Sleep(ctx, w.roundTrip/2)
 	return invoke(ctx, method, req, reply, cc, opts...)
 }
 

@@ -29,9 +29,10 @@ const (
 
 // polledTable is a Table with at most one row, and a writer in the relay's process.
 type polledTable struct {
-	added wakeup.Signal
-	found chan time.Time // takes the end of the first poll after a commit
-	polls atomic.Int64
+	member *fixture.Member
+	added  wakeup.Signal
+	found  chan time.Time // takes the end of the first poll after a commit
+	polls  atomic.Int64
 
 	row    atomic.Pointer[table.Row]
 	unseen atomic.Bool
@@ -39,8 +40,8 @@ type polledTable struct {
 
 // startRelay returns the table of a relay that has become idle.
 func startRelay(t *testing.T) *polledTable {
-	p := &polledTable{added: wakeup.New(), found: make(chan time.Time, 1)}
-	c := fixture.Start(t).Client()
+	p := &polledTable{member: fixture.Start(t), added: wakeup.New(), found: make(chan time.Time, 1)}
+	c := p.member.Client()
 	conf := Config{
 		Client:      c,
 		Destination: "mail",
@@ -52,13 +53,13 @@ func startRelay(t *testing.T) *polledTable {
 	var running sync.WaitGroup
 	running.Go(func() { assert.NoError(t, Run(t.Context(), conf)) })
 	t.Cleanup(running.Wait)
-	time.Sleep(time.Second)
+	p.member.Elapse(time.Second)
 	return p
 }
 
 func (p *polledTable) Poll(context.Context) (string, error) {
 	p.polls.Add(1)
-	time.Sleep(statementTime)
+	p.member.Elapse(statementTime)
 	if p.row.Load() == nil {
 		return "", nil
 	}
@@ -85,7 +86,7 @@ func (p *polledTable) Delete(_ context.Context, ids []string) error {
 func (p *polledTable) Refuse(context.Context, string, string) error { return nil }
 
 func (p *polledTable) insert() {
-	time.Sleep(statementTime)
+	p.member.Elapse(statementTime)
 	p.added.Notify()
 }
 
@@ -94,12 +95,12 @@ func (p *polledTable) transact(inserts int, commit time.Duration) time.Duration 
 	for range inserts {
 		p.insert()
 	}
-	time.Sleep(commit)
+	p.member.Elapse(commit)
 	committed := time.Now()
 	p.unseen.Store(true)
 	p.row.Store(&table.Row{ID: rand.Text()})
 	found := <-p.found
-	time.Sleep(time.Second)
+	p.member.Elapse(time.Second)
 	return found.Sub(committed)
 }
 
