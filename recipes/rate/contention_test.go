@@ -51,3 +51,16 @@ func TestWhenAClientOvertakes(t *testing.T) {
 	recent.failed(blocked, at(2000))
 	require.False(t, recent.mustOvertake(timeLeft, at(2050)), "an earlier call's time does not count")
 }
+
+func TestLossesOutlastTheirCallsUntilAWin(t *testing.T) {
+	key := newCachedKey(nil, "rate/crm/acme")
+	key.beginUse()
+	key.turn.failed(lost, 1)
+	key.turn.end()
+	key.endUse()
+	key.beginUse()
+	require.Equal(t, 1, key.turn.contention.sinceWin)
+	key.turn.won()
+	key.endUse()
+	require.Nil(t, key.turn)
+}

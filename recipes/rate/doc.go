@@ -46,7 +46,9 @@
 //
 // A grant is a compare-and-swap, so of two simultaneous ones, that of the client closer to the cluster wins. A client that has
 // lost twice, and for 50 ms, therefore takes a turn: the others do not write the key for one of its round trips, or for two if
-// it must renew a lease. It then writes once in every two to five of its round trips, and its concurrent calls share that write.
+// it must renew a lease. From a round trip of 20 ms, the client then writes once in every two to five round trips, and a closer
+// one about ten times a second or more. Its concurrent calls share each write.
+//
 // The others lose no permits if the burst is at least the rate times the length of a turn. A key that is written all the time
 // by equally distant clients gets about a quarter fewer writes than one such client could make alone.
 //

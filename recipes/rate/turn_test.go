@@ -294,6 +294,7 @@ func TestPausedClientKeepsTheTurnForThreeSeconds(t *testing.T) {
 		require.Regexp(t, `^\{"tokens":0,"turn":"00009466\d{11}-[0-9a-f]{8}"\}$`, turn)
 		require.InDelta(t, 2.6, l.longestGap().Seconds(), 0.6)
 		require.GreaterOrEqual(t, l.shares[1], 5, "the paused client resumes")
+		require.Empty(t, r.log.String(), "a pause is not the other clients' fault")
 		require.Less(t, swaps, 1000, "the other client pauses between its attempts")
 	})
 }
