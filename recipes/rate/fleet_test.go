@@ -116,6 +116,7 @@ func TestRandomFleets(t *testing.T) {
 				mixed := seed%2 == 1
 				waits := seed%3 != 0
 				l := r.load(pick[rate.Limit](random, 5, 20, 50), pick(random, 1, 5, 20), 10*time.Second)
+				l.mayTimeOut = mixed
 				for i := range 3 + random.IntN(4) {
 					roundTrip := pick[time.Duration](random, 1, 3, 6, 30, 100) * time.Millisecond
 					faults := []grpc.UnaryClientInterceptor{away(roundTrip), losingResponses(random.Uint64())}

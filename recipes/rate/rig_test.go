@@ -120,6 +120,8 @@ type load struct {
 	limit rate.Limit
 	burst int
 	wg    sync.WaitGroup
+	// mayTimeOut accepts an Allow that loses every swap until its timeout, as it can beside clients that ignore turns.
+	mayTimeOut bool
 
 	mu     sync.Mutex
 	grants []grant // one for each permit, in the order of their ends
@@ -156,7 +158,7 @@ func (l *load) start(callers, permits int, take func() error) {
 					backoff.Sleep(l.ctx, limited.RetryAfter)
 				} else if err == nil {
 					l.record(share, permits, began)
-				} else {
+				} else if !l.mayTimeOut || !errors.Is(err, context.DeadlineExceeded) {
 					assert.ErrorIs(l.t, err, context.Canceled)
 					return
 				}
