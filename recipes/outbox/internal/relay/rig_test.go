@@ -53,7 +53,7 @@ func openQueue(t *testing.T, c *client.Client, name string) destination {
 }
 
 func openTopic(t *testing.T, c *client.Client, name string) destination {
-	topic, err := pubsub.Open[[]byte](t.Context(), c, name, pubsub.WithCodec(pubsub.Raw()), pubsub.Unlimited())
+	topic, err := pubsub.Open[[]byte](t.Context(), c, name, pubsub.WithCodec(client.Raw()), pubsub.Unlimited())
 	require.NoError(t, err)
 	encode := func(payload, uniqueKey string) []byte {
 		return portable.Marshal(portable.Message{Content: portable.NewContent([]byte(payload), nil), DedupID: []byte(uniqueKey)})
