@@ -49,8 +49,9 @@
 // it must renew a lease. From a round trip of 20 ms, the client then writes once in every two to five round trips, and a closer
 // one about ten times a second or more. Its concurrent calls share each write.
 //
-// The others lose no permits if the burst is at least the rate times the length of a turn. A key that is written all the time
-// by equally distant clients gets about a quarter fewer writes than one such client could make alone.
+// Beside one distant client, the others lose no permits if the burst is at least the rate times the length of a turn. The turns
+// of several distant clients add up, and can leave half of the rate unused. A key that is written all the time by equally
+// distant clients gets about a quarter fewer writes than one such client could make alone.
 //
 // An Allow that has lost its permit to a faster Allow may wait for the next permit. It waits no longer than its client has
 // spent on lost writes since its last grant, and at most a second and ten round trips. So if permits are more than a second
