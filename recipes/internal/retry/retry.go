@@ -67,12 +67,16 @@ func Do(ctx context.Context, request func() error) error {
 	return err
 }
 
-// While repeats attempt, after a pause, while again holds for its error. If ctx ends during a
-// pause, the error is also ctx's error and cause.
+// While repeats attempt, after a pause, while again holds for its error. If the end of ctx prevents
+// a repetition, the error is also ctx's error and cause. Only a [Temporary] error of an attempt
+// that outlasts ctx is returned as it is.
 func While(ctx context.Context, again func(error) bool, attempt func() error) error {
 	for n := 0; ; n++ {
 		err := attempt()
-		if err == nil || !again(err) || ctx.Err() != nil {
+		if err == nil || !again(err) {
+			return err
+		}
+		if ctx.Err() != nil && Temporary(err) {
 			return err
 		}
 		if !Pause(ctx, n) {

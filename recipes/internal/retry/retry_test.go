@@ -125,3 +125,15 @@ func TestNotAppliedStaysTransientAfterAnExpiredToken(t *testing.T) {
 		require.Equal(t, transient, client.IsTransient(NotApplied(cause)), message)
 	}
 }
+
+// An error that would have been repeated, such as a conflict, is not why the call has failed.
+func TestWhileNamesAContextThatEndsDuringAnAttempt(t *testing.T) {
+	always := func(error) bool { return true }
+	ctx, cancel := context.WithCancel(t.Context())
+	err := While(ctx, always, func() error {
+		cancel()
+		return client.ErrConflict
+	})
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, err, client.ErrConflict)
+}
