@@ -25,6 +25,7 @@ const (
 	// statementTime is how long a poll or an insert takes.
 	statementTime = 150 * time.Microsecond
 	fastCommit    = 400 * time.Microsecond
+	slowCommit    = 10 * time.Millisecond
 )
 
 // polledTable is a Table with at most one row, and a writer in the relay's process.
@@ -90,8 +91,15 @@ func (p *polledTable) insert() {
 	p.added.Notify()
 }
 
-// transact commits a transaction, and returns the time from the end of the commit to the poll that finds it.
+// transact is commit, followed by an idle second.
 func (p *polledTable) transact(inserts int, commit time.Duration) time.Duration {
+	delay := p.commit(inserts, commit)
+	p.member.Elapse(time.Second)
+	return delay
+}
+
+// commit commits a transaction, and returns the time from the end of the commit to the poll that finds it.
+func (p *polledTable) commit(inserts int, commit time.Duration) time.Duration {
 	for range inserts {
 		p.insert()
 	}
@@ -100,7 +108,6 @@ func (p *polledTable) transact(inserts int, commit time.Duration) time.Duration 
 	p.unseen.Store(true)
 	p.row.Store(&table.Row{ID: rand.Text()})
 	found := <-p.found
-	p.member.Elapse(time.Second)
 	return found.Sub(committed)
 }
 
@@ -153,6 +160,26 @@ func TestInsertsWithoutACommitDoNotKeepARelayPolling(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSlowTransactionsGetNoPromptPolls(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const transactions = 100
+		p := startRelay(t)
+		p.transact(1, slowCommit)
+		require.LessOrEqual(t, p.transact(1, fastCommit), statementTime, "after one slow commit")
+
+		polls := p.pollsDuring(func() {
+			for range transactions {
+				p.commit(1, slowCommit)
+				p.member.Elapse(time.Millisecond)
+			}
+		})
+		require.Less(t, polls, 5*transactions)
+
+		p.transact(1, fastCommit)
+		require.LessOrEqual(t, p.transact(1, fastCommit), statementTime, "after a prompt commit")
+	})
 }
 
 func TestIdleRelayPollsFourToEightTimesASecond(t *testing.T) {

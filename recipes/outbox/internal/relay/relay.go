@@ -41,6 +41,9 @@ var (
 // transaction or a series of rollbacks does not keep it polling.
 var commitPauses = []time.Duration{0, 0, 0, 0, 0, time.Millisecond, time.Millisecond}
 
+// slowCommitsMax is how many commits in a row may outlast commitPauses before a relay omits those polls.
+const slowCommitsMax = 2
+
 // Table is what a relay needs of a [table.Table].
 type Table interface {
 	Poll(ctx context.Context) (source string, _ error)
@@ -65,14 +68,16 @@ type Config struct {
 type relay struct {
 	conf Config
 
-	rowsMax  int // of the next round
-	failures int // consecutive
-	idle     idleState
+	rowsMax     int // of the next round
+	failures    int // consecutive
+	slowCommits int // consecutive
+	idle        idleState
 }
 
 // idleState ends when a round finds rows.
 type idleState struct {
 	rounds        int  // since a row was relayed or added
+	added         bool // this process has inserted a row
 	commitPolls   int  // how many of commitPauses are used up
 	expectsCommit bool // the next of commitPauses is due without another insert
 }
@@ -111,7 +116,7 @@ func (r *relay) step(ctx context.Context) {
 		r.failures++
 	case found:
 		r.failures = 0
-		r.idle = idleState{}
+		r.endIdle()
 	default:
 		r.failures = 0
 		r.awaitRows(ctx)
@@ -128,6 +133,21 @@ func (r *relay) reportFailure(err error) {
 	}
 }
 
+// endIdle follows a round that has found rows. It counts a commit as slow if it took an idle pause to find the row.
+func (r *relay) endIdle() {
+	switch {
+	case !r.idle.added:
+	case r.idle.rounds > 0:
+		r.slowCommits++
+	default:
+		r.slowCommits = 0
+	}
+	r.idle = idleState{}
+	if r.slowCommits >= slowCommitsMax {
+		r.idle.commitPolls = len(commitPauses)
+	}
+}
+
 // awaitRows pauses until the next poll.
 func (r *relay) awaitRows(ctx context.Context) {
 	if r.idle.expectsCommit {
@@ -137,6 +157,7 @@ func (r *relay) awaitRows(ctx context.Context) {
 	select {
 	case <-r.conf.Added:
 		r.idle.rounds = 0
+		r.idle.added = true
 		r.awaitCommit(ctx)
 	case <-time.After(idlePauses.Delay(r.idle.rounds)):
 		r.idle.rounds++
