@@ -19,7 +19,7 @@
 //	membership       <name>/<id>, and the locks <name>.shares/<item>
 //	queue            q/<name>/<section>/..., among them m/config and p/window/<lease>
 //	batches          batch/<name>/{set,collector/holder}  batch/<name>/{o,e,x,j}/...
-//	rate             rate/<name>/<key>  rate/<name>/<key>.turn
+//	rate             rate/<name>/<key>  rate/<name>/<key>.{claim,grant}.<id>
 //	outbox           outbox/<destination>/<source>
 //	topic            topics/<name>, and topic/<name>:..., among them window/<lease>
 //	request, reply   service/<name>:..., among them call/<id>

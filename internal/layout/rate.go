@@ -8,10 +8,15 @@ const RateRoot = "rate/"
 // RateKey returns the key of a token bucket. The limiter's name and its user's key were escaped by names.Join.
 func RateKey(name, key string) string { return RateRoot + name + "/" + key }
 
-// RateTurnSuffix follows a [RateKey] in the key that exists while only one client may write that token bucket.
-const RateTurnSuffix = ".turn"
+// These stand between a [RateKey] and a client's random ID.
+const (
+	// RateClaimInfix is in the key that asks the next writer of the token bucket to take permits for the client.
+	RateClaimInfix = ".claim."
+	// RateGrantInfix is in the key that has the answer.
+	RateGrantInfix = ".grant."
+)
 
-// BucketStart is how the value of a token bucket begins. That of a turn begins so too, so that a scan skips both.
+// BucketStart is how the value of a token bucket begins. Claims and grants begin so too, so that a scan skips them all.
 const BucketStart = `{"tokens":`
 
 // RateRootOf returns the namespace and [RateRoot] of a key that has the form of a [RateKey], or "". Only the value tells a

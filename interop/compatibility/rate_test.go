@@ -29,8 +29,8 @@ const (
 func runRates(t *testing.T, endpoints []string) {
 	for name, test := range map[string]func(*rateRig){
 		"burst": rateSharesItsBurst, "windows": rateBoundsEveryWindow, "turns": rateGivesTurns, "expiry": rateKeysExpire,
-		"distant": rateServesADistantClient, "seniority": rateTurnGoesToTheOlderTicket, "release": rateTurnIsReleased,
-		"lost-turn": rateTurnEndsWithALostSwap,
+		"distant": rateServesADistantClient, "grant": rateLoserFetchesItsGrant, "seniority": rateAnswersTheOldestClaims,
+		"withdrawal": rateClaimEndsWithAWonSwap, "abandoned": rateAbandonedClaimExpires,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -260,7 +260,12 @@ func requireEqualStates(t *testing.T, c *harness.Cluster) {
 
 func scrape(ctx context.Context, t *testing.T, m *harness.Member) string {
 	t.Helper()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/metrics", nil)
+	return fetch(ctx, t, m.ClientURL+"/metrics")
+}
+
+func fetch(ctx context.Context, t *testing.T, url string) string {
+	t.Helper()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	require.NoError(t, err)
 	req.Close = true
 	resp, err := http.DefaultClient.Do(req)

@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
-// Processes of 0.7.0, which ignore turns, share a key with this tree's. Most processes call Wait for even seeds, and Allow for
+// Processes of 0.7.0, which ignore claims, share a key with this tree's. Most processes call Wait for even seeds, and Allow for
 // odd ones.
 func TestReleasesShareARate(t *testing.T) {
 	t.Parallel()
@@ -42,15 +44,13 @@ func (f *rateFleet) upgrade(random *rand.Rand, waits bool, released, current rat
 	releasedOther := f.launch(released, rateCaller{waits: !waits, roundTrip: milliseconds(0, 30), pause: pause})
 	currentOther := f.launch(current, rateCaller{waits: !waits, roundTrip: milliseconds(0, 30), pause: pause})
 
-	// No turn helps against a closer process of the release, so the near process is the closest.
+	// A process of the release answers no claim, so the near process is the closest.
 	releasedNear := f.launch(released, rateCaller{waits: waits, roundTrip: milliseconds(2, 6)})
 	f.requirePermits("the released process", releasedNear, 1, 500)
 	near := f.launch(current, rateCaller{waits: waits, roundTrip: milliseconds(0, 2)})
 	distant := f.launch(current, rateCaller{waits: waits, roundTrip: milliseconds(60, 150)})
-	require.NotZero(f, f.awaitPut(rateTurnKey, `"turn"`).Lease)
-	if !waits {
-		f.awaitPut(rateBucketKey, `"allow":true`) // the release must accept that field
-	}
+	require.NotZero(f, f.awaitPut(rateClaimPrefix, client.Prefix()).Lease)
+	require.NotZero(f, f.awaitPut(rateGrantPrefix, client.Prefix()).Lease)
 	f.requirePermits("the near process", near, 40, 400)
 
 	releasedNear.stop()
@@ -60,6 +60,6 @@ func (f *rateFleet) upgrade(random *rand.Rand, waits bool, released, current rat
 	distant.stop()
 	near.stop()
 	currentOther.stop()
-	f.awaitNoTurn()
+	f.awaitNoKeys(layout.RateRoot) // also the claims and grants that the processes have abandoned
 	f.requireBound()
 }

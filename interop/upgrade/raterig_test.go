@@ -29,8 +29,9 @@ const rateLimit = 50
 
 // The keys of testdata/rateprogram.
 var (
-	rateBucketKey = layout.RateKey("crm", "acme")
-	rateTurnKey   = rateBucketKey + layout.RateTurnSuffix
+	rateBucketKey   = layout.RateKey("crm", "acme")
+	rateClaimPrefix = rateBucketKey + layout.RateClaimInfix
+	rateGrantPrefix = rateBucketKey + layout.RateGrantInfix
 )
 
 // rateProgram is the path of a build of testdata/rateprogram.
@@ -156,23 +157,23 @@ func (f *rateFleet) requirePermits(what string, p *rateProcess, permits, outOf i
 	}
 }
 
-// awaitPut waits for the next write of a key whose value contains text.
-func (f *rateFleet) awaitPut(key, text string) (written client.KV) {
-	for ev, err := range f.client.Watch(f.ctx, key) {
-		require.NoError(f, err, "waiting for %s in %s", text, key)
+// awaitPut waits for the next write of a key, or of one in a range.
+func (f *rateFleet) awaitPut(key string, opts ...client.WatchOption) (written client.KV) {
+	for ev, err := range f.client.Watch(f.ctx, key, opts...) {
+		require.NoError(f, err, "waiting for %s", key)
 		written = ev.KV
-		if bytes.Contains(written.Value, []byte(text)) {
+		if ev.Type == client.EventPut {
 			break
 		}
 	}
 	return written
 }
 
-// awaitNoTurn waits until the turn key is missing. The key must expire if its release has overtaken a canceled request.
-func (f *rateFleet) awaitNoTurn() {
-	for _, err := range f.client.WatchBatches(f.ctx, rateTurnKey) {
-		require.NoError(f, err, "the turn key remains")
-		res, err := f.client.Get(f.ctx, rateTurnKey)
+// awaitNoKeys waits until no key has a prefix.
+func (f *rateFleet) awaitNoKeys(prefix string) {
+	for _, err := range f.client.WatchBatches(f.ctx, prefix, client.Prefix()) {
+		require.NoError(f, err, "keys remain under %s", prefix)
+		res, err := f.client.Get(f.ctx, prefix, client.Prefix())
 		require.NoError(f, err)
 		if len(res.KVs) == 0 {
 			return

@@ -1,12 +1,18 @@
 package sampler
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -14,28 +20,48 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// takeTurn makes a limiter write the bucket "0" with a turn, and returns the turn's value. The limiter needs the turn because
-// the turn key exists, and gets it because that key's value sorts after all tickets.
-func takeTurn(t *testing.T, c *client.Client) string {
-	const key = "rate/crm/0.turn"
-	youngest, err := c.Put(t.Context(), key, []byte("~"))
-	require.NoError(t, err)
-	require.NoError(t, rate.New(c, "crm", rate.Every(time.Hour), 2).Allow(t.Context(), "0"))
-	res, err := c.Get(t.Context(), key, client.AtRevision(youngest.Revision+1))
-	require.NoError(t, err)
-	require.Len(t, res.KVs, 1)
-	require.EqualValues(t, 2, res.KVs[0].Version)
-	return string(res.KVs[0].Value)
+// getGrant makes a client lose each swap of the bucket "0" to c, until c answers its claim.
+func getGrant(t *testing.T, cluster *servertest.Cluster, c *client.Client) {
+	wait := func(c *client.Client) error {
+		return rate.New(c, "crm", rate.Every(time.Hour), 100).Wait(t.Context(), "0")
+	}
+	overtake := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
+		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		backoff.Sleep(ctx, 100*time.Millisecond)
+		assert.NoError(t, wait(c))
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+	distant := connect(t, cluster, client.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(overtake)}})
+	require.NoError(t, wait(distant))
+	require.NoError(t, distant.Close())
 }
 
-// putBuckets stores n copies of a real token bucket, and a turn for a tenth of them. It returns the keys as a scan lists them.
-func putBuckets(t *testing.T, c *client.Client, n int) []client.KV {
-	turn := takeTurn(t, c)
-	first, err := c.Get(t.Context(), "rate/crm/0")
-	require.NoError(t, err)
-	require.Len(t, first.KVs, 1)
-	putMany(t, c, "rate/crm/%d", n, string(first.KVs[0].Value), client.WithLease(first.KVs[0].Lease))
-	putMany(t, c, "rate/crm/%d.turn", n/10, turn, client.WithLease(first.KVs[0].Lease))
+// firstWritten returns the first key that was written under a prefix.
+func firstWritten(t *testing.T, c *client.Client, prefix string) (first client.KV) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for ev, err := range c.Watch(ctx, prefix, client.Prefix(), client.FromRevision(1)) {
+		require.NoError(t, err, prefix)
+		first = ev.KV
+		break
+	}
+	return first
+}
+
+// putBuckets stores n copies of a real token bucket, and of a real claim and grant for a tenth of them. It returns the keys as
+// a scan lists them.
+func putBuckets(t *testing.T, cluster *servertest.Cluster, n int) []client.KV {
+	c := cluster.Client()
+	getGrant(t, cluster, c)
+	copyKey := func(suffix string, copies int) {
+		kv := firstWritten(t, c, "rate/crm/0"+suffix)
+		format := strings.Replace(kv.Key, "/0", "/%d", 1)
+		putMany(t, c, format, copies, string(kv.Value), client.WithLease(kv.Lease))
+	}
+	copyKey("", n)
+	copyKey(layout.RateClaimInfix, n/10)
+	copyKey(layout.RateGrantInfix, n/10)
 	all, err := c.Get(t.Context(), "rate/", client.Prefix(), client.KeysOnly())
 	require.NoError(t, err)
 	return all.KVs
@@ -45,7 +71,7 @@ func TestBucketsAreNotExaminedOneByOne(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		cluster := servertest.One(t)
-		buckets := putBuckets(t, cluster.Client(), scanPage)
+		buckets := putBuckets(t, cluster, scanPage)
 		c, bytes := metered(t, cluster)
 		records, err := readRecords(t.Context(), c, buckets)
 		require.NoError(t, err)
@@ -57,8 +83,9 @@ func TestBucketsAreNotExaminedOneByOne(t *testing.T) {
 func TestNamesAmongBuckets(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), servertest.One(t).Client()
-		putBuckets(t, c, 2*scanPage+scanPage/2)
+		ctx, cluster := t.Context(), servertest.One(t)
+		c := cluster.Client()
+		putBuckets(t, cluster, 2*scanPage+scanPage/2)
 		s := start(t, c, Config{Interval: 20 * time.Millisecond})
 		awaitNames(t, s, "[] []")
 		for _, name := range []string{"rate/a", "rate/crm/2"} {

@@ -37,40 +37,36 @@
 //     reserve, which locks need too, only if its context has [client.WithReserve].
 //   - A Wait is canceled: that costs nothing before it has reserved its permits, which it does one second and a tenth of
 //     its wait before they are due. Afterwards the client's next caller gets the permits, or they lapse.
-//   - A client dies or pauses during its turn: the key's other callers wait for up to three seconds, the TTL of a lease. A
-//     change of the cluster's leader restarts that time. A client that gives up or is closed ends its turn at once.
+//   - A call is canceled after its client has stored a claim: the claimed permits may lapse.
+//   - A client dies or pauses: it delays no other client. The permits that it has reserved or claimed lapse.
 //   - The rate or the burst is changed: each caller applies its own, at once. During a deploy the larger ones bound the total.
 //   - The cluster is restored, or a key is deleted: the key can grant one more burst.
 //
 // # Distant clients
 //
-// A grant is a compare-and-swap, so of two simultaneous ones, that of the client closer to the cluster wins. A client that has
-// lost twice, and for 50 ms, therefore takes a turn: the others do not write the key for one of its round trips, or for two if
-// it must renew a lease. From a round trip of 20 ms, the client then writes once in every two to five round trips, and a closer
-// one about ten times a second or more. Its concurrent calls share each write.
+// Taking permits is a compare-and-swap, so of two simultaneous writes, that of the client closer to the cluster wins. A client
+// that has lost twice, and for 50 ms, therefore stores a claim. The next writer takes the claimed permits with its own, and
+// stores them for that client. No client waits for another. The distant client then gets permits about once in two of its
+// round trips, and its concurrent calls share each claim.
 //
-// Beside one distant client, the others lose no permits if the burst is at least the rate times the length of a turn. The turns
-// of several distant clients add up, and can leave half of the rate unused. A key that is written all the time by equally
-// distant clients gets about a quarter fewer writes than one such client could make alone.
+// A claim of Allow reserves nothing. It gets its permits when the bucket has them and no waiter takes them, unless they go to a
+// client that has gone without permits for longer. The call waits for them if they are due within four times the time that
+// its client has spent on lost writes, and within a second and four round trips. So if permits are more than a second apart,
+// the first Allow to reach the cluster gets each one. Use Wait there. After a call was canceled, or an AllowN has waited in
+// vain, the client omits that second for a minute.
 //
-// An Allow that has lost its permit to a faster Allow may wait for the next permit. It waits no longer than its client has
-// spent on lost writes since its last grant, and at most a second and ten round trips. So if permits are more than a second
-// apart, the first Allow to reach the cluster gets each one. Use Wait there, with time for all waiting clients to get a permit.
+// A claim helps a call whose deadline covers about five round trips and the time until its permits are due. A Wait's permits
+// are due after one for each other waiting client. A grant that its client never fetches stays until its lease ends, which
+// is as long as the bucket's.
 //
-// Deadlines limit turns:
-//
-//   - A client whose callers have less than ten round trips left takes a turn only after six losses.
-//   - It takes none if they have less than three left, or if a round trip takes a second or more.
-//   - A call that has waited for turns for half its time ignores them. So deadlines below four round trips of a distant client
-//     can keep permits from that client.
-//
-// A client whose role covers only the bucket's key neither takes nor respects turns. A client that loses every write for three
-// seconds logs a warning.
+// A client whose role covers only the bucket's key neither stores nor answers claims until it is restarted. A client that has
+// spent three seconds on lost writes without getting a permit logs a warning.
 //
 // # Limits and keys
 //
 // A grant takes a write, which concurrent calls of one client for one key share. So the limiter suits outgoing calls, not
-// incoming traffic, and etcd needs auto-compaction. A refusal changes no key, and may rest on a read that is a second old.
+// incoming traffic, and etcd needs auto-compaction. A refusal may rest on a read that is a second old. It changes no
+// key, except that a client that keeps losing writes its claim.
 //
 // After a fast clock has written a key, a new process cannot credit the time for which the key was idle before. So
 // short-lived processes get too few permits until the key is deleted. A clock that is a minute ahead is logged.

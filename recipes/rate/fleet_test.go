@@ -107,7 +107,7 @@ func TestSlowClusterStillGrants(t *testing.T) {
 	})
 }
 
-// Clients at random distances wait or call Allow, and lose responses. For odd seeds, some of them ignore turns.
+// Clients at random distances wait or call Allow, and lose responses. For odd seeds, some of them ignore claims.
 func TestRandomFleets(t *testing.T) {
 	for seed := range uint64(testrun.Size(6, 30, 300)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestRandomFleets(t *testing.T) {
 					roundTrip := pick[time.Duration](random, 1, 3, 6, 30, 100) * time.Millisecond
 					faults := []grpc.UnaryClientInterceptor{away(roundTrip), losingResponses(random.Uint64())}
 					if mixed && i%2 == 0 {
-						faults = slices.Insert(faults, 1, ignoringTurns)
+						faults = slices.Insert(faults, 1, ignoringClaims)
 					}
 					if waits {
 						l.add(r.clientWith(faults...), pick(random, 1, 5), 1)

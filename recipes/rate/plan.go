@@ -1,6 +1,7 @@
 package rate
 
 import (
+	"math"
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/forever"
@@ -32,11 +33,8 @@ func (s settings) tokensAt(r record, at int64) float64 {
 	return min(s.burst, r.Tokens+seconds*s.limit)
 }
 
-// hasReservation reports whether a record's writer has taken permits that were not due yet.
-func (s settings) hasReservation(r record) bool { return s.timeFor(-r.Tokens) > 0 }
-
-// hasWaiter reports whether a record's writer has reserved permits for a Wait.
-func (s settings) hasWaiter(r record) bool { return s.hasReservation(r) && !r.Allow }
+// hasWaiter reports whether a record's writer has taken permits that were not due yet.
+func (s settings) hasWaiter(r record) bool { return s.timeFor(-r.Tokens) > 0 }
 
 // ttl returns a time within which a bucket with so many tokens becomes full. It has few values, so that keys share leases.
 func (s settings) ttl(tokens float64) time.Duration {
@@ -47,10 +45,18 @@ func (s settings) ttl(tokens float64) time.Duration {
 	return ttl
 }
 
+// withTTL returns a record with the TTL that it needs.
+func (s settings) withTTL(r record) record {
+	seconds := math.Ceil(forever.Cap(s.ttl(r.Tokens)).Seconds())
+	r.TTL = max(r.TTL, uint32(seconds))
+	return r
+}
+
 // plan returns how many permits to take now for the first of the calls, or else when to plan again. Permits beyond tokens
 // are a reservation. lastGrant is when the client last had its turn.
 func (s settings) plan(calls []*call, tokens float64, now, lastGrant time.Time) (permits float64, pause time.Duration) {
 	reservationMax := min(s.burst, s.limit*reservePeriod.Seconds())
+	pause = pauseMax
 	for _, c := range calls {
 		delay := s.timeFor(permits + c.permits - tokens)
 		switch {
@@ -58,12 +64,13 @@ func (s settings) plan(calls []*call, tokens float64, now, lastGrant time.Time) 
 			permits += c.permits
 		case !c.canWaitUntil(now.Add(delay)):
 			// The call takes nothing, and does not delay the others.
+		case !c.waits:
+			pause = min(pause, delay) // it awaits the answer to a claim, and reserves nothing
 		case permits == 0:
 			// The time behind the client's own callers does not count, or a client with many would always come first.
 			waited := min(now.Sub(c.began), now.Sub(lastGrant))
-			pause = s.untilReservation(c.permits, delay, waited)
-			if pause > 0 {
-				return 0, min(max(pause, pauseMin), pauseMax)
+			if early := s.untilReservation(c.permits, delay, waited); early > 0 {
+				return 0, min(max(early, pauseMin), pause)
 			}
 			permits = c.permits
 		case permits > tokens && permits+c.permits <= reservationMax:
@@ -72,7 +79,7 @@ func (s settings) plan(calls []*call, tokens float64, now, lastGrant time.Time) 
 			return permits, 0
 		}
 	}
-	return permits, pauseMax
+	return permits, pause
 }
 
 // untilReservation returns the least time until a call may reserve permits that are due after delay. A call for several
@@ -85,13 +92,4 @@ func (s settings) untilReservation(permits float64, delay, waited time.Duration)
 		speed++
 	}
 	return time.Duration(float64(excess) / speed)
-}
-
-// patienceAfter returns how far ahead an Allow may reserve: the time that its bucket has lost, which is little close to the
-// cluster. It reserves behind another reservation only after a long loss, or distant clients would leave close ones no permit.
-func patienceAfter(lostTime time.Duration, tokens float64) time.Duration {
-	if tokens < 0 && lostTime < reserveAhead {
-		return 0
-	}
-	return lostTime
 }

@@ -58,8 +58,8 @@ func (l *Limiter) WaitN(ctx context.Context, key string, n int) error {
 func (l *Limiter) Allow(ctx context.Context, key string) error { return l.AllowN(ctx, key, 1) }
 
 // AllowN takes n permits of the key now and returns nil, or takes none and returns a [*LimitedError]. It is a request.
-// Callers of Wait take precedence. A call that has lost its permits to a faster client may wait for the next ones, for up to
-// about a second.
+// Callers of Wait take precedence. If faster clients keep taking the permits, a call may wait for the next ones, for up to a
+// second and a few round trips.
 //
 // Other errors include [client.ErrUnavailable], [client.ErrNoSpace], and [ErrOption] unless n is from 0 to the burst.
 func (l *Limiter) AllowN(ctx context.Context, key string, n int) error {

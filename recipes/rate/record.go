@@ -4,20 +4,18 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/forever"
-	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // atMax limits a record's time, so that a clock that follows it cannot overflow.
 const atMax = math.MaxInt64 / 2
+
+func isValidTime(at int64) bool { return at > 0 && at <= atMax }
 
 // record is the value of a key, in format 1.
 type record struct {
@@ -27,8 +25,6 @@ type record struct {
 	// TTL is the longest time, in seconds, for which any writer has needed the key. Otherwise a caller with a small burst
 	// would let the key expire, and so fill the bucket of a caller with a large one.
 	TTL uint32 `json:"ttl"`
-	// Allow marks a reservation that is for no waiter. See bucket.judgeAllows.
-	Allow bool `json:"allow,omitempty"`
 }
 
 // fullBucket is what a missing key means, for any burst.
@@ -41,32 +37,39 @@ var fullBucket = record{Tokens: math.Inf(1)}
 type cachedKey struct {
 	client *client.Client
 	key    string
-	turn   *turn // nil while the key has no calls, unless it is contended
 
 	value  []byte // nil if the key is missing
 	record record
 	seen   time.Time // when the cluster last confirmed value
 	nextID uint32    // of all writes that compare value; at most one of them is applied
+
+	claims          []claim // of other clients, the oldest first; they were read with value
+	stoppedByClaims bool    // they have failed a swap that compared value
+	losses          *losses
+	bucketOnly      bool // the client's role covers no claims and grants
 }
 
 func newCachedKey(c *client.Client, key string) cachedKey {
 	return cachedKey{client: c, key: key, record: fullBucket, nextID: rand.Uint32()}
 }
 
-// beginUse precedes a series of calls.
-func (k *cachedKey) beginUse() {
-	if k.turn == nil {
-		k.turn = newTurn(k.client, k.key)
+// latestTime returns the latest time that the copy has from any client's clock.
+func (k *cachedKey) latestTime() int64 {
+	latest := k.record.At
+	for _, c := range k.claims {
+		latest = max(latest, c.At)
 	}
+	return latest
 }
 
-// endUse follows the last call. It releases the turn, and frees its memory, because a client caches many keys.
-func (k *cachedKey) endUse() {
-	k.turn.release()
-	if k.turn.isBlank() {
-		k.turn = nil
+func (k *cachedKey) addLoss(elapsed time.Duration) {
+	if k.losses == nil {
+		k.losses = &losses{}
 	}
+	k.losses.add(elapsed)
 }
+
+func (k *cachedKey) needsClaim() bool { return !k.bucketOnly && k.losses.needClaim() }
 
 // refresh reads the key.
 func (k *cachedKey) refresh(ctx context.Context) error {
@@ -75,74 +78,6 @@ func (k *cachedKey) refresh(ctx context.Context) error {
 		return err
 	}
 	return k.observe(res.KVs)
-}
-
-// swapResult is the result of a swap that has no error.
-type swapResult int
-
-const (
-	lost    swapResult = iota // the copy was outdated, and is updated
-	blocked                   // the copy is current, but another client has the turn
-	won
-)
-
-// swap stores a record for at least ttl, if the copy is current.
-func (k *cachedKey) swap(ctx context.Context, r record, ttl time.Duration, callers deadlines) (swapResult, error) {
-	ctx, cancel := retry.Bounded(ctx, k.client)
-	defer cancel()
-	r.ID = k.nextID
-	r.TTL = max(k.record.TTL, uint32(math.Ceil(forever.Cap(ttl).Seconds())))
-	ttl = time.Duration(r.TTL) * time.Second
-	value, err := json.Marshal(r)
-	if err != nil {
-		return lost, err
-	}
-	leases := leasepool.New(k.client)
-	lease, err := leases.Get(ctx, ttl)
-	if err != nil {
-		return lost, err
-	}
-	res, err := k.turn.commit(ctx, k.putIfUnchanged(value, lease), callers)
-	if errors.Is(err, client.ErrLeaseNotFound) {
-		k.turn.release()
-		_, err = leases.Replace(ctx, ttl, lease)
-		return lost, err
-	}
-	if err != nil {
-		return lost, err
-	}
-	if !res.Succeeded {
-		found := res.Results[0].Get.KVs
-		if len(found) == 0 || !bytes.Equal(found[0].Value, value) {
-			return k.observeLoss(found)
-		}
-	}
-	k.turn.won()
-	k.set(value, r)
-	return won, nil
-}
-
-// putIfUnchanged returns a request that writes the key, or else reads it.
-func (k *cachedKey) putIfUnchanged(value []byte, lease client.LeaseID) swapRequest {
-	unchanged := client.Missing(k.key)
-	if k.value != nil {
-		unchanged = client.Value(k.key).Equal(k.value)
-	}
-	return swapRequest{unchanged: unchanged, put: client.OpPut(k.key, value, client.WithLease(lease)), get: client.OpGet(k.key)}
-}
-
-// observeLoss updates the copy from what a failed swap has read.
-func (k *cachedKey) observeLoss(found []client.KV) (swapResult, error) {
-	compared := k.value
-	if err := k.observe(found); err != nil {
-		return lost, err
-	}
-	result := lost
-	if bytes.Equal(k.value, compared) && !k.turn.held {
-		result = blocked
-	}
-	k.turn.failed(result, k.record.At)
-	return result, nil
 }
 
 // refund returns permits of the last swap that no caller has got. No other request may have followed that swap.
@@ -157,7 +92,7 @@ func (k *cachedKey) observe(found []client.KV) error {
 	value := found[0].Value
 	var r record
 	err := json.Unmarshal(value, &r)
-	if err != nil || r.At <= 0 || r.At > atMax {
+	if err != nil || !isValidTime(r.At) {
 		return fmt.Errorf("key %q has a value that no limiter has written; delete the key or use another name", k.key)
 	}
 	abandoned := r.ID == k.nextID // a swap that had returned an error was applied
@@ -171,6 +106,8 @@ func (k *cachedKey) observe(found []client.KV) error {
 func (k *cachedKey) set(value []byte, r record) {
 	if !bytes.Equal(value, k.value) {
 		k.nextID = rand.Uint32()
+		k.claims = nil
+		k.stoppedByClaims = false
 	}
 	k.value = value
 	k.record = r

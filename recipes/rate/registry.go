@@ -152,7 +152,6 @@ func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Contex
 // deactivate makes a bucket idle. r.mu is held.
 func (r *registry) deactivate(e *entry) {
 	e.bucket.calls = nil
-	e.bucket.stored.endUse()
 	if s := e.bucket.starvation; s != nil && s.expectedUntil.After(r.keptUntil) {
 		r.keptUntil = s.expectedUntil
 	}
@@ -171,7 +170,6 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 	if e.id.reserve {
 		life = client.WithReserve(life)
 	}
-	e.bucket.stored.beginUse()
 	failures := 0
 	for {
 		ctx, more := r.beginStep(life, e)
@@ -219,7 +217,7 @@ func (r *registry) fail(e *entry, err error) {
 func (r *registry) reportLosing(e *entry) {
 	if e.bucket.losingFor > losingMax {
 		const message = "cannot take permits, because other clients always write the key first; " +
-			"upgrade all clients, let their roles write the limiter's whole prefix, or divide the rate among several keys"
+			"upgrade all clients, restart them with roles for the limiter's whole prefix, use Wait, or divide the rate among several keys"
 		reporter.For(r.client, e.id.name).Blocked(message, client.ErrConflict, "key", e.id.key)
 	}
 }

@@ -27,10 +27,12 @@ import (
 )
 
 const (
-	name    = "crm"
-	tenant  = "acme"
-	stored  = "rate/crm/acme"
-	turnKey = "rate/crm/acme.turn"
+	name   = "crm"
+	tenant = "acme"
+	stored = "rate/crm/acme"
+	// claims and grants are the prefixes of the keys beside stored.
+	claims = "rate/crm/acme.claim."
+	grants = "rate/crm/acme.grant."
 )
 
 // rig has one member in virtual time.
@@ -102,10 +104,10 @@ func away(roundTrip time.Duration) grpc.UnaryClientInterceptor {
 	}
 }
 
-// ignoringTurns refuses the transactions that name the turn key. The client then sends those of release 0.7.0.
-func ignoringTurns(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+// ignoringClaims refuses the transactions that read claims. The client then sends those of release 0.7.0.
+func ignoringClaims(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	txn, _ := req.(*pb.TxnRequest)
-	if slices.ContainsFunc(txn.GetCompare(), func(c *pb.Compare) bool { return string(c.GetKey()) == turnKey }) {
+	if slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool { return string(op.GetRequestRange().GetKey()) == claims }) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
 	return invoke(ctx, method, req, reply, cc, opts...)
@@ -120,7 +122,7 @@ type load struct {
 	limit rate.Limit
 	burst int
 	wg    sync.WaitGroup
-	// mayTimeOut accepts an Allow that loses every swap until its timeout, as it can beside clients that ignore turns.
+	// mayTimeOut accepts an Allow that loses every swap until its timeout, as it can beside clients that ignore claims.
 	mayTimeOut bool
 
 	mu     sync.Mutex

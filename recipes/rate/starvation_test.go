@@ -11,7 +11,7 @@ import (
 
 const starved = "Allow gets no permits, because callers of Wait take them all"
 
-func TestTurnsDoNotLetAllowOvertakeWaiters(t *testing.T) {
+func TestClaimsDoNotLetAllowOvertakeWaiters(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(100, 20, 3*time.Second)
 		l.add(r.clientWith(away(near)), 1, 1)

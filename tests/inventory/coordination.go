@@ -119,7 +119,7 @@ func (p *program) useMembership() {
 	p.awaitKeys(p.made.add(locks, "app/team.shares/eu")) // a share is a lock
 }
 
-// useRates leaves many token buckets with turns, and some whose names and keys resemble those of other recipes.
+// useRates leaves many token buckets with claims and grants, and some whose names and keys resemble those of other recipes.
 func (p *program) useRates() {
 	take := func(name, key string) { p.must(rate.New(p.client, name, rate.Every(time.Hour), 1).Allow(p.ctx, key)) }
 	for tenant := range 50 {
@@ -135,17 +135,24 @@ func (p *program) useRates() {
 	p.must(err)
 	bucket := res.KVs[0]
 	p.must(errorOf(p.client.Put(p.ctx, "rate/faq/"+bucket.Lease.String(), bucket.Value, client.WithLease(bucket.Lease))))
-	p.addTurns(bucket.Lease)
+	p.addClaims(bucket.Lease)
 }
 
-// addTurns gives each token bucket a turn. A limiter would keep one only for a round trip.
-func (p *program) addTurns(lease client.LeaseID) {
-	const turn = layout.BucketStart + `0,"turn":"0001800000000000000-0000002a"}`
+// addClaims gives each token bucket a claim and a grant. A limiter would keep them only for a few round trips. Their ID is
+// the lease, as in the key of a lock.
+func (p *program) addClaims(lease client.LeaseID) {
+	values := map[string]string{
+		layout.RateClaimInfix: `{"tokens":1,"least":1,"due_by":1800000001000000,"at":1800000000000000,"expires":1800000000200000,"ttl":4}`,
+		layout.RateGrantInfix: `{"tokens":0,"at":1800000000000000,"permits":1}`,
+	}
 	res, err := p.client.Get(p.ctx, layout.RateRoot, client.Prefix())
 	p.must(err)
 	for _, kv := range res.KVs {
-		if strings.HasPrefix(string(kv.Value), layout.BucketStart) {
-			p.must(errorOf(p.client.Put(p.ctx, kv.Key+layout.RateTurnSuffix, []byte(turn), client.WithLease(lease))))
+		if !strings.HasPrefix(string(kv.Value), layout.BucketStart) {
+			continue
+		}
+		for infix, value := range values {
+			p.must(errorOf(p.client.Put(p.ctx, kv.Key+infix+lease.String(), []byte(value), client.WithLease(lease))))
 		}
 	}
 }

@@ -35,7 +35,7 @@ func useRate(r *roleRig, a, b *client.Client) {
 	r.ok(limiter(a).AllowN(r.ctx, key, 2))
 }
 
-// contendedKey is the limiter's key in the tests of turns.
+// contendedKey is the limiter's key in the tests of claims.
 const contendedKey = "acme"
 
 // rateWaiter is a client of a user, at a distance from the member.
@@ -79,7 +79,17 @@ func (r *roleRig) contend(waiters ...*rateWaiter) {
 	running.Wait()
 }
 
-func TestRoleOfTheManualTakesTurnsOfARate(t *testing.T) {
+// hasWritten reports whether a key with a prefix was ever written.
+func (r *roleRig) hasWritten(prefix string) bool {
+	for key := range r.writtenKeys() {
+		if strings.HasPrefix(key, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+func TestRoleOfTheManualCoversClaimsOfARate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRoleRig(t)
 		r.addUser("app", client.ReadWrite, manualRoles(t)["rate"].grants)
@@ -87,12 +97,14 @@ func TestRoleOfTheManualTakesTurnsOfARate(t *testing.T) {
 		r.contend(distant, &rateWaiter{user: "app", roundTrip: time.Millisecond}, &rateWaiter{user: "app", roundTrip: time.Millisecond})
 		require.GreaterOrEqual(t, distant.permits, 10)
 		require.Empty(t, distant.log.String())
-		require.Contains(t, r.writtenKeys(), layout.RateKey(roleName, contendedKey)+layout.RateTurnSuffix)
+		bucket := layout.RateKey(roleName, contendedKey)
+		require.True(t, r.hasWritten(bucket+layout.RateClaimInfix))
+		require.True(t, r.hasWritten(bucket+layout.RateGrantInfix))
 		r.requireNoDenials()
 	})
 }
 
-// A role that covers only the bucket cannot read the turn key. A distant client with the manual's role takes turns meanwhile.
+// A role that covers only the bucket cannot read claims. A distant client with the manual's role stores them meanwhile.
 func TestRoleOfOneBucketGetsPermits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRoleRig(t)
@@ -105,7 +117,8 @@ func TestRoleOfOneBucketGetsPermits(t *testing.T) {
 			require.GreaterOrEqual(t, w.permits, 60)
 			require.Empty(t, w.log.String())
 		}
-		require.Contains(t, r.writtenKeys(), bucket+layout.RateTurnSuffix)
+		require.True(t, r.hasWritten(bucket+layout.RateClaimInfix))
+		require.False(t, r.hasWritten(bucket+layout.RateGrantInfix))
 
 		r.member.Elapse(2 * time.Second)
 		audit, err := os.ReadFile(r.auditLog)

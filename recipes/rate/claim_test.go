@@ -1,0 +1,603 @@
+package rate_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/rate"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+const (
+	near = time.Millisecond
+	far  = 30 * time.Millisecond
+	// ample is a rate that no test reaches.
+	ample = 100_000
+)
+
+// ways are the two ways to add a client with one caller.
+var ways = map[string]func(*load, *client.Client){
+	"Wait":  func(l *load, c *client.Client) { l.add(c, 1, 1) },
+	"Allow": (*load).addAllow,
+}
+
+// takes are the two ways to take a permit.
+var takes = map[string]func(*rate.Limiter, context.Context, string) error{"Wait": (*rate.Limiter).Wait, "Allow": (*rate.Limiter).Allow}
+
+func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
+	for way, add := range ways {
+		for _, s := range []struct{ limit, burst int }{{1, 1}, {5, 1}, {50, 1}, {100, 20}} {
+			t.Run(fmt.Sprint(way, s), func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *rig) {
+					const permits = 150
+					l := r.load(rate.Limit(s.limit), s.burst, permits*time.Second/time.Duration(s.limit))
+					for _, roundTrip := range []time.Duration{near, near, far} {
+						add(l, r.clientWith(away(roundTrip)))
+					}
+					l.finishWhole()
+					require.GreaterOrEqual(t, len(l.grants), permits*9/10)
+					require.GreaterOrEqual(t, l.shares[2], len(l.grants)/10, "%v", l.shares)
+					require.Empty(t, r.log.String())
+				})
+			})
+		}
+	}
+}
+
+func TestDistantClientGetsPermitsFarBelowTheLimit(t *testing.T) {
+	for way, add := range ways {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(ample, ample, time.Second)
+				add(l, r.clientWith(away(3*time.Millisecond)))
+				add(l, r.clientWith(away(6*time.Millisecond)))
+				add(l, r.clientWith(away(far)))
+				l.finishWhole()
+				require.GreaterOrEqual(t, slices.Min(l.shares), 5, "%v", l.shares)
+			})
+		})
+	}
+}
+
+// There are more claims than one swap answers.
+func TestCrowdDoesNotStarveADistantClient(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(ample, ample, 5*time.Second)
+		for i := range 30 {
+			l.add(r.clientWith(away(far+time.Duration(i)*100*time.Microsecond)), 1, 1)
+		}
+		l.add(r.clientWith(away(5*far)), 1, 1)
+		l.finishWhole()
+		require.GreaterOrEqual(t, slices.Min(l.shares), 2, "%v", l.shares)
+	})
+}
+
+// There is always a claim, so the closest client must not let each one precede its own calls.
+func TestClaimsOfAllowStarveNoClient(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(5, 1, 20*time.Second)
+		for _, roundTrip := range []time.Duration{near, far, far, far, far, far, far, 5 * far} {
+			l.addAllow(r.clientWith(away(roundTrip)))
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, slices.Min(l.shares), 3, "%v", l.shares)
+	})
+}
+
+// A Wait needs the time of one permit at most, as if no Allow had a claim.
+func TestClaimsOfAllowDelayNoWaiter(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(5, 1, 15*time.Second)
+		for _, roundTrip := range []time.Duration{near, far, far, far, 5 * far} {
+			l.addAllow(r.clientWith(away(roundTrip)))
+		}
+		for l.ctx.Err() == nil {
+			time.Sleep(730 * time.Millisecond)
+			require.NoError(t, rate.New(r.c, name, 5, 1).Wait(r.within(201*time.Millisecond), tenant))
+		}
+		l.finishWhole()
+	})
+}
+
+func TestAllowThatLosesEachRarePermitLogsAWarning(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(0.5, 1, 2*time.Minute)
+		l.addAllow(r.clientWith(away(near)))
+		l.addAllow(r.clientWith(away(2 * far)))
+		l.finishWhole()
+		require.Zero(t, l.shares[1])
+		require.NotEmpty(t, r.log.Lines("use Wait"))
+	})
+}
+
+// outrun returns a distant limiter that has lost so often that its next AllowN waits. The bucket is empty.
+func (r *rig) outrun(limit rate.Limit, burst, permits int) *rate.Limiter {
+	closer := rate.New(r.clientWith(ignoringClaims), name, limit, burst)
+	distant := rate.New(r.clientWith(away(100*time.Millisecond)), name, limit, burst)
+	refill := time.Duration(float64(burst) / float64(limit) * float64(time.Second))
+	for i := range 3 {
+		r.member.Elapse(refill + time.Millisecond)
+		require.NoError(r.t, closer.AllowN(r.ctx, tenant, burst))
+		if i < 2 {
+			require.ErrorIs(r.t, distant.AllowN(r.ctx, tenant, permits), rate.ErrLimited)
+		}
+	}
+	return distant
+}
+
+func TestWaitingAllowLeavesAReservationToItsWait(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		distant := r.outrun(2, 1, 1)
+		allowed := make(chan error, 1)
+		go func() { allowed <- distant.Allow(r.ctx, tenant) }()
+		time.Sleep(250 * time.Millisecond)
+		require.Empty(t, allowed)
+		require.NoError(t, distant.Wait(r.within(600*time.Millisecond), tenant))
+		require.ErrorIs(t, <-allowed, rate.ErrLimited)
+	})
+}
+
+func TestWaitingAllowKeepsNoPermitsFromSmallerCalls(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		distant := r.outrun(20, 16, 15)
+		allowed := make(chan error, 1)
+		go func() { allowed <- distant.AllowN(r.ctx, tenant, 15) }()
+		time.Sleep(400 * time.Millisecond)
+		require.Empty(t, allowed)
+		require.NoError(t, distant.Allow(r.ctx, tenant))
+		<-allowed
+	})
+}
+
+func TestAllowStopsWaitingForMorePermitsThanOthersLeave(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(5, 5, 20*time.Second)
+		l.addAllow(r.clientWith(away(near)))
+		time.Sleep(time.Second)
+		distant := rate.New(r.clientWith(away(far)), name, 5, 5)
+		slow := 0
+		for l.ctx.Err() == nil {
+			began := time.Now()
+			_ = distant.AllowN(r.ctx, tenant, 2) // it gets permits when the load has ended
+			if time.Since(began) > 5*far {
+				slow++
+			}
+			time.Sleep(400 * time.Millisecond)
+		}
+		l.finishWhole()
+		require.Equal(t, 1, slow)
+	})
+}
+
+func TestCanceledAllowsWasteFewPermits(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(2, 2, 50*time.Second)
+		l.addAllow(r.clientWith(away(near)))
+		for range 5 {
+			limiter := rate.New(r.clientWith(away(far)), name, 2, 2)
+			l.start(1, 1, func() error {
+				err := limiter.Allow(r.canceledAfter(250*time.Millisecond), tenant)
+				if errors.Is(err, context.Canceled) {
+					return &rate.LimitedError{} // so that the caller calls again
+				}
+				return err
+			})
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, len(l.grants), 92, "%v", l.shares)
+	})
+}
+
+func TestLeftoverClaimFailsOneSwap(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limiter := rate.New(r.clientWith(away(far)), name, 5, 1)
+		require.NoError(t, limiter.Allow(r.ctx, tenant))
+		r.putClaim("expired", -time.Second)
+		time.Sleep(250 * time.Millisecond)
+		require.ErrorIs(t, limiter.Allow(r.within(far+near), tenant), context.DeadlineExceeded)
+		time.Sleep(250 * time.Millisecond)
+		require.NoError(t, limiter.Allow(r.within(far+near), tenant))
+		require.Len(t, r.keys(), 1)
+	})
+}
+
+func TestRetryAfterIsExactAfterALostSwap(t *testing.T) {
+	for _, waits := range []bool{false, true} {
+		t.Run(fmt.Sprint("waits=", waits), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				distant := rate.New(r.clientWith(away(5*far)), name, 1, 1)
+				require.NoError(t, distant.Allow(r.ctx, "another key")) // connects
+				require.NoError(t, rate.New(r.c, name, 1, 1).Allow(r.ctx, tenant))
+				if waits {
+					require.NoError(t, rate.New(r.c, name, 1, 1).Wait(r.ctx, tenant))
+				}
+				due := time.Now().Add(time.Second)
+				var limited *rate.LimitedError
+				require.ErrorAs(t, distant.Allow(r.ctx, tenant), &limited)
+				require.InDelta(t, time.Until(due), limited.RetryAfter, float64(time.Millisecond))
+			})
+		})
+	}
+}
+
+func TestDistantClientsLeaveNoPermitsUnused(t *testing.T) {
+	for way, add := range ways {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(50, 1, 4*time.Second)
+				for _, roundTrip := range []time.Duration{near, near, far, 2 * far, 3 * far, 5 * far} {
+					add(l, r.clientWith(away(roundTrip)))
+				}
+				l.finishWhole()
+				require.GreaterOrEqual(t, len(l.grants), 190, "%v", l.shares)
+				require.GreaterOrEqual(t, slices.Min(l.shares), 4, "%v", l.shares)
+			})
+		})
+	}
+}
+
+func countClaims(stored *atomic.Int64) grpc.UnaryClientInterceptor {
+	return afterSwap(func(_ context.Context, res *pb.TxnResponse) error {
+		if storesClaim(res) {
+			stored.Add(1)
+		}
+		return nil
+	})
+}
+
+func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var stored atomic.Int64
+		distant := r.clientWith(away(far), countClaims(&stored))
+		allows := r.load(100, 1, time.Second)
+		allows.addAllow(r.clientWith(away(near)))
+		allows.addAllow(distant)
+		waits := r.load(100, 1, 3*time.Second)
+		time.Sleep(900 * time.Millisecond)
+		require.Positive(t, stored.Load())
+		waits.add(r.clientWith(away(near)), 1, 1)
+		allows.finishWhole()
+
+		time.Sleep(2 * far)
+		stored.Store(0)
+		for range 20 {
+			began := time.Now()
+			require.ErrorIs(t, rate.New(distant, name, 100, 1).Allow(r.ctx, tenant), rate.ErrLimited)
+			require.LessOrEqual(t, time.Since(began), 2*far)
+			time.Sleep(far)
+		}
+		waits.finishWhole()
+		require.Zero(t, stored.Load())
+	})
+}
+
+func TestClaimsEndWithTheContention(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var stored atomic.Int64
+		distant := r.clientWith(away(far), countClaims(&stored))
+		l := r.load(50, 20, 2*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		for l.ctx.Err() == nil {
+			require.NoError(t, rate.New(distant, name, 50, 20).Wait(r.ctx, tenant))
+		}
+		l.finishWhole()
+		require.NoError(t, rate.New(distant, name, 50, 20).Wait(r.ctx, tenant))
+		require.Positive(t, stored.Swap(0))
+		require.Len(t, r.keys(), 1)
+		for range 5 {
+			time.Sleep(time.Second)
+			require.NoError(t, rate.New(r.c, name, 50, 20).Wait(r.ctx, tenant))
+			require.NoError(t, rate.New(distant, name, 50, 20).Wait(r.ctx, tenant))
+		}
+		require.Zero(t, stored.Load())
+	})
+}
+
+func TestDistantClientWithShortDeadlinesGetsPermits(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 20, 3*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		time.Sleep(time.Second) // until the burst is used
+		limiter := rate.New(r.clientWith(away(far)), name, 50, 20)
+		granted := 0
+		for l.ctx.Err() == nil {
+			if limiter.Wait(r.within(6*far), tenant) == nil {
+				granted++
+			}
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, granted, 10)
+	})
+}
+
+func TestUncontendedGrantIsOneRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var traffic fixture.Traffic
+		c, _ := r.member.ClientWith(traffic.Config())
+		for range 10 {
+			require.NoError(t, rate.New(c, name, 10, 10).Wait(r.ctx, tenant))
+		}
+		require.EqualValues(t, 10, traffic.Requests.Load())
+		require.Len(t, r.keys(), 1)
+	})
+}
+
+// onClaim calls fault once, when the cluster has stored the client's claim and the response is on its way.
+func onClaim(fault func(context.Context) error) grpc.UnaryClientInterceptor {
+	return once(storesClaim, fault)
+}
+
+// once calls fault before the first response to a swap that matches.
+func once(matches func(*pb.TxnResponse) bool, fault func(context.Context) error) grpc.UnaryClientInterceptor {
+	var first sync.Once
+	return afterSwap(func(ctx context.Context, res *pb.TxnResponse) (err error) {
+		if matches(res) {
+			first.Do(func() { err = fault(ctx) })
+		}
+		return err
+	})
+}
+
+func storesClaim(res *pb.TxnResponse) bool {
+	return slices.ContainsFunc(res.GetResponses(), func(op *pb.ResponseOp) bool {
+		nested := op.GetResponseTxn().GetResponses()
+		return len(nested) > 0 && nested[0].GetResponsePut() != nil
+	})
+}
+
+func fetchesGrant(res *pb.TxnResponse) bool {
+	return slices.ContainsFunc(res.GetResponses(), func(op *pb.ResponseOp) bool { return op.GetResponseTxn().GetSucceeded() })
+}
+
+// storesGrant reports whether a swap has written another key beside the bucket.
+func storesGrant(res *pb.TxnResponse) bool {
+	puts := 0
+	for _, op := range res.GetResponses() {
+		if op.GetResponsePut() != nil {
+			puts++
+		}
+	}
+	return puts > 1
+}
+
+// longestGap returns the longest time between two grants.
+func (l *load) longestGap() (longest time.Duration) {
+	for i, g := range l.grants[1:] {
+		longest = max(longest, g.ended.Sub(l.grants[i].ended))
+	}
+	return longest
+}
+
+func TestPausedClientDelaysNoOther(t *testing.T) {
+	for way, add := range ways {
+		t.Run(way, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(50, 1, 4*time.Second)
+				add(l, r.clientWith(away(near)))
+				add(l, r.clientWith(away(far), onClaim(func(context.Context) error {
+					time.Sleep(2 * time.Second)
+					return nil
+				})))
+				l.finishWhole()
+				require.Less(t, l.longestGap(), 3*far)
+				require.GreaterOrEqual(t, len(l.grants), 195)
+				require.GreaterOrEqual(t, l.shares[1], 5, "the paused client resumes")
+				require.Empty(t, r.log.String())
+			})
+		})
+	}
+}
+
+func TestClientThatGivesUpCostsOnePermit(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		ctx, giveUp := context.WithCancel(r.ctx)
+		defer giveUp()
+		distant := r.clientWith(away(far), onClaim(func(context.Context) error {
+			giveUp()
+			return nil
+		}))
+		require.ErrorIs(t, rate.New(distant, name, 50, 1).Wait(ctx, tenant), context.Canceled)
+		require.NoError(t, distant.Close())
+		l.finishWhole()
+		require.GreaterOrEqual(t, len(l.grants), 49)
+		time.Sleep(20 * time.Second)
+		require.Empty(t, r.keys())
+	})
+}
+
+func TestCallsThatAreCanceledSoonWasteNoPermits(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, 3*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		limiter := rate.New(r.clientWith(away(2*far)), name, 50, 1)
+		var calls sync.WaitGroup
+		for l.ctx.Err() == nil {
+			time.Sleep(far)
+			ctx := r.canceledAfter(3 * far)
+			calls.Go(func() { _ = limiter.Wait(ctx, tenant) })
+		}
+		calls.Wait()
+		l.finishWhole()
+		require.GreaterOrEqual(t, len(l.grants), 145)
+	})
+}
+
+func TestClaimSurvivesALostResponse(t *testing.T) {
+	loseResponse := func(context.Context) error { return errLost }
+	for step, matches := range map[string]func(*pb.TxnResponse) bool{"claim": storesClaim, "answer": storesGrant, "fetch": fetchesGrant} {
+		t.Run(step, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(50, 1, time.Second)
+				l.add(r.clientWith(away(near), once(matches, loseResponse)), 1, 1)
+				l.add(r.clientWith(away(far), once(matches, loseResponse)), 1, 1)
+				l.finishWhole()
+				require.GreaterOrEqual(t, len(l.grants), 47)
+				require.GreaterOrEqual(t, slices.Min(l.shares), 5, "%v", l.shares)
+			})
+		})
+	}
+}
+
+// putClaim stores a claim for one permit, which may be due within a minute.
+func (r *rig) putClaim(id string, lifetime time.Duration) {
+	now := time.Now()
+	value := fmt.Appendf(nil, `{"tokens":1,"least":1,"due_by":%d,"at":%d,"expires":%d,"ttl":4}`,
+		now.Add(time.Minute).UnixMicro(), now.UnixMicro(), now.Add(lifetime).UnixMicro())
+	must(r.c.Put(r.ctx, claims+id, value))
+}
+
+func TestWinnerAnswersClaimsInTheirOrder(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.putClaim("b", time.Minute)
+		r.putClaim("expired", -time.Second)
+		r.putClaim("a", time.Minute)
+		must(r.c.Put(r.ctx, claims+"damaged", []byte(`{"tokens":-5,"least":-5,"at":1}`)))
+		limiter := rate.New(r.c, name, 1, 3)
+		require.NoError(t, limiter.Allow(r.ctx, tenant)) // reads the claims
+		require.NoError(t, limiter.Allow(r.ctx, tenant))
+
+		found := make(map[string]string)
+		for _, kv := range r.keys() {
+			found[kv.Key] = string(kv.Value)
+		}
+		require.Len(t, found, 3, "%v", found)
+		require.Contains(t, found[stored], `{"tokens":-1,`)
+		require.Equal(t, fmt.Sprintf(`{"tokens":0,"at":%d,"permits":1}`, time.Now().UnixMicro()), found[grants+"b"])
+		require.Equal(t, fmt.Sprintf(`{"tokens":-1,"at":%d,"permits":1}`, time.Now().UnixMicro()), found[grants+"a"])
+	})
+}
+
+// A refund would let the client's next permit be due together with the one that it has granted.
+func TestCanceledCallReturnsNoPermitsBeforeAGrant(t *testing.T) {
+	for _, inSwap := range []bool{false, true} {
+		t.Run(fmt.Sprint("inSwap=", inSwap), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				const period = 100 * time.Millisecond
+				ctx, giveUp := context.WithCancel(r.ctx)
+				defer giveUp()
+				c := r.clientWith(once(storesGrant, func(ctx context.Context) error {
+					time.AfterFunc(period/10, giveUp)
+					if inSwap {
+						<-ctx.Done()
+					}
+					return ctx.Err()
+				}))
+				limiter := rate.New(c, name, rate.Every(period), 1)
+				r.putClaim("a", time.Minute)
+				began := time.Now()
+				require.NoError(t, limiter.Wait(r.ctx, tenant))
+				require.ErrorIs(t, limiter.Wait(ctx, tenant), context.Canceled)
+				time.Sleep(period) // until the canceled call's permit has lapsed
+				require.NoError(t, limiter.Wait(r.ctx, tenant))
+				require.InDelta(t, 3*period, time.Since(began), float64(time.Millisecond))
+			})
+		})
+	}
+}
+
+// The other client has reserved its next permit meanwhile, so a refund would let two permits be due together.
+func TestCanceledCallReturnsNoPermitsOfItsGrant(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		const period = 20 * time.Millisecond
+		others := r.load(rate.Every(period), 1, time.Minute)
+		var stop context.CancelFunc
+		others.ctx, stop = context.WithCancel(others.ctx)
+		defer stop()
+		for range 20 {
+			others.add(r.clientWith(away(near)), 1, 1)
+		}
+		time.Sleep(5 * period)
+		ctx, giveUp := context.WithCancel(r.ctx)
+		defer giveUp()
+		var bucket struct {
+			Tokens float64
+			At     int64
+		}
+		distant := rate.New(r.clientWith(away(far), once(fetchesGrant, func(context.Context) error {
+			stop()
+			time.AfterFunc(far, giveUp)
+			return json.Unmarshal(must(r.c.GetOne(r.ctx, stored)).Value, &bucket)
+		})), name, rate.Every(period), 1)
+		require.ErrorIs(t, distant.Wait(ctx, tenant), context.Canceled)
+		others.finishWhole()
+
+		lastDue := time.UnixMicro(bucket.At).Add(time.Duration(-bucket.Tokens * float64(period)))
+		time.Sleep(time.Until(lastDue) + time.Microsecond)
+		require.NoError(t, distant.Wait(r.ctx, tenant))
+		require.NoError(t, json.Unmarshal(must(r.c.GetOne(r.ctx, stored)).Value, &bucket))
+		require.InDelta(t, -1, bucket.Tokens, 0.01)
+	})
+}
+
+func TestClaimIsAnsweredOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.putClaim("a", time.Minute)
+		limiter := rate.New(r.c, name, 0.5, 1)
+		require.NoError(t, limiter.Allow(r.ctx, tenant)) // reads the claim
+		time.Sleep(1100 * time.Millisecond)
+		require.ErrorIs(t, rate.New(r.member.Client(), name, 0.5, 1).Wait(r.canceledAfter(far), tenant), context.Canceled)
+		require.EqualValues(t, 1, must(r.c.Delete(r.ctx, grants+"a")).Deleted)
+		require.ErrorIs(t, limiter.Allow(r.ctx, tenant), rate.ErrLimited) // reads only the bucket
+		require.NoError(t, limiter.Wait(r.ctx, tenant))
+		require.Len(t, r.keys(), 1)
+	})
+}
+
+func TestDistantClientWithAWrongClockGetsPermits(t *testing.T) {
+	for _, wrong := range []int{0, 1} {
+		t.Run(fmt.Sprint(wrong), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				l := r.load(ample, ample, time.Second)
+				clients := []*client.Client{r.clientWith(away(near)), r.clientWith(away(far))}
+				rate.SetClockAhead(clients[wrong], name, 10*time.Second)
+				for _, c := range clients {
+					l.add(c, 1, 1)
+					time.Sleep(100 * time.Millisecond) // so that the distant client does not win the first swap
+				}
+				l.finishWhole()
+				require.GreaterOrEqual(t, slices.Min(l.shares), 10, "%v", l.shares)
+			})
+		})
+	}
+}
+
+func TestClaimsThatAreIgnoredStopNoOtherClient(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(50, 1, 5*time.Second)
+		l.add(r.clientWith(away(near), ignoringClaims), 1, 1)
+		l.add(r.clientWith(away(5*far)), 1, 1)
+		l.finishWhole()
+		require.GreaterOrEqual(t, l.shares[0], 245, "%v", l.shares)
+		require.NotEmpty(t, r.log.Lines("other clients always write the key first; upgrade all clients"))
+	})
+}
+
+func TestNoSpaceForClaimsOrGrantsFailsNoCall(t *testing.T) {
+	for _, prefix := range []string{claims, grants} {
+		t.Run(prefix, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				time.Sleep(10 * time.Second) // until the cluster has its version
+				require.NoError(t, r.c.SetQuota(r.ctx, prefix, 1))
+				l := r.load(50, 1, 2*time.Second)
+				l.addAllow(r.clientWith(away(near)))
+				l.addAllow(r.clientWith(away(far)))
+				l.finishWhole()
+				require.Greater(t, len(l.grants), 90)
+			})
+		})
+	}
+}
