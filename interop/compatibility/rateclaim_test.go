@@ -82,10 +82,11 @@ func afterSwap(f func(request context.Context, res *pb.TxnResponse)) grpc.DialOp
 	})
 }
 
-// storesClaim reports whether the nested transaction of a lost swap has found no grant.
+// storesClaim reports whether the nested transaction of a lost swap has stored a claim.
 func storesClaim(res *pb.TxnResponse) bool {
 	return slices.ContainsFunc(res.GetResponses(), func(op *pb.ResponseOp) bool {
-		return op.GetResponseTxn() != nil && !op.GetResponseTxn().GetSucceeded()
+		nested := op.GetResponseTxn().GetResponses()
+		return len(nested) > 0 && nested[0].GetResponsePut() != nil
 	})
 }
 
@@ -178,12 +179,13 @@ func rateAnswersTheOldestClaims(r *rateRig) {
 	r.putClaim(c, ids[0])
 
 	limiter := stockLimiter(c)
-	require.NoError(r, limiter.Wait(r.ctx, rateKey)) // reads the first claims
-	taken := 1
+	taken := 0
 	unanswered := len(ids)
 	for answered := range slices.Chunk(ids, perSwap) {
-		require.NoError(r, limiter.Wait(r.ctx, rateKey))
-		taken++
+		for len(r.stored(c, rateClaimPrefix)) == unanswered { // only a busy key's swaps read claims
+			require.NoError(r, limiter.Wait(r.ctx, rateKey))
+			taken++
+		}
 		bucket := r.stored(c, rateBucketKey)[0]
 		for _, id := range answered {
 			taken++

@@ -334,6 +334,23 @@ func TestUncontendedGrantIsOneRequest(t *testing.T) {
 	})
 }
 
+func TestOnlySwapsOfABusyKeyReadClaims(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var operations atomic.Int64
+		limiter := rate.New(r.clientWith(afterSwap(func(_ context.Context, res *pb.TxnResponse) error {
+			operations.Store(int64(len(res.GetResponses())))
+			return nil
+		})), name, 1, 100)
+		r.makeBusy(limiter)
+		require.EqualValues(t, 1, operations.Load())
+		for _, want := range []int64{2, 1, 1} {
+			time.Sleep(2 * time.Second)
+			require.NoError(t, limiter.Wait(r.ctx, tenant))
+			require.Equal(t, want, operations.Load())
+		}
+	})
+}
+
 // onClaim calls fault once, when the cluster has stored the client's claim and the response is on its way.
 func onClaim(fault func(context.Context) error) grpc.UnaryClientInterceptor {
 	return once(storesClaim, fault)
@@ -460,13 +477,21 @@ func (r *rig) putClaim(id string, lifetime time.Duration) {
 	must(r.c.Put(r.ctx, claims+id, value))
 }
 
+// makeBusy writes the key so often that the limiter's later swaps read claims. It takes nine permits.
+func (r *rig) makeBusy(limiter *rate.Limiter) {
+	for range 9 {
+		require.NoError(r.t, limiter.Wait(r.ctx, tenant))
+	}
+}
+
 func TestWinnerAnswersClaimsInTheirOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.putClaim("b", time.Minute)
 		r.putClaim("expired", -time.Second)
 		r.putClaim("a", time.Minute)
 		must(r.c.Put(r.ctx, claims+"damaged", []byte(`{"tokens":-5,"least":-5,"at":1}`)))
-		limiter := rate.New(r.c, name, 1, 3)
+		limiter := rate.New(r.c, name, 1, 12)
+		r.makeBusy(limiter)
 		require.NoError(t, limiter.Allow(r.ctx, tenant)) // reads the claims
 		require.NoError(t, limiter.Allow(r.ctx, tenant))
 
@@ -497,9 +522,10 @@ func TestCanceledCallReturnsNoPermitsBeforeAGrant(t *testing.T) {
 					return ctx.Err()
 				}))
 				limiter := rate.New(c, name, rate.Every(period), 1)
+				r.makeBusy(limiter)
 				r.putClaim("a", time.Minute)
-				began := time.Now()
 				require.NoError(t, limiter.Wait(r.ctx, tenant))
+				began := time.Now()
 				require.ErrorIs(t, limiter.Wait(ctx, tenant), context.Canceled)
 				time.Sleep(period) // until the canceled call's permit has lapsed
 				require.NoError(t, limiter.Wait(r.ctx, tenant))
@@ -545,13 +571,14 @@ func TestCanceledCallReturnsNoPermitsOfItsGrant(t *testing.T) {
 
 func TestClaimIsAnsweredOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
+		limiter := rate.New(r.c, name, 0.5, 10)
+		r.makeBusy(limiter)
 		r.putClaim("a", time.Minute)
-		limiter := rate.New(r.c, name, 0.5, 1)
-		require.NoError(t, limiter.Allow(r.ctx, tenant)) // reads the claim
+		require.NoError(t, limiter.Wait(r.ctx, tenant)) // reads the claim
+		require.NoError(t, rate.New(r.member.Client(), name, 100, 1).Wait(r.ctx, tenant))
+		must(r.c.Delete(r.ctx, claims+"a")) // as if that client had answered it
 		time.Sleep(1100 * time.Millisecond)
-		require.ErrorIs(t, rate.New(r.member.Client(), name, 0.5, 1).Wait(r.canceledAfter(far), tenant), context.Canceled)
-		require.EqualValues(t, 1, must(r.c.Delete(r.ctx, grants+"a")).Deleted)
-		require.ErrorIs(t, limiter.Allow(r.ctx, tenant), rate.ErrLimited) // reads only the bucket
+		require.ErrorIs(t, limiter.AllowN(r.ctx, tenant, 10), rate.ErrLimited) // reads only the bucket
 		require.NoError(t, limiter.Wait(r.ctx, tenant))
 		require.Len(t, r.keys(), 1)
 	})

@@ -45,9 +45,9 @@
 // # Distant clients
 //
 // Taking permits is a compare-and-swap, so of two simultaneous writes, that of the client closer to the cluster wins. A client
-// that has lost twice, and for 50 ms, therefore stores a claim. The next writer takes the claimed permits with its own, and
-// stores them for that client. No client waits for another. The distant client then gets permits about once in two of its
-// round trips, and its concurrent calls share each claim.
+// that has lost twice, and for 50 ms, therefore stores a claim. A client that writes the key often takes the claimed permits
+// with its own, and stores them for that client. No client waits for another. The distant client then gets permits about
+// once in two of its round trips, and its concurrent calls share each claim.
 //
 // A claim of Allow reserves nothing. It gets its permits when the bucket has them and no waiter takes them, unless they go to a
 // client that has gone without permits for longer. The call waits for them if they are due within four times the time that

@@ -46,6 +46,7 @@ type cachedKey struct {
 	claims          []claim // of other clients, the oldest first; they were read with value
 	stoppedByClaims bool    // they have failed a swap that compared value
 	losses          *losses
+	busyWrites      uint8
 	bucketOnly      bool // the client's role covers no claims and grants
 }
 
@@ -61,15 +62,6 @@ func (k *cachedKey) latestTime() int64 {
 	}
 	return latest
 }
-
-func (k *cachedKey) addLoss(elapsed time.Duration) {
-	if k.losses == nil {
-		k.losses = &losses{}
-	}
-	k.losses.add(elapsed)
-}
-
-func (k *cachedKey) needsClaim() bool { return !k.bucketOnly && k.losses.needClaim() }
 
 // refresh reads the key.
 func (k *cachedKey) refresh(ctx context.Context) error {

@@ -32,7 +32,7 @@ const (
 //	           winner                                  loser
 //	writes     the bucket, a grant for each claim      its claim, unless it has a grant
 //	deletes    those claims, its own claim and grant   its grant
-//	reads      the claims                              the bucket, the claims, its grant
+//	reads      the claims of a busy key                the same, the bucket, its grant
 //
 // Invariants:
 //
@@ -42,9 +42,10 @@ const (
 type swap struct {
 	change change
 	claim  *claim // nil unless the client needs one
-	// readsClaimsFirst makes the swap fail, and so read the claims, if there are any. That happens once for each value
-	// of the bucket.
-	readsClaimsFirst bool
+	// readsClaims costs a tenth of a swap's time, so it is set only if claims are likely.
+	readsClaims bool
+	// stopsForClaims makes the swap fail if there are any. It needs readsClaims.
+	stopsForClaims bool
 }
 
 // swap sends a swap that compares the copy. The grant is valid if the outcome is granted.
@@ -75,7 +76,7 @@ func (k *cachedKey) swap(ctx context.Context, s swap) (outcome, grant, error) {
 	if err != nil {
 		return repeat, grant{}, k.omitClaimsAfter(err, s)
 	}
-	result, g, err := k.observeSwap(res, value, r)
+	result, g, err := k.observeSwap(s, res, value, r)
 	if result == lost {
 		k.addLoss(min(time.Since(sent), lossMax))
 	}
@@ -99,7 +100,7 @@ func (k *cachedKey) commit(ctx context.Context, s swap, value []byte, lease clie
 	} else if own := k.losses.storedClaimID(); own != "" {
 		ifLost = append(ifLost, k.fetchOr(own))
 	}
-	if !k.bucketOnly {
+	if s.readsClaims {
 		oldest := client.OpGet(k.claimKey(""), client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(claimsMax))
 		ifWon = append(ifWon, oldest)
 		ifLost = append(ifLost, oldest)
@@ -116,7 +117,7 @@ func (k *cachedKey) conditions(s swap) []client.Compare {
 	if k.value != nil {
 		unchanged = client.Value(k.key).Equal(k.value)
 	}
-	if s.readsClaimsFirst && !k.stoppedByClaims && !k.bucketOnly {
+	if s.stopsForClaims {
 		return []client.Compare{unchanged, client.Missing(k.claimKey(""), client.Prefix())}
 	}
 	return []client.Compare{unchanged}
@@ -158,9 +159,10 @@ func (k *cachedKey) fetchOr(id string, others ...client.Op) client.Op {
 // omitClaimsAfter returns nil if a swap's error may concern only claims and grants. The next swap then writes none.
 func (k *cachedKey) omitClaimsAfter(err error, s swap) error {
 	denied := errors.Is(err, client.ErrPermissionDenied)
+	usesClaims := s.readsClaims || k.losses.storedClaimID() != ""
 	addsKeys := s.claim != nil || len(s.change.grants) > 0
 	switch {
-	case denied && k.bucketOnly:
+	case denied && !usesClaims:
 		k.bucketOnly = false // the role lacks the bucket too, and may get all keys when it is repaired
 		return err
 	case denied:
@@ -174,15 +176,16 @@ func (k *cachedKey) omitClaimsAfter(err error, s swap) error {
 }
 
 // observeSwap updates the copy from the result of a swap that was to write r as value.
-func (k *cachedKey) observeSwap(res *client.TxnResult, value []byte, r record) (outcome, grant, error) {
+func (k *cachedKey) observeSwap(s swap, res *client.TxnResult, value []byte, r record) (outcome, grant, error) {
 	compared := k.value
 	isWon := res.Succeeded || hasValue(res.Results[0].Get.KVs, value) // the latter after a lost response
 	if isWon {
+		k.countWrite(r.At)
 		k.set(value, r)
 	} else if err := k.observe(res.Results[0].Get.KVs); err != nil {
 		return lost, grant{}, err
 	}
-	if !k.bucketOnly {
+	if s.readsClaims {
 		k.observeClaims(res.Results[len(res.Results)-1].Get.KVs)
 	}
 	if isWon {

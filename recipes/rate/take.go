@@ -6,13 +6,8 @@ import (
 	"time"
 )
 
-const (
-	// lossMax is the most that one lost swap counts for. More is due to a pause or an outage.
-	lossMax = time.Second
-	// claimsFreshFor is how long after its last request a client lets its calls of Allow take the last permits without
-	// looking for claims. At low rates, a claim that is overlooked once expires before the next permit.
-	claimsFreshFor = 100 * time.Millisecond
-)
+// lossMax is the most that one lost swap counts for. More is due to a pause or an outage.
+const lossMax = time.Second
 
 // take sends a swap for the permits that the calls have planned to take from the current record.
 func (b *bucket) take(ctx context.Context, clock *clock, permits float64, current record, now time.Time) error {
@@ -21,8 +16,9 @@ func (b *bucket) take(ctx context.Context, clock *clock, permits float64, curren
 		s.claim = b.beginClaim(permits, current, now)
 	} else {
 		allowsTakeAll := !b.hasWaits() && s.change.left.Tokens < permits
-		s.readsClaimsFirst = allowsTakeAll && now.Sub(b.stored.seen) > claimsFreshFor
+		s.stopsForClaims = allowsTakeAll && b.stored.mayOverlookClaims(now)
 	}
+	s.readsClaims = s.stopsForClaims || b.stored.expectsClaims()
 	result, g, err := b.stored.swap(ctx, s)
 	if err != nil {
 		return err
