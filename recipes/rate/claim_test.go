@@ -84,6 +84,41 @@ func TestCrowdDoesNotStarveADistantClient(t *testing.T) {
 	})
 }
 
+func TestClientsThatEachCallOnceAnswerClaims(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(ample, ample, 2*time.Second)
+		l.add(r.clientWith(away(5*far)), 1, 1)
+		for l.ctx.Err() == nil {
+			c := r.member.Client()
+			require.NoError(t, rate.New(c, name, ample, ample).Wait(r.ctx, tenant))
+			require.NoError(t, c.Close())
+			time.Sleep(far)
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, l.shares[0], 3)
+	})
+}
+
+func TestOneCanceledCallDoesNotStarveADistantAllow(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(2, 1, 30*time.Second)
+		l.addAllow(r.clientWith(away(near)))
+		ctx, giveUp := context.WithCancel(r.ctx)
+		defer giveUp()
+		distant := r.clientWith(away(far), onClaim(func(context.Context) error {
+			giveUp()
+			return nil
+		}))
+		for ctx.Err() == nil {
+			time.Sleep(530 * time.Millisecond)
+			_ = rate.New(distant, name, 2, 1).Allow(ctx, tenant)
+		}
+		l.addAllow(distant)
+		l.finishWhole()
+		require.GreaterOrEqual(t, l.shares[1], 8, "%v", l.shares)
+	})
+}
+
 // There is always a claim, so the closest client must not let each one precede its own calls.
 func TestClaimsOfAllowStarveNoClient(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -157,7 +192,7 @@ func TestWaitingAllowKeepsNoPermitsFromSmallerCalls(t *testing.T) {
 		time.Sleep(400 * time.Millisecond)
 		require.Empty(t, allowed)
 		require.NoError(t, distant.Allow(r.ctx, tenant))
-		<-allowed
+		require.NoError(t, <-allowed)
 	})
 }
 
@@ -196,7 +231,7 @@ func TestCanceledAllowsWasteFewPermits(t *testing.T) {
 			})
 		}
 		l.finishWhole()
-		require.GreaterOrEqual(t, len(l.grants), 92, "%v", l.shares)
+		require.GreaterOrEqual(t, len(l.grants), 88, "%v", l.shares)
 	})
 }
 
@@ -575,7 +610,7 @@ func TestClaimIsAnsweredOnce(t *testing.T) {
 		r.makeBusy(limiter)
 		r.putClaim("a", time.Minute)
 		require.NoError(t, limiter.Wait(r.ctx, tenant)) // reads the claim
-		require.NoError(t, rate.New(r.member.Client(), name, 100, 1).Wait(r.ctx, tenant))
+		require.NoError(t, rate.New(r.clientWith(ignoringClaims), name, 100, 1).Wait(r.ctx, tenant))
 		must(r.c.Delete(r.ctx, claims+"a")) // as if that client had answered it
 		time.Sleep(1100 * time.Millisecond)
 		require.ErrorIs(t, limiter.AllowN(r.ctx, tenant, 10), rate.ErrLimited) // reads only the bucket

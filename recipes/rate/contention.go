@@ -1,12 +1,17 @@
 package rate
 
-import "time"
+import (
+	"math/rand/v2"
+	"time"
+)
 
 const (
 	// A key is busy when busyWritesMin writes of a client in a row have each followed another write within busyGap. In a
 	// longer gap, a distant client wins its own swap.
 	busyWritesMin = 8
 	busyGap       = time.Second
+	// crowdGap is the gap between two clients' writes that suggests a busy key at once.
+	crowdGap = 50 * time.Millisecond
 	// claimsFreshFor is how long after its last request a client lets its calls of Allow take the last permits without
 	// looking for claims. At low rates, a claim that is overlooked once expires before the next permit.
 	claimsFreshFor = 100 * time.Millisecond
@@ -38,8 +43,15 @@ func (k *cachedKey) expectsClaims() bool {
 	return k.busyWrites >= busyWritesMin || len(k.claims) > 0 || k.losses.needClaim()
 }
 
-// mayOverlookClaims reports whether claims may have arrived since the last request. Claims stop one swap for each value of
-// the bucket, so that the next can answer or delete them.
-func (k *cachedKey) mayOverlookClaims(now time.Time) bool {
-	return !k.bucketOnly && !k.stoppedByClaims && now.Sub(k.seen) > claimsFreshFor
+// canStopForClaims lets claims stop one swap for each value of the bucket, so that the next can answer or delete them.
+func (k *cachedKey) canStopForClaims() bool { return !k.bucketOnly && !k.stoppedByClaims }
+
+// suspectsCrowd reports whether many clients, which each write too rarely to notice, may keep the key busy. That is likely
+// if the client has lost to a write just before the time at. After other losses it checks now and then.
+func (k *cachedKey) suspectsCrowd(at int64) bool {
+	if k.losses == nil || k.expectsClaims() {
+		return false
+	}
+	gap := time.Duration(at-k.record.At) * time.Microsecond
+	return gap < crowdGap || gap < busyGap && rand.N(busyWritesMin) == 0
 }

@@ -45,15 +45,15 @@
 // # Distant clients
 //
 // Taking permits is a compare-and-swap, so of two simultaneous writes, that of the client closer to the cluster wins. A client
-// that has lost twice, and for 50 ms, therefore stores a claim. A client that writes the key often takes the claimed permits
+// that has lost twice, and for 50 ms, therefore stores a claim. A client that finds the key busy takes the claimed permits
 // with its own, and stores them for that client. No client waits for another. The distant client then gets permits about
 // once in two of its round trips, and its concurrent calls share each claim.
 //
 // A claim of Allow reserves nothing. It gets its permits when the bucket has them and no waiter takes them, unless they go to a
 // client that has gone without permits for longer. The call waits for them if they are due within four times the time that
 // its client has spent on lost writes, and within a second and four round trips. So if permits are more than a second apart,
-// the first Allow to reach the cluster gets each one. Use Wait there. After a call was canceled, or an AllowN has waited in
-// vain, the client omits that second for a minute.
+// the first Allow to reach the cluster gets each one. Use Wait there. After two calls were canceled, or an AllowN has waited
+// in vain, the client omits that second for a minute.
 //
 // A claim helps a call whose deadline covers about five round trips and the time until its permits are due. A Wait's permits
 // are due after one for each other waiting client. A grant that its client never fetches stays until its lease ends, which

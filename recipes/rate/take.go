@@ -16,7 +16,8 @@ func (b *bucket) take(ctx context.Context, clock *clock, permits float64, curren
 		s.claim = b.beginClaim(permits, current, now)
 	} else {
 		allowsTakeAll := !b.hasWaits() && s.change.left.Tokens < permits
-		s.stopsForClaims = allowsTakeAll && b.stored.mayOverlookClaims(now)
+		mayTakeClaimed := allowsTakeAll && now.Sub(b.stored.seen) > claimsFreshFor
+		s.stopsForClaims = b.stored.canStopForClaims() && (mayTakeClaimed || b.stored.suspectsCrowd(current.At))
 	}
 	s.readsClaims = s.stopsForClaims || b.stored.expectsClaims()
 	result, g, err := b.stored.swap(ctx, s)
@@ -97,8 +98,7 @@ func (b *bucket) beginClaim(permits float64, current record, now time.Time) *cla
 		c.DueBy = c.At + delay.Microseconds()
 	} else {
 		oldest := b.calls[slices.IndexFunc(b.calls, (*call).isAllow)]
-		patience := b.stored.losses.patience(b.losingFor, oldest.began, now)
-		wait := min(patience, oldest.timeLeft(now)-refusalRoundTrips*roundTrip)
+		wait := b.patience.of(oldest, b.stored.losses, b.losingFor, now)
 		oldest.patientUntil = now.Add(wait)
 		lifetime = max(lifetime, wait)
 		c.Least = min(oldest.permits, permits)
