@@ -559,7 +559,7 @@ func TestCanceledCallReturnsNoPermitsBeforeAGrant(t *testing.T) {
 				limiter := rate.New(c, name, rate.Every(period), 1)
 				r.makeBusy(limiter)
 				r.putClaim("a", time.Minute)
-				require.NoError(t, limiter.Wait(r.ctx, tenant))
+				require.NoError(t, limiter.Wait(r.ctx, tenant)) // reads the claim
 				began := time.Now()
 				require.ErrorIs(t, limiter.Wait(ctx, tenant), context.Canceled)
 				time.Sleep(period) // until the canceled call's permit has lapsed

@@ -10,6 +10,8 @@ const (
 	// longer gap, a distant client wins its own swap.
 	busyWritesMin = 8
 	busyGap       = time.Second
+	// busyReadPeriod is how often a client reads the claims of a busy key while it finds none.
+	busyReadPeriod = 4 * time.Millisecond
 	// crowdGap is the gap between two clients' writes that suggests a busy key at once.
 	crowdGap = 50 * time.Millisecond
 	// claimsFreshFor is how long after its last request a client lets its calls of Allow take the last permits without
@@ -33,14 +35,17 @@ func (k *cachedKey) countWrite(at int64) {
 	}
 }
 
+func (k *cachedKey) isBusy() bool { return k.busyWrites >= busyWritesMin }
+
 func (k *cachedKey) needsClaim() bool { return !k.bucketOnly && k.losses.needClaim() }
 
-// expectsClaims reports whether other clients are likely to lose their swaps.
-func (k *cachedKey) expectsClaims() bool {
+// expectsClaims reports whether other clients are likely to have claims at the time at.
+func (k *cachedKey) expectsClaims(at int64) bool {
 	if k.bucketOnly {
 		return false
 	}
-	return k.busyWrites >= busyWritesMin || len(k.claims) > 0 || k.losses.needClaim()
+	isDue := k.isBusy() && at-k.claimsReadAt >= busyReadPeriod.Microseconds()
+	return isDue || len(k.claims) > 0 || k.losses.needClaim()
 }
 
 // canStopForClaims lets claims stop one swap for each value of the bucket, so that the next can answer or delete them.
@@ -49,7 +54,7 @@ func (k *cachedKey) canStopForClaims() bool { return !k.bucketOnly && !k.stopped
 // suspectsCrowd reports whether many clients, which each write too rarely to notice, may keep the key busy. That is likely
 // if the client has lost to a write just before the time at. After other losses it checks now and then.
 func (k *cachedKey) suspectsCrowd(at int64) bool {
-	if k.losses == nil || k.expectsClaims() {
+	if k.losses == nil || k.isBusy() || k.expectsClaims(at) {
 		return false
 	}
 	gap := time.Duration(at-k.record.At) * time.Microsecond

@@ -45,6 +45,7 @@ type cachedKey struct {
 
 	claims          []claim // of other clients, the oldest first; they were read with value
 	stoppedByClaims bool    // they have failed a swap that compared value
+	claimsReadAt    int64   // see clock
 	losses          *losses
 	busyWrites      uint8
 	bucketOnly      bool // the client's role covers no claims and grants

@@ -186,6 +186,7 @@ func (k *cachedKey) observeSwap(s swap, res *client.TxnResult, value []byte, r r
 		return lost, grant{}, err
 	}
 	if s.readsClaims {
+		k.claimsReadAt = r.At
 		k.observeClaims(res.Results[len(res.Results)-1].Get.KVs)
 	}
 	if isWon {

@@ -19,7 +19,7 @@ func (b *bucket) take(ctx context.Context, clock *clock, permits float64, curren
 		mayTakeClaimed := allowsTakeAll && now.Sub(b.stored.seen) > claimsFreshFor
 		s.stopsForClaims = b.stored.canStopForClaims() && (mayTakeClaimed || b.stored.suspectsCrowd(current.At))
 	}
-	s.readsClaims = s.stopsForClaims || b.stored.expectsClaims()
+	s.readsClaims = s.stopsForClaims || b.stored.expectsClaims(current.At)
 	result, g, err := b.stored.swap(ctx, s)
 	if err != nil {
 		return err
