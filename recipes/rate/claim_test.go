@@ -33,9 +33,6 @@ var ways = map[string]func(*load, *client.Client){
 	"Allow": (*load).addAllow,
 }
 
-// takes are the two ways to take a permit.
-var takes = map[string]func(*rate.Limiter, context.Context, string) error{"Wait": (*rate.Limiter).Wait, "Allow": (*rate.Limiter).Allow}
-
 func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
 	for way, add := range ways {
 		for _, s := range []struct{ limit, burst int }{{1, 1}, {5, 1}, {50, 1}, {100, 20}} {
