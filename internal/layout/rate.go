@@ -12,7 +12,7 @@ func RateKey(name, key string) string { return RateRoot + name + "/" + key }
 const (
 	// RateClaimInfix is in the key that asks the next writer of the token bucket to take permits for the client.
 	RateClaimInfix = ".claim."
-	// RateGrantInfix is in the key that has the answer.
+	// RateGrantInfix is in the key that has those permits.
 	RateGrantInfix = ".grant."
 )
 

@@ -29,7 +29,7 @@ const (
 func runRates(t *testing.T, endpoints []string) {
 	for name, test := range map[string]func(*rateRig){
 		"burst": rateSharesItsBurst, "windows": rateBoundsEveryWindow, "turns": rateGivesTurns, "expiry": rateKeysExpire,
-		"distant": rateServesADistantClient, "grant": rateLoserFetchesItsGrant, "seniority": rateAnswersTheOldestClaims,
+		"distant": rateServesADistantClient, "grant": rateLoserFetchesItsGrant, "seniority": rateFulfillsTheOldestClaims,
 		"withdrawal": rateClaimEndsWithAWonSwap, "abandoned": rateAbandonedClaimExpires,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -158,7 +158,7 @@ func rateLoserFetchesItsGrant(r *rateRig) {
 	c := r.connect()
 	var winnerPermits atomic.Int64
 	overtake := beforeSwap(func() {
-		for range 2 { // to read a claim, and to answer it
+		for range 2 { // to read a claim, and to fulfill it
 			assert.NoError(r, stockLimiter(c).Wait(r.ctx, rateKey))
 			winnerPermits.Add(1)
 		}
@@ -167,8 +167,8 @@ func rateLoserFetchesItsGrant(r *rateRig) {
 	r.requireOnlyBucket(c, winnerPermits.Load()+1)
 }
 
-// Each swap deletes the claims that it answers, and must then read the oldest of the others.
-func rateAnswersTheOldestClaims(r *rateRig) {
+// Each swap deletes the claims that it fulfills, and must then read the oldest of the others.
+func rateFulfillsTheOldestClaims(r *rateRig) {
 	const perSwap = 16
 	c := r.connect()
 	var ids []string // the oldest first, which is the order neither of the keys nor of their last changes
@@ -180,14 +180,14 @@ func rateAnswersTheOldestClaims(r *rateRig) {
 
 	limiter := stockLimiter(c)
 	taken := 0
-	unanswered := len(ids)
-	for answered := range slices.Chunk(ids, perSwap) {
-		for len(r.stored(c, rateClaimPrefix)) == unanswered { // only a busy key's swaps read claims
+	remaining := len(ids)
+	for fulfilled := range slices.Chunk(ids, perSwap) {
+		for len(r.stored(c, rateClaimPrefix)) == remaining { // only a busy key's swaps read claims
 			require.NoError(r, limiter.Wait(r.ctx, rateKey))
 			taken++
 		}
 		bucket := r.stored(c, rateBucketKey)[0]
-		for _, id := range answered {
+		for _, id := range fulfilled {
 			taken++
 			grant := r.stored(c, rateGrantPrefix+id)
 			require.Len(r, grant, 1, "grant %s", id)
@@ -196,12 +196,12 @@ func rateAnswersTheOldestClaims(r *rateRig) {
 			require.InDelta(r, taken, r.permitsTaken(grant[0]), 0.5, "grant %s", id)
 		}
 		require.InDelta(r, taken, r.permitsTaken(bucket), 0.5)
-		unanswered -= len(answered)
-		require.Len(r, r.stored(c, rateClaimPrefix), unanswered)
+		remaining -= len(fulfilled)
+		require.Len(r, r.stored(c, rateClaimPrefix), remaining)
 	}
 }
 
-// The other client stops when the claim is stored, so the claim gets no answer.
+// The other client stops when the claim is stored, so the claim gets no grant.
 func rateClaimEndsWithAWonSwap(r *rateRig) {
 	c := r.connect()
 	var hasClaimed atomic.Bool

@@ -44,7 +44,7 @@ func (f *rateFleet) upgrade(random *rand.Rand, waits bool, released, current rat
 	releasedOther := f.launch(released, rateCaller{waits: !waits, roundTrip: milliseconds(0, 30), pause: pause})
 	currentOther := f.launch(current, rateCaller{waits: !waits, roundTrip: milliseconds(0, 30), pause: pause})
 
-	// A process of the release answers no claim, so the near process is the closest.
+	// A process of the release fulfills no claim, so the near process is the closest.
 	releasedNear := f.launch(released, rateCaller{waits: waits, roundTrip: milliseconds(2, 6)})
 	f.requirePermits("the released process", releasedNear, 1, 500)
 	near := f.launch(current, rateCaller{waits: waits, roundTrip: milliseconds(0, 2)})

@@ -20,7 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// getGrant makes a client lose each swap of the bucket "0" to c, until c answers its claim.
+// getGrant makes a client lose each swap of the bucket "0" to c, until c fulfills its claim.
 func getGrant(t *testing.T, cluster *servertest.Cluster, c *client.Client) {
 	wait := func(c *client.Client) error {
 		return rate.New(c, "crm", rate.Every(time.Hour), 100).Wait(t.Context(), "0")

@@ -19,7 +19,7 @@ type call struct {
 
 	// These belong to the goroutine that serves the bucket.
 	finished     bool
-	patientUntil time.Time // until when an Allow waits for the answer to its claim
+	patientUntil time.Time // until when an Allow waits for the grant for its claim
 }
 
 func newCall(ctx context.Context, permits int, waits bool) *call {

@@ -2,7 +2,7 @@ package rate
 
 import "encoding/json"
 
-// claimsMax limits the claims that one swap answers, and so the size of its transaction.
+// claimsMax limits the claims that one swap fulfills, and so the size of its transaction.
 const claimsMax = 16
 
 // claim asks the next writer of a bucket to take permits for a client that keeps losing its swaps. Its times are those
@@ -24,7 +24,7 @@ type claim struct {
 	id string // the end of its key
 }
 
-// grant answers a claim. Tokens and At are what the bucket had left after the permits were taken.
+// grant fulfills a claim. Tokens and At are what the bucket had left after the permits were taken.
 type grant struct {
 	Tokens  float64 `json:"tokens"`
 	At      int64   `json:"at"`
@@ -63,8 +63,8 @@ func (ch *change) take(permits float64) grant {
 	return grant{Tokens: ch.left.Tokens, At: ch.left.At, Permits: permits}
 }
 
-// answer takes the permits that a claim can have, or notes that it has expired.
-func (ch *change) answer(c claim, s settings) {
+// fulfill takes the permits that a claim can have, or notes that it has expired.
+func (ch *change) fulfill(c claim, s settings) {
 	if c.Expires < ch.left.At {
 		ch.expired = append(ch.expired, c.id)
 		return

@@ -68,7 +68,7 @@ func TestDistantClientGetsPermitsFarBelowTheLimit(t *testing.T) {
 	}
 }
 
-// There are more claims than one swap answers.
+// There are more claims than one swap fulfills.
 func TestCrowdDoesNotStarveADistantClient(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(ample, ample, 5*time.Second)
@@ -81,7 +81,7 @@ func TestCrowdDoesNotStarveADistantClient(t *testing.T) {
 	})
 }
 
-func TestClientsThatEachCallOnceAnswerClaims(t *testing.T) {
+func TestClientsThatEachCallOnceFulfillClaims(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(ample, ample, 2*time.Second)
 		l.add(r.clientWith(away(5*far)), 1, 1)
@@ -487,7 +487,7 @@ func TestCallsThatAreCanceledSoonWasteNoPermits(t *testing.T) {
 
 func TestClaimSurvivesALostResponse(t *testing.T) {
 	loseResponse := func(context.Context) error { return errLost }
-	for step, matches := range map[string]func(*pb.TxnResponse) bool{"claim": storesClaim, "answer": storesGrant, "fetch": fetchesGrant} {
+	for step, matches := range map[string]func(*pb.TxnResponse) bool{"claim": storesClaim, "grant": storesGrant, "fetch": fetchesGrant} {
 		t.Run(step, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				l := r.load(50, 1, time.Second)
@@ -516,7 +516,7 @@ func (r *rig) makeBusy(limiter *rate.Limiter) {
 	}
 }
 
-func TestWinnerAnswersClaimsInTheirOrder(t *testing.T) {
+func TestWinnerFulfillsClaimsInTheirOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.putClaim("b", time.Minute)
 		r.putClaim("expired", -time.Second)
@@ -601,14 +601,14 @@ func TestCanceledCallReturnsNoPermitsOfItsGrant(t *testing.T) {
 	})
 }
 
-func TestClaimIsAnsweredOnce(t *testing.T) {
+func TestClaimIsFulfilledOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limiter := rate.New(r.c, name, 0.5, 10)
 		r.makeBusy(limiter)
 		r.putClaim("a", time.Minute)
 		require.NoError(t, limiter.Wait(r.ctx, tenant)) // reads the claim
 		require.NoError(t, rate.New(r.clientWith(ignoringClaims), name, 100, 1).Wait(r.ctx, tenant))
-		must(r.c.Delete(r.ctx, claims+"a")) // as if that client had answered it
+		must(r.c.Delete(r.ctx, claims+"a")) // as if that client had fulfilled it
 		time.Sleep(1100 * time.Millisecond)
 		require.ErrorIs(t, limiter.AllowN(r.ctx, tenant, 10), rate.ErrLimited) // reads only the bucket
 		require.NoError(t, limiter.Wait(r.ctx, tenant))

@@ -48,7 +48,7 @@ func (k *cachedKey) expectsClaims(at int64) bool {
 	return isDue || len(k.claims) > 0 || k.losses.needClaim()
 }
 
-// canStopForClaims lets claims stop one swap for each value of the bucket, so that the next can answer or delete them.
+// canStopForClaims lets claims stop one swap for each value of the bucket, so that the next can fulfill or delete them.
 func (k *cachedKey) canStopForClaims() bool { return !k.bucketOnly && !k.stoppedByClaims }
 
 // suspectsCrowd reports whether many clients, which each write too rarely to notice, may keep the key busy. That is likely

@@ -59,7 +59,7 @@
 // are due after one for each other waiting client. A grant that its client never fetches stays until its lease ends, which
 // is as long as the bucket's.
 //
-// A client whose role covers only the bucket's key neither stores nor answers claims until it is restarted. A client that has
+// A client whose role covers only the bucket's key neither stores nor fulfills claims until it is restarted. A client that has
 // spent three seconds on lost writes without getting a permit logs a warning.
 //
 // # Limits and keys

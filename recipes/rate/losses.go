@@ -11,7 +11,7 @@ const (
 	// to an old copy of the key. Equal clients close to the cluster soon win a race.
 	lossesMin = 2
 	losingMin = 50 * time.Millisecond
-	// claimRoundTrips is how long a claim lasts. That suffices for an equally distant client to read and answer it.
+	// claimRoundTrips is how long a claim lasts. That suffices for an equally distant client to read and fulfill it.
 	claimRoundTrips = 4
 )
 
@@ -76,6 +76,6 @@ func (l *losses) storedClaimID() string {
 	return l.claimID
 }
 
-// answerWithin returns how soon an answer is of use to calls with timeLeft. A grant needs up to one round trip to be read,
+// grantWithin returns how soon a grant is of use to calls with timeLeft. The grant needs up to one round trip to be read,
 // and half of one to arrive.
-func answerWithin(roundTrip, timeLeft time.Duration) time.Duration { return timeLeft - roundTrip*3/2 }
+func grantWithin(roundTrip, timeLeft time.Duration) time.Duration { return timeLeft - roundTrip*3/2 }

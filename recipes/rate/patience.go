@@ -3,7 +3,7 @@ package rate
 import "time"
 
 const (
-	// An Allow waits for the answer to its claim for patienceFactor times as long as its client has lost, but only until
+	// An Allow waits for the grant for its claim for patienceFactor times as long as its client has lost, but only until
 	// the call is patienceMax older than a claim lasts.
 	patienceFactor = 4
 	patienceMax    = time.Second
@@ -14,7 +14,7 @@ const (
 	suspendedFor = time.Minute
 )
 
-// patience decides how long an Allow waits for the answer to its claim. Its methods have no clock.
+// patience decides how long an Allow waits for the grant for its claim. Its methods have no clock.
 type patience struct {
 	suspendedUntil time.Time
 	canceledAge    time.Duration // of the last canceled call, until a longer call gets permits

@@ -65,7 +65,7 @@ func (s settings) plan(calls []*call, tokens float64, now, lastGrant time.Time) 
 		case !c.canWaitUntil(now.Add(delay)):
 			// The call takes nothing, and does not delay the others.
 		case !c.waits:
-			pause = min(pause, delay) // it awaits the answer to a claim, and reserves nothing
+			pause = min(pause, delay) // it awaits the grant for a claim, and reserves nothing
 		case permits == 0:
 			// The time behind the client's own callers does not count, or a client with many would always come first.
 			waited := min(now.Sub(c.began), now.Sub(lastGrant))

@@ -21,7 +21,7 @@ type outcome int
 const (
 	repeat  outcome = iota // nothing is stored, but the bucket has not changed either
 	lost                   // the copy was outdated, and is updated
-	granted                // lost, but another client has answered the claim
+	granted                // lost, but another client has fulfilled the claim
 	won
 )
 
@@ -38,7 +38,7 @@ const (
 //
 //  1. A grant is stored with the record that lacks its permits, and is deleted by the request that reads it. So the bound
 //     holds whatever happens to a claim, and beside clients that ignore claims.
-//  2. A client deletes a claim only with a change of the bucket. So comparing the bucket keeps two clients from answering it.
+//  2. A client deletes a claim only with a change of the bucket. So comparing the bucket keeps two clients from fulfilling it.
 type swap struct {
 	change change
 	claim  *claim // nil unless the client needs one
@@ -85,7 +85,7 @@ func (k *cachedKey) swap(ctx context.Context, s swap) (outcome, grant, error) {
 
 // commit sends the transaction of a swap, again after a lost response.
 func (k *cachedKey) commit(ctx context.Context, s swap, value []byte, lease client.LeaseID) (res *client.TxnResult, _ error) {
-	ifWon, err := k.answerOps(s.change, lease)
+	ifWon, err := k.winnerOps(s.change, lease)
 	if err != nil {
 		return nil, err
 	}
@@ -123,8 +123,8 @@ func (k *cachedKey) conditions(s swap) []client.Compare {
 	return []client.Compare{unchanged}
 }
 
-// answerOps returns what a winner does to claims and grants.
-func (k *cachedKey) answerOps(ch change, lease client.LeaseID) (ops []client.Op, _ error) {
+// winnerOps returns what a winner does to claims and grants.
+func (k *cachedKey) winnerOps(ch change, lease client.LeaseID) (ops []client.Op, _ error) {
 	for id, g := range ch.grants {
 		value, err := json.Marshal(g)
 		if err != nil {

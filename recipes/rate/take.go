@@ -47,7 +47,7 @@ func (b *bucket) divide(current record, now time.Time) change {
 	var later []claim
 	for _, c := range b.stored.claims {
 		if !hasWaits && c.precedes(served) {
-			ch.answer(c, b.settings)
+			ch.fulfill(c, b.settings)
 		} else {
 			later = append(later, c)
 		}
@@ -55,7 +55,7 @@ func (b *bucket) divide(current record, now time.Time) change {
 	permits, _ := b.settings.plan(b.calls, ch.left.Tokens, now, b.lastGrant)
 	ch.own = ch.take(permits)
 	for _, c := range later {
-		ch.answer(c, b.settings)
+		ch.fulfill(c, b.settings)
 	}
 	ch.left = b.settings.withTTL(ch.left)
 	return ch
@@ -80,11 +80,11 @@ func (b *bucket) reservationOf(g grant, clock *clock) reservation {
 	return reservation{permits: g.Permits, due: now.Add(b.settings.timeFor(-g.Tokens) - age)}
 }
 
-// beginClaim returns the claim for permits of the current record, or nil if no answer could arrive in time. If no Wait would
-// take any of them, it lets the oldest Allow wait for the answer.
+// beginClaim returns the claim for permits of the current record, or nil if no grant could arrive in time. If no Wait would
+// take any of them, it lets the oldest Allow wait for the grant.
 func (b *bucket) beginClaim(permits float64, current record, now time.Time) *claim {
 	roundTrip := b.stored.losses.roundTrip()
-	usefulFor := answerWithin(roundTrip, longestTimeLeft(b.calls, now))
+	usefulFor := grantWithin(roundTrip, longestTimeLeft(b.calls, now))
 	if usefulFor <= 0 {
 		return nil
 	}

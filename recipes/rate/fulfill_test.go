@@ -23,7 +23,7 @@ func TestWhatAClaimGets(t *testing.T) {
 	} {
 		want := record{Tokens: test.tokens, At: at, TTL: 4}
 		ch := change{left: want}
-		ch.answer(claim{id: "a", Permits: 5, Least: 2, DueBy: test.dueBy, Expires: at, TTL: 60}, s)
+		ch.fulfill(claim{id: "a", Permits: 5, Least: 2, DueBy: test.dueBy, Expires: at, TTL: 60}, s)
 		require.Equal(t, test.want, ch.grants["a"], name)
 		require.Empty(t, ch.expired, name)
 
