@@ -323,8 +323,9 @@
 //     change of leader. With hundreds of observers and candidates that can take seconds. Read permission on the range from
 //     "<name>.next" to "<name>0" avoids the delay, but also shows other names, such as "<name>.us".
 //   - If no queue's name is nested in another's, the prefix "q/<name>/" can replace a queue's nine prefixes.
-//   - A process that only calls Run or Wait of a set of batches needs less on the jobs' queues: read permission, and write
-//     permission on "q/<queue>/r/". That process cannot finish an interrupted Cancel, and reports the denial. Call Cancel again.
+//   - A process that only calls Run or Wait of a set of batches needs less on the jobs' queues: readwrite on "q/<queue>/r/",
+//     and read on the other prefixes. Do not grant read on "q/<queue>/r/" too, because a grant replaces an earlier one for
+//     the same keys. That process cannot finish an interrupted Cancel, and reports the denial. Call Cancel again.
 //   - Only an outbox's Run uses the prefix outbox/. A user who can write to the outbox's SQL table can send to each queue
 //     and topic that has a relay.
 //

@@ -107,10 +107,11 @@ func sweeperGrants(t *testing.T) map[client.Access][]grant {
 }
 
 // addSweeper opens the set as a user with the table's row, and with more grants.
-func addSweeper(r *roleRig, more map[client.Access][]grant) *batch.Set[string] {
-	c := r.addUser("sweeper", client.ReadWrite, manualRoles(r.T)[batchRow].grants)
-	r.grant("sweeper", client.Read, more[client.Read])
-	r.grant("sweeper", client.ReadWrite, more[client.ReadWrite])
+func addSweeper(r *roleRig, user string, more map[client.Access][]grant) *batch.Set[string] {
+	c := r.addUser(user, client.ReadWrite, manualRoles(r.T)[batchRow].grants)
+	// The order matters: both lists have the results' prefix, and a grant replaces an earlier one for the same keys.
+	r.grant(user, client.Read, more[client.Read])
+	r.grant(user, client.ReadWrite, more[client.ReadWrite])
 	return openBatches(r, c)
 }
 
@@ -123,7 +124,7 @@ func TestLeastRoleThatRunsBatches(t *testing.T) {
 		startBatch(r, set, q, "canceled", 2)
 		r.ok(set.Cancel(r.ctx, "canceled"))
 		startBatch(r, set, q, "finished", 2)
-		followed := runBatches(r, addSweeper(r, sweeperGrants(t)))
+		followed := runBatches(r, addSweeper(r, "sweeper", sweeperGrants(t)))
 		finishJobs(r, q)
 		r.requireNoDenials()
 		require.Len(t, followed, 3)
@@ -145,7 +146,7 @@ func TestRunOfBatchesLacksAPermission(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				r := newRoleRig(t)
 				set, q := openBatches(r, r.root), openJobs(r, r.root)
-				sweeper := addSweeper(r, c.grants)
+				sweeper := addSweeper(r, "sweeper", c.grants)
 				startBatch(r, set, q, "succeeds", 1)
 				finishJobs(r, q)
 				startBatch(r, set, q, "fails", 1)
@@ -175,12 +176,8 @@ func TestRunWithoutPermissionBlocksNoOther(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRoleRig(t)
 		set, q := openBatches(r, r.root), openJobs(r, r.root)
-		first := runBatches(r, addSweeper(r, nil))
-		permitted := r.addUser("permitted", client.ReadWrite, manualRoles(t)[batchRow].grants)
-		for access, grants := range sweeperGrants(t) {
-			r.grant("permitted", access, grants)
-		}
-		second := runBatches(r, openBatches(r, permitted))
+		first := runBatches(r, addSweeper(r, "sweeper", nil))
+		second := runBatches(r, addSweeper(r, "permitted", sweeperGrants(t)))
 
 		for i, id := range []string{"before the takeover", "after it"} {
 			startBatch(r, set, q, id, 1)
