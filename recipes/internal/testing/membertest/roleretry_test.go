@@ -200,7 +200,7 @@ func TestCreateNeedsPermissionToDeleteAnExpiredBatch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFailedBatch(t, batch.WithKeep(time.Second))
 		set := openBatches(f.roleRig, f.addOperator(callRole{readWrite: manualRoles(t)[batchRow].grants}))
-		f.member.Elapse(time.Minute)
+		f.member.Elapse(2 * time.Minute) // the worker's statistics expire after one, which changes the revision
 		addNothing := func(*batch.Batch) error { return nil }
 		before := f.revision()
 		require.ErrorIs(t, set.Create(f.ctx, failedID, "", addNothing), batch.ErrExists)
