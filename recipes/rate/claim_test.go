@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/rate"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -210,6 +212,37 @@ func TestAllowStopsWaitingForMorePermitsThanOthersLeave(t *testing.T) {
 		}
 		l.finishWhole()
 		require.Equal(t, 1, slow)
+	})
+}
+
+// A call stops waiting well before its deadline. A claim that lasted longer would get permits that no call takes.
+func TestRefusedAllowsWasteNoPermits(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(10, 10, 10*time.Second)
+		l.mayTimeOut = true
+		for i := range 20 {
+			limiter := rate.New(r.clientWith(away(far)), name, 10, 10)
+			random := rand.New(rand.NewPCG(1, uint64(i)))
+			l.start(1, 1, func() error {
+				backoff.Sleep(l.ctx, time.Duration(random.IntN(200))*time.Millisecond)
+				return limiter.Allow(r.within(250*time.Millisecond), tenant)
+			})
+		}
+		l.finishWhole()
+		require.GreaterOrEqual(t, len(l.grants), 100, "%v", l.shares)
+	})
+}
+
+func TestWaitingAllowKeepsItsStoredClaim(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(5, 1, 10*time.Second)
+		l.addAllow(r.clientWith(away(near)))
+		for range 10 {
+			l.addAllow(r.clientWith(away(far)))
+		}
+		l.finishWhole()
+		revision := must(r.c.Get(r.ctx, stored)).Revision
+		require.Less(t, int(revision), 8*len(l.grants))
 	})
 }
 

@@ -22,6 +22,7 @@ type losses struct {
 	spent          time.Duration
 	last, previous time.Duration // the times of two swaps
 	claimID        string        // set once a claim may be stored
+	claimExpires   int64         // of the stored claim; see clock
 }
 
 func (l *losses) add(elapsed time.Duration) {
@@ -74,6 +75,22 @@ func (l *losses) storedClaimID() string {
 		return ""
 	}
 	return l.claimID
+}
+
+// noteClaim records the outcome of a swap that was sent with a claim, or with nil.
+func (l *losses) noteClaim(c *claim, result outcome) {
+	switch {
+	case l == nil:
+	case result == granted:
+		l.claimExpires = 0
+	case result == lost && c != nil:
+		l.claimExpires = c.Expires
+	}
+}
+
+// hasClaimFor reports whether the stored claim covers half of the lifetime that a new claim would have at the time at.
+func (l *losses) hasClaimFor(at int64, lifetime time.Duration) bool {
+	return l.claimExpires-at > lifetime.Microseconds()/2
 }
 
 // grantWithin returns how soon a grant is of use to calls with timeLeft. The grant needs up to one round trip to be read,

@@ -24,6 +24,7 @@ func (b *bucket) take(ctx context.Context, clock *clock, permits float64, curren
 	if err != nil {
 		return err
 	}
+	b.stored.losses.noteClaim(s.claim, result)
 	switch result {
 	case won:
 		own := s.change.own
@@ -80,8 +81,8 @@ func (b *bucket) reservationOf(g grant, clock *clock) reservation {
 	return reservation{permits: g.Permits, due: now.Add(b.settings.timeFor(-g.Tokens) - age)}
 }
 
-// beginClaim returns the claim for permits of the current record, or nil if no grant could arrive in time. If no Wait would
-// take any of them, it lets the oldest Allow wait for the grant.
+// beginClaim returns the claim for permits of the current record. That is nil if no grant could arrive in time, or if the
+// stored claim suffices. If no Wait would take any of the permits, it lets the oldest Allow wait for the grant.
 func (b *bucket) beginClaim(permits float64, current record, now time.Time) *claim {
 	roundTrip := b.stored.losses.roundTrip()
 	usefulFor := grantWithin(roundTrip, longestTimeLeft(b.calls, now))
@@ -101,6 +102,12 @@ func (b *bucket) beginClaim(permits float64, current record, now time.Time) *cla
 		wait := b.patience.of(oldest, b.stored.losses, b.losingFor, now)
 		oldest.patientUntil = now.Add(wait)
 		lifetime = max(lifetime, wait)
+		if b.mayRefuse(oldest, permits) { // a claim that outlasts the call would waste its permits
+			lifetime = wait
+		}
+		if lifetime <= 0 || b.stored.losses.hasClaimFor(c.At, lifetime) {
+			return nil
+		}
 		c.Least = min(oldest.permits, permits)
 		c.Allow = true
 		c.Served = b.servedAt(c.At, now)
@@ -108,6 +115,12 @@ func (b *bucket) beginClaim(permits float64, current record, now time.Time) *cla
 	c.Permits = max(permits, c.Least)
 	c.Expires = c.At + min(lifetime, usefulFor).Microseconds()
 	return c
+}
+
+// mayRefuse reports whether an Allow is likely to be refused when its patience ends: the last writer has left too few
+// tokens, and the bucket does not regain them while a response travels.
+func (b *bucket) mayRefuse(c *call, permits float64) bool {
+	return b.stored.record.Tokens < permits && b.settings.timeFor(c.permits) > b.stored.losses.roundTrip()/2
 }
 
 // yieldToWaiter refuses the calls of Allow if a swap was lost to a waiter. The swap began at the clock's time at and the local
