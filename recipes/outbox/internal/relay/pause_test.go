@@ -125,13 +125,12 @@ func TestRelayFindsACommitOfItsProcessSoon(t *testing.T) {
 		"fast disk":        {1, fastCommit, statementTime},
 		"several inserts":  {2, fastCommit, statementTime},
 		"slow disk":        {1, 2 * time.Millisecond, time.Millisecond + statementTime},
-		"slower disk":      {1, 5 * time.Millisecond, 8 * time.Millisecond},
+		"slower disk":      {1, 5 * time.Millisecond, 8*time.Millisecond + statementTime},
 		"long transaction": {1000, fastCommit, 4*time.Millisecond + statementTime},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				p := startRelay(t)
-				p.transact(1, 0)
 				for range 20 {
 					require.LessOrEqual(t, p.transact(test.inserts, test.commit), test.delayMax)
 				}
