@@ -75,6 +75,9 @@ type Set struct {
 	Trouble func(recipe Recipe, name string, cause Result)
 	// Drop is called when jobs or messages were deleted without having been processed.
 	Drop func(Drop)
+	// Replace is called when a commit of the client has canceled count jobs of a queue in favor of newer ones with the same
+	// unique keys. That is no Drop, because the program has requested it. It is not called if the outcome stays uncertain.
+	Replace func(recipe Recipe, name string, count int)
 	// Expect is called when activities become possible, so that their counters can start at zero: with Send when a queue
 	// or topic is opened, and with Process when a worker, a group's member or a subscription starts. A relay of an
 	// outbox starts with Send too. Only Kind, Recipe, Name and Group are set.
@@ -226,7 +229,7 @@ const (
 	DeadTrimmed Outcome = "dead_trimmed" // dead letters exceeded their limits
 )
 
-// Join returns hooks that call those of all sets: Begin, Trouble, Drop, Expect and Backlog in order,
+// Join returns hooks that call those of all sets: Begin, Trouble, Drop, Replace, Expect and Backlog in order,
 // and the ends of activities in reverse order.
 func Join(sets ...Set) Set {
 	var all Set
@@ -264,6 +267,15 @@ func join(first, second Set) Set {
 		both.Drop = func(d Drop) {
 			first.Report(d)
 			second.Drop(d)
+		}
+	}
+	switch {
+	case first.Replace == nil:
+		both.Replace = second.Replace
+	case second.Replace != nil:
+		both.Replace = func(recipe Recipe, name string, count int) {
+			first.Replace(recipe, name, count)
+			second.Replace(recipe, name, count)
 		}
 	}
 	if second.Expect != nil {
