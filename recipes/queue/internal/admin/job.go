@@ -348,15 +348,9 @@ func (a *Admin) find(ctx context.Context, id string) (client.KV, error) {
 
 // findDue searches the jobs that were delayed or retried: their keys have a time, which the ID does not tell.
 func findDue(ctx context.Context, r *store.Reader, shards []int, record string) (client.KV, error) {
-	for _, n := range shards {
-		for kv, err := range r.Keys(ctx, store.Below(schema.DueOf(n))) {
-			if err != nil {
-				return kv, err
-			}
-			if schema.Record(kv.Key) == record {
-				return r.Get(ctx, kv.Key)
-			}
-		}
+	kv, err := r.FindDue(ctx, shards, record)
+	if err != nil {
+		return kv, err
 	}
-	return client.KV{}, store.ErrNotFound
+	return r.Get(ctx, kv.Key)
 }

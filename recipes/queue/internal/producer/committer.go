@@ -33,7 +33,10 @@ type call struct {
 	store    *store.Store
 	jobs     []*Job
 	oneShard bool
+	// vacancies is how many of the jobs must replace another, because they have no room of their own.
+	vacancies int
 
+	replaced int // jobs that its last transaction cancels
 	result
 	batch *batch        // nil while the call waits for one
 	done  chan struct{} // of a call that waits; closed when it has its result

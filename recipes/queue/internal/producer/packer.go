@@ -185,10 +185,11 @@ func (p *Packer) commit(batch []accepted) {
 	final := func(err error) bool {
 		return errors.Is(err, client.ErrUncertain) || errors.Is(err, client.ErrNoSpace) || p.enqueuer.store.SessionLost() != nil
 	}
+	again := func(err error) bool { return errors.Is(err, errKeyFreed) || client.IsTransient(err) && !final(err) }
 	for items := p.itemsOf(batch); len(items) > 0; {
 		var n int
 		var res result
-		_ = retry.While(ctx, func(err error) bool { return client.IsTransient(err) && !final(err) }, func() error {
+		_ = retry.While(ctx, again, func() error {
 			n, res = p.write(ctx, items)
 			return res.err
 		})
@@ -200,11 +201,11 @@ func (p *Packer) commit(batch []accepted) {
 func (p *Packer) write(ctx context.Context, items []*item) (int, result) {
 	e, first := p.enqueuer, items[0].Job
 	first.WaitForRoom = true // an accepted job is not refused
-	release, err := e.admit(ctx, first)
+	r, err := e.admit(ctx, first)
 	if err != nil {
 		return 1, result{err: e.preferDuplicate(ctx, err, first)}
 	}
-	defer release()
+	defer r.release()
 	jobs, keys, total := []*Job{first}, first.UniqueKeys(), load{}.with(first)
 	for _, it := range items[1:] {
 		own, more := it.UniqueKeys(), load{}.with(it.Job)
@@ -219,7 +220,7 @@ func (p *Packer) write(ctx context.Context, items []*item) (int, result) {
 		defer release()
 		jobs, keys = append(jobs, it.Job), append(keys, own...)
 	}
-	return len(jobs), e.submit(ctx, jobs, false)
+	return len(jobs), e.submit(ctx, jobs, r, false)
 }
 
 // complete gives the items of a transaction their outcomes. If unique keys were taken, it returns the other items.

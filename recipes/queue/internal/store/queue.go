@@ -11,6 +11,10 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
+// ContendedPauseMax is the last step of retry.Pause for a write that keeps losing to others. A longer pause would leave
+// the job to newer calls.
+const ContendedPauseMax = 3
+
 // Queue is one incarnation of a queue, with its configuration at one revision. It is immutable.
 type Queue struct {
 	schema.Config

@@ -1,0 +1,40 @@
+package producer
+
+import (
+	"context"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
+)
+
+// NoteLeaving records that the commit of a new transaction deletes a job. Jobs that it stages in the same queue may have that
+// job's room and unique key (invariant 8).
+func NoteLeaving(tx *client.Tx, queue *store.Store, job string) {
+	s := stagedIn(tx, queue)
+	s.leaving = job
+	s.vacancy = true
+}
+
+// StageEnd stages the operations that end the job of NoteLeaving. A transaction cannot write a key twice, so a unique key
+// that a staged job takes is not deleted. That is decided at the commit, since BeforeCommit hooks may stage jobs.
+//
+// refresh is called before each round of the commit but the first, and may change ops in place; see [client.LateWrite].
+func StageEnd(tx *client.Tx, queue *store.Store, ops []schema.Op, refresh func(round int) error) {
+	s := stagedIn(tx, queue)
+	taken := func(op schema.Op) bool { return s.holders[op.Key] != "" }
+	tx.In(queue.Client).StageLate(len(ops), func(_ context.Context, round int) ([]client.Compare, []client.Op, error) {
+		if round > 0 {
+			if err := refresh(round); err != nil {
+				return nil, nil, err
+			}
+		}
+		return nil, store.Ops(slices.DeleteFunc(slices.Clone(ops), taken)), nil
+	})
+}
+
+// frees reports whether the commit frees a stored unique key. One with a lease is a window, which outlives its job.
+func (s *staged) frees(key client.KV) bool {
+	return s.leaving != "" && string(key.Value) == s.leaving && key.Lease == 0
+}
