@@ -18,6 +18,7 @@ func TestJoinNestsItsSets(t *testing.T) {
 			},
 			Trouble: func(Recipe, string, Result) { calls = append(calls, "trouble "+name) },
 			Drop:    func(Drop) { calls = append(calls, "drop "+name) },
+			Replace: func(Recipe, string, int) { calls = append(calls, "replace "+name) },
 		}
 	}
 	noEnd := Set{Begin: func(ctx context.Context, _ Activity) (context.Context, func(Result)) { return ctx, nil }}
@@ -26,8 +27,9 @@ func TestJoinNestsItsSets(t *testing.T) {
 	end(Result{})
 	all.Trouble(Lock, "x", Result{})
 	all.Report(Drop{})
+	all.Replace(Queue, "x", 1)
 	require.Equal(t, "ab", ctx.Value(key{}))
-	require.Equal(t, []string{"end b", "end a", "trouble a", "trouble b", "drop a", "drop b"}, calls)
+	require.Equal(t, []string{"end b", "end a", "trouble a", "trouble b", "drop a", "drop b", "replace a", "replace b"}, calls)
 	require.Zero(t, Join(Set{}, Set{}), "hooks that are unset stay so")
 }
 

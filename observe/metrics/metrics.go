@@ -74,7 +74,7 @@ type Collector struct {
 
 	waiting, held, processing, abandoned, sessions, suspect *prometheus.GaugeVec
 	wait, hold, send, process, delay                        *prometheus.HistogramVec
-	losses, sent, processed, dropped, trouble               *prometheus.CounterVec
+	losses, sent, replaced, processed, dropped, trouble     *prometheus.CounterVec
 
 	outboxes *backlogs
 
@@ -110,6 +110,7 @@ func New(conf Config) *Collector {
 	c.losses = c.counter("losses_total", "Holds and sessions that were lost, by cause.", "recipe", "name", "cause")
 	c.sent = c.counter("sent_total", "Jobs enqueued and messages published, by outcome.", "recipe", "name", "outcome")
 	c.send = c.histogram("send_seconds", "Time until they were durable or had failed.", "recipe", "name")
+	c.replaced = c.counter("replaced_total", "Jobs that a newer job with the same unique key has replaced.", "recipe", "name")
 	c.processing = c.gauge("processing", "Handlers that run.", "recipe", "name", "group")
 	c.processed = c.counter("processed_total", "Attempts at jobs and messages, by outcome.", "recipe", "name", "group", "outcome")
 	c.process = c.histogram("process_seconds", "Duration of handlers.", "recipe", "name", "group")
@@ -162,7 +163,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 
 // Hooks returns the value for client.Config.Hooks.
 func (c *Collector) Hooks() hooks.Set {
-	return hooks.Set{Begin: c.begin, Drop: c.drop, Expect: c.expect, Trouble: c.retried, Backlog: c.backlog}
+	return hooks.Set{Begin: c.begin, Drop: c.drop, Replace: c.replace, Expect: c.expect, Trouble: c.retried, Backlog: c.backlog}
 }
 
 func (c *Collector) retried(recipe hooks.Recipe, name string, cause hooks.Result) {
@@ -181,6 +182,11 @@ func (c *Collector) expect(a hooks.Activity) {
 func (c *Collector) drop(d hooks.Drop) {
 	s := c.subject(d.Recipe, d.Name, d.Group)
 	c.dropped.WithLabelValues(s.recipe, s.name, s.group, string(d.Reason)).Add(float64(d.Count))
+}
+
+func (c *Collector) replace(recipe hooks.Recipe, name string, count int) {
+	s := c.subject(recipe, name, "")
+	c.replaced.WithLabelValues(s.recipe, s.name).Add(float64(count))
 }
 
 // subject returns the labels of an activity, within the limit.

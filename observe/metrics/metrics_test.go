@@ -136,6 +136,22 @@ func TestJobCountsEqualStats(t *testing.T) {
 	})
 }
 
+func TestReplacedJobsAreNoDrops(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, m := t.Context(), New(Config{})
+		c, _ := connect(t, m)
+		q, err := queue.Open[int](ctx, c, "mail")
+		require.NoError(t, err)
+		require.Equal(t, map[string]int{"replaced_total mail queue": 0}, scrapeOnly(t, m, "replaced_total"))
+		for i := range 3 {
+			_, err := q.Enqueue(ctx, i, queue.Unique("key"), queue.Replace())
+			require.NoError(t, err)
+		}
+		require.Subset(t, scrape(t, m), map[string]int{"replaced_total mail queue": 2, "sent_total mail ok queue": 3})
+		require.Empty(t, scrapeOnly(t, m, "dropped_total"))
+	})
+}
+
 func TestRatesAreCountedByNameAndNeverByKey(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, m := t.Context(), New(Config{})

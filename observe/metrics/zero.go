@@ -57,6 +57,9 @@ func (c *Collector) startAtZero(a activity) {
 		for _, outcome := range sendOutcomes {
 			c.sent.WithLabelValues(a.recipe, a.name, string(outcome))
 		}
+		if recipe == hooks.Queue {
+			c.replaced.WithLabelValues(a.recipe, a.name)
+		}
 	case a.kind == hooks.Process:
 		for _, outcome := range processOutcomes {
 			c.processed.WithLabelValues(a.recipe, a.name, a.group, string(outcome))
