@@ -56,6 +56,23 @@ func TestEachEndOfAJobIsCounted(t *testing.T) {
 	})
 }
 
+func TestReplacedJobsCountAsRemoved(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		jobs := items(40) // more than one transaction can replace
+		for i, job := range jobs {
+			with(jobs[i:i+1], queue.Unique(job.Key), queue.Replace())
+		}
+		r.start("old", jobs...)
+		r.start("new", jobs...)
+		require.True(t, must(r.q.CancelUnique(r.ctx, jobs[0].Key)))
+		r.work(succeed)
+		r.run()
+		time.Sleep(time.Minute)
+		require.Equal(t, map[batch.Reason]int{batch.Removed: 40}, r.reasons("old"))
+		require.Equal(t, counts{succeeded: 39, failed: 1}, r.counts("new"))
+	})
+}
+
 func TestListingOfTheQueueMissesNoLiveJob(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		jobs := items(1000)[700:] // their keys are in order

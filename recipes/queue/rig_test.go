@@ -46,7 +46,8 @@ func (r *rig) add(name string, n int) int {
 
 func (r *rig) count(name string) int { return r.add(name, 0) }
 
-// process is a client with a queue. Its hooks count activities as "<kind>" and "<kind> <outcome>", and drops by reason.
+// process is a client with a queue. Its hooks count activities as "<kind>" and "<kind> <outcome>", drops as "drops"
+// and by reason, and "replaced" jobs.
 type process struct {
 	*queue.Queue[string]
 	rig    *rig
@@ -61,7 +62,11 @@ func (r *rig) connect(opts ...grpc.DialOption) *process {
 			r.add(string(a.Kind), 1)
 			return ctx, func(res hooks.Result) { r.add(string(a.Kind)+" "+string(res.Outcome), 1) }
 		},
-		Drop: func(d hooks.Drop) { r.add(string(d.Reason), int(d.Count)) },
+		Drop: func(d hooks.Drop) {
+			r.add("drops", int(d.Count))
+			r.add(string(d.Reason), int(d.Count))
+		},
+		Replace: func(_ hooks.Recipe, _ string, count int) { r.add("replaced", count) },
 	}})
 	return p
 }

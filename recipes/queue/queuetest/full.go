@@ -20,6 +20,7 @@ func RunFull(t *testing.T, endpoints []string) {
 	h := suite.NewHarness(t, endpoints)
 	q := h.open()
 	dead := h.bury(q, 2)
+	h.replace(q, "keyed")
 	jobs := h.enqueueUntilRefused(q)
 
 	alarms, err := h.Client.Alarms(h.Ctx)
@@ -41,6 +42,10 @@ func RunFull(t *testing.T, endpoints []string) {
 	}
 	require.ErrorIs(t, err, client.ErrNoSpace)
 	q = h.openWith(h.NewClient(client.Config{})) // a process without a session or a lease
+	_, err = q.Enqueue(h.Ctx, "", queue.Unique("k"), queue.Replace())
+	require.ErrorIs(t, err, client.ErrNoSpace)
+	require.True(t, h.remove(q), "the old job has stayed")
+	require.False(t, h.remove(q))
 	require.Equal(t, len(jobs), h.stats(q).Ready)
 	require.NoError(t, q.Cancel(h.Ctx, jobs[0]))
 	require.NoError(t, q.Cancel(h.Ctx, dead[0]))

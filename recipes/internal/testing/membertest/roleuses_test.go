@@ -312,6 +312,10 @@ func useQueue(r *roleRig, a, _ *client.Client) {
 		return q.Run(ctx, func(context.Context, *queue.Job[string]) error { return errRoleUse }, queue.WithFleetRate(10, 10))
 	})
 	r.ok(errOf(q.Get(r.ctx, id)), errOf(q.Dead().Redrive(r.ctx, id)), drain(q.Items(r.ctx, queue.Filter{})), errOf(q.CronEntries(r.ctx)))
+	for range 2 {
+		r.ok(errOf(q.Enqueue(r.ctx, "c", queue.Unique("c"), queue.Replace())))
+	}
+	r.ok(errOf(q.CancelUnique(r.ctx, "c")))
 	r.ok(q.Pause(r.ctx), q.Resume(r.ctx), q.Reshard(r.ctx, 2), q.Cancel(r.ctx, id), errOf(q.Purge(r.ctx, queue.Filter{})))
 	r.ok(queue.Delete(r.ctx, a, roleName))
 }
