@@ -12,7 +12,8 @@
 // [Queue.Receive] pull them. By default values are stored as JSON, and four times GOMAXPROCS jobs run at once. To shut
 // a worker down, end the context of Run and wait for it to return.
 //
-// A job can have a delay, a priority, a unique key and an ordered group. It moves through these states:
+// A job can have a delay, a priority, a unique key and an ordered group. By its key it can be replaced ([Replace]) and
+// removed ([Queue.CancelUnique]). It moves through these states:
 //
 //	delayed ──► ready ──► running ──► done (deleted)
 //	   ▲          ▲          │
@@ -37,7 +38,7 @@
 // # Guarantees
 //
 //   - Durability: when Enqueue returns, the job is stored on a majority of members. It stays until it is done,
-//     canceled, purged, expired by its [TTL], or dead. Dead letters ([Queue.Dead]) stay until they are redriven, purged
+//     canceled, replaced, purged, expired by its [TTL], or dead. Dead letters ([Queue.Dead]) stay until they are redriven, purged
 //     or trimmed.
 //   - Arguments: what a caller passes may be reused when the call returns.
 //   - At least once: a job is done only after its handler has returned nil. It runs again if its worker dies or loses
@@ -52,6 +53,10 @@
 //     enqueued, also by Cron or Redrive.
 //   - Combined options: the limits on order, uniqueness, attempts, length, concurrency and rate hold with any set of
 //     options.
+//   - Replaced jobs: [Replace] cancels a key's job and adds the new one, or does neither. After that or
+//     [Queue.CancelUnique], the old job commits nothing and is not retried.
+//   - Late requests: a request that is delayed in the network undoes no later replacement or removal. If the key was free
+//     at the time of the request, that holds for 30 s, and not for a removal on a full store.
 //   - Windows: the [Window] of a unique key lasts for the given time, also across changes of the cluster's leader.
 //   - Free slots: a ready job starts within 2 s if a worker that may run it has a free slot, except in a burst in one
 //     shard that needs more than about 50 workers. A worker keeps shards and claims only while it can start their jobs
@@ -74,6 +79,7 @@
 // Not guaranteed:
 //   - Order between shards or between packed and single jobs, or strict priority while a shard changes owner.
 //   - That a delayed job starts exactly on time.
+//   - That a canceled or replaced job never starts. Its worker may not have seen the change yet.
 //   - That a job never runs twice at once. A worker that is cut off can continue until it notices, and only its Tx is
 //     fenced.
 //
@@ -99,8 +105,8 @@
 //   - The store is nearly full: enqueueing gets [client.ErrNoSpace], or a [*client.QuotaError] for the quota of a
 //     prefix. A job's Tx that has no room waits. "Near a quota" has the thresholds. On etcd before 3.6, or without
 //     permission to call Status, only [WithMaxLength] protects the store.
-//   - The store is full: Stats, Cancel, Purge and Delete work. On Latchkey with cluster version 2 or later, workers
-//     drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
+//   - The store is full: Stats, Cancel, CancelUnique, Purge and Delete work. On Latchkey with cluster version 2 or later,
+//     workers drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
 //   - The cluster is re-created: the queue is created again unless it was opened with [MustExist]. Wait returns
 //     [ErrNotFound] for lost jobs.
 //   - The queue is deleted: workers and calls such as Pause end with [ErrNoQueue], and the next enqueue creates it
@@ -181,6 +187,10 @@
 // Enqueueing, a worker's start and Stats read a bounded number of keys. There are exceptions, because only a chunk's
 // key has its number of jobs, and only a job's value has its group: see [Queue.Stats], [WithMaxLength], [Group],
 // [Queue.Get] and [Queue.Resolve].
+//
+// [Replace] and [Queue.CancelUnique] find a job directly if it was never delayed, or if it was enqueued with Replace in
+// the last 30 s and has not moved since. Otherwise the server scans the delayed jobs of one shard. For a job that was
+// retried, snoozed or rescheduled, the client also lists the keys that are due before it. More shards shorten both.
 //
 // Every response also has the count of its whole range. Latchkey finds that without visiting the keys, even at an older
 // revision while the changes since then are among the 16 MiB of events in memory. etcd visits them, so there a count,
