@@ -42,6 +42,7 @@ var fullQuotaAdvice = []struct {
 	needsReserve bool
 }{
 	{line: "queue cancel mail JOB", frees: "q/mail/i/"},
+	{line: "queue cancel mail --unique=reminder", frees: "q/mail/u/"},
 	{line: "queue redrive mail LETTER", frees: "q/mail/x/", needsReserve: true},
 	{line: "queue purge mail --state=dead", frees: "q/mail/x/"},
 	{line: "queue purge mail", frees: "q/mail/i/"},
@@ -173,5 +174,7 @@ func failJobsAndMessages(t *testing.T, c *client.Client) *strings.Replacer {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	}
 	job := produce()
+	_, err = mail.Enqueue(ctx, 0, queue.Unique("reminder"))
+	require.NoError(t, err)
 	return strings.NewReplacer("JOB", string(job), "LETTER", string(letter))
 }

@@ -317,22 +317,6 @@ func (a *app) redrive(ctx context.Context, cl *client.Client, q *queue.Queue[[]b
 	return nil
 }
 
-func newQueueCancelCommand(a *app) *cobra.Command {
-	c := &cobra.Command{
-		Use:   "cancel QUEUE ID...",
-		Short: "remove jobs, and stop those that run",
-		Example: `  latchkey queue cancel mail 0003-00-000000000000002a-8f14e45f-000000000001
-  latchkey queue cancel mail 8f14e45f-1   # the short ID that the console shows`,
-		Args: someOf(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
-				return a.changeJobs(c.Context(), q, args[1:], "cancelled", q.Cancel)
-			})
-		},
-	}
-	return a.AddGlobals(c)
-}
-
 func newQueuePurgeCommand(a *app) *cobra.Command {
 	var filter queue.Filter
 	var state string

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -17,10 +19,44 @@ type pushFlags struct {
 	delay, ttl    time.Duration
 	timeout       time.Duration
 	group, unique string
+	until         string
+	replace       bool
 	priority      int
 	attempts      int
 	lines         bool
 	kubernetes    bool
+}
+
+// untilValues has the values of --until.
+var untilValues = map[string]queue.Until{"done": queue.Done(), "start": queue.Start()}
+
+// check refuses the flags that cannot take effect. untilGiven reports whether the command line has --until.
+func (f pushFlags) check(untilGiven bool) error {
+	_, known := untilValues[strings.ToLower(f.until)]
+	switch {
+	case f.ttl > 0 && f.delay >= f.ttl:
+		return cmdutil.UsageErrorf("--delay %v and --ttl %v contradict each other: the TTL drops the job before it is due", f.delay, f.ttl)
+	case !known:
+		return cmdutil.UsageErrorf("--until %q: choose done or start", f.until)
+	case f.replace && f.unique == "":
+		return cmdutil.UsageErrorf("--replace needs --unique=KEY, which names the job to replace")
+	case untilGiven && f.unique == "":
+		return cmdutil.UsageErrorf("--until needs --unique=KEY, which names the key to free")
+	}
+	return nil
+}
+
+// explain adds what to do about an error of Enqueue.
+func (f pushFlags) explain(err error) error {
+	switch {
+	case f.replace && errors.Is(err, client.ErrUncertain):
+		return cmdutil.Uncertain(err, "it is safe to repeat the command, although a job that has started meanwhile then runs again")
+	case f.replace && errors.Is(err, queue.ErrDuplicate):
+		return fmt.Errorf("%w: a program has enqueued that job with a window, and --replace cannot take its key before the window ends", err)
+	case errors.Is(err, queue.ErrDuplicate):
+		return fmt.Errorf("%w: pass --replace to replace that job", err)
+	}
+	return err
 }
 
 // streams reports whether lines are enqueued as they arrive. With --unique, the input must prove to be one job first.
@@ -34,7 +70,10 @@ func (f pushFlags) options() (opts []queue.EnqueueOption) {
 		opts = append(opts, queue.Group(f.group))
 	}
 	if f.unique != "" {
-		opts = append(opts, queue.Unique(f.unique))
+		opts = append(opts, queue.Unique(f.unique, untilValues[strings.ToLower(f.until)]))
+	}
+	if f.replace {
+		opts = append(opts, queue.Replace())
 	}
 	return append(opts, queue.Priority(f.priority), queue.Attempts(f.attempts), queue.TTL(f.ttl), queue.Timeout(f.timeout))
 }
@@ -46,14 +85,24 @@ func newQueuePushCommand(a *app) *cobra.Command {
 		Short: "put jobs into a queue, creating it if necessary",
 		Long: `Put jobs into a queue, each of them durable when its id is printed. With - or without a JOB, the standard input is one
 job, byte for byte; otherwise it is not read. With --lines, each line of it that is not blank is a job, and is enqueued
-as soon as it has been read.`,
+as soon as it has been read.
+
+--unique gives one job a key, and the push fails while another job holds that key. With --replace, that job is canceled
+instead, in the same transaction, and the new job gets a new id. A job that runs is stopped too. To let it finish, push
+each job with --until=start; with a --group as well, the next job waits for it.`,
 		Example: `  latchkey queue push mail '{"to":"ada"}' '{"to":"bob"}'
   latchkey queue push reports --delay=1h --unique=monthly <report.json
-  latchkey queue push urls --lines <urls.txt`,
+  latchkey queue push urls --lines <urls.txt
+
+  # Add a reminder, or move it. "latchkey queue cancel reminders --unique=user-7" removes it.
+  latchkey queue push reminders '{"user":7}' --unique=user-7 --replace --delay=24h
+
+  # Debounce: run 5s after the last push. Pushes during a run cause one more run.
+  latchkey queue push index doc-7 --unique=doc-7 --replace --until=start --group=doc-7 --delay=5s`,
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			if flags.ttl > 0 && flags.delay >= flags.ttl {
-				return cmdutil.UsageErrorf("--delay %v and --ttl %v contradict each other: the TTL drops the job before it is due", flags.delay, flags.ttl)
+			if err := flags.check(c.Flags().Changed("until")); err != nil {
+				return err
 			}
 			jobs, err := a.jobsOf(c.Context(), args[1:], flags)
 			if err != nil {
@@ -78,10 +127,13 @@ as soon as it has been read.`,
 	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (the worker's setting)")
 	f.StringVar(&flags.group, "group", "", "jobs of a group run one after the other, in order")
 	f.StringVar(&flags.unique, "unique", "", "refuse the job while one with this key is in the queue")
+	f.BoolVar(&flags.replace, "replace", false, "cancel the job that holds the key of --unique, and take the key")
+	f.StringVar(&flags.until, "until", "done", "when the job frees the key of --unique: done or start")
 	f.IntVar(&flags.priority, "priority", 0, "priority of the jobs; 0 runs first")
 	f.IntVar(&flags.attempts, "attempts", 0, "how often it may fail (the worker's setting)")
 	f.BoolVar(&flags.lines, "lines", false, "each line of the standard input is a job")
 	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "create it even in a cluster that Kubernetes uses")
+	_ = c.RegisterFlagCompletionFunc("until", cobra.FixedCompletions([]string{"done", "start"}, cobra.ShellCompDirectiveNoFileComp))
 	return a.AddGlobals(c)
 }
 
@@ -122,7 +174,7 @@ func (a *app) push(ctx context.Context, q *queue.Queue[[]byte], jobs [][]byte, f
 	enqueue := func(job []byte) error {
 		id, err := q.Enqueue(ctx, job, flags.options()...)
 		if err != nil {
-			return err
+			return flags.explain(err)
 		}
 		return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("%s", id), JSON: map[string]any{"id": id}})
 	}
