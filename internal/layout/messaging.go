@@ -33,6 +33,7 @@ const (
 const (
 	QueueConfig  = QueueManage + "config"
 	QueueWindows = QueueProducers + "window/"
+	QueueFences  = QueueProducers + "unique/"
 )
 
 // Keys of a topic, below its [TopicPrefix].
@@ -99,8 +100,9 @@ const (
 var (
 	// backlogKey has a group for each prefix that [BacklogOf] returns.
 	backlogKey = regexp.MustCompile(`(?s)^(?:` + strings.Join([]string{
+		// QueueDead also matches the signals of canceled jobs, "m/x/<job>".
 		`(` + anyQueue + `(?:` + QueueItems + `|` + QueueResults + `|` + QueueDead + `))` + job,
-		`(` + anyQueue + QueueUnique + `)` + hash,
+		`(` + anyQueue + `(?:` + QueueUnique + `|` + QueueFences + `))` + hash,
 		`(` + anyTopic + TopicLog + `)[0-9]+/` + revision,
 		`(` + anyTopic + TopicDedup + `)` + hash,
 		`(` + anyTopic + TopicGroups + `[^/]+/` + GroupDead + `)` + revision + `-`,

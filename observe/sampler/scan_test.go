@@ -130,6 +130,31 @@ func TestScanReadsOnlyWhatHasChanged(t *testing.T) {
 	})
 }
 
+func TestScanOnlyCountsTheKeysOfReplacedJobs(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cluster := t.Context(), servertest.One(t)
+		c, bytes := metered(t, cluster)
+		lease, err := c.Grant(ctx, time.Hour)
+		require.NoError(t, err)
+		replaceJobs := func() {
+			putMany(t, cluster.Client(), "shop/q/mail/p/unique/%032x", 2*scanPage, "000001a2b3c4d5e6", client.WithLease(lease.ID))
+			putMany(t, cluster.Client(), "shop/q/mail/m/x/0000-00-%016x", 2*scanPage, "", client.WithLease(lease.ID))
+		}
+		replaceJobs()
+		_, err = lock.New(cluster.Client(), "shop/till").Acquire(ctx)
+		require.NoError(t, err)
+		x := scanner{client: c}
+		require.NoError(t, x.update(ctx, []readable.Span{{}}))
+
+		replaceJobs()
+		bytes.Store(0)
+		require.NoError(t, x.update(ctx, []readable.Span{{}}))
+		require.Less(t, bytes.Load(), int64(1000))
+		require.Equal(t, 1, x.size, "the lock")
+	})
+}
+
 // After any writes, deletions and failed requests, the scanner has the entries of all keys.
 func TestScanFollowsRandomChanges(t *testing.T) {
 	t.Parallel()

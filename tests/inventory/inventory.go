@@ -170,4 +170,16 @@ func (p *program) awaitKeys(prefixes string) {
 	}
 }
 
+// keepKeys moves the short-lived keys under the prefixes, which spaces separate, to the lease of the program's session.
+func (p *program) keepKeys(prefixes string) {
+	p.t.Helper()
+	for prefix := range strings.FieldsSeq(prefixes) {
+		res, err := p.client.Get(p.ctx, prefix, client.Prefix())
+		p.must(err)
+		for _, kv := range res.KVs {
+			p.must(errorOf(p.client.Put(p.ctx, kv.Key, kv.Value, client.WithLease(p.session.ID()))))
+		}
+	}
+}
+
 func errorOf[T any](_ T, err error) error { return err }

@@ -32,6 +32,10 @@ func (p *program) useQueue() {
 	} {
 		p.must(errorOf(q.Enqueue(p.ctx, "job", opts...)))
 	}
+	p.must(errorOf(q.Enqueue(p.ctx, "job", queue.Unique("b"), queue.Replace(), queue.Delay(time.Hour))))
+	p.must(errorOf(q.CancelUnique(p.ctx, "free")))
+	p.awaitKeys("q/mail/p/unique/ q/mail/m/x/")
+	p.keepKeys("q/mail/p/unique/ q/mail/m/x/")
 	producer, err := q.Producer(queue.WithLinger(time.Second), queue.WithPack(2), queue.WithPending(10))
 	p.must(err)
 	for range 2 {
