@@ -72,3 +72,18 @@ func TestDelayedJobsOfAPackedQueueAreNotListed(t *testing.T) {
 		require.Less(t, traffic.Keys.Load(), int64(delayed/10))
 	})
 }
+
+func TestStatsReadNoKeysOfReplacedJobs(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const replaced = 100
+		p := r.open(queue.WithShards(1))
+		for range 1 + replaced {
+			p.enqueue("", queue.Unique("k"), queue.Replace(), queue.Delay(time.Hour))
+		}
+		q, traffic := r.metered()
+		stats, _, err := q.EstimateStats(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, 1, stats.Delayed)
+		require.Less(t, traffic.Keys.Load(), int64(replaced/5))
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -27,7 +28,9 @@ type fleet struct {
 func readFleet(ctx context.Context, r *store.Reader) (fleet, error) {
 	var f fleet
 	shardsOf := make(map[string]int) // by the worker's ID
-	for kv, err := range r.Values(ctx, store.Below(schema.ManagePrefix)) {
+	// The signals of canceled jobs follow the workers' keys, and there is one for each recent cancellation.
+	keys := store.Range{From: schema.ManagePrefix, End: keyrange.PrefixEnd(schema.WorkerPrefix)}
+	for kv, err := range r.Values(ctx, keys) {
 		if err != nil {
 			return fleet{}, err
 		}
