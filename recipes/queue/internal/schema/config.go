@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"encoding/json"
 	"hash/fnv"
 	"slices"
@@ -8,6 +9,9 @@ import (
 
 // ConfigVersion is the format of a Config.
 const ConfigVersion = 1
+
+// ShardNumbers is how many numbers there are for shards. Each has four hexadecimal digits in a key.
+const ShardNumbers = 1 << 16
 
 // Config is what all processes must agree on.
 type Config struct {
@@ -46,6 +50,20 @@ func (c *Config) All() (out []int) {
 		}
 	}
 	return out
+}
+
+// Unused returns the numbers that [Config.All] lacks, in order.
+func (c *Config) Unused() (gaps []Span) {
+	used := append(slices.Clone(c.Old), Span{c.First, c.Shards})
+	slices.SortFunc(used, func(a, b Span) int { return cmp.Compare(a.First, b.First) })
+	next := 0
+	for _, s := range append(used, Span{First: ShardNumbers}) {
+		if s.First > next {
+			gaps = append(gaps, Span{First: next, Shards: s.First - next})
+		}
+		next = s.First + s.Shards
+	}
+	return gaps
 }
 
 // Current says whether a shard is one that producers use.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
@@ -98,7 +99,7 @@ func (q *Queue) reshard(ctx context.Context, shards int) error {
 	next := q.Config
 	next.Old = append(slices.Clip(q.Old), schema.Span{First: q.First, Shards: q.Shards})
 	next.First, next.Shards = q.First+q.Shards, shards
-	if next.First+shards > 1<<16 {
+	if next.First+shards > schema.ShardNumbers {
 		next.First = 0 // numbers are used again
 	}
 	overlaps := func(s schema.Span) bool { return next.First < s.First+s.Shards && s.First < next.First+shards }
@@ -116,7 +117,6 @@ func (q *Queue) reshard(ctx context.Context, shards int) error {
 func (q *Queue) ForgetShards(ctx context.Context) (*Queue, error) {
 	next := q.Config
 	next.Old = nil
-	var empty []schema.Span
 	var t schema.Txn
 	for _, s := range q.Old {
 		end := s.First + s.Shards - 1
@@ -129,46 +129,67 @@ func (q *Queue) ForgetShards(ctx context.Context) (*Queue, error) {
 			next.Old = append(next.Old, s)
 			continue
 		}
-		empty, t.If = append(empty, s), append(t.If, items) // no key of the range has a create revision
+		t.If = append(t.If, items) // no key of the range has a create revision
 		t.Then = append(t.Then,
 			schema.Op{Kind: schema.OpDelete, Key: schema.MarkKey(s.First, 0), End: schema.MarkKey(end, LanesMax)},
 			schema.Op{Kind: schema.OpDelete, Key: schema.OfferKey(s.First), End: schema.OfferKey(end) + "\x00"})
 	}
-	if len(empty) == 0 {
+	if len(next.Old) == len(q.Old) {
 		return q, nil
 	}
 	q, err := q.Reconfigure(ctx, next, t)
-	for ; err == nil && len(empty) > 0; empty = empty[1:] {
-		err = q.deleteOrphans(ctx, empty[0])
+	if err != nil {
+		return nil, err
 	}
-	return q, err
+	return q, q.DeleteOrphans(ctx)
 }
 
-// deleteOrphans deletes the journals and tokens that dead workers have left in forgotten shards, which no worker adopts.
-// Live workers delete their own.
-func (q *Queue) deleteOrphans(ctx context.Context, s schema.Span) error {
-	end := s.First + s.Shards - 1
-	res, err := q.Write(ctx,
-		client.OpGet(schema.JournalsOf(s.First), client.Range(keyrange.PrefixEnd(schema.JournalsOf(end))), client.KeysOnly()),
-		client.OpGet(schema.TokenKey(s.First), client.Range(schema.TokenKey(end)+"\x00")))
+// DeleteOrphans deletes the journals and tokens that dead workers have left in shards outside the configuration, which no
+// worker adopts. It returns client.ErrConflict if the configuration has changed, because such a shard may then be in use.
+//
+// Live workers delete their own: one whose response was lost reads its journal to learn that its job has ended. So the
+// keys of a dead worker whose lease has not expired are left to a later call.
+func (q *Queue) DeleteOrphans(ctx context.Context) error {
+	var reads []client.Op
+	for _, s := range q.Unused() {
+		last := s.First + s.Shards - 1
+		reads = append(reads,
+			client.OpGet(schema.JournalsOf(s.First), client.Range(keyrange.PrefixEnd(schema.JournalsOf(last))), client.KeysOnly()),
+			client.OpGet(schema.TokenKey(s.First), client.Range(schema.TokenKey(last)+"\x00")))
+	}
+	res, err := q.writeIfCurrent(ctx, reads)
 	if err != nil {
 		return err
 	}
 	var ops []client.Op
-	orphan := func(kv client.KV, worker string) {
-		unchanged := []client.Compare{client.Missing(schema.WorkerKey(worker)), client.ModRevision(kv.Key).Equal(kv.ModRevision)}
-		ops = append(ops, client.OpTxn(unchanged, []client.Op{client.OpDelete(kv.Key)}, nil))
-	}
-	for _, kv := range res.Results[0].Get.KVs {
-		orphan(kv, schema.Record(kv.Key))
-	}
-	for _, kv := range res.Results[1].Get.KVs {
-		orphan(kv, schema.ParseToken(KV(kv)).Worker)
+	for _, read := range res.Results {
+		for _, kv := range read.Get.KVs {
+			orphaned := []client.Compare{client.Missing(schema.WorkerKey(workerOf(kv))), client.ModRevision(kv.Key).Equal(kv.ModRevision)}
+			ops = append(ops, client.OpTxn(orphaned, []client.Op{client.OpDelete(kv.Key)}, nil))
+		}
 	}
 	for some := range slices.Chunk(ops, NestedMax) {
-		if _, err := q.Write(ctx, some...); err != nil {
+		if _, err := q.writeIfCurrent(ctx, some); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// workerOf returns the worker that a journal or a token belongs to.
+func workerOf(kv client.KV) string {
+	if strings.HasPrefix(kv.Key, schema.TokenPrefix) {
+		return schema.ParseToken(KV(kv)).Worker
+	}
+	return schema.Record(kv.Key)
+}
+
+// writeIfCurrent executes operations once. It returns client.ErrConflict if the configuration has changed.
+func (q *Queue) writeIfCurrent(ctx context.Context, ops []client.Op) (*client.TxnResult, error) {
+	current := client.ModRevision(schema.ConfigKey).Equal(client.Revision(q.Mod))
+	res, err := q.Txn().If(current).Then(ops...).Commit(ctx)
+	if err == nil && !res.Succeeded {
+		return nil, client.ErrConflict
+	}
+	return res, err
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -52,6 +53,8 @@ type upkeep struct {
 	round     int64 // the number of calls of run
 	lastSweep time.Time
 	samples   []sample // oldest first
+
+	orphansDeleted atomic.Bool // set by the task of removeOldShards
 }
 
 // sample is the newest revision that the client had seen at a time.
@@ -96,17 +99,23 @@ func (u *upkeep) sweep(now time.Time) {
 }
 
 // removeOldShards removes the shards that a Reshard has replaced from the queue's configuration, once they are empty.
-// After an error, a later round tries again.
+// Once in a member's life, it also deletes what dead workers have left in the shards that were removed earlier. After an
+// error, a later round tries again.
 func (u *upkeep) removeOldShards() {
 	queue := u.conf.latestQueue()
-	if len(queue.Old) == 0 || u.conf.phase() != working {
+	orphansPossible := queue.First > 0 && !u.orphansDeleted.Load() // a queue begins with shard 0
+	if (len(queue.Old) == 0 && !orphansPossible) || u.conf.phase() != working {
 		return
 	}
 	if !u.conf.scheduler.Maintains(u.round) {
 		return // this round is left to other workers
 	}
 	u.conf.removing.start(func(ctx context.Context) {
-		_, err := queue.ForgetShards(ctx)
+		latest, err := queue.ForgetShards(ctx)
+		if err == nil && orphansPossible {
+			err = latest.DeleteOrphans(ctx)
+			u.orphansDeleted.Store(err == nil)
+		}
 		if err != nil && !errors.Is(err, client.ErrConflict) && ctx.Err() == nil {
 			u.conf.subject.Trouble("cannot remove old shards", err)
 		}
