@@ -18,7 +18,7 @@ const (
 //
 // Its value is the due time of the job that it was written with, if that job is delayed. A job's ID does not have that
 // time, which is part of the item's key.
-func FenceKey(hash string) string { return layout.QueueProducers + "unique/" + hash }
+func FenceKey(hash string) string { return layout.QueueFences + hash }
 
 // FencedDue returns the due time in a fence's value, or 0.
 func FencedDue(value []byte) int64 { return hexAt(string(value), 0, 16, 0) }
