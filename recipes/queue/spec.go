@@ -65,7 +65,7 @@ func ParseSchedule(spec string) (*Schedule, error) {
 		if key, name, ok := strings.Cut(words[0], "="); ok && (strings.EqualFold(key, "TZ") || strings.EqualFold(key, "CRON_TZ")) {
 			loc, err := time.LoadLocation(name)
 			if err != nil {
-				return nil, fmt.Errorf("schedule %q: %w", spec, err)
+				return nil, fmt.Errorf("schedule %q: %w; use an IANA name such as Europe/London", spec, err)
 			}
 			s.zone, words = loc, words[1:]
 		}
@@ -84,7 +84,8 @@ func ParseSchedule(spec string) (*Schedule, error) {
 	}
 	parts := strings.Fields(rest)
 	if len(parts) != len(fields) {
-		return nil, fmt.Errorf("schedule %q: has %d fields; must have %d (minute hour day month weekday)", spec, len(parts), len(fields))
+		return nil, fmt.Errorf("schedule %q: has %d fields; must have %d (minute hour day month weekday), or be like \"@every 30s\"",
+			spec, len(parts), len(fields))
 	}
 	for i, target := range []*uint64{&s.minute, &s.hour, &s.day, &s.month, &s.weekday} {
 		set, err := fields[i].parse(parts[i])
