@@ -127,6 +127,25 @@ func TestWorkerExitsAtItsMaximumDuringAPause(t *testing.T) {
 	})
 }
 
+func TestWorkerReportsAReplacedJobAsNoFailure(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		started := make(chan struct{}, 1)
+		s := serveHTTP(t, memnet.Listen(t), func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.ReadAll(r.Body)
+			started <- struct{}{}
+			<-r.Context().Done()
+		})
+		sh := newShell(t)
+		sh.must("", "queue", "push", "mail", "a", "--unique=k")
+		lines, stop := sh.begin("queue", "work", "mail", "--url="+s.URL)
+		defer stop()
+		<-started
+		sh.must("", "queue", "push", "mail", "b", "--unique=k", "--replace", "--delay=1h")
+		require.NotContains(t, readUntil(t, lines, "was canceled or replaced"), "failed")
+	})
+}
+
 // switchedHandler is a handler at a fixed address that can be down.
 type switchedHandler struct {
 	t       *testing.T

@@ -54,7 +54,7 @@ func newQueueWorkCommand(a *app) *cobra.Command {
   latchkey queue work mail --max=1 -- cat                 # one job, and end`,
 		Args: workerArgs(1, "a queue"),
 		RunE: func(c *cobra.Command, args []string) error {
-			r := recipe{noun: "job", errTimeout: queue.ErrTimeout, snooze: queue.Snooze, discard: queue.Discard}
+			r := recipe{noun: "job", errTimeout: queue.ErrTimeout, snooze: queue.Snooze, discard: queue.Discard, errCanceled: queue.ErrCancelled}
 			return a.work(c.Context(), r, flags.workerFlags, args[1:], func(ctx context.Context, w *worker) error {
 				return a.workOnQueue(ctx, w, args[0], flags)
 			})

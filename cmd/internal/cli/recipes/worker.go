@@ -96,6 +96,8 @@ type recipe struct {
 	errTimeout error
 	snooze     func(time.Duration) error
 	discard    func(error) error
+	// errCanceled is the cause of a handler's context when a user has removed its task; nil if the recipe has no such call.
+	errCanceled error
 	// cancelGivesBack says that the recipe cancels a handler only to give its task back, as after its drain.
 	cancelGivesBack bool
 }
@@ -233,6 +235,9 @@ func (w *worker) attempt(ctx, handler context.Context, joined membership, t task
 		return snooze(0)
 	case w.cancelGivesBack && errors.Is(handler.Err(), context.Canceled) && errors.Is(err, context.Cause(handler)):
 		noteRepeat(w.errOut, w.noun, t, err)
+		return err
+	case w.errCanceled != nil && errors.Is(context.Cause(handler), w.errCanceled):
+		fmt.Fprintf(w.errOut, "latchkey: %s %s was canceled or replaced\n", w.noun, t.name())
 		return err
 	case status.RetryAfter > 0:
 		return snooze(status.RetryAfter)
