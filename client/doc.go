@@ -315,7 +315,7 @@
 //     [Session.HoldersFinishWithin], [Session.HoldersDelayRevocation], [Client.Closing], [Client.Cleanup], [Client.Go].
 //   - State that calls share: [Local], [TxLocal].
 //   - Transactions shared with a caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In], [Compare.AsHold],
-//     [Tx.StageLate], [LateWrite], [Tx.CheckReads], [Tx.Drains].
+//     [Tx.StageLate], [LateWrite], [Tx.Contends], [Tx.CheckReads], [Tx.Drains].
 //   - Recovery: [Session.Doubt], [WithReserve], [WithoutReserve].
 //   - Reports to hooks: [Client.Hooks], [OutcomeOf], [hooks.Set.Start], [hooks.Set.Report], [hooks.Set.Announce].
 //

@@ -4,14 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/reserve"
 )
 
 // lateRoundsMax bounds how often one commit builds its late writes again.
 const lateRoundsMax = 16
+
+// contendedPauses separate the rounds of a commit after [Tx.Contends]. Longer pauses would leave the key to newer callers.
+var contendedPauses = backoff.Policy{Min: 5 * time.Millisecond, Max: 40 * time.Millisecond}
 
 // LateWrite builds a write of [Tx.StageLate]. round counts the commits that late writes have caused to fail so far; what
 // was read in an earlier round is outdated. An error that matches [ErrConflict] is a conflict of the transaction.
@@ -29,10 +34,15 @@ func (tx *Tx) StageLate(ops int, build LateWrite) {
 	tx.run.late.writes = append(tx.run.late.writes, lateWrite{build: build, ns: tx.ns})
 }
 
+// Contends is for a recipe whose late write may lose to other callers many times in a row. The commit then pauses between
+// its rounds, and repeats them until its context's deadline, or for [Config].RequestTimeout if there is none.
+func (tx *Tx) Contends() { tx.run.late.contends = true }
+
 // lateWrites are the writes of StageLate, and what was last built of them.
 type lateWrites struct {
 	writes   []lateWrite
-	declared int // operations of all writes
+	declared int  // operations of all writes
+	contends bool // see Tx.Contends
 	round    int
 	compares []*pb.Compare
 	ops      []*pb.RequestOp
@@ -94,10 +104,21 @@ func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse,
 
 // sendRounds executes the commit as it is built, and builds it again while a late condition is false.
 func (r *txRun) sendRounds(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
+	var giveUp time.Time // of a contended commit
+	if r.late.contends {
+		giveUp = deadlineOf(ctx, co.cfg.RequestTimeout)
+	}
 	for n := 0; ; n++ {
 		resp, err := r.sendOnce(ctx, co, m)
-		if err != nil || n == lateRoundsMax || !r.lateOutdated(ctx, co, resp) {
+		last := n == lateRoundsMax
+		if r.late.contends {
+			last = time.Now().After(giveUp)
+		}
+		if err != nil || last || !r.lateOutdated(ctx, co, resp) {
 			return resp, err
+		}
+		if r.late.contends && n > 0 && !contendedPauses.Wait(ctx, n-1) {
+			return resp, nil
 		}
 		r.late.round++
 		err = r.buildLate(ctx)
@@ -108,6 +129,14 @@ func (r *txRun) sendRounds(ctx context.Context, co *core, m *marker) (*pb.TxnRes
 			return nil, err
 		}
 	}
+}
+
+// deadlineOf returns the deadline of ctx, or else the end of a timeout that begins now.
+func deadlineOf(ctx context.Context, timeout time.Duration) time.Time {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline
+	}
+	return time.Now().Add(timeout)
 }
 
 // buildLate builds the late writes, and notes a conflict.

@@ -324,7 +324,7 @@
 //     "<name>.next" to "<name>0" avoids the delay, but also shows other names, such as "<name>.us".
 //   - If no queue's name is nested in another's, the prefix "q/<name>/" can replace a queue's nine prefixes.
 //   - Replace and CancelUnique of package queue need readwrite on the queue's prefixes i/, m/, p/ and u/. A role that may
-//     only read m/ can add jobs, but cannot remove them.
+//     only read m/ can add jobs, but cannot remove them: its Replace is denied if the key has a holder.
 //   - A process that only calls Run or Wait of a set of batches needs less on the jobs' queues: readwrite on "q/<queue>/r/",
 //     and read on the other prefixes. Do not grant read on "q/<queue>/r/" too, because a grant replaces an earlier one for
 //     the same keys. That process cannot finish an interrupted Cancel, and reports the denial. Call Cancel again.

@@ -55,8 +55,8 @@
 //     options.
 //   - Replaced jobs: [Replace] cancels a key's job and adds the new one, or does neither. After that or
 //     [Queue.CancelUnique], the old job commits nothing and is not retried.
-//   - Late requests: a request that is delayed in the network undoes no later replacement or removal. If the key was free
-//     at the time of the request, that holds for 30 s, and not for a removal on a full store.
+//   - Late requests: a replacement or removal that is delayed in the network undoes no later one. If it had found the key
+//     free, that holds for 30 s after the later one, and not if that is a removal on a full store.
 //   - Windows: the [Window] of a unique key lasts for the given time, also across changes of the cluster's leader.
 //   - Free slots: a ready job starts within 2 s if a worker that may run it has a free slot, except in a burst in one
 //     shard that needs more than about 50 workers. A worker keeps shards and claims only while it can start their jobs

@@ -153,6 +153,8 @@ func testKeyedRefusals(t *testing.T, h *harness) {
 		require.Equal(t, []queue.ID{windowed}, duplicate.Jobs)
 		_, err = q.EnqueueTx(h.Client.Begin(h.Ctx), "", opts...)
 		require.ErrorIs(t, err, queue.ErrDuplicate)
+		_, err = q.EnqueueTx(h.Client.Begin(h.Ctx), "", queue.Unique("k", queue.Window(time.Hour)), queue.Replace())
+		require.ErrorIs(t, err, queue.ErrOption)
 	}
 	requireWindow()
 	require.True(t, h.remove(q))

@@ -20,16 +20,16 @@ func TestRolesThatReplaceJobs(t *testing.T) {
 			}
 			return grants
 		}
-		open := func(user string, readWrite ...string) *queue.Queue[int] {
+		open := func(user string, readWrite ...string) (*client.Client, *queue.Queue[int]) {
 			c := r.addUser(user, client.Read, sections("m", "w"))
 			r.grant(user, client.ReadWrite, sections(readWrite...))
 			q, err := queue.Open[int](r.ctx, c, all.Name(), queue.MustExist())
 			r.ok(err)
-			return q
+			return c, q
 		}
 		opts := []queue.EnqueueOption{queue.Unique("key"), queue.Replace()}
 
-		adder := open("adder", "i", "p", "u")
+		c, adder := open("adder", "i", "p", "u")
 		id, err := adder.Enqueue(r.ctx, 1, queue.Unique("key"))
 		r.ok(err)
 		for _, denial := range []error{errOf(adder.Enqueue(r.ctx, 2, opts...)), errOf(adder.CancelUnique(r.ctx, "key"))} {
@@ -38,9 +38,12 @@ func TestRolesThatReplaceJobs(t *testing.T) {
 			require.ErrorContains(t, denial, "needs readwrite on")
 			require.ErrorContains(t, denial, `"shop/q/`+all.Name()+`/m/"`)
 		}
+		denial := c.Update(r.ctx, func(tx *client.Tx) error { return errOf(adder.EnqueueTx(tx, 2, opts...)) })
+		require.ErrorIs(t, denial, client.ErrPermissionDenied)
+		require.ErrorContains(t, denial, all.Name()+"/m/")
 		r.ok(errOf(all.Get(r.ctx, id)))
 
-		remover := open("remover", "i", "m", "p", "u")
+		_, remover := open("remover", "i", "m", "p", "u")
 		r.ok(errOf(remover.Enqueue(r.ctx, 3, opts...)))
 		removed, err := remover.CancelUnique(r.ctx, "key")
 		r.ok(err)

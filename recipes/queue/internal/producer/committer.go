@@ -33,8 +33,7 @@ type call struct {
 	store    *store.Store
 	jobs     []*Job
 	oneShard bool
-	// vacancies is how many of the jobs must replace another, because they have no room of their own.
-	vacancies int
+	inPlace  int // see room
 
 	replaced int // jobs that its last transaction cancels
 	result

@@ -11,9 +11,12 @@ import (
 
 // NoteLeaving records that the commit of a new transaction deletes a job. Jobs that it stages in the same queue may have that
 // job's room and unique key (invariant 8).
-func NoteLeaving(tx *client.Tx, queue *store.Store, job string) {
+func NoteLeaving(tx *client.Tx, queue *store.Store, job *schema.Item) {
 	s := stagedIn(tx, queue)
-	s.leaving = job
+	s.leaving = job.Job
+	if job.Unique != "" {
+		s.ownKey = schema.UniqueKey(job.Unique)
+	}
 	s.vacancy = true
 }
 
@@ -37,4 +40,14 @@ func StageEnd(tx *client.Tx, queue *store.Store, ops []schema.Op, refresh func(r
 // frees reports whether the commit frees a stored unique key. One with a lease is a window, which outlives its job.
 func (s *staged) frees(key client.KV) bool {
 	return s.leaving != "" && string(key.Value) == s.leaving && key.Lease == 0
+}
+
+// wasReplaced reports whether the job that leaves was canceled, and another job has its unique key. Its successor is then
+// no duplicate: the commit will be refused, and an error would count as a failure until the worker has seen the signal.
+func (e *Enqueuer) wasReplaced(ctx context.Context, s *staged, key client.KV) bool {
+	if key.Key == "" || key.Key != s.ownKey {
+		return false
+	}
+	_, err := e.store.Latest().Get(ctx, schema.CancelKey(s.leaving))
+	return err == nil
 }

@@ -73,7 +73,7 @@ func (a *Attempt) Tx() *client.Tx {
 	default:
 		job := space.Job{Key: a.store.Client.Prefix() + a.Item.Key, Size: a.Item.Size(), Packed: a.packed}
 		a.tx = a.client.Begin(space.Replacing(a.ctx, job))
-		producer.NoteLeaving(a.tx, a.store, a.Item.Job)
+		producer.NoteLeaving(a.tx, a.store, a.Item)
 	}
 	a.lent = a.tx.Lend()
 	return a.lent
