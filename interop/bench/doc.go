@@ -41,6 +41,30 @@
 // A fault is seen by a client that writes 1,000 times a second, watches what it
 // writes, and holds a lock.
 //
+// # Replacing jobs
+//
+// These scenarios use this project's client, also on etcd, have fresh clusters and heed -scale.
+// Each fails unless every key ends with the job that was acknowledged last.
+//
+// Those of "replaceload" keep a backlog of ordinary jobs for 4 workers with 16 slots each. They count
+// these jobs for twice -duration, and then for eight times -duration beside 1,000 replaces a second
+// of random keys. The replaces then run alone for -duration, which is the time that -profile covers.
+// At most 256 replaces are in flight, so read the ratio together with the rate that they have reached.
+// The space of fences and cancel signals is counted as by Latchkey's quota, also on etcd.
+//
+// Those of "replacefull" fill a quota of 32 MiB with 10,000 reminders and ordinary jobs, and time the
+// drain. On a second cluster, 1,000 calls a second begin seven times -duration before the workers.
+// A tenth of them remove reminders, a tenth remove absent keys, and the others are replaces. A drain
+// that takes over 45 s is an error. In those that end in "-absent", all calls remove absent keys.
+// Only latchkey has figures. etcd has no quotas for prefixes, and a store of this size does not drain
+// there even without calls: the drain's history raises the NOSPACE alarm, which etcd does not clear.
+//
+// Those of "replacetime" time 300 sequential replaces in each of three cases, or as many as fit into -duration:
+//
+//	old     the job was enqueued without Replace
+//	recent  the key was just replaced
+//	moved   the job was rescheduled
+//
 // # Large stores
 //
 // The scenario "large" runs once for each -size and side, one cluster at a time, with

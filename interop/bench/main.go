@@ -115,6 +115,7 @@ func scenarioNames() []string {
 		names = append(names, f.name)
 	}
 	names = append(names, scaleGroup, stressGroup, batchGroup, rateKeysGroup, outboxGroup, largeName)
+	names = append(names, replaceLoadGroup, replaceFullGroup, replaceTimeGroup)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}

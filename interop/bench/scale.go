@@ -11,15 +11,19 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/interop/harness"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // Names for several scenarios of scale together.
 const (
-	scaleGroup    = "scale"
-	stressGroup   = "stress"
-	batchGroup    = "batch"
-	rateKeysGroup = "ratekeys"
-	outboxGroup   = "outbox"
+	scaleGroup       = "scale"
+	stressGroup      = "stress"
+	batchGroup       = "batch"
+	rateKeysGroup    = "ratekeys"
+	outboxGroup      = "outbox"
+	replaceLoadGroup = "replaceload"
+	replaceFullGroup = "replacefull"
+	replaceTimeGroup = "replacetime"
 )
 
 // settleTime is between the end of the work and the look at the memory: what a
@@ -51,6 +55,16 @@ var scaleScenarios = []scaleScenario{
 	{outboxGroup, "outbox10k", "one relay moves 10,000 rows of PostgreSQL: time and memory", withOutbox(relayBacklog(10_000))},
 	{outboxGroup, "outbox100k", "the same with 100,000", withOutbox(relayBacklog(100_000))},
 	{outboxGroup, "outboxlatency", "from an SQL commit to the handler", withOutbox(measureCommitLatency)},
+	{replaceLoadGroup, "debounce", "1,000 debouncing replaces a second on 10,000 keys: the rate of other jobs, and space", measureDebouncing},
+	{replaceLoadGroup, "reminders", "the same with jobs that never become due", measureReminders},
+	{replaceFullGroup, "fullqueue", "a queue at its prefix's quota drains beside 1,000 replaces and removals a second", measureDrain(queueQuota, mostlyReplaces)},
+	{replaceFullGroup, "fullstore", "the same at the store's quota", measureDrain(storeQuota, mostlyReplaces)},
+	{replaceFullGroup, "fullqueue-absent", "fullqueue with only removals of absent keys", measureDrain(queueQuota, onlyAbsentKeys)},
+	{replaceFullGroup, "fullstore-absent", "fullstore with only removals of absent keys", measureDrain(storeQuota, onlyAbsentKeys)},
+	{replaceTimeGroup, "replace20k", "the time of one replace among 20,000 delayed jobs", measureReplaceTime(20_000)},
+	{replaceTimeGroup, "replace200k", "the same among 200,000", measureReplaceTime(200_000)},
+	{replaceTimeGroup, "replace20k-1shard", "replace20k in one shard", measureReplaceTime(20_000, queue.WithShards(1))},
+	{replaceTimeGroup, "replace200k-1shard", "replace200k in one shard", measureReplaceTime(200_000, queue.WithShards(1))},
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
@@ -79,6 +93,7 @@ type Scale struct {
 // scaleRun is a scenario on one cluster.
 type scaleRun struct {
 	*env
+	config harness.Config // of the cluster
 	result *Scale
 	factor float64 // of the scenario's own number
 	// profiles is the directory for what the memory is made of; "" for none.
@@ -157,7 +172,8 @@ func (o *options) scalePairs() int {
 }
 
 func measureScale(ctx context.Context, o *options, s scaleScenario, kind harness.Kind, pair int) (result *Scale, err error) {
-	c, err := harness.Start(ctx, harness.Config{Kind: kind, Binary: o.binaries[kind], Members: o.members, Delays: o.delays, Flags: slices.Concat(o.flags[kind], scaleFlags[kind])})
+	config := harness.Config{Kind: kind, Binary: o.binaries[kind], Members: o.members, Delays: o.delays, Flags: slices.Concat(o.flags[kind], scaleFlags[kind])}
+	c, err := harness.Start(ctx, config)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +183,7 @@ func measureScale(ctx context.Context, o *options, s scaleScenario, kind harness
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, e.Close()) }()
-	run := &scaleRun{env: e, factor: o.scale, profiles: o.profiles, result: &Scale{Scenario: s.name, Kind: kind, Pair: pair}}
+	run := &scaleRun{env: e, config: config, factor: o.scale, profiles: o.profiles, result: &Scale{Scenario: s.name, Kind: kind, Pair: pair}}
 	if run.idle, _, _, err = run.resident(); err != nil {
 		return nil, err
 	}
