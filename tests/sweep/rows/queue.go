@@ -29,7 +29,9 @@ type queueTrial struct {
 	q, other *jobQueue
 }
 
-func queueRows() []sweep.Row { return slices.Concat(enqueueRows(), manageRows(), workerRows()) }
+func queueRows() []sweep.Row {
+	return slices.Concat(enqueueRows(), manageRows(), keyedRows(), workerRows())
+}
 
 // queueRow is an operation of an open queue. Its successor has other shards and priorities.
 func queueRow(name string, complete func(t queueTrial, op *sweep.Op), covers ...string) sweep.Row {
@@ -95,22 +97,27 @@ func (t queueTrial) send(ctx context.Context) (*queue.Producer[string], *queue.P
 	return p, pending
 }
 
+// items returns the jobs that match the filter.
+func (t queueTrial) items(filter queue.Filter) (found []queue.Info) {
+	for in, err := range t.other.Items(t.Ctx, filter) {
+		if t.Destroyed() && (errors.Is(err, client.ErrFutureRevision) || errors.Is(err, client.ErrCompacted)) {
+			return t.items(filter) // the cluster was replaced between two pages
+		}
+		require.NoError(t, err)
+		found = append(found, in)
+	}
+	return found
+}
+
+func hasValue(in queue.Info, value string) bool { return string(in.Payload) == `"`+value+`"` }
+
 // subjects returns the jobs that have the subject's value: the dead letters, or the others.
-func (t queueTrial) subjects(dead bool) (found []queue.Info) {
+func (t queueTrial) subjects(dead bool) []queue.Info {
 	var filter queue.Filter
 	if dead {
 		filter.State = queue.Dead
 	}
-	for in, err := range t.other.Items(t.Ctx, filter) {
-		if t.Destroyed() && (errors.Is(err, client.ErrFutureRevision) || errors.Is(err, client.ErrCompacted)) {
-			return t.subjects(dead) // the cluster was replaced between two pages
-		}
-		require.NoError(t, err)
-		if string(in.Payload) == `"`+subjectJob+`"` {
-			found = append(found, in)
-		}
-	}
-	return found
+	return slices.DeleteFunc(t.items(filter), func(in queue.Info) bool { return !hasValue(in, subjectJob) })
 }
 
 func (t queueTrial) queued() int { return len(t.subjects(false)) }
