@@ -29,20 +29,32 @@ func (w *world) checkEnqueued(jobs []*jobRecord, ids []queue.ID, errs []error, p
 		}
 		has := func(f func(*jobRecord) bool) bool { return slices.ContainsFunc(involved, f) }
 		switch err := errs[i]; {
+		case has((*jobRecord).misusesReplace):
+			w.expect(errors.Is(err, queue.ErrOption), "%s has Replace with a window or without a key: %v", j.value, err)
 		case err == nil:
 			j.id, j.accepted = ids[i], time.Now()
 			w.expect(j.ttl == 0 || j.delay <= j.ttl+j.accepted.Sub(j.offered), "%s was accepted with a delay beyond its TTL", j.value)
 		case errors.Is(err, queue.ErrDuplicate):
-			w.expect(has(func(j *jobRecord) bool {
-				return j.unique != "" && slices.ContainsFunc(w.order, func(o *jobRecord) bool { return o != j && o.unique == j.unique })
-			}), "%s is no duplicate: %v", j.value, err)
+			w.expect(has(func(j *jobRecord) bool { return w.mayBeDuplicate(j, involved) }), "%s is no duplicate: %v", j.value, err)
 		case errors.Is(err, queue.ErrFull):
 			w.expect(w.maxLength > 0 && (path == 1 || path < 3 && !jobs[0].waitRoom), "%s should have waited: %v", j.value, err)
+			if len(involved) == 1 {
+				j.foundFull = time.Now()
+			}
 		default:
 			w.expect(errors.Is(err, queue.ErrOption) && has(func(j *jobRecord) bool { return j.ttl > 0 && j.delay+rounding >= j.ttl }),
 				"%s was refused: %v", j.value, err)
 		}
 	}
+}
+
+// mayBeDuplicate reports whether another job can have refused j, which was written together with those of batch.
+// Only a window or a job of the same batch refuses a job with Replace.
+func (w *world) mayBeDuplicate(j *jobRecord, batch []*jobRecord) bool {
+	return j.unique != "" && slices.ContainsFunc(w.order, func(o *jobRecord) bool {
+		refuses := !j.replaces || o.window > 0 && !o.replaces || slices.Contains(batch, o)
+		return o != j && o.unique == j.unique && refuses
+	})
 }
 
 // recordCall records the start of a call, and checks what the handler is given. snooze is set once for a job.
@@ -70,6 +82,9 @@ func (w *world) check(p *process) {
 	ctx, stats := w.t.Context(), p.stats()
 	require.Empty(w.t, stats.Workers)
 	effects := w.versions(p, "effects/")
+	// A worker may lose the response that it would have reported.
+	exact := !w.lostOnce && w.count("cuts") == 0
+	w.matchSignals()
 	dead, expired, committed := 0, 0, 0
 	for _, j := range w.order {
 		if j.id == "" {
@@ -81,6 +96,10 @@ func (w *world) check(p *process) {
 			res, err = p.Wait(ctx, j.id)
 		}
 		switch {
+		case j.canceledBy != nil:
+			w.checkCanceled(j, exact)
+			w.expect(!j.keepResult || errors.Is(err, queue.ErrNotFound), "Wait for the canceled %s: %v", j.value, err)
+			w.expect(effects[j.value] == 0, "%s was canceled, but has committed", j.value)
 		case len(j.calls) == 0:
 			expired++
 			w.expect(j.ttl > 0, "%s is lost", j.value)
@@ -99,8 +118,6 @@ func (w *world) check(p *process) {
 	}
 	total, _ := p.client.GetOne(ctx, "total")
 	w.expect(len(total.Value) == committed, "%d of %d increments", len(total.Value), committed)
-	// A worker may lose the response that it would have reported.
-	exact := !w.lostOnce && w.count("cuts") == 0
 	traced := func(got, want int) bool { return got == want || got < want && !exact }
 	w.expect(traced(w.count("expired"), expired), "%d of %d expired jobs were reported", w.count("expired"), expired)
 	trimmed := w.count("dead_trimmed")
@@ -114,6 +131,7 @@ func (w *world) check(p *process) {
 	for tick, n := range ticks {
 		w.expect(n == 1, "the tick %s has fired %d times", tick, n)
 	}
+	w.checkKeyCalls()
 	w.checkOrder()
 	w.checkLimits()
 }
@@ -129,16 +147,22 @@ func (w *world) versions(p *process, prefix string) map[string]int64 {
 	return versions
 }
 
-// checkAttempts checks that a job has followed its script, and returns whether that ends with a dead letter.
-func (w *world) checkAttempts(j *jobRecord) (dead bool) {
-	failures, limit := len(j.script)-1, cmp.Or(j.attempts, w.maxAttempts)
-	first, last := j.calls[0], j.calls[len(j.calls)-1]
+// checkRetries checks when the calls of a job have started, and that its failures were kept.
+func (w *world) checkRetries(j *jobRecord) {
+	first := j.calls[0]
 	w.expect(j.ttl == 0 || w.lostOnce || first.start.Before(j.accepted.Add(j.ttl+2*rounding)), "%s started after its TTL", j.value)
 	for i, call := range j.calls[1:] {
 		before := j.calls[i]
 		w.expect(call.failures >= before.failures || w.lostOnce, "%s has lost a failure", j.value)
 		w.expect(call.failures <= before.failures || call.start.Sub(before.end) >= w.backoff-rounding, "%s has skipped its backoff", j.value)
 	}
+}
+
+// checkAttempts checks that a job has followed its script, and returns whether that ends with a dead letter.
+func (w *world) checkAttempts(j *jobRecord) (dead bool) {
+	w.checkRetries(j)
+	failures, limit := len(j.script)-1, cmp.Or(j.attempts, w.maxAttempts)
+	last := j.calls[len(j.calls)-1]
 	// While two calls hang, attempts fail without a call.
 	hangs := 0
 	for _, call := range j.calls {
@@ -157,12 +181,13 @@ func (w *world) checkAttempts(j *jobRecord) (dead bool) {
 // checkOrder checks each pair of jobs that share a group or a unique key.
 func (w *world) checkOrder() {
 	for i, a := range w.order {
+		calls := w.callsInGroup(a)
 		for _, b := range w.order[i+1:] {
 			if a.id == "" || b.id == "" {
 				continue
 			}
-			if a.group != "" && a.group == b.group && w.groupLimit == 1 && len(a.calls) > 0 && len(b.calls) > 0 {
-				w.expect(!b.calls[0].start.Before(a.calls[len(a.calls)-1].end), "%s has overtaken %s of its group", b.value, a.value)
+			if a.group != "" && a.group == b.group && w.groupLimit == 1 && len(calls) > 0 && len(b.calls) > 0 {
+				w.expect(!b.calls[0].start.Before(calls[len(calls)-1].end), "%s has overtaken %s of its group", b.value, a.value)
 			}
 			// The jobs of one call may be written in any order.
 			if a.unique != "" && a.unique == b.unique {
@@ -177,6 +202,8 @@ func (j *jobRecord) freed() time.Time {
 	switch {
 	case j.window > 0:
 		return j.offered.Add(j.window)
+	case j.canceledBy != nil: // so it has held the key until then
+		return j.canceledBy.from
 	case j.untilStart: // at its claim, which may be given back
 		return j.offered.Add(j.delay - rounding)
 	case len(j.calls) == 0:
@@ -194,7 +221,11 @@ func (w *world) checkLimits() {
 		for _, call := range j.calls {
 			fleet, byWorker[call.worker] = append(fleet, call), append(byWorker[call.worker], call)
 		}
-		if byGroup[j.group] = append(byGroup[j.group], j.calls...); len(j.calls) > 0 {
+		byGroup[j.group] = append(byGroup[j.group], w.callsInGroup(j)...)
+		switch {
+		case j.canceledBy != nil:
+			stays = append(stays, &callRecord{start: j.accepted, end: j.canceledBy.from})
+		case len(j.calls) > 0:
 			stays = append(stays, &callRecord{start: j.accepted, end: j.calls[len(j.calls)-1].end})
 		}
 	}

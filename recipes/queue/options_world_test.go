@@ -41,7 +41,9 @@ type jobRecord struct {
 
 	id                queue.ID // empty if it was refused
 	offered, accepted time.Time
+	foundFull         time.Time // when a call for this job alone returned ErrFull
 	calls             []*callRecord
+	canceledBy        *keyCall // set by matchSignals
 }
 
 // callRecord is one call of a handler.
@@ -60,6 +62,8 @@ type world struct {
 	jobs       map[string]*jobRecord
 	options    map[*process][]queue.Option // of Open
 	order      []*jobRecord                // as they were enqueued
+	keyCalls   []*keyCall
+	signals    []cancelSignal
 	cron       bool
 	reopens    bool // each call has a Queue of its own
 	violations []string
@@ -100,6 +104,7 @@ func (w *world) forCall(p *process) *process {
 // play enqueues about so many jobs, disturbs the workers, waits for the queue to become empty, and checks the record.
 func (w *world) play(jobs int) {
 	source := w.openQueue(true)
+	stopWatch := w.watchSignals(source)
 	workers := make([]*process, between(w.rand, 1, 3))
 	stops := make([]func(), len(workers))
 	for i := range workers {
@@ -126,6 +131,8 @@ func (w *world) play(jobs int) {
 			if err := source.Reshard(w.t.Context(), between(w.rand, 1, 4)); err != nil {
 				require.ErrorContains(w.t, err, "earlier shards still have jobs")
 			}
+		case 4, 5, 6:
+			w.cancelRecent(w.forCall(source))
 		}
 	}
 	stopCron()
@@ -140,6 +147,7 @@ func (w *world) play(jobs int) {
 	for _, stop := range stops {
 		stop()
 	}
+	stopWatch()
 	w.check(source)
 }
 
@@ -184,11 +192,19 @@ func (w *world) startCron(processes []*process) (stop func()) {
 		return func() {}
 	}
 	spec := w.drawJob(w.rand)
+	tick := func(time.Time) string { return "tick" }
+	if spec.replaces {
+		refused := queue.Cron[string]{Name: "refused", Schedule: "@every 1s", Job: tick, Opts: spec.opts}
+		ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(w.t, processes[0].Cron(ctx, refused), queue.ErrOption)
+		spec = jobSpec{}
+	}
 	if spec.ttl > 0 || spec.group != "" || spec.unique != "" { // those would make the other jobs' record incomplete
 		spec = jobSpec{}
 	}
 	entry := queue.Cron[string]{
-		Name: "entry", Schedule: "@every 1s", Job: func(time.Time) string { return "tick" }, Opts: spec.opts,
+		Name: "entry", Schedule: "@every 1s", Job: tick, Opts: spec.opts,
 		CatchUp: optiontest.OrExtreme(w.rand, millis(w.rand, 0, 1)*5000), SkipIfUnfinished: w.rand.IntN(2) == 0,
 	}
 	w.cron = true
@@ -234,6 +250,7 @@ func (w *world) enqueueSome(p *process) {
 		jobs, items = append(jobs, j), append(items, queue.Item[string]{Value: j.value, Opts: j.opts})
 	}
 	ids, errs := make([]queue.ID, len(jobs)), make([]error, len(jobs))
+	before := p.client.Seen()
 	switch path {
 	case 0:
 		ids[0], errs[0] = p.Enqueue(ctx, items[0].Value, items[0].Opts...)
@@ -255,6 +272,7 @@ func (w *world) enqueueSome(p *process) {
 		w.produce(p, items, ids, errs)
 	}
 	w.checkEnqueued(jobs, ids, errs, path)
+	w.recordReplaces(jobs, before, p.client.Seen())
 }
 
 func (w *world) produce(p *process, items []queue.Item[string], ids []queue.ID, errs []error) {
@@ -301,13 +319,14 @@ func (w *world) handle(ctx context.Context, worker int, pulled bool, j *queue.Jo
 	if does >= timesOut {
 		takes = time.Hour
 	}
+	done := time.After(takes) // a read that waits for the connection must not make the call exceed its timeout
 	if job.usesTx && does == succeeds {
 		total, _ := j.Tx().Get("total")
 		j.Tx().Put("total", append(total.Value, '+'))
 		j.Tx().Put("effects/"+job.value, nil)
 	}
 	select {
-	case <-time.After(takes):
+	case <-done:
 	case <-ctx.Done():
 		if does == hangsAWhile {
 			w.Elapse(hangFor)
