@@ -44,6 +44,20 @@
 //  15. Refusal: a Retry whose error is not ErrUncertain has stored no hold, and has redriven nothing.
 //  16. Repair: once the handlers are repaired, one Retry leads to OnSuccess, or is refused for a cause that the run gave.
 //
+// # Keyed jobs
+//
+// In these runs three processes replace and remove the jobs of the same few unique keys, on one member or on three. Some calls
+// give up while their request is on its way. A change is such a call. Invariants 2 and 5 hold, and these:
+//
+//  17. One job: the queue has at most one job of a key that is held until its job is done.
+//  18. Last wins: unless a key's last change may be a removal, its last commit is that of a replace that may be the last.
+//  19. Final: no job starts if its call was refused, or commits after a later change has ended it and was acknowledged.
+//  20. Starts: a removed job starts afterwards only if a worker had claimed it.
+//  21. Groups: within a shard, no two jobs of a group have a live context, and no job starts after its replacement has started.
+//  22. Cleanup: no unique key, fence or cancel signal is left.
+//
+// The removal of a free key on a full store writes no fence. So it need not stop the late copy of an uncertain replace.
+//
 // # Seeds
 //
 // A seed fixes the settings, the items and the incidents. The faults of requests and the outcomes of handlers come from the

@@ -115,8 +115,11 @@ func (j *jobs) operate(ctx context.Context) {
 	}
 }
 
-func (j *jobs) backlog(ctx context.Context) (string, error) {
-	stats, err := j.operator.Stats(ctx)
+func (j *jobs) backlog(ctx context.Context) (string, error) { return backlogOf(ctx, j.operator) }
+
+// backlogOf is recipe.backlog for a queue.
+func backlogOf[T any](ctx context.Context, q *queue.Queue[T]) (string, error) {
+	stats, err := q.Stats(ctx)
 	if err != nil || stats.Ready+stats.Delayed+stats.Running == 0 {
 		return "", err
 	}
