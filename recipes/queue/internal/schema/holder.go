@@ -53,16 +53,20 @@ func (h Holder) Unchanged() []Compare {
 	return conditions
 }
 
-// Cancel returns the writes that delete the job, notify its worker and set the fence. They do not change the unique key.
-// lease must last for CancelKept. nextDue is the due time of the job that takes the key, or 0.
-func (h Holder) Cancel(lease, nextDue int64) []Op {
+// Cancel returns the writes that delete the job and notify its worker, or none if there is no item. They do not change the
+// unique key. lease must last for CancelKept. mark is the signal's value, which workers ignore.
+func (h Holder) Cancel(lease int64, mark []byte) []Op {
+	if !h.HasItem() {
+		return nil
+	}
+	return []Op{Delete(h.Item.Key), {Kind: OpPut, Key: CancelKey(h.Job()), Value: mark, Lease: lease}}
+}
+
+// Fence returns the write of the key's fence. nextDue is the due time of the job that takes the key, or 0.
+func (h Holder) Fence(lease, nextDue int64) Op {
 	fence := Op{Kind: OpPut, Key: FenceKey(h.Hash), Lease: lease}
 	if nextDue > 0 {
 		fence.Value = []byte(Bound(nextDue))
 	}
-	if !h.HasItem() {
-		return []Op{fence}
-	}
-	signal := Op{Kind: OpPut, Key: CancelKey(h.Job()), Lease: lease}
-	return []Op{Delete(h.Item.Key), signal, fence}
+	return fence
 }
