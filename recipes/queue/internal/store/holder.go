@@ -24,19 +24,37 @@ func Hash(key string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
+// Lookup says how much [Queue.Holders] may assume.
+type Lookup uint8
+
+const (
+	// Verified reads every item.
+	Verified Lookup = iota
+	// Optimistic saves a request: it assumes that a job is still where it was written with its fence. If the job has moved,
+	// the conditions of its Holder are false.
+	Optimistic
+)
+
+// LookupFor returns the Lookup for an attempt, counted from 0.
+func LookupFor(attempt int) Lookup {
+	if attempt == 0 {
+		return Optimistic
+	}
+	return Verified
+}
+
 // Holders reads unique keys and finds the items of their jobs, all at one revision. A write that relies on the result must
 // compare the configuration of q, which has determined where to search.
-func (q *Queue) Holders(ctx context.Context, hashes ...string) (holders []schema.Holder, err error) {
+func (q *Queue) Holders(ctx context.Context, lookup Lookup, hashes ...string) (holders []schema.Holder, err error) {
 	again := func(err error) bool { return errors.Is(err, client.ErrCompacted) || retry.Unreached(err) }
 	err = retry.While(ctx, again, func() (err error) {
-		holders, err = q.readHolders(ctx, hashes)
+		holders, err = q.readHolders(ctx, lookup, hashes)
 		return err
 	})
 	return holders, err
 }
 
-// readHolders takes two requests, unless it must search for a delayed job that no fence leads to.
-func (q *Queue) readHolders(ctx context.Context, hashes []string) ([]schema.Holder, error) {
+func (q *Queue) readHolders(ctx context.Context, lookup Lookup, hashes []string) ([]schema.Holder, error) {
 	var gets []schema.Op
 	for _, hash := range hashes {
 		gets = append(gets, schema.Get(schema.UniqueKey(hash)), schema.Get(schema.FenceKey(hash)))
@@ -48,52 +66,63 @@ func (q *Queue) readHolders(ctx context.Context, hashes []string) ([]schema.Hold
 	holders := make([]schema.Holder, len(hashes))
 	var guesses []string
 	for i, hash := range hashes {
-		holders[i] = schema.Holder{Hash: hash, Revision: res.Revision, Key: res.Results[2*i].First()}
+		key := res.Results[2*i].First()
 		fence := res.Results[2*i+1].First()
-		guesses = append(guesses, likelyKeys(holders[i].Job(), schema.FencedDue(fence.Value))...)
+		holders[i] = schema.Holder{Hash: hash, Revision: res.Revision, Key: key}
+		likely := likelyKeys(holders[i].Job(), schema.FencedDue(fence.Value))
+		if lookup == Optimistic && len(likely) > 0 && fence.Mod == key.Mod {
+			holders[i].Item = schema.KV{Key: likely[0], Create: key.Mod}
+		} else {
+			guesses = append(guesses, likely...)
+		}
+	}
+	return holders, q.findItems(ctx, holders, guesses)
+}
+
+// findItems sets the items that the holders lack. It takes one request, unless it must search for a job that is not among
+// the guesses.
+func (q *Queue) findItems(ctx context.Context, holders []schema.Holder, guesses []string) error {
+	if len(guesses) == 0 {
+		return nil
 	}
 	r := q.store.Snapshot()
-	r.Revision = client.Revision(res.Revision)
+	r.Revision = client.Revision(holders[0].Revision)
 	found, err := r.itemsByRecord(ctx, guesses)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for i, h := range holders {
 		shard, _, record, ok := schema.ParseJobID(h.Job())
-		if !ok {
+		if !ok || h.HasItem() {
 			continue
 		}
 		item, known := found[record]
 		if !known {
 			item, err = q.searchDelayed(ctx, r, shard, record, client.Revision(h.Key.Mod))
-		}
-		if err != nil && !errors.Is(err, ErrNotFound) {
-			return nil, err
+			if err != nil && !errors.Is(err, ErrNotFound) {
+				return err
+			}
 		}
 		holders[i].Item = KV(item)
 	}
-	return holders, nil
+	return nil
 }
 
-// likelyKeys returns the keys that a job has if it has never moved: in its lane, or at the due time unless that is 0.
+// likelyKeys returns the keys that a job has if it has never moved: at the due time unless that is 0, or else in its lane.
 func likelyKeys(job string, due int64) []string {
 	shard, lane, record, ok := schema.ParseJobID(job)
 	if !ok {
 		return nil
 	}
-	keys := []string{schema.ItemKey(shard, lane, record)}
-	if due > 0 {
-		keys = append(keys, schema.DueKey(shard, due, record))
+	ready := schema.ItemKey(shard, lane, record)
+	if due == 0 {
+		return []string{ready}
 	}
-	return keys
+	return []string{schema.DueKey(shard, due, record), ready}
 }
 
 // itemsByRecord reads items without their values, in one request. It returns those that exist, by their records.
 func (r *Reader) itemsByRecord(ctx context.Context, keys []string) (map[string]client.KV, error) {
-	items := make(map[string]client.KV)
-	if len(keys) == 0 {
-		return items, nil
-	}
 	gets := make([]client.Op, len(keys))
 	for i, key := range keys {
 		gets[i] = client.OpGet(key, client.KeysOnly(), client.AtRevision(r.Revision))
@@ -102,6 +131,7 @@ func (r *Reader) itemsByRecord(ctx context.Context, keys []string) (map[string]c
 	if err != nil {
 		return nil, err
 	}
+	items := make(map[string]client.KV)
 	for _, result := range res.Results {
 		for _, kv := range result.Get.KVs {
 			items[schema.Record(kv.Key)] = kv
