@@ -112,12 +112,11 @@ func (u *upkeep) removeOldShards() {
 	}
 	u.conf.removing.start(func(ctx context.Context) {
 		latest, err := queue.ForgetShards(ctx)
-		if err == nil && orphansPossible {
-			err = latest.DeleteOrphans(ctx)
-			u.orphansDeleted.Store(err == nil)
-		}
 		if err != nil && !errors.Is(err, client.ErrConflict) && ctx.Err() == nil {
 			u.conf.subject.Trouble("cannot remove old shards", err)
+		}
+		if err == nil && orphansPossible { // orphans delay no job, so an error is not reported
+			u.orphansDeleted.Store(latest.DeleteOrphans(ctx) == nil)
 		}
 	})
 }
