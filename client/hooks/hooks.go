@@ -76,7 +76,8 @@ type Set struct {
 	// Drop is called when jobs or messages were deleted without having been processed.
 	Drop func(Drop)
 	// Replace is called when a commit of the client has canceled count jobs of a queue in favor of newer ones with the same
-	// unique keys. That is no Drop, because the program has requested it. It is not called if the outcome stays uncertain.
+	// unique keys. That is no Drop, because the program has requested it. It is not called if the outcome stays uncertain,
+	// or if the response to a handler's transaction was lost.
 	Replace func(recipe Recipe, name string, count int)
 	// Expect is called when activities become possible, so that their counters can start at zero: with Send when a queue
 	// or topic is opened, and with Process when a worker, a group's member or a subscription starts. A relay of an

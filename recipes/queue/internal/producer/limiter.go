@@ -46,6 +46,15 @@ type reservation struct {
 	changed time.Time
 }
 
+// fullError is the ErrFull of a count.
+type fullError struct {
+	limit    int
+	revision client.Revision // from before the count
+}
+
+func (e *fullError) Error() string { return fmt.Sprintf("%v: its limit is %d jobs", ErrFull, e.limit) }
+func (e *fullError) Unwrap() error { return ErrFull }
+
 func newLimiter(limit int) *limiter {
 	return &limiter{
 		limit: limit, reserved: make(map[*staged]reservation),
@@ -119,7 +128,7 @@ func (l *limiter) take(ctx context.Context, s *store.Store, n int, tx *staged) (
 		}
 		free := l.limit - stored - own
 		if l.room = 0; free < n {
-			return rev, fmt.Errorf("%w: its limit is %d jobs", ErrFull, l.limit)
+			return rev, &fullError{limit: l.limit, revision: rev}
 		}
 		if free -= others; free >= n {
 			l.counted = time.Now()

@@ -14,7 +14,7 @@ import (
 func NoteLeaving(tx *client.Tx, queue *store.Store, job *schema.Item) {
 	s := stagedIn(tx, queue)
 	s.leaving = job.Job
-	if job.Unique != "" {
+	if job.Unique != "" && !job.AtStart {
 		s.ownKey = schema.UniqueKey(job.Unique)
 	}
 	s.vacancy = true

@@ -85,8 +85,7 @@ func (q *Queue) findItems(ctx context.Context, holders []schema.Holder, guesses 
 	if len(guesses) == 0 {
 		return nil
 	}
-	r := q.store.Snapshot()
-	r.Revision = client.Revision(holders[0].Revision)
+	r := q.store.SnapshotAt(client.Revision(holders[0].Revision))
 	found, err := r.itemsByRecord(ctx, guesses)
 	if err != nil {
 		return err

@@ -40,6 +40,11 @@ type Reader struct {
 // Snapshot returns a reader whose reads are all at the revision of the first. They can fail with client.ErrCompacted.
 func (s *Store) Snapshot() *Reader { return &Reader{client: s.Client, snapshot: true} }
 
+// SnapshotAt is Snapshot for a revision that is known.
+func (s *Store) SnapshotAt(rev client.Revision) *Reader {
+	return &Reader{Revision: rev, client: s.Client, snapshot: true}
+}
+
 // Latest returns a reader of the present.
 func (s *Store) Latest() *Reader { return &Reader{client: s.Client} }
 
