@@ -28,7 +28,7 @@ func (j *Job) refusedBy(key schema.KV) string {
 }
 
 // takeOver makes each draft cancel the job that holds its unique key, and returns how many of the keys have such a holder.
-// lease must last for schema.CancelKept.
+// lease must last for store.CancelKept.
 func takeOver(ctx context.Context, q *store.Queue, drafts []*schema.Draft, lease client.LeaseID, lookup store.Lookup) (replaced int, _ error) {
 	hashes := make([]string, len(drafts))
 	for i, d := range drafts {

@@ -1,17 +1,9 @@
 package schema
 
-import (
-	"time"
+import "github.com/latchkey-go/latchkey/internal/layout"
 
-	"github.com/latchkey-go/latchkey/internal/layout"
-)
-
-const (
-	// CancelKept is how long a CancelKey and a FenceKey last.
-	CancelKept = 30 * time.Second
-	// ReplaceOps is the most operations that a replacement adds to those of its item and its unique key.
-	ReplaceOps = 3
-)
+// ReplaceOps is the most operations that a replacement adds to those of its item and its unique key.
+const ReplaceOps = 3
 
 // FenceKey is written whenever the job of a unique key is replaced or removed. A free unique key has no revision to
 // compare, so only the fence stops a late copy of an earlier replacement. Workers do not read it.
@@ -54,7 +46,7 @@ func (h Holder) Unchanged() []Compare {
 }
 
 // Cancel returns the writes that delete the job and notify its worker, or none if there is no item. They do not change the
-// unique key. lease must last for CancelKept. mark is the signal's value, which workers ignore.
+// unique key. lease is that of the signal. mark is the signal's value, which workers ignore.
 func (h Holder) Cancel(lease int64, mark []byte) []Op {
 	if !h.HasItem() {
 		return nil

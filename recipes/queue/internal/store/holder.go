@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -13,6 +14,9 @@ import (
 )
 
 // This file finds a job by its unique key.
+
+// CancelKept is how long the signal of a canceled job and the fence of a unique key last.
+const CancelKept = 30 * time.Second
 
 // Hash shortens a unique key of any length. That of an empty key is empty.
 func Hash(key string) string {
