@@ -96,6 +96,8 @@ var suite = conformance.Suite[harness]{
 		{Name: "Tx/NetLength", Run: testNetLength},
 		{Name: "Tx/OwnKey", Run: testOwnKey},
 		{Name: "Tx/OwnWindow", Run: testOwnWindow},
+		{Name: "Tx/Repeat", Run: testRepeat},
+		{Name: "Tx/RepeatKeys", Run: testRepeatKeys},
 		{Name: "Tx/RefusedAfterNext", Run: testRefusedAfterNext},
 		{Name: "Tx/TooManyOps", Run: testTooManyOps},
 		{Name: "Tx/DeadLease", Run: testDeadLease},
