@@ -47,8 +47,9 @@ type Config struct {
 	// from other machines, through proxies, and for host names other than localhost. /healthz, /livez and /readyz are
 	// open to all.
 	Token string
-	// MaxRequests limits the open requests. It applies separately to those that hold, wait or subscribe, to those that add
-	// a job or message, and to those that finish one, so that no kind can block another.
+	// MaxRequests limits the open requests. It applies separately to four kinds, so that no kind can block another: those
+	// that hold, wait for a hold or subscribe, those that add, get or cancel work, those that finish work, and those that
+	// wait for a job's result.
 	MaxRequests int
 }
 
@@ -83,6 +84,7 @@ const (
 	lasting class = iota
 	adding
 	finishing
+	following
 	probing
 	classes
 )
@@ -96,11 +98,14 @@ type route struct {
 
 // routes has the handler of each /v1/{route}/{name}.
 var routes = map[string]route{
-	"enqueue":   {http.MethodPost, adding, "delay priority group key header max-length", (*Agent).enqueue},
+	"enqueue":   {http.MethodPost, adding, "delay at priority group key until replace attempts keep-result header max-length", (*Agent).enqueue},
+	"get":       {http.MethodGet, adding, "id", (*Agent).getJob},
+	"cancel":    {http.MethodPost, adding, "id key", (*Agent).cancelJob},
+	"wait":      {http.MethodGet, following, "id wait", (*Agent).waitForJob},
 	"publish":   {http.MethodPost, adding, "key header max-age", (*Agent).publish},
 	"take":      {http.MethodPost, lasting, "wait release clock", (*Agent).take},
 	"consume":   {http.MethodPost, lasting, "group wait max-age release clock", (*Agent).consume},
-	"complete":  {http.MethodPost, finishing, "", (*Agent).complete},
+	"complete":  {http.MethodPost, finishing, "result delay at key", (*Agent).complete},
 	"fail":      {http.MethodPost, finishing, "delay dead", (*Agent).fail},
 	"release":   {http.MethodPost, finishing, "", (*Agent).release},
 	"lock":      {http.MethodPost, lasting, "wait release clock", (*Agent).lock},
@@ -135,7 +140,7 @@ func (a *Agent) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // which the client logs.
 func (a *Agent) logProblem(r *request, err error) {
 	switch kind := typeOf(err); kind {
-	case errHeld, errDuplicate, errUnavailable:
+	case errHeld, errDuplicate, errNoJob, errUnavailable:
 	default:
 		if !errors.Is(err, errGone) {
 			a.log.With("type", kind.name).Warn("request failed", "path", fmt.Sprintf("%.200s", r.URL.Path), "error", err)
@@ -174,7 +179,7 @@ func (a *Agent) serve(r *request) error {
 	if r.URL.Query().Has("clock") {
 		return serveTime(r, name, route)
 	}
-	r.handlerMayNeed = verb == "lock" && r.mayBeHandler()
+	r.handlerMayNeed = verb == "lock" && r.mayBeHandler() || verb == "wait"
 	if err := a.admit(route.class, r.handlerMayNeed); err != nil {
 		return err
 	}

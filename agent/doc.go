@@ -36,6 +36,10 @@
 //   - Attempts: a job or message whose first line was written and that is not completed or released counts as a failed
 //     attempt, unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller
 //     never read, counts nothing, unless it times out.
+//   - Results and next jobs: a job's result and its next job are stored with its completion, or not at all. A job that was
+//     canceled or replaced stores neither.
+//   - Keyed requests: the Python and Node clients send an enqueue with a unique key, or a cancel, again only if it had no
+//     effect. An older agent refuses the routes and parameters that it lacks, and the clients report that.
 //   - Draining: a draining agent grants locks only while a job or message is held, and none to a caller that sends
 //     "Latchkey-Handler: false".
 //   - Subscriptions: a subscription that may have skipped messages says so, within the limits under "Gaps".
@@ -79,7 +83,7 @@
 //
 // # Logs
 //
-// The agent logs to the client's logger. It logs failed requests, except those of the types held, duplicate and
+// The agent logs to the client's logger. It logs failed requests, except those of the types held, duplicate, no-job and
 // unavailable: the first of each type, and then a count each minute. It also logs a caller with release=explicit that has
 // not finished within the stop time after a loss.
 //

@@ -6,9 +6,10 @@ import (
 )
 
 // Shutdown drains the agent, and returns when it holds nothing. It refuses new holds and ends waits and subscriptions, but
-// grants locks while the handler of a job or message may need them. A leader gets the time that it was last promised. Locks,
-// jobs and messages last until their callers are done or ctx ends; then the callers are told, and the work goes back without
-// counting an attempt. Enqueueing and publishing keep working. A request with "Latchkey-Handler: false" gets no lock.
+// grants locks and waits for results while the handler of a job or message may need them. A leader gets the time that it was
+// last promised. Locks, jobs and messages last until their callers are done or ctx ends; then the callers are told, and the
+// work goes back without counting an attempt. Enqueueing, publishing, getting and canceling keep working. A request with
+// "Latchkey-Handler: false" gets no lock.
 //
 // The end of ctx breaks no promise. Shutdown waits for a caller that was told until it sends its receipt, at most for the
 // rest of its promise (up to 10 s) and the session's stop time. A process that exits earlier leaves the hold to its lease.

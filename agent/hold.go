@@ -67,6 +67,8 @@ type hold struct {
 	remaining func() time.Duration // of its lease; nil for that of the session
 	// stepDown is set for a leadership, which has no end of its own that a drain could wait for.
 	stepDown <-chan *election.StepDown
+	// isJob is set if the verdict may have a result and a next job.
+	isJob bool
 	// mayBlock is set for work whose caller cannot read while its handler blocks its runtime.
 	mayBlock bool
 	// keep gives the hold away with one call of finish, which has the caller's verdict, or else of abandon. The request may
@@ -121,7 +123,7 @@ func (a *Agent) keep(r *request, h *hold) error {
 		h.remaining = session.Remaining
 	}
 	h.stopTime = session.StopTime()
-	h.receipt = a.receipts.open()
+	h.receipt = a.receipts.open(h.isJob)
 	h.first.Receipt = h.receipt.id
 
 	ended := a.heartbeat(r, h)

@@ -102,12 +102,15 @@ type reply struct {
 
 // fields has those of all responses.
 type fields struct {
-	Event, Stopping, Cause, Receipt, ID, Data, Group, Key, Type, Detail string
+	Event, Stopping, Cause, Receipt, ID, Data, Group, Key, Type, Detail, State string
 
 	Token, Until      int64
 	Attempt, Priority int
+	Attempts          int
 	Duplicate, Vacant bool
-	Paused            bool
+	Paused, Removed   bool
+	Due, Ended        time.Time
+	Result            json.RawMessage
 	Headers           map[string]string
 	ValidMS           int64  `json:"valid_ms"`
 	LastError         string `json:"last_error"`

@@ -68,6 +68,7 @@ func (c *cache[K, V]) add(key K, v V) V {
 type queueKey struct {
 	name      string
 	maxLength int
+	mustExist bool
 }
 
 type topicKey struct {
@@ -77,11 +78,27 @@ type topicKey struct {
 
 // withQueue calls f with the request's queue, which it creates if necessary.
 func (a *Agent) withQueue(ctx context.Context, r *request, f func(*queue.Queue[[]byte]) error) error {
-	key := queueKey{r.name, r.number("max-length")}
+	return a.useQueue(ctx, queueKey{name: r.name, maxLength: r.number("max-length")}, f)
+}
+
+// withExistingQueue calls f with the request's queue. A queue that does not exist has no jobs, so the error is errNoJob.
+func (a *Agent) withExistingQueue(ctx context.Context, r *request, f func(*queue.Queue[[]byte]) error) error {
+	err := a.useQueue(ctx, queueKey{name: r.name, mustExist: true}, f)
+	if typeOf(err) == errNotFound {
+		return errNoJob.errorf("%w", err)
+	}
+	return err
+}
+
+func (a *Agent) useQueue(ctx context.Context, key queueKey, f func(*queue.Queue[[]byte]) error) error {
 	return a.queues.use(key, func() (*queue.Queue[[]byte], error) {
 		ctx, cancel := context.WithTimeout(ctx, a.client.RequestTimeout())
 		defer cancel()
-		return queue.Open[[]byte](ctx, a.client, key.name, queue.WithCodec(client.Raw()), queue.WithMaxLength(key.maxLength))
+		opts := []queue.Option{queue.WithCodec(client.Raw()), queue.WithMaxLength(key.maxLength)}
+		if key.mustExist {
+			opts = append(opts, queue.MustExist())
+		}
+		return queue.Open[[]byte](ctx, a.client, key.name, opts...)
 	}, f)
 }
 

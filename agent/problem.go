@@ -25,6 +25,7 @@ var (
 	errUnauthorized = problemType{http.StatusUnauthorized, "unauthorized", "Missing or wrong token"}
 	errForbidden    = problemType{http.StatusForbidden, "forbidden", "Request not allowed"}
 	errNotFound     = problemType{http.StatusNotFound, "not-found", "Not found"}
+	errNoJob        = problemType{http.StatusNotFound, "no-job", "No such job"}
 	errReceipt      = problemType{http.StatusNotFound, "unknown-receipt", "Unknown receipt"}
 	errMethod       = problemType{http.StatusMethodNotAllowed, "method", "Method not allowed"}
 	errDuplicate    = problemType{http.StatusConflict, "duplicate", "Duplicate job"}
@@ -65,6 +66,7 @@ var sentinels = []struct {
 	{errInvalid, []error{queue.ErrName, queue.ErrOption, pubsub.ErrName, lock.ErrName, election.ErrName, client.ErrInvalid}},
 	{errForbidden, []error{client.ErrPermissionDenied, client.ErrUnauthenticated}},
 	{errNotFound, []error{pubsub.ErrNoTopic, queue.ErrNoQueue}},
+	{errNoJob, []error{queue.ErrNotFound}},
 	{errDuplicate, []error{queue.ErrDuplicate}},
 	{errHeld, []error{lock.ErrHeld, errWaited}},
 	{errConflict, []error{lock.ErrConflict, election.ErrConflict, queue.ErrMismatch, queue.ErrKubernetes, pubsub.ErrConfig, pubsub.ErrKubernetes}},

@@ -25,26 +25,16 @@ func (r *response) writeAdded(a added) error {
 }
 
 func (a *Agent) enqueue(r *request) error {
-	headers, invalid := r.headers()
+	opts, invalid := r.jobOptions()
 	idempotency, err := r.idempotencyKey()
 	if err = errors.Join(invalid, err); err != nil {
 		return err
 	}
-	opts := []queue.EnqueueOption{queue.Delay(r.duration("delay")), queue.Priority(r.number("priority")), queue.Group(r.query.Get("group"))}
-	for name, value := range headers {
-		if err := layout.CheckJobHeader(name); err != nil { // before a missing queue is created
-			return errInvalid.errorf("%w", err)
-		}
-		opts = append(opts, queue.Header(name, value))
+	keyed, err := r.keyOptions(idempotency)
+	if err != nil {
+		return err
 	}
-	switch key := r.query.Get("key"); {
-	case key != "" && idempotency != "":
-		return errInvalid.errorf("the parameter key and the header Idempotency-Key cannot be combined: a job has one unique key")
-	case key != "":
-		opts = append(opts, queue.Unique(key))
-	case idempotency != "":
-		opts = append(opts, queue.Unique("Idempotency-Key: "+idempotency, queue.Window(idempotencyWindow)))
-	}
+	opts = append(opts, keyed...)
 	return a.withQueue(r.Context(), r, func(q *queue.Queue[[]byte]) error {
 		id, err := q.Enqueue(r.Context(), r.body, opts...)
 		if first, ok := errors.AsType[*queue.DuplicateError](err); ok && idempotency != "" {
@@ -55,6 +45,57 @@ func (a *Agent) enqueue(r *request) error {
 		}
 		return r.writeAdded(added{ID: string(id)})
 	})
+}
+
+// jobOptions returns the options of a new job, apart from its unique key.
+func (r *request) jobOptions() ([]queue.EnqueueOption, error) {
+	opts := []queue.EnqueueOption{
+		queue.Priority(r.number("priority")),
+		queue.Group(r.query.Get("group")),
+		queue.Attempts(r.number("attempts")),
+		queue.KeepResult(r.duration("keep-result")),
+	}
+	due, err := r.due()
+	if err != nil {
+		return nil, err
+	}
+	if due != nil {
+		opts = append(opts, due)
+	}
+	headers, err := r.headers()
+	if err != nil {
+		return nil, err
+	}
+	for name, value := range headers {
+		if err := layout.CheckJobHeader(name); err != nil { // before a missing queue is created
+			return nil, errInvalid.errorf("%w", err)
+		}
+		opts = append(opts, queue.Header(name, value))
+	}
+	return opts, nil
+}
+
+// keyOptions returns the options for the unique key of a new job: the parameter key, or else the Idempotency-Key.
+func (r *request) keyOptions(idempotency string) ([]queue.EnqueueOption, error) {
+	key := r.query.Get("key")
+	replace := r.is("replace", "true")
+	switch {
+	case key != "" && idempotency != "":
+		return nil, errInvalid.errorf("the parameter key and the header Idempotency-Key cannot be combined: a job has one unique key")
+	case key == "" && (replace || r.query.Has("until")):
+		return nil, errInvalid.errorf("parameters replace and until need the parameter key")
+	case idempotency != "":
+		return []queue.EnqueueOption{queue.Unique("Idempotency-Key: "+idempotency, queue.Window(idempotencyWindow))}, nil
+	}
+	until := queue.Done()
+	if r.is("until", "start") {
+		until = queue.Start()
+	}
+	opts := []queue.EnqueueOption{queue.Unique(key, until)}
+	if replace {
+		opts = append(opts, queue.Replace())
+	}
+	return opts, nil
 }
 
 func (a *Agent) publish(r *request) error {

@@ -39,7 +39,8 @@ func (o outcome) line() line {
 
 // receipt connects the request that has a hold with those that finish it.
 type receipt struct {
-	id string
+	id    string
+	isJob bool
 
 	once    sync.Once
 	decided chan struct{} // closed when verdict is set
@@ -80,8 +81,8 @@ type receipts struct {
 	recent, older map[string]outcome
 }
 
-func (rs *receipts) open() *receipt {
-	r := &receipt{id: rand.Text(), decided: make(chan struct{}), closed: make(chan struct{})}
+func (rs *receipts) open(isJob bool) *receipt {
+	r := &receipt{id: rand.Text(), isJob: isJob, decided: make(chan struct{}), closed: make(chan struct{})}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.held == nil {
@@ -118,6 +119,8 @@ func (rs *receipts) finish(ctx context.Context, id string, v verdict) (outcome, 
 	case r == nil:
 		return o, errReceipt.errorf("receipt %q is not from this agent, or the agent has restarted or forgotten it; this request "+
 			"changed nothing, and unless an earlier one completed the work, it is delivered again", id)
+	case v.needsJob() && !r.isJob:
+		return o, errInvalid.errorf("receipt %q is not a job's; only a job can have a result or be repeated", id)
 	}
 	r.decide(v)
 	select {

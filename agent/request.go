@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 const (
@@ -49,7 +51,18 @@ var (
 		d, err := time.ParseDuration(s)
 		return err == nil && d >= 0
 	}}
+	periodRule = rule{"a positive duration such as 24h", func(s string) bool {
+		d, err := time.ParseDuration(s)
+		return err == nil && d > 0
+	}}
+	timeRule = rule{"a time such as 2027-01-31T09:00:00Z; in a URL, write the + of an offset as %2B", func(s string) bool {
+		_, err := parseTime(s)
+		return err == nil
+	}}
 )
+
+// parseTime reads RFC 3339, which allows either letter case.
+func parseTime(s string) (time.Time, error) { return time.Parse(time.RFC3339, strings.ToUpper(s)) }
 
 func numberRule(least int) rule {
 	return rule{"a whole number from " + strconv.Itoa(least), func(s string) bool {
@@ -67,11 +80,9 @@ var rules = map[string]rule{
 	"delay": delayRule, "wait": delayRule, "group": textRule, "key": textRule,
 	"priority": numberRule(0), "max-length": numberRule(1),
 	"dead": choiceRule("true", "false"), "from": choiceRule("latest", "earliest"), "release": choiceRule("close", "explicit"),
-	"clock": choiceRule("only"),
-	"max-age": {"a positive duration such as 24h", func(s string) bool {
-		d, err := time.ParseDuration(s)
-		return err == nil && d > 0
-	}},
+	"clock": choiceRule("only"), "max-age": periodRule, "keep-result": periodRule,
+	"id": textRule, "at": timeRule, "attempts": numberRule(1),
+	"replace": choiceRule("true", "false"), "until": choiceRule("done", "start"), "result": choiceRule("body"),
 	"header": {"NAME:VALUE", func(s string) bool {
 		name, _, found := strings.Cut(s, ":")
 		return found && strings.TrimSpace(name) != "" && utf8.ValidString(s)
@@ -142,6 +153,20 @@ func (r *request) number(param string) int {
 }
 
 func (r *request) is(param, choice string) bool { return strings.EqualFold(r.query.Get(param), choice) }
+
+// due returns the option for the parameter delay or at, or nil if the request has neither.
+func (r *request) due() (queue.EnqueueOption, error) {
+	switch {
+	case r.query.Has("delay") && r.query.Has("at"):
+		return nil, errInvalid.errorf("parameters delay and at cannot be combined: a job has one due time")
+	case r.query.Has("delay"):
+		return queue.Delay(r.duration("delay")), nil
+	case r.query.Has("at"):
+		at, err := parseTime(r.query.Get("at"))
+		return queue.At(at), err
+	}
+	return nil, nil
+}
 
 // immediate reports whether the caller has asked not to wait.
 func (r *request) immediate() bool { return r.query.Has("wait") && r.duration("wait") == 0 }

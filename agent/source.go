@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"sync"
 	"time"
@@ -20,6 +22,8 @@ const (
 	jobPatience     = 20 * time.Millisecond
 	messagePatience = 500 * time.Millisecond
 )
+
+var errCompletionRefused = errors.New("the completion was refused, so the attempt has failed")
 
 // item is a job or message as a caller sees it.
 type item struct {
@@ -56,7 +60,13 @@ type verdict struct {
 	cause error
 	dead  bool
 	delay *time.Duration // instead of the backoff
+	// Of a job's completion:
+	result json.RawMessage
+	repeat []queue.EnqueueOption // how the next job differs from this one; nil if there is none
 }
+
+// needsJob reports whether the verdict has a part that only a job can store.
+func (v verdict) needsJob() bool { return v.result != nil || v.repeat != nil }
 
 // failure returns what a handler would return for the verdict of a failure.
 func (v verdict) failure() error {
@@ -92,7 +102,7 @@ func queueSource(q *queue.Queue[[]byte]) source {
 			inUse.Add(1)
 			settle := func(ctx context.Context, v verdict) error {
 				inUse.Done()
-				return settleJob(ctx, job, v)
+				return settleJob(ctx, q, job, v)
 			}
 			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), settle}, jobPatience) {
 				_ = settle(ctx, verdict{event: eventReleased}) // after an error the job is no longer this worker's
@@ -121,14 +131,42 @@ func keepAtClose(next queue.RawHandler) queue.RawHandler {
 	}
 }
 
-func settleJob(ctx context.Context, job *queue.Delivery[[]byte], v verdict) error {
+func settleJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
 	switch v.event {
 	case eventCompleted:
-		return job.Ack(ctx)
+		return completeJob(ctx, q, job, v)
 	case eventReleased:
 		return job.Finish(ctx, queue.Snooze(0))
 	}
 	return job.Finish(ctx, v.failure())
+}
+
+// completeJob stores a completion with its result and its next job. If one of those is refused, the attempt fails.
+func completeJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
+	refusal := stageCompletion(q, job, v)
+	if refusal == nil {
+		return job.Ack(ctx)
+	}
+	if err := job.Finish(ctx, refusal); err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", errCompletionRefused, refusal)
+}
+
+func stageCompletion(q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
+	if v.result != nil {
+		if err := job.SetResult(v.result); err != nil {
+			return err
+		}
+	}
+	if v.repeat == nil {
+		return nil
+	}
+	_, err := q.Repeat(&job.Job, v.repeat...)
+	if errors.Is(err, queue.ErrDuplicate) { // the job that has the key continues the series
+		return nil
+	}
+	return err
 }
 
 // groupSource is one member of the group for each caller, so that partitions are divided as among processes that handle

@@ -3,10 +3,12 @@ package agent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -63,7 +65,7 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 		p.leave()
 		return err
 	}
-	h := &hold{first: line{item: d.item}, ctx: d.ctx, mayBlock: r.mayBlock()}
+	h := &hold{first: line{item: d.item}, ctx: d.ctx, isJob: key.group == "", mayBlock: r.mayBlock()}
 	h.finish = func(ctx context.Context, v verdict) error {
 		defer p.leave() // before the caller can ask for more, or the pool would count it twice
 		return d.settle(ctx, v)
@@ -92,7 +94,29 @@ func unfinished(r *request, key poolKey, h *hold, ended error) verdict {
 
 func (a *Agent) release(r *request) error { return a.finish(r, verdict{event: eventReleased}) }
 
-func (a *Agent) complete(r *request) error { return a.finish(r, verdict{event: eventCompleted}) }
+func (a *Agent) complete(r *request) error {
+	v := verdict{event: eventCompleted}
+	if r.query.Has("result") { // a parameter, because agents up to 0.7.0 would ignore a body alone
+		if !json.Valid(r.body) || !utf8.Valid(r.body) {
+			return errInvalid.errorf("with result=body, the body %.200q must be JSON in UTF-8", r.body)
+		}
+		v.result = r.body
+	}
+	due, err := r.due()
+	if err != nil {
+		return err
+	}
+	if due != nil {
+		v.repeat = []queue.EnqueueOption{due}
+	}
+	if r.query.Has("key") {
+		if due == nil {
+			return errInvalid.errorf("parameter key names the next job, so it needs the parameter delay or at")
+		}
+		v.repeat = append(v.repeat, queue.Unique(r.query.Get("key")))
+	}
+	return a.finish(r, v)
+}
 
 func (a *Agent) fail(r *request) error {
 	text := strings.TrimSpace(strings.ToValidUTF8(string(r.body[:min(len(r.body), causeBytesMax)]), ""))
@@ -114,6 +138,8 @@ func (a *Agent) finish(r *request, v verdict) error {
 		return err
 	case o.event == eventUncertain:
 		return errUncertain.errorf("%w; if it was not stored, a job or message is delivered again, and a lock is free when its lease ends", o.err)
+	case errors.Is(o.err, errCompletionRefused):
+		return errLost.errorf("%w", o.err)
 	case o.event == eventLost:
 		return errLost.errorf("the hold ended first: %w", o.err)
 	case o.event != v.event:

@@ -230,7 +230,7 @@ func TestReceiptsAreBounded(t *testing.T) {
 	var rs receipts
 	var ids []string
 	for range 2*outcomesMax + 1 {
-		r := rs.open()
+		r := rs.open(false)
 		rs.close(r, outcome{event: eventCompleted})
 		ids = append(ids, r.id)
 	}

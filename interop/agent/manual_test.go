@@ -20,8 +20,9 @@ var (
 	// example is a block of commands, and the block of output that may follow it.
 	example = regexp.MustCompile("(?s)```sh\n(.*?)```\n(?:\n```(?:json|text)\n(.*?)```)?")
 	// varying is what differs between runs.
-	varying = regexp.MustCompile(`"(valid_ms|until|token|receipt|time)":[^,}]+|"u?id":"[^"]+"|^id: .*|is held by .*`)
+	varying = regexp.MustCompile(`"(valid_ms|until|token|receipt|time|ended)":[^,}]+|"u?id":"[^"]+"|^id: .*|is held by .*`)
 	receipt = regexp.MustCompile(`"receipt":"(\w+)"`)
+	jobID   = regexp.MustCompile(`^\{"id":"([^"]+)"`)
 )
 
 // terminal runs the examples of a page in one directory, with free loopback addresses in place of the page's.
@@ -31,6 +32,7 @@ type terminal struct {
 	dir       string
 	addresses *strings.Replacer
 	receipt   string
+	job       string
 }
 
 func newTerminal(t *testing.T) *terminal {
@@ -57,7 +59,7 @@ func newTerminal(t *testing.T) *terminal {
 // run runs commands until they have printed the expected lines, and leaves them running. Without such lines they must succeed.
 func (m *terminal) run(commands, expected string) {
 	m.t.Helper()
-	script := strings.ReplaceAll(m.addresses.Replace(commands), "RECEIPT", m.receipt)
+	script := strings.NewReplacer("RECEIPT", m.receipt, "JOB", m.job).Replace(m.addresses.Replace(commands))
 	cmd := exec.CommandContext(m.ctx, "bash", "-ec", `curl() { command curl -sS --fail-with-body "$@"; }; `+script)
 	cmd.Env, cmd.Dir, cmd.Stderr, cmd.SysProcAttr = m.env, m.dir, m.t.Output(), &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -83,6 +85,9 @@ func (m *terminal) run(commands, expected string) {
 		}
 		if found := receipt.FindStringSubmatch(lines.Text()); found != nil {
 			m.receipt = found[1]
+		}
+		if found := jobID.FindStringSubmatch(lines.Text()); found != nil {
+			m.job = found[1]
 		}
 		require.Equal(m.t, varying.ReplaceAllString(want, "$1"), varying.ReplaceAllString(lines.Text(), "$1"), commands)
 	}

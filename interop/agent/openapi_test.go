@@ -40,7 +40,8 @@ type checker struct {
 type exchange struct {
 	t     *testing.T
 	input *openapi3filter.ResponseValidationInput
-	lines *bufio.Reader
+	lines *bufio.Reader // of a stream
+	body  []byte        // of any other response
 }
 
 func newChecker(s *site) *checker {
@@ -86,11 +87,11 @@ func (c *checker) do(status int, request, body string, headers ...string) *excha
 	status = cmp.Or(status, res.StatusCode)
 	require.Equal(c.t, status, res.StatusCode, request)
 	c.seen[fmt.Sprint(route.Operation.OperationID, " ", status)] = true
-	e := &exchange{c.t, &openapi3filter.ResponseValidationInput{RequestValidationInput: input, Status: status, Header: res.Header, Options: options}, nil}
+	e := &exchange{t: c.t, input: &openapi3filter.ResponseValidationInput{RequestValidationInput: input, Status: status, Header: res.Header, Options: options}}
 	if kind := res.Header.Get("Content-Type"); kind != "application/x-ndjson" && kind != "text/event-stream" {
-		whole, err := io.ReadAll(res.Body)
+		e.body, err = io.ReadAll(res.Body)
 		require.NoError(c.t, err)
-		e.check(whole)
+		e.check(e.body)
 		return e
 	}
 	e.lines = c.readAhead(res.Body)
@@ -169,6 +170,7 @@ func TestOpenAPI(t *testing.T) {
 		c.do(204, kind[1]+"wait=100ms", "")
 	}
 	c.do(404, "POST complete/R", "")
+	c.followAJob()
 	c.do(201, "POST enqueue/q?key=k", "text")
 	c.do(409, "POST enqueue/q?key=k", "")
 	c.do(429, "POST enqueue/q?max-length=1", "")
@@ -202,6 +204,30 @@ func TestOpenAPI(t *testing.T) {
 				require.True(t, status >= "300" || c.seen[op.OperationID+" "+status], "%s has not responded with %s", path, status)
 			}
 		}
+	}
+}
+
+// followAJob uses the routes for a job after its enqueue.
+func (c *checker) followAJob() {
+	const enqueue = "POST enqueue/followed?key=k&until=done&replace=true&attempts=2&keep-result=1h&group=g&header=a:b&at="
+	var job line
+	require.NoError(c.t, json.Unmarshal(c.do(201, enqueue+"2100-01-01T00:00:00Z", "1").body, &job))
+	c.do(200, "GET get/followed?id="+job.ID, "")
+	c.do(204, "GET wait/followed?wait=0&id="+job.ID, "")
+	c.do(201, enqueue+"2000-01-01T00:00:00%2B02:00", "2")
+	c.do(404, "GET get/followed?id="+job.ID, "")
+	c.do(404, "GET wait/followed?id="+job.ID, "")
+	job = c.do(200, "POST take/followed", "").until("receipt")
+	c.do(204, "POST complete/"+job.Receipt+"?result=body&key=k&delay=1h", `{"pages":[7]}`)
+	c.do(200, "GET wait/followed?wait=1m&id="+job.ID, "")
+	c.do(200, "GET get/followed?id="+job.ID, "")
+	c.do(200, "POST cancel/followed?key=k", "")
+	c.do(200, "POST cancel/followed?id="+job.ID, "")
+	for _, request := range []string{
+		"GET get/q", "GET wait/q?id=", "POST cancel/q?key=", "POST enqueue/q?at=tomorrow", "POST enqueue/q?attempts=0",
+		"POST enqueue/q?key=k&until=end", "POST complete/R?result=true",
+	} {
+		c.do(400, request, "")
 	}
 }
 

@@ -26,7 +26,7 @@ type activity struct {
 
 func (a *activity) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch route, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v1/"), "/"); route {
-	case "enqueue", "publish", "complete", "fail", "release":
+	case "enqueue", "publish", "cancel", "complete", "fail", "release":
 		a.add(1)
 		defer a.add(-1)
 	}

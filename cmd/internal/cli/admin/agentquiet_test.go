@@ -24,6 +24,8 @@ func TestStoppingAgentWaitsForQuiet(t *testing.T) {
 		"idle":         {want: quietPeriod},
 		"busy":         {path: "/v1/enqueue/q", requests: 5, want: 5*time.Second + quietPeriod},
 		"slow request": {path: "/v1/publish/t", requests: 1, duration: 4 * time.Second, want: 5*time.Second + quietPeriod},
+		"cancels":      {path: "/v1/cancel/q", requests: 5, want: 5*time.Second + quietPeriod},
+		"polls":        {path: "/v1/get/q", requests: 100, want: quietPeriod},
 		"never quiet":  {path: "/v1/enqueue/q", requests: 100, want: drain},
 		"idle worker":  {path: "/v1/take/q", requests: 100, want: quietPeriod},
 		"probes":       {path: "/readyz", requests: 100, want: quietPeriod},
