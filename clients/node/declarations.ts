@@ -19,6 +19,15 @@ export async function confirming(agent: declared.Agent): Promise<void> {
   await agent.lock("nightly", ({ confirm }) => confirm());
 }
 
+export async function following(agent: declared.Agent): Promise<number> {
+  const id = await agent.enqueue("reports", {}, { key: "k", until: "start", replace: true, keepResult: 1000 });
+  await agent.work("reports", (job) => job.repeat({ delay: 1000 }));
+  // @ts-expect-error: a message has no result
+  await agent.consume("orders", "billing", (message) => message.setResult(1));
+  await agent.cancel("reports", { key: "k" });
+  return agent.wait<number>("reports", id, { timeout: 1000 });
+}
+
 // A program's tests call its callbacks with values of their own, so these types must not gain required members.
 export async function fakes(agent: declared.Agent, item: declared.Item, holder: declared.Holder<void>, handler: declared.Handler): Promise<void> {
   const { signal } = new AbortController();

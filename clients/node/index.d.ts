@@ -16,7 +16,12 @@ export interface AgentOptions {
    * before, the error is Unavailable instead, and workers report it and keep trying.
    */
   cacert?: string;
-  /** Limits an enqueue, a publish and a release, with their repetitions. Default: 30 s. */
+  /**
+   * Limits enqueue, publish, get and cancel, with their repetitions. Default: 30 s.
+   *
+   * It does not limit a release or a job's completion. Those are repeated for as long as the agent keeps the hold, up to 100
+   * times, which can take `timeout` plus four minutes.
+   */
   timeout?: number;
   /** Gets the errors that no call throws: outages, failed attempts and lost holds. Default: console.error. */
   onError?: (error: Error) => void;
@@ -66,7 +71,7 @@ export interface Item<T = unknown> {
   readonly uid: string;
   /** When it was enqueued or published. */
   readonly time: Date;
-  /** The message's key or the job's group. */
+  /** The message's key or the job's group. It is not the job's unique key. */
   readonly key?: string;
   readonly headers: Record<string, string>;
   readonly data: Uint8Array;
@@ -79,6 +84,56 @@ export interface Delivery<T = unknown> extends Item<T>, Holding {
   /** Counts from 1. */
   readonly attempt: number;
   readonly lastError?: string;
+}
+
+/**
+ * Each job that `work` passes to a handler also has this. A named function that uses it takes a `Job<T>`.
+ *
+ * Both calls take effect with the job's completion. They have no effect if the handler throws, or the job is canceled or replaced.
+ * A second call replaces the first.
+ */
+export interface Completable {
+  /** Sets the job's result, as JSON of at most 1 MiB. It is stored if the job was enqueued with `keepResult`. */
+  readonly setResult: (value: unknown) => void;
+  /** Adds a copy of the job. The copy has a new id, and the job's value and options. */
+  readonly repeat: (options: RepeatOptions) => void;
+}
+
+/** What a handler of `work` gets. */
+export type Job<T = unknown> = Delivery<T> & Confirmable & Completable;
+
+/** Needs exactly one of `delay` and `at`. */
+export interface RepeatOptions {
+  delay?: number;
+  at?: Date;
+  /**
+   * The copy's unique key. Default: the job's key. It is required if the job has `until: "start"`. If another job has the key,
+   * that job continues the series instead of the copy.
+   */
+  key?: string;
+}
+
+/** A job as `get` finds it. Of a job that has left the queue, only the fields up to `ended` are known. */
+export interface JobInfo<T = unknown, R = unknown> {
+  readonly id: string;
+  /** "delayed" includes a wait for a retry. "running" means that a worker has claimed the job. */
+  readonly state: "ready" | "delayed" | "running" | "done" | "dead";
+  /** What the handler has passed to `setResult`. */
+  readonly result?: R;
+  readonly lastError?: string;
+  readonly ended?: Date;
+  /** When it was enqueued. */
+  readonly time?: Date;
+  /** When its delay or backoff ends. */
+  readonly due?: Date;
+  /** How many attempts have failed. */
+  readonly attempts: number;
+  readonly priority: number;
+  readonly group?: string;
+  readonly headers: Record<string, string>;
+  readonly data?: Uint8Array;
+  /** The data, decoded as JSON. Reading it throws SyntaxError if they are not JSON, and RangeError if an integer would be rounded. */
+  readonly value?: T;
 }
 
 /** A message of a subscription. */
@@ -103,12 +158,34 @@ export interface AddOptions {
 
 export interface EnqueueOptions extends AddOptions {
   delay?: number;
+  /** When the job can run, in place of `delay`. */
+  at?: Date;
+  /**
+   * The job's unique key. While another job has it, the call rejects with Duplicate. A job has one unique key, so this excludes
+   * `idempotencyKey`, and a request that may have been applied is not sent again: the call rejects with Uncertain.
+   */
+  key?: string;
+  /** Frees the key when the job is done or dead, or already when it starts. Default: "done". */
+  until?: "done" | "start";
+  /** Cancels the job that has the key, in place of Duplicate. The new job has a new id, and inherits nothing. */
+  replace?: boolean;
+  /** The number of failures that make the job a dead letter. Infinity means no limit. */
+  attempts?: number;
+  /** How long `get` and `wait` find the job's outcome after its end. */
+  keepResult?: number;
   /** The jobs of a group run one at a time, in order. */
   group?: string;
   /** 0 is first. */
   priority?: number;
   /** A queue with this many jobs rejects with Full. */
   maxLength?: number;
+}
+
+export interface WaitOptions {
+  /** The call then rejects with Pending, or with Unavailable in an outage. 0 looks once; any other lasts at least 500 ms. Default: no limit. */
+  timeout?: number;
+  /** Ends the wait, and leaves the job in the queue. */
+  signal?: AbortSignal;
 }
 
 export interface TopicOptions {
@@ -137,11 +214,13 @@ export interface SubscribeOptions extends TopicOptions {
   signal?: AbortSignal;
 }
 
-/** A return completes the work. An exception fails the attempt; see also Discard and Retry. */
+/** A return completes the work, and its value is ignored. An exception fails the attempt; see also Discard and Retry. */
 export type Handler<T = unknown> = (delivery: Delivery<T>) => unknown;
 export type Holder<R> = (hold: Hold) => R | PromiseLike<R>;
 /** A Handler that may call `confirm`. */
 export type ConfirmingHandler<T = unknown> = (delivery: Delivery<T> & Confirmable) => unknown;
+/** A Handler that may call `confirm`, `setResult` and `repeat`. */
+export type JobHandler<T = unknown> = (job: Job<T>) => unknown;
 /** A Holder that may call `confirm`. */
 export type ConfirmingHolder<R> = (hold: Hold & Confirmable) => R | PromiseLike<R>;
 /** The last arguments of a call: options, which may be left out, and a callback. */
@@ -155,6 +234,22 @@ export class Agent {
   lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Adds a job once, and returns its id. The value is sent as JSON, unless it is a Uint8Array. */
   enqueue(queue: string, value: unknown, options?: EnqueueOptions): Promise<string>;
+  /** Returns a job's state, and its result once it is done. It rejects with NotFound if neither the job nor a result is stored. */
+  get<T = unknown, R = unknown>(queue: string, id: string): Promise<JobInfo<T, R>>;
+  /**
+   * Waits for a job that was enqueued with `keepResult`, through any outage. It returns the job's result, or undefined.
+   *
+   * It rejects with Dead for a dead letter, and with NotFound if the job was canceled or no result is kept. Like `get`, it
+   * rejects with RangeError if an integer of the result would be rounded.
+   */
+  wait<R = unknown>(queue: string, id: string, options?: WaitOptions): Promise<R>;
+  /**
+   * Removes the job that has an id or a unique key, and returns whether there was one.
+   *
+   * A running handler loses the job, which is then neither completed, retried nor repeated. A job that is due can still start
+   * just afterwards. A request that may have been applied is not sent again: the call rejects with Uncertain.
+   */
+  cancel(queue: string, job: string | { key: string }): Promise<boolean>;
   /** Publishes a message like enqueue, and returns its offset. */
   publish(topic: string, value: unknown, options?: PublishOptions): Promise<string>;
   /**
@@ -166,7 +261,7 @@ export class Agent {
    * While the agent stops, onError may report the loss of a job or message that has only just arrived. The client gives that job
    * or message back without calling the handler.
    */
-  work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, ConfirmingHandler<T>>): Promise<void>;
+  work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, JobHandler<T>>): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
   consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, ConfirmingHandler<T>>): Promise<void>;
   /** Yields each message once, through any outage, and what this Agent publishes after the call. It throws Gap if some may be missing. */
@@ -185,10 +280,26 @@ export class Full extends LatchkeyError {}
 export class Unavailable extends LatchkeyError {}
 /** The request is wrong, and repeating it does not help. Correct what the message names. */
 export class Refused extends LatchkeyError {}
+/** The job is not in the queue, and no result is kept. It was canceled, or `keepResult` was missing or has passed. */
+export class NotFound extends LatchkeyError {}
+/** The job has become a dead letter. The message has its last error. */
+export class Dead extends LatchkeyError {}
+/** The job had not ended when the wait did. It is not canceled, so wait again or cancel it. */
+export class Pending extends LatchkeyError {}
+
+/** Another job has the key, and nothing was added. To take its place, pass `replace: true`. */
+export class Duplicate extends LatchkeyError {
+  constructor(message: string, id: string);
+  /** The job that has the key. */
+  readonly id: string;
+}
 
 /** The write may have been applied. A release needs no repetition: the lock is free when its lease ends at the latest. */
 export class Uncertain extends LatchkeyError {
-  /** Repeat an enqueue or publish with this key, within ten minutes. */
+  /**
+   * Repeat an enqueue or publish with this key, within ten minutes. An enqueue with `key` and a cancel have none: repeat them
+   * unchanged if they are still wanted.
+   */
   idempotencyKey: string | undefined;
 }
 

@@ -22,7 +22,7 @@ type pythonExample struct {
 	agent *harness.Agent
 }
 
-// pythonExamples has a check for each example of the Python README, in its order. The schedulers have their own tests.
+// pythonExamples has a check for each example of the Python README, in its order. The schedulers and jobExamples have their own tests.
 var pythonExamples = []struct {
 	name     string
 	hasTopic bool // before the example starts
@@ -45,7 +45,7 @@ func TestPythonReadmeExamplesRun(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
 	sources := newPrograms(s.ctx, t, "python").readmeExamples()
-	sources = slices.DeleteFunc(sources, func(source string) bool { return strings.Contains(source, `"scheduler"`) })
+	sources = slices.DeleteFunc(sources, func(source string) bool { return strings.Contains(source, `"scheduler"`) || jobExampleOf(source) != "" })
 	require.Len(t, sources, len(pythonExamples), "each example needs an entry in pythonExamples")
 	for i, example := range pythonExamples {
 		t.Run(example.name, func(t *testing.T) {

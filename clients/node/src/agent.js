@@ -8,6 +8,8 @@ import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
 import { GRACE, SILENCE, Transport, duration } from "./http.js";
+import { cancel, enqueueWithKey, get, jobParams, waitForResult } from "./jobs.js";
+import { encode } from "./json.js";
 import { findStart, follow } from "./subscribe.js";
 import { work } from "./work.js";
 
@@ -60,9 +62,26 @@ export class Agent {
   }
 
   /** @param {string} queue @param {unknown} value @param {import("../index.js").EnqueueOptions} options */
-  async enqueue(queue, value, { delay, group, priority, maxLength, ...rest } = {}) {
-    const params = { "delay": duration("delay", delay), group, priority, "max-length": maxLength };
-    return this.#add({ route: "enqueue", name: queue, params, body: encode(value) }, rest);
+  async enqueue(queue, value, { headers = {}, idempotencyKey, ...options } = {}) {
+    const request = { route: "enqueue", name: queue, params: jobParams(options), body: encode(value) };
+    if (request.params.key === undefined) return this.#add(request, { headers, idempotencyKey });
+    if (idempotencyKey !== undefined) throw new TypeError("key and idempotencyKey cannot be combined: a job has one unique key");
+    return enqueueWithKey(this.#transport, { ...request, params: { ...request.params, header: pairs(headers) } });
+  }
+
+  /** @template T, R @param {string} queue @param {string} id @returns {Promise<import("../index.js").JobInfo<T, R>>} */
+  async get(queue, id) {
+    return get(this.#transport, queue, id);
+  }
+
+  /** @template R @param {string} queue @param {string} id @param {import("../index.js").WaitOptions} options @returns {Promise<R>} */
+  async wait(queue, id, options = {}) {
+    return waitForResult(this.#transport, queue, id, options);
+  }
+
+  /** @param {string} queue @param {string | {key: string}} job */
+  async cancel(queue, job) {
+    return cancel(this.#transport, queue, job);
   }
 
   /** @param {string} topic @param {unknown} value @param {import("../index.js").PublishOptions} options */
@@ -71,7 +90,7 @@ export class Agent {
     return this.#add(request, rest);
   }
 
-  /** @template T @param {string} queue @param {WithOptions<WorkOptions, Handler<T>>} args */
+  /** @template T @param {string} queue @param {WithOptions<WorkOptions, import("../index.js").JobHandler<T>>} args */
   async work(queue, ...args) {
     return work(this.#transport, { route: "take", name: queue }, `queue ${JSON.stringify(queue)}`, ...split(args));
   }
@@ -203,30 +222,6 @@ function split(args) {
 /** @param {unknown} callback */
 function refuseGenerator(callback) {
   if (types.isGeneratorFunction(callback)) throw new TypeError("the callback cannot be a generator, which returns before it has run");
-}
-
-/**
- * Returns a copy, so that the caller may reuse its buffer.
- * @param {unknown} value
- */
-function encode(value) {
-  if (value instanceof Uint8Array) return Buffer.from(value);
-  const text = JSON.stringify(value, refuseOpaque);
-  if (text === undefined) throw new TypeError(`a value of type ${typeof value} has no JSON`);
-  return text;
-}
-
-/**
- * Throws for objects that JSON.stringify would turn into {}, such as a promise that was not awaited, and for
- * numbers that it would turn into null.
- * @param {string} key @param {unknown} value
- */
-function refuseOpaque(key, value) {
-  const type = typeof value === "object" && [Promise, Map, Set, ArrayBuffer].find((opaque) => value instanceof opaque);
-  const subject = () => (key ? `field ${JSON.stringify(key)}` : "the value");
-  if (type) throw new TypeError(`${subject()} is of type ${type.name}, which has no JSON`);
-  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${subject()} is ${value}, which has no JSON`);
-  return value;
 }
 
 /**

@@ -9,6 +9,17 @@ export class Lost extends LatchkeyError {}
 export class Full extends LatchkeyError {}
 export class Unavailable extends LatchkeyError {}
 export class Refused extends LatchkeyError {}
+export class NotFound extends LatchkeyError {}
+export class Dead extends LatchkeyError {}
+export class Pending extends LatchkeyError {}
+
+export class Duplicate extends LatchkeyError {
+  /** @param {string} message @param {string} id */
+  constructor(message, id) {
+    super(message);
+    this.id = id;
+  }
+}
 
 export class Uncertain extends LatchkeyError {
   /** @type {string | undefined} */
@@ -61,15 +72,23 @@ export function refuseUnknown(rest) {
 /** @type {Record<string, typeof LatchkeyError>} */
 const problems = {
   "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
-  "uncertain": Uncertain, "unknown-receipt": Uncertain,
+  "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 };
+
+/** How every release of the agent begins the refusal of something that it lacks. */
+const UNKNOWN_TO_AGENT = /^(no route for|unknown parameter) /;
 
 /**
  * Returns the error for one of the agent's problem documents.
- * @param {{type: string, status: number, detail: string}} problem
+ * @param {{type: string, status: number, detail: string, id?: string}} problem
  */
-export function fromProblem({ type, status, detail }) {
-  const Kind = problems[type.replace("urn:latchkey:", "")] ?? (status >= 500 ? Uncertain : Refused);
+export function fromProblem({ type, status, detail, id = "" }) {
+  const name = type.replace("urn:latchkey:", "");
+  if (name === "duplicate") return new Duplicate(detail, id);
+  if (UNKNOWN_TO_AGENT.test(detail)) {
+    return new Refused(`${detail}; upgrade the agent if it is older than this client, or else check its URL`);
+  }
+  const Kind = problems[name] ?? (status >= 500 ? Uncertain : Refused);
   return new Kind(detail);
 }
 

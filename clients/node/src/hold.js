@@ -1,7 +1,7 @@
 // What a caller holds or receives.
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
-import { Discard, Lost, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
+import { Lost, Refused, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
 import { GRACE, SILENCE } from "./http.js";
 
 /** The milliseconds by which a holder is told before the agent's promise ends. */
@@ -13,13 +13,11 @@ const VERDICT_PAUSE = 250;
 const CATCH_UP_TURNS = 20;
 const UNCONFIRMED = "the agent has not confirmed it in time, or the event loop was blocked; after a long block, " +
   'let the loop run with "await confirm()" before using "check" or "signal", or raise the agent\'s --ttl for promises of up to 10 s';
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
 
 /**
  * @typedef {import("./http.js").Transport} Transport
  * @typedef {import("./http.js").Response} Response
- * @typedef {{id: string, uid: string, time: string, key?: string, group?: string, headers?: Record<string, string>,
- *   data?: string, data_base64?: string}} ItemFields
+ * @typedef {import("./item.js").ItemFields} ItemFields
  * @typedef {ItemFields & {event: string, valid_ms: number, until: number, stopping?: string, cause?: string,
  *   paused?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
  */
@@ -80,6 +78,10 @@ export class Holding {
     this.#extend(first);
     held.add(this);
     void this.#read();
+  }
+
+  get isJob() {
+    return this.#response.request.route === "take";
   }
 
   /** Whether it is known to have ended. Unlike lost, reading it never ends the hold. */
@@ -143,7 +145,7 @@ export class Holding {
       this.#end = new Lost(`${this.what} is no longer held: it was released`);
       held.delete(this);
       this.#aborter.abort(this.#end); // stops what the callback has left running
-      await this.#send({ route, name: this.first.receipt, params, body });
+      await this.#sendOrFail({ route, name: this.first.receipt, params, body });
     } catch (cause) {
       this.#response.close(); // if the agent has not had the request, the end of the connection replaces it
       throw cause instanceof Unavailable ? new Uncertain(`${route} ${this.what}: ${cause.message}`, { cause }) : cause;
@@ -164,6 +166,21 @@ export class Holding {
     for (let turns = 0; this.#behind; turns++) {
       if (turns >= CATCH_UP_TURNS && performance.now() >= end) this.#lose(UNCONFIRMED);
       await sleep(1);
+    }
+  }
+
+  /**
+   * Fails the attempt if a job's result or copy is refused, as by an older agent. The worker then continues.
+   * @param {import("./http.js").Request} request
+   */
+  async #sendOrFail(request) {
+    try {
+      await this.#send(request);
+    } catch (cause) {
+      if (!(cause instanceof Refused) || request.route !== "complete" || !request.params) throw cause;
+      const reason = `the completion was refused, so the attempt has failed: ${cause.message}`;
+      await this.#send({ route: "fail", name: request.name, body: reason });
+      throw new Lost(`${this.what}: ${reason}`, { cause });
     }
   }
 
@@ -256,39 +273,4 @@ export class Holding {
  */
 function written(line) {
   return line.until - line.valid_ms;
-}
-
-/** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
-export function item({ id, uid, time, key, group, headers = {}, data: text, data_base64: base64 = "" }) {
-  const data = text === undefined ? Buffer.from(base64, "base64") : Buffer.from(text);
-  /** @type {{value: T} | undefined} */
-  let decoded;
-  return {
-    id, uid, time: new Date(time), key: key ?? group, headers, data,
-    get value() {
-      decoded ??= { value: decode(id, data.toString()) };
-      return decoded.value;
-    },
-  };
-}
-
-/** @param {string} id @param {string} text */
-function decode(id, text) {
-  let value;
-  try {
-    value = JSON.parse(text);
-  } catch (cause) {
-    throw new Discard(`the data of ${id} are not JSON: ${describe(cause)}`, { cause });
-  }
-  const rounded = /\d{16}/.test(text) && text.match(STRING_OR_NUMBER)?.find(isRounded);
-  if (rounded) throw new RangeError(`${id} has the integer ${rounded}, which JavaScript would round: send it as a string, or parse "data"`);
-  return value;
-}
-
-/**
- * Reports whether a token of JSON is an integer that a number changes, such as a 64-bit id from Go or Python.
- * @param {string} token
- */
-function isRounded(token) {
-  return /^\d+$/.test(token) && String(Number(token)) !== token;
 }

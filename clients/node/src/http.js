@@ -270,7 +270,7 @@ export class Transport {
     const request = http.request({
       ...this.#options,
       agent: this.#pool,
-      method: route === "subscribe" ? "GET" : "POST",
+      method: ["subscribe", "get", "wait"].includes(route) ? "GET" : "POST",
       path: this.#prefix + path,
       headers: { ...this.#options.headers, ...headers, "latchkey-path": repeated },
     });

@@ -1,3 +1,5 @@
 // index.d.ts documents these.
 export { Agent } from "./agent.js";
-export { Discard, Full, Gap, Held, LatchkeyError, Lost, Refused, Retry, Unavailable, Uncertain } from "./errors.js";
+export {
+  Dead, Discard, Duplicate, Full, Gap, Held, LatchkeyError, Lost, NotFound, Pending, Refused, Retry, Unavailable, Uncertain,
+} from "./errors.js";

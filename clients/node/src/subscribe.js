@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Gap, Unavailable, fromProblem, isTransient } from "./errors.js";
-import { item } from "./hold.js";
+import { item } from "./item.js";
 import { SILENCE } from "./http.js";
 
 /**

@@ -2,17 +2,19 @@
 import { setMaxListeners } from "node:events";
 import { inspect } from "node:util";
 
+import { Completion } from "./completion.js";
 import { markChildren } from "./drain.js";
 import { Discard, LatchkeyError, Lost, Retry, Uncertain, refuseUnknown } from "./errors.js";
-import { Holding, item } from "./hold.js";
+import { Holding } from "./hold.js";
 import { SILENCE, duration } from "./http.js";
+import { item } from "./item.js";
 
 /** The milliseconds after which an idle worker asks again, and so learns of an outage. */
 const TAKE_WAIT = 30_000;
 const REASON_MAX = 4096;
 
 /** @typedef {import("./http.js").Transport} Transport */
-/** @template T @typedef {import("../index.js").ConfirmingHandler<T>} Handler */
+/** @template T @typedef {import("../index.js").JobHandler<T>} Handler */
 
 /**
  * Runs one loop for each unit of concurrency. An error in any of them stops all.
@@ -78,8 +80,9 @@ async function deliver(holding, handler, stop, onError) {
 /** @template T @param {Holding} holding @param {Handler<T>} handler @param {(error: Error) => void} onError */
 async function run(holding, handler, onError) {
   const { attempt, last_error: lastError } = holding.first;
+  const completion = new Completion(holding);
   try {
-    await handler(Object.assign(item(holding.first), holding.view(), { attempt, lastError }));
+    await handler(Object.assign(item(holding.first), holding.view(), completion.view(), { attempt, lastError }));
   } catch (cause) {
     const reason = cause instanceof Error ? `${cause.name}: ${cause.message}` : inspect(cause);
     const dead = cause instanceof Discard ? "true" : undefined;
@@ -90,5 +93,5 @@ async function run(holding, handler, onError) {
       onError(new LatchkeyError(`attempt ${attempt} at ${holding.what} failed: ${reason}`, { cause }));
     }
   }
-  return holding.finish("complete");
+  return holding.finish("complete", completion.params, completion.result);
 }

@@ -4,13 +4,17 @@ import importlib
 from typing import TYPE_CHECKING
 
 from ._agent import Agent
-from ._errors import Discard, Full, Gap, Held, LatchkeyError, Lost, Refused, Retry, Unavailable, Uncertain
+from ._errors import (
+    Dead, Discard, Duplicate, Full, Gap, Held, LatchkeyError, Lost, NotFound, Pending, Refused, Retry, Unavailable, Uncertain,
+)
 from ._hold import Delivery, Hold, Message
+from ._info import JobInfo
 
 __all__ = [
-    "Agent", "Delivery", "Hold", "Message",
+    "Agent", "Delivery", "Hold", "JobInfo", "Message",
     "AsyncAgent", "AsyncDelivery", "AsyncHold", "AsyncSubscription",
     "LatchkeyError", "Full", "Gap", "Held", "Lost", "Refused", "Unavailable", "Uncertain",
+    "Dead", "Duplicate", "NotFound", "Pending",
     "Discard", "Retry",
 ]
 

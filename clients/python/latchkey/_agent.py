@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import datetime
 import threading
 import time
-from typing import Generator, Mapping
+from typing import Any, Generator, Mapping
 
-from . import _requests
+from . import _jobs, _requests
 from ._base import BaseAgent
 from ._hold import Hold, Message, check_reentry
 from ._http import Request
+from ._info import JobInfo
 from ._stop import NEVER, Stop
 from ._subscription import Subscription
 from ._work import Handler
@@ -19,9 +21,11 @@ class Agent(BaseAgent):
     """A client of "latchkey agent". Threads may share it, and it may be forked or pickled. All durations are in seconds.
 
     url is http://HOST:PORT, https://HOST:PORT or unix://PATH; the default is $LATCHKEY_AGENT_URL, or else
-    http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. timeout limits an enqueue, a publish and a release,
-    with their repetitions. cacert is a PEM file with the CA of the agent's certificate; the default is
-    $LATCHKEY_AGENT_CACERT, or else the system's roots.
+    http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. cacert is a PEM file with the CA of the agent's
+    certificate; the default is $LATCHKEY_AGENT_CACERT, or else the system's roots.
+
+    timeout limits enqueue, publish, get and cancel, with their repetitions. It does not limit a release or a job's completion.
+    Those are repeated for as long as the agent keeps the hold, up to 100 times, which can take timeout plus four minutes.
 
     TLS:
 
@@ -62,14 +66,48 @@ class Agent(BaseAgent):
     def enqueue(
         self, queue: str, value: object, *, delay: float = 0, group: str | None = None, priority: int | None = None,
         max_length: int | None = None, headers: Mapping[str, str] | None = None, idempotency_key: str | None = None,
+        at: datetime.datetime | None = None, key: str | None = None, until: _requests.Until | None = None, replace: bool = False,
+        attempts: float | None = None, keep_result: float | None = None,
     ) -> str:
         """Adds a job once, and returns its id. The value is sent as JSON, unless it is bytes.
 
         The jobs of a group run one at a time, in order. A queue with max_length jobs raises Full. For ten minutes, another
         call with the same idempotency_key adds nothing. A header's name must have no colon, NUL or surrogate.
+
+        - delay or at makes the job wait. at needs a time zone.
+        - key is the job's unique key. While another job has the key, the call raises Duplicate, or with replace=True cancels
+          that job. The key is free when the job is done or dead, or with until="start" when the job starts.
+        - attempts is the number of failures that make the job a dead letter; math.inf means no limit.
+        - keep_result is how long get and wait find the job's outcome after its end.
+
+        A job has one unique key, so key excludes idempotency_key. A request with a key is not sent again if it may have been
+        applied: the call raises Uncertain.
         """
-        request = _requests.enqueue(queue, value, delay, group, priority, max_length, headers)
+        request = _requests.enqueue(
+            queue, value, delay=delay, at=at, group=group, priority=priority, key=key, until=until, replace=replace,
+            attempts=attempts, keep_result=keep_result, max_length=max_length, headers=headers,
+        )
         return self._add(request, idempotency_key, time.monotonic() + self._timeout)
+
+    def get(self, queue: str, id: str) -> JobInfo:
+        """Returns a job's state, and its result once it is done. It raises NotFound if neither the job nor a result is stored."""
+        return _jobs.get(self._transport, _requests.get(queue, id), time.monotonic() + self._timeout, NEVER)
+
+    def wait(self, queue: str, id: str, *, timeout: float | None = None) -> Any:
+        """Waits for a job that was enqueued with keep_result, through any outage. It returns the job's result, or None.
+
+        It raises Dead for a dead letter, and NotFound if the job was canceled or no result is kept. After timeout it raises
+        Pending, or Unavailable in an outage; 0 looks once, and any other timeout lasts at least 0.5 s.
+        """
+        return _jobs.wait(self._transport, _requests.wait(queue, id), timeout, NEVER)
+
+    def cancel(self, queue: str, id: str | None = None, *, key: str | None = None) -> bool:
+        """Removes the job that has an id or a unique key, and returns whether there was one.
+
+        A running handler loses the job, which is then neither completed, retried nor repeated. A job that is due can still
+        start just afterwards. The request is not sent again if it may have been applied: the call raises Uncertain.
+        """
+        return _jobs.cancel(self._transport, _requests.cancel(queue, id, key), time.monotonic() + self._timeout, NEVER)
 
     def publish(
         self, topic: str, value: object, *, key: str | None = None, max_age: float | None = None,
@@ -86,8 +124,9 @@ class Agent(BaseAgent):
     def work(self, queue: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None) -> None:
         """Calls handler for each job, through any outage, until stop is set and the running calls have returned.
 
-        A return completes the job. An exception fails the attempt; see also Discard and Retry. A handler that returns a
-        concurrent.futures.Future completes its job at once, and the client warns once.
+        A return completes the job. An exception fails the attempt; see also Discard and Retry. The returned value is ignored;
+        see Delivery.set_result. A handler that returns a concurrent.futures.Future completes its job at once, and the client
+        warns once.
 
         A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
         handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import datetime
 import math
 import os
 import time
-from typing import Mapping
+from typing import Any, Callable, Mapping, TypeVar
 
-from . import _requests
+from . import _jobs, _requests
 from ._async_call import Call, check_stop
 from ._async_hold import AsyncBlock
 from ._async_subscription import AsyncSubscription
@@ -17,11 +18,14 @@ from ._base import BaseAgent
 from ._errors import Unavailable
 from ._hold import Hold
 from ._http import Request
+from ._info import JobInfo
 from ._stop import Cancellation, Stop
 from ._threads import Threads
 from ._work import Handler
 
-ADDS_MAX = 64  # enqueues and publishes that are sent at once
+T = TypeVar("T")
+
+ADDS_MAX = 64  # calls of enqueue, publish, get and cancel that are sent at once
 
 
 class AsyncAgent(BaseAgent):
@@ -29,8 +33,8 @@ class AsyncAgent(BaseAgent):
 
     Tasks and event loops may share it, and it may be forked or pickled by the rules of Agent. It needs no closing.
 
-    Use async with for lock and lead, await for enqueue, publish, work, consume and a hold's release, and async for over
-    subscribe. stop, lost and stopping are asyncio.Events. check needs no await.
+    Use async with for lock and lead, async for over subscribe, and await for the other calls and a hold's release. stop, lost
+    and stopping are asyncio.Events. check, set_result and repeat need no await.
 
     What a cancellation does:
 
@@ -38,7 +42,9 @@ class AsyncAgent(BaseAgent):
     - A block releases its lock or leadership when the body has ended, including its finally clauses.
     - work and consume cancel their handlers and await them. The jobs go back without counting an attempt. To let the handlers
       finish, set stop instead.
-    - An enqueue or publish may have been applied. To repeat it safely, give both calls the same idempotency_key.
+    - An enqueue, publish or cancel may have been applied. To repeat one that adds work, give both calls the same
+      idempotency_key or key.
+    - A wait for a result ends, and leaves its job in the queue.
     - A read of a subscription loses nothing. The next read continues after the last message, and reuses the connection if it
       starts within 0.5 s.
     - A canceled task waits at most 0.5 s for the agent. The release then continues in the background, and for 2 s at the
@@ -58,7 +64,7 @@ class AsyncAgent(BaseAgent):
     - Beyond the agent's --max-requests (1,024), a call repeats its request as in an outage. It raises Unavailable if its wait
       or timeout ends.
     - Near ulimit -n, a wait for a lock or leadership behaves in the same way, to leave a sixteenth of the descriptors to holders.
-    - At most 64 enqueues and publishes are sent at once. Others wait, within their timeout.
+    - At most 64 calls of enqueue, publish, get and cancel are sent at once. Others wait, within their timeout.
     - After the process was paused, check blocks the loop for at most 2 s, until the hold is confirmed or lost.
     """
 
@@ -85,13 +91,38 @@ class AsyncAgent(BaseAgent):
     async def enqueue(
         self, queue: str, value: object, *, delay: float = 0, group: str | None = None, priority: int | None = None,
         max_length: int | None = None, headers: Mapping[str, str] | None = None, idempotency_key: str | None = None,
+        at: datetime.datetime | None = None, key: str | None = None, until: _requests.Until | None = None, replace: bool = False,
+        attempts: float | None = None, keep_result: float | None = None,
     ) -> str:
         """Adds a job once like Agent.enqueue, and returns its id.
 
         A canceled call may have added the job. To repeat it safely, give both calls the same idempotency_key.
         """
-        request = _requests.enqueue(queue, value, delay, group, priority, max_length, headers)
+        request = _requests.enqueue(
+            queue, value, delay=delay, at=at, group=group, priority=priority, key=key, until=until, replace=replace,
+            attempts=attempts, keep_result=keep_result, max_length=max_length, headers=headers,
+        )
         return await self._await_add(request, idempotency_key)
+
+    async def get(self, queue: str, id: str) -> JobInfo:
+        """Returns a job's state and result like Agent.get."""
+        request = _requests.get(queue, id)
+        return await self._await_request(request, lambda deadline, stop: _jobs.get(self._transport, request, deadline, stop))
+
+    async def wait(self, queue: str, id: str, *, timeout: float | None = None) -> Any:
+        """Waits for a job's result like Agent.wait. Canceling this call does not cancel the job."""
+        request = _requests.wait(queue, id)
+        stop = Cancellation()
+
+        def wait() -> object:
+            return _jobs.wait(self._transport, request, timeout, stop)
+
+        return await Call(self._waits, wait, stop).result()
+
+    async def cancel(self, queue: str, id: str | None = None, *, key: str | None = None) -> bool:
+        """Removes a job like Agent.cancel, and returns whether there was one. A canceled call may have removed the job."""
+        request = _requests.cancel(queue, id, key)
+        return await self._await_request(request, lambda deadline, stop: _jobs.cancel(self._transport, request, deadline, stop))
 
     async def publish(
         self, topic: str, value: object, *, key: str | None = None, max_age: float | None = None,
@@ -135,16 +166,20 @@ class AsyncAgent(BaseAgent):
         return AsyncBlock(self._waits, acquire, self._transport.url, _requests.subject(request), waits=wait != 0)
 
     async def _await_add(self, request: Request, key: str | None) -> str:
+        return await self._await_request(request, lambda deadline, stop: self._add(request, key, deadline, stop))
+
+    async def _await_request(self, request: Request, send: Callable[[float, Stop], T]) -> T:
+        """Calls send with the deadline of timeout, once it is the request's turn."""
         deadline = time.monotonic() + self._timeout
         stop = Cancellation()
 
-        def add() -> str:
+        def send_in_time() -> T:
             if time.monotonic() >= deadline:
-                raise Unavailable(f"{request.route} to {request.name!r} was not sent within timeout={self._timeout}, "
+                raise Unavailable(f"{_requests.action(request)} was not sent within timeout={self._timeout}, "
                                   f"because {ADDS_MAX} earlier calls were waiting for the agent")
-            return self._add(request, key, deadline, stop)
+            return send(deadline, stop)
 
-        return await Call(self._adds, add, stop).result()
+        return await Call(self._adds, send_in_time, stop).result()
 
     async def _await_work(self, request: Request, handler: AsyncHandler, concurrency: int, stop: asyncio.Event | None) -> None:
         def work(blocking_handler: Handler, cancellation: Stop) -> None:

@@ -10,6 +10,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import contextvars
+import datetime
 import inspect
 import threading
 from typing import Awaitable, Callable
@@ -40,7 +41,16 @@ class AsyncDelivery(Item, AsyncHolding):
         self.attempt: int = delivery.attempt
         """Counts from 1."""
         self.last_error: str | None = delivery.last_error
+        self._delivery = delivery
         AsyncHolding.__init__(self, delivery, on_lost)
+
+    def set_result(self, value: object) -> None:
+        """Sets the job's result like Delivery.set_result. It needs no await."""
+        self._delivery.set_result(value)
+
+    def repeat(self, *, delay: float | None = None, at: datetime.datetime | None = None, key: str | None = None) -> None:
+        """Adds a copy of the job with its completion, like Delivery.repeat. It needs no await."""
+        self._delivery.repeat(delay=delay, at=at, key=key)
 
 
 AsyncHandler = Callable[[AsyncDelivery], Awaitable[object]]

@@ -14,7 +14,8 @@ from ._drain import lock_headers, mark_children
 from ._errors import LatchkeyError, Unavailable, Uncertain, seconds
 from ._hold import Delivery, Hold
 from ._http import GRACE, SILENCE, Request, Response, Transport, duration, persist
-from ._requests import subject
+from ._jobs import enqueue_with_key
+from ._requests import action, subject
 from ._stop import NEVER, Stop
 from ._work import Handler, work
 
@@ -56,11 +57,15 @@ class BaseAgent:
 
     def _add(self, request: Request, key: str | None, deadline: float, stop: Stop = NEVER) -> str:
         """A stop prevents repetitions, and lets the request that was sent finish."""
+        if request.route == "enqueue" and request.params["key"] is not None:
+            if key is not None:
+                raise ValueError("key and idempotency_key cannot be combined: a job has one unique key")
+            return enqueue_with_key(self._transport, request, deadline, stop)
         key = uuid.uuid4().hex if key is None else key
         if not isinstance(key, str):
             raise TypeError(f"idempotency_key={key!r} must be a str")
         keyed = request._replace(headers={"Idempotency-Key": key.encode().decode("latin-1")})  # sent as UTF-8
-        what = f"{request.route} to {request.name!r}"
+        what = action(request)
         sent = False  # by an attempt that may have been applied
 
         def attempt() -> str:

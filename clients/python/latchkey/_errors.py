@@ -39,8 +39,9 @@ class Refused(LatchkeyError):
 class Uncertain(LatchkeyError):
     """The write may have been applied.
 
-    Repeat an enqueue or publish with this idempotency_key, within ten minutes. A release needs no repetition: the lock
-    is free when its lease ends at the latest.
+    Repeat an enqueue or publish with this idempotency_key, within ten minutes. An enqueue with a key and a cancel have none:
+    repeat them unchanged if they are still wanted. A release needs no repetition: the lock is free when its lease ends at
+    the latest.
     """
 
     idempotency_key: str | None = None
@@ -50,6 +51,25 @@ class Gap(LatchkeyError):
     """A subscription may have missed messages. Rebuild what depends on them, then subscribe with after=position."""
 
     position: str
+
+
+class Duplicate(LatchkeyError):
+    """Another job has the key, and nothing was added. To take its place, pass replace=True."""
+
+    id: str
+    """The job that has the key."""
+
+
+class NotFound(LatchkeyError):
+    """The job is not in the queue, and no result is kept. It was canceled, or keep_result was missing or has passed."""
+
+
+class Dead(LatchkeyError):
+    """The job has become a dead letter. The message has its last error."""
+
+
+class Pending(LatchkeyError, TimeoutError):
+    """The job had not ended when the wait did. It is not canceled, so wait again or cancel it."""
 
 
 class Discard(Exception):
@@ -73,11 +93,18 @@ def seconds(name: str, value: float) -> float:
 
 _PROBLEMS: dict[str, type[LatchkeyError]] = {
     "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
-    "uncertain": Uncertain, "unknown-receipt": Uncertain,
+    "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 }
+_UNKNOWN_TO_AGENT = ("no route for ", "unknown parameter ")  # how every release begins those refusals
 
 
 def from_problem(problem: dict[str, Any]) -> LatchkeyError:
     """Returns the error for one of the agent's problem documents."""
     name = problem["type"].removeprefix("urn:latchkey:")
+    if name == "duplicate":
+        duplicate = Duplicate(problem["detail"])
+        duplicate.id = problem.get("id", "")
+        return duplicate
+    if problem["detail"].startswith(_UNKNOWN_TO_AGENT):
+        return Refused(f"{problem['detail']}; upgrade the agent if it is older than this client, or else check its URL")
     return _PROBLEMS.get(name, Uncertain if problem["status"] >= 500 else Refused)(problem["detail"])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import datetime
 import functools
@@ -13,8 +12,10 @@ import weakref
 from types import TracebackType
 from typing import Any, Callable
 
+from ._completion import Completion
 from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
+from ._info import parse_data, parse_time
 from ._process import current_process
 
 MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
@@ -273,9 +274,9 @@ class Item:
         self.uid: str = fields["uid"]
         """Names this job or message and no other, in every delivery. Use it as an idempotency key."""
         self.key: str | None = fields.get("key") or fields.get("group")
-        """The message's key or the job's group."""
+        """The message's key or the job's group. It is not the job's unique key."""
         self.headers: dict[str, str] = fields.get("headers", {})
-        self.data: bytes = fields["data"].encode() if "data" in fields else base64.b64decode(fields["data_base64"])
+        self.data: bytes = parse_data(fields)
         self._time: str = fields["time"]
 
     @functools.cached_property
@@ -289,8 +290,7 @@ class Item:
     @property
     def time(self) -> datetime.datetime:
         """When it was enqueued or published."""
-        whole, _, fraction = self._time.removesuffix("Z").partition(".")
-        return datetime.datetime.fromisoformat(f"{whole}.{fraction:0<6.6}+00:00")
+        return parse_time(self._time)
 
 
 class Message(Item):
@@ -310,7 +310,37 @@ class Delivery(Item, Holding):
         self.attempt: int = first["attempt"]
         """Counts from 1."""
         self.last_error: str | None = first.get("last_error")
+        self._completion = Completion(is_job=response.request.route == "take")
         Holding.__init__(self, transport, response, first, f"{self.id} of {what}", timeout)
+
+    def set_result(self, value: object) -> None:
+        """Sets the job's result, as JSON of at most 1 MiB. It is stored with the completion, if the job has keep_result."""
+        self.check()
+        self._completion.set_result(value)
+
+    def repeat(self, *, delay: float | None = None, at: datetime.datetime | None = None, key: str | None = None) -> None:
+        """Adds a copy of the job with its completion, which is due after delay or at a time. A second call replaces the first.
+
+        If the handler raises, or the job is canceled or replaced, there is no copy. The copy has a new id, and the job's value
+        and options. key gives the copy another unique key, and is required if the job has until="start". If another job has
+        the copy's key, that job continues the series instead.
+        """
+        self.check()
+        self._completion.repeat(delay, at, key)
+
+    def _complete(self) -> None:
+        self._finish("complete", self._completion.params(), self._completion.result)
+
+    def _send(self, request: Request) -> None:
+        """Fails the attempt if a result or a copy is refused, as by an older agent. The worker then continues."""
+        try:
+            super()._send(request)
+        except Refused as error:
+            if request.route != "complete" or not request.params:
+                raise
+            reason = f"the completion was refused, so the attempt has failed: {error}"
+            super()._send(Request("fail", self._receipt, body=reason.encode()))
+            raise Lost(f"{self._what}: {reason}") from error
 
     def __copy__(self) -> Delivery:
         """A copy asks the original whether it is held, because the reading thread updates only that."""

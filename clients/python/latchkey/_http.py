@@ -49,7 +49,7 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = {}
 
     def method(self) -> str:
-        return "GET" if self.route == "subscribe" else "POST"
+        return "GET" if self.route in ("subscribe", "get", "wait") else "POST"
 
     def is_for_lock_or_leadership(self) -> bool:
         return self.route in ("lock", "campaign") and "clock" not in self.params

@@ -2,18 +2,31 @@
 
 from __future__ import annotations
 
+import datetime
 import json
-from typing import Mapping
+from typing import Literal, Mapping
 
 from ._errors import seconds
 from ._http import Request, duration
 
 NOUNS = {"lock": "lock", "campaign": "leadership", "take": "queue", "consume": "topic"}
+ACTIONS = {
+    "enqueue": "enqueue to", "publish": "publish to", "get": "get a job of", "wait": "wait for a job of",
+    "cancel": "cancel a job of",
+}
+ATTEMPTS_MAX = 2**31 - 1  # an agent on any machine accepts it, and no job reaches it
+
+Until = Literal["done", "start"]
 
 
 def subject(request: Request) -> str:
     """Names in messages what a request holds or takes from."""
     return f"{NOUNS[request.route]} {request.name!r}"
+
+
+def action(request: Request) -> str:
+    """Names in messages what a request that holds nothing does."""
+    return f"{ACTIONS[request.route]} {request.name!r}"
 
 
 def lock(name: str) -> Request:
@@ -26,16 +39,40 @@ def lead(name: str, value: object) -> Request:
 
 
 def enqueue(
-    queue: str, value: object, delay: float, group: str | None, priority: int | None, max_length: int | None,
-    headers: Mapping[str, str] | None,
+    queue: str, value: object, *, delay: float, at: datetime.datetime | None, group: str | None, priority: int | None,
+    key: str | None, until: Until | None, replace: bool, attempts: float | None, keep_result: float | None,
+    max_length: int | None, headers: Mapping[str, str] | None,
 ) -> Request:
+    """Sends only the parameters that differ from their defaults, because an older agent refuses those that it lacks."""
+    if isinstance(keep_result, bool):
+        raise TypeError(f"keep_result={keep_result!r} must be a number of seconds, such as 3600")
     return Request("enqueue", queue, {
-        "delay": duration(seconds("delay", delay)),
+        "delay": duration(seconds("delay", delay) or None),
+        "at": timestamp(at),
         "group": group,
         "priority": priority,
+        "key": key,
+        "until": until,
+        "replace": "true" if replace else None,
+        "attempts": _attempts(attempts),
+        "keep-result": None if keep_result is None else duration(seconds("keep_result", keep_result)),
         "max-length": max_length,
         "header": _pairs(headers),
     }, _encode(value))
+
+
+def get(queue: str, id: str) -> Request:
+    return Request("get", queue, {"id": _job_id(id)})
+
+
+def wait(queue: str, id: str) -> Request:
+    return Request("wait", queue, {"id": _job_id(id)})
+
+
+def cancel(queue: str, id: str | None, key: str | None) -> Request:
+    if (id is None) == (key is None):
+        raise TypeError("cancel needs either a job's id or key=")
+    return Request("cancel", queue, {"id": id, "key": key})
 
 
 def publish(topic: str, value: object, key: str | None, max_age: float | None, headers: Mapping[str, str] | None) -> Request:
@@ -54,10 +91,37 @@ def subscribe(topic: str, earliest: bool, max_age: float | None) -> Request:
     return Request("subscribe", topic, {"from": "earliest" if earliest else "latest", "max-age": duration(max_age)})
 
 
+def timestamp(at: datetime.datetime | None) -> str | None:
+    """Refuses a time without a zone, which could be either local or UTC."""
+    if at is None:
+        return None
+    if not isinstance(at, datetime.datetime):
+        raise TypeError(f"at={at!r} must be a datetime")
+    if at.utcoffset() is None:
+        raise ValueError(f"at={at!r} must have a time zone; for local time, pass at.astimezone()")
+    return at.astimezone(datetime.timezone.utc).isoformat()
+
+
+def to_json(value: object) -> bytes:
+    return json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
+
+
+def _job_id(id: str) -> str:
+    if not isinstance(id, str):
+        raise TypeError(f"id={id!r} must be the str that enqueue has returned")
+    return id
+
+
+def _attempts(attempts: float | None) -> str | None:
+    if attempts is None:
+        return None
+    return str(min(attempts, ATTEMPTS_MAX))
+
+
 def _encode(value: object) -> bytes:
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)
-    return json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
+    return to_json(value)
 
 
 def _pairs(headers: Mapping[str, str] | None) -> list[str]:

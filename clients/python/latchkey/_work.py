@@ -75,7 +75,7 @@ def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
         else:
             _run(delivery, handler)
     except (Lost, Uncertain) as error:
-        log.warning("latchkey: %s; it may be delivered again", error)
+        log.warning("latchkey: %s; unless it was canceled, it may be delivered again", error)
 
 
 def _run(delivery: Delivery, handler: Handler) -> None:
@@ -99,7 +99,7 @@ def _run(delivery: Delivery, handler: Handler) -> None:
     else:
         if isinstance(result, concurrent.futures.Future):
             warn_once(_future_warning, delivery, RETURNED_FUTURE)
-        delivery._finish("complete")
+        delivery._complete()
 
 
 def warn_once(once: threading.Lock, delivery: Delivery, text: str) -> None:

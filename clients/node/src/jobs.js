@@ -1,0 +1,145 @@
+// The options of a job, and the calls that name a job by its id or its unique key.
+import { inspect, types } from "node:util";
+
+import { Dead, Pending, Unavailable, Uncertain, isTransient, milliseconds, refuseUnknown } from "./errors.js";
+import { GRACE, SILENCE, duration } from "./http.js";
+import { jobInfo } from "./item.js";
+
+/** An agent on any machine accepts it, and no job reaches it. */
+const ATTEMPTS_MAX = 2 ** 31 - 1;
+/** The milliseconds after which a caller that waits asks again, and so learns of an outage. */
+const WAIT_MAX = 30_000;
+
+/**
+ * @typedef {import("./http.js").Transport} Transport
+ * @typedef {import("./http.js").Request} Request
+ */
+
+/**
+ * Returns only the parameters that differ from their defaults, because an older agent refuses those that it lacks.
+ * @param {Omit<import("../index.js").EnqueueOptions, keyof import("../index.js").AddOptions>} options
+ */
+export function jobParams({ delay, at, group, priority, key, until, replace, attempts, keepResult, maxLength, ...rest }) {
+  refuseUnknown(rest);
+  return {
+    "delay": duration("delay", delay),
+    "at": timestamp(at),
+    group,
+    priority,
+    "key": key ?? undefined,
+    until,
+    "replace": replace ? "true" : undefined,
+    "attempts": attempts && Math.min(attempts, ATTEMPTS_MAX),
+    "keep-result": duration("keepResult", keepResult),
+    "max-length": maxLength,
+  };
+}
+
+/** @param {Date | undefined} at */
+export function timestamp(at) {
+  if (at === undefined) return undefined;
+  if (!types.isDate(at) || Number.isNaN(at.getTime())) throw new TypeError(`at: ${inspect(at)} must be a valid Date`);
+  return at.toISOString();
+}
+
+/** @param {Transport} transport @param {Request} request @returns {Promise<string>} */
+export async function enqueueWithKey(transport, request) {
+  const body = await writeOnce(transport, request, `enqueue to ${JSON.stringify(request.name)}`);
+  return JSON.parse(body).id;
+}
+
+/** @param {Transport} transport @param {string} queue @param {string | {key: string}} job @returns {Promise<boolean>} */
+export async function cancel(transport, queue, job) {
+  const request = { route: "cancel", name: queue, params: typeof job === "string" ? { id: job } : keyParams(job) };
+  const body = await writeOnce(transport, request, `cancel a job of ${JSON.stringify(queue)}`);
+  return JSON.parse(body).removed;
+}
+
+/**
+ * @template T, R
+ * @param {Transport} transport @param {string} queue @param {string} id
+ * @returns {Promise<import("../index.js").JobInfo<T, R>>}
+ */
+export async function get(transport, queue, id) {
+  checkID(id);
+  const deadline = performance.now() + transport.timeout;
+  const attempt = () => exchange(transport, { route: "get", name: queue, params: { id } }, deadline);
+  return jobInfo(await read(transport, `get a job of ${JSON.stringify(queue)}`, attempt, { deadline }));
+}
+
+/**
+ * @template R
+ * @param {Transport} transport @param {string} queue @param {string} id @param {import("../index.js").WaitOptions} options
+ * @returns {Promise<R>}
+ */
+export async function waitForResult(transport, queue, id, options) {
+  if (typeof options !== "object") throw new TypeError("the last argument must be options, such as { timeout }");
+  const { timeout, signal, ...rest } = options;
+  refuseUnknown(rest);
+  checkID(id);
+  const deadline = timeout === undefined ? Infinity : performance.now() + milliseconds("timeout", timeout);
+  const job = `job ${id} of queue ${JSON.stringify(queue)}`;
+  const attempt = async () => {
+    const left = Math.min(Math.max(deadline - performance.now(), 0), WAIT_MAX);
+    const request = { route: "wait", name: queue, params: { id, wait: duration("timeout", left) } };
+    const response = await transport.open(request, left + SILENCE, signal);
+    return response.rest();
+  };
+  do {
+    const body = await read(transport, `wait for a job of ${JSON.stringify(queue)}`, attempt, { deadline, signal });
+    if (body) return resultOf(job, jobInfo(body));
+  } while (performance.now() < deadline);
+  throw new Pending(`${job} has not ended within ${timeout} ms`);
+}
+
+/** @template R @param {string} job @param {import("../index.js").JobInfo<unknown, R>} info */
+function resultOf(job, { state, lastError, result }) {
+  if (state === "dead") throw new Dead(`${job} is a dead letter: ${lastError}`);
+  return /** @type {R} */ (result);
+}
+
+/** @param {{key: string}} job */
+function keyParams(job) {
+  const { key = null, ...rest } = job ?? {};
+  if (key === null) throw new TypeError(`cancel needs a job's id or { key }, not ${inspect(job)}`);
+  refuseUnknown(rest);
+  return { key };
+}
+
+/** @param {string} id */
+function checkID(id) {
+  if (typeof id !== "string") throw new TypeError(`the id ${inspect(id)} must be the string that enqueue has returned`);
+}
+
+/** @param {Transport} transport @param {Request} request @param {number} deadline */
+async function exchange(transport, request, deadline) {
+  const response = await transport.open(request, Math.max(deadline - performance.now(), GRACE));
+  return response.rest();
+}
+
+/**
+ * @param {Transport} transport @param {string} what @param {() => Promise<string>} attempt
+ * @param {{deadline: number, signal?: AbortSignal}} limits
+ */
+async function read(transport, what, attempt, limits) {
+  try {
+    return await transport.persist(what, attempt, { ...limits, despite: isTransient });
+  } catch (cause) {
+    throw cause instanceof Uncertain ? new Unavailable(`${what}: ${cause.message}`, { cause }) : cause; // a read changes nothing
+  }
+}
+
+/**
+ * Repeats only a request that had no effect. A second copy could run a job twice, or undo another caller's change.
+ * @param {Transport} transport @param {Request} request @param {string} what
+ */
+async function writeOnce(transport, request, what) {
+  const deadline = performance.now() + transport.timeout;
+  const attempt = () => exchange(transport, request, deadline);
+  try {
+    return await transport.persist(what, attempt, { deadline, despite: (error) => error instanceof Unavailable });
+  } catch (cause) {
+    if (!(cause instanceof Uncertain)) throw cause;
+    throw new Uncertain(`${what} may have been applied: ${cause.message}; repeat the call if it is still wanted`, { cause });
+  }
+}

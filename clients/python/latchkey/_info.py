@@ -1,0 +1,70 @@
+"""A stored job, and the fields that it shares with a delivery."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import datetime
+import json
+from typing import Any, Literal
+
+
+@dataclasses.dataclass(frozen=True)
+class JobInfo:
+    """A job as Agent.get finds it. Of a job that has left the queue, only the fields up to ended are known."""
+
+    id: str
+    state: Literal["ready", "delayed", "running", "done", "dead"]
+    """delayed includes a wait for a retry. running means that a worker has claimed the job."""
+    result: Any = None
+    """What the handler has passed to set_result."""
+    last_error: str | None = None
+    ended: datetime.datetime | None = None
+    time: datetime.datetime | None = None
+    """When it was enqueued."""
+    due: datetime.datetime | None = None
+    """When its delay or backoff ends."""
+    attempts: int = 0
+    """How many attempts have failed."""
+    priority: int = 0
+    group: str | None = None
+    headers: dict[str, str] = dataclasses.field(default_factory=dict)
+    data: bytes | None = None
+
+    @property
+    def value(self) -> Any:
+        """The data, decoded as JSON. It raises ValueError if they are not JSON."""
+        return None if self.data is None else json.loads(self.data)
+
+
+def parse_info(body: bytes) -> JobInfo:
+    fields = json.loads(body)
+
+    def time(name: str) -> datetime.datetime | None:
+        return parse_time(fields[name]) if name in fields else None
+
+    return JobInfo(
+        id=fields["id"],
+        state=fields["state"],
+        result=fields.get("result"),
+        last_error=fields.get("last_error"),
+        ended=time("ended"),
+        time=time("time"),
+        due=time("due"),
+        attempts=fields.get("attempts", 0),
+        priority=fields.get("priority", 0),
+        group=fields.get("group"),
+        headers=fields.get("headers", {}),
+        data=parse_data(fields) if "time" in fields else None,
+    )
+
+
+def parse_data(fields: dict[str, Any]) -> bytes:
+    data: bytes = fields["data"].encode() if "data" in fields else base64.b64decode(fields["data_base64"])
+    return data
+
+
+def parse_time(text: str) -> datetime.datetime:
+    """Reads a time of the agent, which is in UTC and has up to nine decimals."""
+    whole, _, fraction = text.removesuffix("Z").partition(".")
+    return datetime.datetime.fromisoformat(f"{whole}.{fraction:0<6.6}+00:00")

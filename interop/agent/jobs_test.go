@@ -1,0 +1,112 @@
+package agent
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/interop/harness"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// commitWithoutJobRoutes is that of 0.7.0, the last release whose agent can only enqueue a job.
+const commitWithoutJobRoutes = "921f99d"
+
+// startJobs starts a scenario about jobs after their enqueue, on a queue of its own.
+func (p *programs) startJobs(url, scenario, queueName string) *caller {
+	own := *p
+	own.name = queueName
+	script := "python/tests/jobs.py"
+	switch p.language {
+	case "asyncio":
+		own.env = append(slices.Clone(p.env), "ASYNCIO=1")
+	case "node":
+		script = "node/tests/jobs.mjs"
+	}
+	return own.startScript(url, p.inClients(script), scenario)
+}
+
+func TestClientsFollowReplaceAndCancelJobs(t *testing.T) {
+	t.Parallel()
+	onBothServers(t, 1, func(_ *testing.T, s *site) {
+		a := s.agent(longTTL)
+		eachLanguage(s, func(p *programs) {
+			for _, scenario := range []string{"following", "repeating", "debounced", "canceled", "mistaken"} {
+				p.startJobs(a.URL, scenario, p.language+"-"+scenario).succeed()
+			}
+		})
+	})
+}
+
+func TestResultsPassBetweenLanguages(t *testing.T) {
+	s := newParallelSite(t, 1)
+	g, _ := threeLanguages(s)
+	a := s.agent(longTTL)
+	eachLanguage(s, func(p *programs) {
+		q, err := queue.Open[int64](s.ctx, g.client, p.name)
+		require.NoError(p.t, err)
+		respond := func() {
+			jobs, done, err := q.Receive(s.ctx, 1)
+			require.NoError(p.t, err)
+			defer done()
+			require.NoError(p.t, jobs[0].SetResult(map[string]int64{"sum": jobs[0].Value + 1}))
+			require.NoError(p.t, jobs[0].Ack(s.ctx))
+		}
+		asking := p.startJobs(a.URL, "asking", p.name)
+		respond()
+		asking.expect("21").succeed()
+		if p.language == "node" {
+			asking = p.startJobs(a.URL, "rounded", p.name)
+			respond()
+			asking.succeed()
+		}
+
+		id, err := q.Enqueue(s.ctx, 30, queue.KeepResult(time.Hour))
+		require.NoError(p.t, err)
+		p.startJobs(a.URL, "responding", p.name).succeed()
+		res, err := q.Wait(s.ctx, id)
+		require.NoError(p.t, err)
+		require.Equal(p.t, json.RawMessage(`{"sum":31}`), res.Value)
+	})
+}
+
+func TestClientsDoNotResendAKeyedRequestThatMayHaveBeenApplied(t *testing.T) {
+	t.Parallel()
+	eachLanguage(&site{t: t, ctx: t.Context()}, func(p *programs) {
+		var requests atomic.Int64
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if requests.Add(1)%2 == 0 {
+				panic(http.ErrAbortHandler)
+			}
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusServiceUnavailable)
+			fmt.Fprint(w, `{"type":"urn:latchkey:unavailable","status":503,"detail":"no leader"}`)
+		}))
+		defer server.Close()
+		p.startJobs(server.URL, "uncertain", p.name).succeed()
+		require.EqualValues(p.t, 3*2, requests.Load())
+	})
+}
+
+func TestClientsReportWhatAnOlderAgentLacks(t *testing.T) {
+	program, err := harness.BuildRelease(t.Context(), commitWithoutJobRoutes) // before t.Parallel, like every build
+	if errors.Is(err, harness.ErrNoHistory) {
+		testrun.Missing(t, err)
+	}
+	require.NoError(t, err)
+	s := newParallelSite(t, 1)
+	url := s.releasedAgent(program)
+	eachLanguage(s, func(p *programs) {
+		p.env = []string{"LATCHKEY_AGENT_TOKEN=secret"}
+		p.startJobs(url, "outdated", p.name).succeed()
+	})
+}
