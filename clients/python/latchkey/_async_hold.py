@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Callable
 
 from ._async_call import Call, call_soon, wait_for_holder
 from ._async_cancel import cancel, cancelling, current_task, uncancel
+from ._async_task_group import unwatch_task_groups, watch_task_groups
 from ._errors import LatchkeyError, Lost, Refused
 from ._hold import Hold, Holding, note_entry
 from ._http import log
@@ -153,11 +154,13 @@ class AsyncBlock:
             raise
         _open_blocks.add(self._key)
         task.add_done_callback(self._warn_of_ended_task)
+        watch_task_groups(task)
         return self._held
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         _open_blocks.discard(self._key)
         self._held._task.remove_done_callback(self._warn_of_ended_task)
+        unwatch_task_groups(self._held._task)
         await self._held._exit(error)
 
     if not TYPE_CHECKING:  # so that a type checker still refuses these uses
