@@ -23,7 +23,7 @@ func TestAsyncio(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for _, python := range []string{"python3", "pypy3"} {
-		for _, file := range []string{"cancellation", "closed", "exits", "handlers", "losses", "orders", "resources"} {
+		for _, file := range []string{"cancellation", "closed", "exits", "handlers", "losses", "orders", "resources", "to_thread"} {
 			running.Go(func() {
 				t.Run(python+"/"+file, func(t *testing.T) { runAsyncioTests(t, testrun.Program(t, python), file) })
 			})

@@ -8,23 +8,33 @@ One thread waits for a hold, passes it to the task, and releases it when the blo
 1. The task sets stop without awaiting anything, so no cancellation can prevent the release.
 2. It sets stop only when the body has ended or will never begin, or when the body calls release.
 3. A release needs no further thread, so waiters cannot keep a holder from finishing.
+4. After stop is set, the thread waits for the functions of to_thread before it releases.
 """
 
 from __future__ import annotations
 
 import asyncio
+import functools
 import threading
 from types import TracebackType
-from typing import TYPE_CHECKING, Callable
+from typing import TYPE_CHECKING, Callable, TypeVar
 
 from ._async_call import Call, call_soon, wait_for_holder
 from ._async_cancel import cancel, cancelling, current_task, uncancel
 from ._async_task_group import unwatch_task_groups, watch_task_groups
+from ._async_to_thread import ThreadCalls
 from ._errors import LatchkeyError, Lost, Refused
 from ._hold import Hold, Holding, note_entry
 from ._http import log
 from ._stop import Cancellation, Stop
 from ._threads import Threads
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec  # type checkers bring it along; typing has it since Python 3.10
+
+    P = ParamSpec("P")
+
+T = TypeVar("T")
 
 _BlockKey = tuple["asyncio.Task[object]", str, str]  # the task, the agent's URL, and what is held
 
@@ -45,7 +55,7 @@ class _Mirror(asyncio.Event):
 class AsyncHolding:
     """A view of a Holding from the running loop."""
 
-    def __init__(self, holding: Holding, on_lost: Callable[[], object]) -> None:
+    def __init__(self, holding: Holding, thread_calls: ThreadCalls, on_lost: Callable[[], object]) -> None:
         lost = _Mirror(holding.lost)
         stopping = _Mirror(holding.stopping)
         self.lost: asyncio.Event = lost
@@ -53,6 +63,7 @@ class AsyncHolding:
         self.stopping: asyncio.Event = stopping
         """Set when the hold will end soon: the agent is stopping, or the leader was asked to step down."""
         self._holding = holding
+        self._thread_calls = thread_calls
 
         def report_loss() -> None:
             on_lost()
@@ -65,11 +76,22 @@ class AsyncHolding:
         """Raises Lost unless it is still held. Call it before each side effect, without await."""
         self._holding.check()
 
+    async def to_thread(self, func: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Is asyncio.to_thread, but the release or verdict waits until func has ended, whichever task makes this call.
+
+        If the task is canceled, this call waits for func, logs any exception of func, and then raises the cancellation.
+        A func that still waits for a thread is not started. After a loss, a release, or the end of the block or handler,
+        this call raises Lost and does not start func.
+
+        A loss cannot stop func, so a long func should call check before each step.
+        """
+        return await self._thread_calls.run(self._holding, functools.partial(func, *args, **kwargs))
+
 
 class AsyncHold(AsyncHolding):
     """A lock or leadership inside its async with block."""
 
-    def __init__(self, hold: Hold, call: Call[None], task: asyncio.Task[object]) -> None:
+    def __init__(self, hold: Hold, call: Call[None], thread_calls: ThreadCalls, task: asyncio.Task[object]) -> None:
         self.token: int = hold.token
         """The fencing token, which is larger than that of every earlier holder."""
         self._call = call
@@ -77,10 +99,13 @@ class AsyncHold(AsyncHolding):
         self._is_released = False
         self._has_canceled = False
         self._earlier_cancellations = cancelling(task)
-        super().__init__(hold._holding, self._cancel_body)
+        super().__init__(hold._holding, thread_calls, self._cancel_body)
 
     async def release(self) -> None:
-        """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing."""
+        """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing.
+
+        The release waits for the functions of to_thread.
+        """
         if self._is_released or self._call.is_inherited():
             return
         self._begin_release()
@@ -88,6 +113,7 @@ class AsyncHold(AsyncHolding):
 
     def _begin_release(self) -> None:
         self._is_released = True
+        self._thread_calls.close()
         self._call.stop()
 
     def _cancel_body(self) -> None:
@@ -134,6 +160,7 @@ class AsyncBlock:
         self._what = what
         self._waits = waits
         self._is_entered = False
+        self._thread_calls = ThreadCalls()
 
     async def __aenter__(self) -> AsyncHold:
         task = current_task()
@@ -145,7 +172,7 @@ class AsyncBlock:
             log.warning("latchkey: this task waits for %s inside its own block; it is not reentrant", self._what)
 
         hold, call = await self._wait()
-        self._held = AsyncHold(hold, call, task)
+        self._held = AsyncHold(hold, call, self._thread_calls, task)
         note_entry(hold._holding)
         try:
             self._held.check()
@@ -188,6 +215,7 @@ class AsyncBlock:
                 granted.append(hold)
                 loop.call_soon_threadsafe(decided.set)  # fails if the loop is closed
                 wait_for_holder(stop.wait, loop, self._what)
+                self._thread_calls.wait()
             finally:
                 hold.release()
 

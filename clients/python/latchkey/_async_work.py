@@ -1,7 +1,7 @@
 """Running async handlers.
 
 The worker is that of Agent. Its threads take jobs and send verdicts; their handler starts a task, and blocks until the
-task has ended.
+task and the functions of to_thread have ended.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Awaitable, Callable
 from ._async_call import Call, forwarding, wait_for_holder
 from ._async_cancel import ShutdownDetector, cancel, current_task
 from ._async_hold import AsyncHolding
+from ._async_to_thread import ThreadCalls, wait_despite_cancellations
 from ._hold import Delivery, Item
 from ._stop import Cancellation, Stop
 from ._threads import Threads
@@ -31,7 +32,7 @@ _not_async_warning = threading.Lock()  # taken by the only warning, and never re
 class AsyncDelivery(Item, AsyncHolding):
     """A job or a group's message, which is held while its async handler runs."""
 
-    def __init__(self, delivery: Delivery, on_lost: Callable[[], object]) -> None:
+    def __init__(self, delivery: Delivery, thread_calls: ThreadCalls, on_lost: Callable[[], object]) -> None:
         self.id = delivery.id
         self.uid = delivery.uid
         self.key = delivery.key
@@ -42,7 +43,7 @@ class AsyncDelivery(Item, AsyncHolding):
         """Counts from 1."""
         self.last_error: str | None = delivery.last_error
         self._delivery = delivery
-        AsyncHolding.__init__(self, delivery, on_lost)
+        AsyncHolding.__init__(self, delivery, thread_calls, on_lost)
 
     def set_result(self, value: object) -> None:
         """Sets the job's result like Delivery.set_result. It needs no await."""
@@ -95,27 +96,30 @@ class AsyncWorker:
 
     def _handle(self, delivery: Delivery) -> object:
         outcome: concurrent.futures.Future[object] = concurrent.futures.Future()
+        thread_calls = ThreadCalls()
         try:
-            self._loop.call_soon_threadsafe(self._start, delivery, outcome, context=self._context)
+            self._loop.call_soon_threadsafe(self._start, delivery, thread_calls, outcome, context=self._context)
         except RuntimeError:  # the loop is closed
             self._stop.set()
             raise GiveBack from None
         ended = threading.Event()
         outcome.add_done_callback(lambda _: ended.set())
         wait_for_holder(ended.wait, self._loop, delivery._what)
+        thread_calls.wait()
         return outcome.result()
 
-    def _start(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
-        task = asyncio.create_task(self._call_handler(delivery), name="latchkey " + delivery._what)
+    def _start(self, delivery: Delivery, thread_calls: ThreadCalls, outcome: concurrent.futures.Future[object]) -> None:
+        task = asyncio.create_task(self._call_handler(delivery, thread_calls), name="latchkey " + delivery._what)
         self._tasks[delivery] = task
+        task.add_done_callback(lambda _: thread_calls.close())
         task.add_done_callback(lambda _: self._report(delivery, outcome))
 
-    async def _call_handler(self, delivery: Delivery) -> object:
+    async def _call_handler(self, delivery: Delivery, thread_calls: ThreadCalls) -> object:
         is_stopped = self._stop.is_set() or self._shutdown.has_fired()
         if is_stopped or not delivery._is_held():  # the loop may have been blocked since the job was taken
             raise GiveBack
         task = current_task()
-        result: object = self._handler(AsyncDelivery(delivery, lambda: cancel(task)))
+        result: object = self._handler(AsyncDelivery(delivery, thread_calls, lambda: cancel(task)))
         if not inspect.isawaitable(result) and not isinstance(result, concurrent.futures.Future):
             warn_once(_not_async_warning, delivery, NOT_ASYNC)
         while inspect.isawaitable(result):  # "return send(job)" has not done the work yet
@@ -147,7 +151,5 @@ class AsyncWorker:
 async def _await_thread(future: concurrent.futures.Future[object]) -> object:
     """Keeps waiting after a cancellation, because Future.cancel can succeed while the work runs on."""
     waiter = asyncio.wrap_future(future)
-    while not waiter.done():
-        with contextlib.suppress(asyncio.CancelledError):
-            await asyncio.wait([waiter])
+    await wait_despite_cancellations(waiter)
     return waiter.result()

@@ -1,9 +1,11 @@
 """A loss alone surfaces as Lost, and a cancellation from outside as CancelledError, in any order and any body."""
 
 import asyncio
+import concurrent.futures
 import contextlib
 import itertools
 import sys
+import threading
 import unittest
 
 import latchkey
@@ -55,9 +57,11 @@ class Bodies:
         self.held = None
         self.began = asyncio.Event()
         self.may_end = asyncio.Event()
+        self.thread_may_end = threading.Event()
 
     def end(self):
         self.may_end.set()
+        self.thread_may_end.set()
 
     async def in_sleep(self):
         self.began.set()
@@ -106,6 +110,15 @@ class Bodies:
         async with self.agent.lock(self.name + "-inner"):
             await self.in_finally()
 
+    async def in_to_thread(self):
+        loop = asyncio.get_running_loop()
+
+        def block():
+            loop.call_soon_threadsafe(self.began.set)
+            self.thread_may_end.wait(PATIENCE)
+
+        await self.held.to_thread(block)
+
     if HAS_GROUPS:
         async def in_timeout(self):
             async with asyncio.timeout(PATIENCE):
@@ -142,6 +155,7 @@ class InATask(Case):
         await super().asyncSetUp()
         loop = asyncio.get_running_loop()
         loop.set_debug(False)  # it records a stack for each callback
+        loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
 
     async def surround(self, block):
         await block()
