@@ -8,6 +8,9 @@ import (
 // quotedBytesMax is how much of an invalid name an error quotes.
 const quotedBytesMax = 256
 
+// nameAdvice also reaches the agent's callers, which cannot call Go.
+const nameAdvice = "to make a valid name from any text, use its SHA-256 in hexadecimal, or names.Join in Go"
+
 // NameRule is one requirement for the name that a user gives to a recipe, such as a lock or a queue. A rule returns "" for
 // a valid name, and otherwise the broken requirement, such as `must not contain "/"`.
 type NameRule func(name string) (broken string)
@@ -23,7 +26,7 @@ func CheckName(errName error, name string, rules ...NameRule) error {
 		if len(name) > quotedBytesMax {
 			name = name[:quotedBytesMax] + "..."
 		}
-		return fmt.Errorf("%w: %q %s (names.Join builds a valid name from any text)", errName, name, broken)
+		return fmt.Errorf("%w: %q %s (%s)", errName, name, broken, nameAdvice)
 	}
 	return nil
 }
