@@ -4,6 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 
+import { Deadlock, watch, withLock } from "./burst.js";
 import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
@@ -146,7 +147,8 @@ export class Agent {
     try {
       if (options.signal?.aborted) throw options.signal.reason;
       hold.check();
-      result = await enclosing.run([...outer, holding], () => holder(hold));
+      const run = () => enclosing.run([...outer, holding], () => holder(hold));
+      result = await (request.route === "lock" ? withLock(holding, run) : run());
     } catch (error) {
       const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.ended;
       await holding.finish("release").catch((failure) => {
@@ -172,11 +174,13 @@ export class Agent {
       const response = await this.#transport.open({ ...request, params, headers }, (left ?? Infinity) + SILENCE, signal);
       return Holding.start(this.#transport, response, what);
     };
+    const patience = wait === undefined ? this.#transport.timeout : Infinity;
+    const watched = request.route === "lock" ? watch(attempt, patience) : attempt;
     try {
-      return await this.#transport.persist(what, attempt, { deadline, signal });
+      return await this.#transport.persist(what, watched, { deadline, signal });
     } catch (cause) {
       // What the agent may have granted ends by itself.
-      throw cause instanceof Uncertain ? new Unavailable(`${what}: ${cause.message}`, { cause }) : cause;
+      throw cause instanceof Uncertain || cause instanceof Deadlock ? new Unavailable(`${what}: ${cause.message}`, { cause }) : cause;
     }
   }
 

@@ -21,6 +21,11 @@ export class Duplicate extends LatchkeyError {
   }
 }
 
+/** The agent has as many open requests as its --max-requests allows. */
+export class Busy extends Unavailable {
+  name = "Unavailable";
+}
+
 export class Uncertain extends LatchkeyError {
   /** @type {string | undefined} */
   idempotencyKey;
@@ -71,7 +76,7 @@ export function refuseUnknown(rest) {
 
 /** @type {Record<string, typeof LatchkeyError>} */
 const problems = {
-  "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
+  "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Busy, "unavailable": Unavailable,
   "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 };
 

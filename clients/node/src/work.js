@@ -2,6 +2,7 @@
 import { setMaxListeners } from "node:events";
 import { inspect } from "node:util";
 
+import { withoutLocks } from "./burst.js";
 import { Completion } from "./completion.js";
 import { markChildren } from "./drain.js";
 import { Discard, LatchkeyError, Lost, Retry, Uncertain, refuseUnknown } from "./errors.js";
@@ -58,7 +59,7 @@ export async function work(transport, request, what, { concurrency = 1, signal, 
   markChildren();
   setMaxListeners(0, stopper.signal);
   signal?.addEventListener("abort", stop);
-  await Promise.all(Array.from({ length: concurrency }, loop));
+  await Promise.all(Array.from({ length: concurrency }, () => withoutLocks(loop)));
   signal?.removeEventListener("abort", stop);
   if (errors.length > 0) throw errors[0];
 }

@@ -10,6 +10,7 @@ import time
 import uuid
 from typing import Any
 
+from ._burst import Deadlock, watch
 from ._drain import lock_headers, mark_children
 from ._errors import LatchkeyError, Unavailable, Uncertain, seconds
 from ._hold import Delivery, Hold
@@ -50,9 +51,11 @@ class BaseAgent:
             response = self._transport.open(request._replace(params=params, headers=headers), timeout, stop)
             return Hold(self._transport, response, self._first_line(response), what, self._timeout)
 
+        patience = self._timeout if wait is None else math.inf
+        watched = watch(attempt, patience) if request.route == "lock" else attempt
         try:
-            return persist(what, attempt, deadline=deadline, stop=stop)
-        except Uncertain as error:  # what the agent may have granted ends by itself
+            return persist(what, watched, deadline=deadline, stop=stop)
+        except (Deadlock, Uncertain) as error:  # what the agent may have granted ends by itself
             raise Unavailable(f"{what}: {error}") from error
 
     def _add(self, request: Request, key: str | None, deadline: float, stop: Stop = NEVER) -> str:

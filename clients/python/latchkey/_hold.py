@@ -12,6 +12,7 @@ import weakref
 from types import TracebackType
 from typing import Any, Callable
 
+from ._burst import note_holder, note_release
 from ._completion import Completion
 from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
@@ -202,6 +203,7 @@ class Hold:
     def release(self) -> None:
         """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing."""
         _entered.pop(self._holding, None)
+        note_release(self._holding)
         if not self._holding._finished:
             self._holding._finish("release")
 
@@ -242,6 +244,7 @@ def holds_anything() -> bool:
 def note_entry(holding: Holding) -> None:
     """Records for check_reentry that this thread has entered a block. Hold.release removes the record."""
     _entered[holding] = threading.get_ident()
+    note_holder(holding)
 
 
 def check_reentry(transport: Transport, what: str) -> None:
