@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -46,7 +47,7 @@ func TestClientsKeepWaitingWhileABurstMakesProgress(t *testing.T) {
 func runBursts(t *testing.T, limit int, scenarios []string, only map[string][]string) {
 	s := newParallelSite(t, 1)
 	c := s.lastingClient()
-	ctx, cancel := context.WithTimeout(s.ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(s.ctx, 2*time.Minute)
 	defer cancel()
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -55,7 +56,7 @@ func runBursts(t *testing.T, limit int, scenarios []string, only map[string][]st
 			running.Go(func() {
 				t.Run(language+"/"+scenario, func(t *testing.T) {
 					a := agent.New(c, agent.Config{MaxRequests: limit})
-					server := httptest.NewServer(&refusingAgent{agent: a, refusals: make(map[string]refusals)})
+					server := httptest.NewServer(newRefusingAgent(a))
 					t.Cleanup(func() {
 						a.Shutdown(t.Context())
 						server.Close()
@@ -74,57 +75,75 @@ func runBursts(t *testing.T, limit int, scenarios []string, only map[string][]st
 //   - busy: refused as busy for refusalTime.
 //   - outage: refused as unavailable for refusalTime, with the same text.
 //   - flapping: the two in turn.
+//   - paced: like busy, but each refusal waits for a request with a new path. So a stall of the cluster, which stops the
+//     caller's progress, also stops the refusals.
 //   - cut: the response ends after a second.
 type refusingAgent struct {
-	agent http.Handler
+	agent   http.Handler
+	newPath chan struct{}
 
-	mu       sync.Mutex
-	refusals map[string]refusals // by path
+	mu    sync.Mutex
+	paths map[string]arrivals
 }
 
-type refusals struct {
+// arrivals describes the requests for one path.
+type arrivals struct {
 	first, last time.Time
 	count       int
 }
 
-func (a *refusingAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	fault := path.Base(r.URL.Path)
-	switch fault {
-	case "cut":
-		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
-		defer cancel()
-		r = r.WithContext(ctx)
-	case "busy", "outage", "flapping":
-		n, refused := a.refuse(r.URL.Path)
-		if !refused {
-			break
-		}
-		kind, status := "busy", http.StatusTooManyRequests
-		if fault == "outage" || fault == "flapping" && n%2 == 0 {
-			kind, status = "unavailable", http.StatusServiceUnavailable
-		}
-		w.Header().Set("Content-Type", "application/problem+json")
-		w.WriteHeader(status)
-		fmt.Fprintf(w, `{"type":"urn:latchkey:%s","status":%d,"detail":"%d requests of this kind are open, which is the agent's limit"}`,
-			kind, status, burstLimit)
-		return
-	}
-	a.agent.ServeHTTP(w, r)
+func newRefusingAgent(a http.Handler) *refusingAgent {
+	return &refusingAgent{agent: a, newPath: make(chan struct{}), paths: make(map[string]arrivals)}
 }
 
-// refuse counts a refusal, unless the earlier ones span refusalTime.
-func (a *refusingAgent) refuse(path string) (count int, refused bool) {
+func (a *refusingAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	earlier := a.record(r.URL.Path)
+	refuses := earlier.last.Sub(earlier.first) < refusalTime
+	switch fault := path.Base(r.URL.Path); {
+	case fault == "cut":
+		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+		defer cancel()
+		a.agent.ServeHTTP(w, r.WithContext(ctx))
+	case !refuses:
+		a.agent.ServeHTTP(w, r)
+	case fault == "outage", fault == "flapping" && earlier.count%2 == 1:
+		refuseBurst(w, "unavailable", http.StatusServiceUnavailable)
+	case fault == "busy", fault == "flapping", fault == "paced" && a.awaitNewPath():
+		refuseBurst(w, "busy", http.StatusTooManyRequests)
+	default:
+		a.agent.ServeHTTP(w, r)
+	}
+}
+
+// record counts a request, and returns the earlier ones with its path.
+func (a *refusingAgent) record(urlPath string) arrivals {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r := a.refusals[path]
-	if r.last.Sub(r.first) >= refusalTime {
-		return r.count, false
+	earlier := a.paths[urlPath]
+	now := time.Now()
+	a.paths[urlPath] = arrivals{first: cmp.Or(earlier.first, now), last: now, count: earlier.count + 1}
+	if earlier.count == 0 {
+		select {
+		case a.newPath <- struct{}{}:
+		default:
+		}
 	}
-	r.last = time.Now()
-	if r.count == 0 {
-		r.first = r.last
+	return earlier
+}
+
+// awaitNewPath reports whether a request with a new path arrives within refusalTime.
+func (a *refusingAgent) awaitNewPath() bool {
+	select {
+	case <-a.newPath:
+		return true
+	case <-time.After(refusalTime):
+		return false
 	}
-	r.count++
-	a.refusals[path] = r
-	return r.count, true
+}
+
+func refuseBurst(w http.ResponseWriter, kind string, status int) {
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, `{"type":"urn:latchkey:%s","status":%d,"detail":"%d requests of this kind are open, which is the agent's limit"}`,
+		kind, status, burstLimit)
 }

@@ -7,7 +7,7 @@ import { Agent, Unavailable } from "../src/index.js";
 /** The agent's limit. */
 const LIMIT = 4;
 const TIMEOUT = 500;
-/** Longer than a loaded machine takes for a lock. */
+/** Longer than a loaded machine takes to read a refusal. */
 const PROGRESS_TIMEOUT = 2000;
 const ADVICE = new RegExp(`^Unavailable: .*${LIMIT} requests .* limit.* fewer .*--max-requests`);
 
@@ -62,7 +62,7 @@ const scenarios = {
 
   async gaining() {
     let isDone = false;
-    const nested = nest("busy").then(() => (isDone = true));
+    const nested = nest("paced").then(() => (isDone = true));
     const releases = [];
     while (!isDone) {
       releases.push(await keep(releases.length));
@@ -74,7 +74,7 @@ const scenarios = {
   async releasing() {
     const releases = await Promise.all(Array.from({ length: 40 }, (_, i) => keep(i)));
     let isDone = false;
-    const nested = nest("busy").then(() => (isDone = true));
+    const nested = nest("paced").then(() => (isDone = true));
     for (const release of releases) {
       await release();
       if (!isDone) await sleep(150);

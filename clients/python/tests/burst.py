@@ -10,7 +10,7 @@ from common import expect, name, scenario
 
 LIMIT = 4  # of the agent
 TIMEOUT = 0.5
-PROGRESS_TIMEOUT = 2  # longer than a loaded machine takes for a lock
+PROGRESS_TIMEOUT = 2  # longer than a loaded machine takes to read a refusal
 ADVICE = f"{LIMIT} requests .* limit.* fewer .*--max-requests"
 
 agent = latchkey.Agent(timeout=PROGRESS_TIMEOUT if scenario in ("gaining", "releasing") else TIMEOUT)
@@ -72,7 +72,7 @@ def single():
 
 
 def gaining():
-    nested = pool.submit(nest, "busy")
+    nested = pool.submit(nest, "paced")
     holds = []
     while not nested.done():
         holds.append(lock(len(holds), wait=60))
@@ -83,7 +83,7 @@ def gaining():
 
 def releasing():
     holds = [lock(i) for i in range(40)]
-    nested = pool.submit(nest, "busy")
+    nested = pool.submit(nest, "paced")
     while holds and not nested.done():
         holds.pop().release()
         time.sleep(0.15)

@@ -9,7 +9,7 @@ from common import expect, name, scenario
 
 LIMIT = 4  # of the agent
 TIMEOUT = 0.5
-PROGRESS_TIMEOUT = 2  # longer than a loaded machine takes for a lock
+PROGRESS_TIMEOUT = 2  # longer than a loaded machine takes to read a refusal
 ADVICE = f"{LIMIT} requests .* limit.* fewer .*--max-requests"
 
 agent = latchkey.AsyncAgent(timeout=PROGRESS_TIMEOUT if scenario in ("gaining", "releasing") else TIMEOUT)
@@ -62,7 +62,7 @@ async def single():
 
 
 async def gaining():
-    nested = asyncio.create_task(nest("busy"))
+    nested = asyncio.create_task(nest("paced"))
     async with contextlib.AsyncExitStack() as stack:
         names = itertools.count()
         while not nested.done():
@@ -74,7 +74,7 @@ async def gaining():
 async def releasing():
     async with contextlib.AsyncExitStack() as stack:
         holds = [await stack.enter_async_context(lock(i)) for i in range(40)]
-        nested = asyncio.create_task(nest("busy"))
+        nested = asyncio.create_task(nest("paced"))
         while holds and not nested.done():
             await holds.pop().release()
             await asyncio.sleep(0.15)
