@@ -29,13 +29,18 @@ var burstScripts = map[string]string{
 }
 
 func TestClientsEndADeadlockedBurst(t *testing.T) {
-	only := map[string][]string{"python": {"without_block", "passed_on"}, "asyncio": {"children"}}
+	only := map[string][]string{
+		"python":  {"without_block", "passed_on"},
+		"asyncio": {"children", "deadlock_inside_lock"},
+		"node":    {"deadlock_inside_lock"},
+	}
 	runBursts(t, burstLimit, []string{"deadlock"}, only)
 }
 
 func TestClientsKeepWaitingWithoutADeadlock(t *testing.T) {
 	scenarios := []string{"single", "bystander", "ended", "outage", "flapping", "contended", "with_wait", "leading", "leader", "handler"}
-	runBursts(t, burstLimit, scenarios, map[string][]string{"python": {"lost", "forked"}})
+	only := map[string][]string{"python": {"lost", "forked"}, "asyncio": {"single_inside_lock"}, "node": {"single_inside_lock"}}
+	runBursts(t, burstLimit, scenarios, only)
 }
 
 func TestClientsKeepWaitingWhileABurstMakesProgress(t *testing.T) {

@@ -6,6 +6,7 @@
 // 2. The agent has refused it as busy for timeout, with no other outcome in between.
 // 3. The process has gained or released no lock in that time.
 //
+// The enclosing locks do not count while a sibling call holds a lock inside all of them, because the sibling's release makes room.
 // A handler inherits no locks from its worker's caller. The Python client has the same rule.
 import { AsyncLocalStorage } from "node:async_hooks";
 
@@ -18,6 +19,12 @@ import { Busy } from "./errors.js";
  * @type {AsyncLocalStorage<Holding[]>}
  */
 const own = new AsyncLocalStorage();
+
+/**
+ * The locks whose callbacks are running. Each has the locks that enclosed its call.
+ * @type {Map<Holding, Holding[]>}
+ */
+const running = new Map();
 
 /** When this process last gained or released a lock. */
 let lastProgress = -Infinity;
@@ -44,7 +51,7 @@ export function watch(attempt, timeout) {
       const now = performance.now();
       busySince = Math.min(busySince, now);
       const stalled = now - Math.max(busySince, lastProgress);
-      if (stalled < timeout || ownLocks().length === 0) throw cause;
+      if (stalled < timeout || !isNested()) throw cause;
       throw new Deadlock(`${cause.message}; the caller holds another lock, and this process has gained or released none for ` +
         `${timeout} ms; start fewer at once, or raise the agent's --max-requests`, { cause });
     }
@@ -56,9 +63,12 @@ export function watch(attempt, timeout) {
  * @template R @param {Holding} holding @param {() => R} callback
  */
 export async function withLock(holding, callback) {
+  const outer = ownLocks();
+  running.set(holding, outer);
   try {
-    return await own.run([...ownLocks(), holding], callback);
+    return await own.run([...outer, holding], callback);
   } finally {
+    running.delete(holding);
     lastProgress = performance.now();
   }
 }
@@ -69,6 +79,13 @@ export async function withLock(holding, callback) {
  */
 export function withoutLocks(callback) {
   return own.getStore() ? own.run([], callback) : callback(); // the first run slows down every promise of the process
+}
+
+/** Reports whether the running code holds locks, and no sibling call holds a lock inside all of them. */
+function isNested() {
+  const locks = ownLocks();
+  const hasSibling = [...running.values()].some((outer) => locks.every((holding) => outer.includes(holding)));
+  return locks.length > 0 && !hasSibling;
 }
 
 /** Returns the locks that the running code still holds. */

@@ -41,12 +41,12 @@ async function keep(suffix) {
 }
 
 const scenarios = {
-  async deadlock() {
+  async deadlock(room = LIMIT) {
     const full = event();
     let entered = 0;
     const transfer = (i) => lock(`from${i}`, async () => {
       entered++;
-      if (entered === LIMIT) full.set();
+      if (entered === room) full.set();
       await full;
       await take(`to${i}`);
     });
@@ -59,6 +59,10 @@ const scenarios = {
   },
 
   single: () => Promise.all(burst((i) => lock(i, () => sleep(i < LIMIT ? 2000 : 0)))),
+
+  single_inside_lock: () => lock("outer", scenarios.single),
+
+  deadlock_inside_lock: () => lock("outer", () => scenarios.deadlock(LIMIT - 1)),
 
   async gaining() {
     let isDone = false;

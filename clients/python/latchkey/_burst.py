@@ -7,7 +7,8 @@ The first locks of a burst can fill the agent, which then refuses every holder's
 3. The process has gained or released no lock in that time.
 
 A task or thread also holds the locks of the context that it has inherited, until those end, because a block may be awaiting its
-child task. A handler inherits none. The Node client has the same rule.
+child task. Such locks do not count while a sibling holds a lock inside all of them, because the sibling's release makes room.
+A handler inherits no locks. The Node client has the same rule.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ if TYPE_CHECKING:
 
 # The references are weak, because a Holding keeps its Agent's connections open.
 _own: contextvars.ContextVar[tuple[weakref.ref[Holding], ...]] = contextvars.ContextVar("latchkey locks", default=())
-_unreleased: weakref.WeakSet[Holding] = weakref.WeakSet()  # the locks of every Agent, without leaderships and jobs
+# The locks of every Agent, without leaderships and jobs. Each has the locks that its caller held when it was granted.
+_unreleased: weakref.WeakKeyDictionary[Holding, frozenset[Holding]] = weakref.WeakKeyDictionary()
 _last_progress = -math.inf  # when this process last gained or released a lock
 
 
@@ -47,7 +49,7 @@ def watch(attempt: Callable[[], Hold], timeout: float) -> Callable[[], Hold]:
             now = time.monotonic()
             busy_since = min(busy_since, now)
             stalled = now - max(busy_since, _last_progress)
-            if stalled >= timeout and _own_locks():
+            if stalled >= timeout and _is_nested():
                 raise Deadlock(f"{error}; the caller holds another lock, and this process has gained or released none for "
                                f"timeout={timeout}; start fewer at once, or raise the agent's --max-requests") from error
             raise
@@ -55,7 +57,7 @@ def watch(attempt: Callable[[], Hold], timeout: float) -> Callable[[], Hold]:
             busy_since = math.inf
             raise
         _note_progress()
-        _unreleased.add(hold._holding)
+        _unreleased[hold._holding] = frozenset(_own_locks())
         note_holder(hold._holding)
         return hold
 
@@ -71,8 +73,7 @@ def note_holder(holding: Holding) -> None:
 
 def note_release(holding: Holding) -> None:
     """Records the first release of a lock. It ignores a leadership."""
-    if holding in _unreleased:
-        _unreleased.discard(holding)
+    if _unreleased.pop(holding, None) is not None:
         _note_progress()
 
 
@@ -90,6 +91,14 @@ def without_locks() -> Iterator[None]:
 def _note_progress() -> None:
     global _last_progress
     _last_progress = time.monotonic()
+
+
+def _is_nested() -> bool:
+    """Returns whether the calling task or thread holds locks, and no sibling holds a lock inside all of them."""
+    own = frozenset(_own_locks())
+    unreleased = (reference() for reference in _unreleased.keyrefs())  # a copy, because other threads change it
+    others = (h for h in unreleased if h is not None and h not in own)
+    return bool(own) and not any(own <= _unreleased.get(other, frozenset()) for other in others)
 
 
 def _own_locks() -> list[Holding]:

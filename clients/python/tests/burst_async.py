@@ -34,14 +34,14 @@ async def take_after(event, suffix):
     await take(suffix)
 
 
-async def deadlock(start=lambda call: call):
+async def deadlock(start=lambda call: call, room=LIMIT):
     entered = []
     full = asyncio.Event()
 
     async def transfer(i):
         async with lock(f"from{i}"):
             entered.append(i)
-            if len(entered) == LIMIT:
+            if len(entered) == room:
                 full.set()
             await start(take_after(full, f"to{i}"))
 
@@ -59,6 +59,16 @@ async def children():
 
 async def single():
     await asyncio.gather(*(take(i, 2 if i < LIMIT else 0) for i in range(LIMIT + 1)))
+
+
+async def single_inside_lock():
+    async with lock("outer"):
+        await single()
+
+
+async def deadlock_inside_lock():
+    async with lock("outer"):
+        await deadlock(room=LIMIT - 1)
 
 
 async def gaining():
