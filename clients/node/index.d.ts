@@ -228,7 +228,12 @@ export type WithOptions<O, F> = [callback: F] | [options: O, callback: F];
 
 export class Agent {
   constructor(options?: AgentOptions);
-  /** Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early. */
+  /**
+   * Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early.
+   *
+   * Without `wait`, it rejects with Unavailable if it is called inside another lock's callback, a full agent has refused it for
+   * the Agent's `timeout`, and the process has gained or released no lock in that time.
+   */
   lock<R>(name: string, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Is lock for a leadership. As in Go, a value that is a string or bytes is stored unchanged, and others as JSON. */
   lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;

@@ -56,7 +56,11 @@ class Agent(BaseAgent):
     """
 
     def lock(self, name: str, *, wait: float | None = None) -> Hold:
-        """Returns once the lock is held. After wait it raises Held, or Unavailable in an outage; 0 tries once."""
+        """Returns once the lock is held. After wait it raises Held, or Unavailable in an outage; 0 tries once.
+
+        Without wait, it raises Unavailable if its thread holds another lock, a full agent has refused it for timeout, and the
+        process has gained or released no lock in that time.
+        """
         return self._hold(_requests.lock(name), wait)
 
     def lead(self, name: str, value: object = "", *, wait: float | None = None) -> Hold:

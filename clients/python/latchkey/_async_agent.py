@@ -33,13 +33,15 @@ class AsyncAgent(BaseAgent):
 
     Tasks and event loops may share it, and it may be forked or pickled by the rules of Agent. It needs no closing.
 
-    Use async with for lock and lead, async for over subscribe, and await for the other calls and a hold's release. stop, lost
-    and stopping are asyncio.Events. check, set_result and repeat need no await.
+    Use async with for lock and lead, async for over subscribe, and await for the other calls and a hold's release and
+    to_thread. stop, lost and stopping are asyncio.Events. check, set_result and repeat need no await.
 
     What a cancellation does:
 
     - A wait for a lock or leadership ends at the agent, and nothing stays held.
     - A block releases its lock or leadership when the body has ended, including its finally clauses.
+    - The to_thread of a hold, job or message waits for its function, and then raises the cancellation. If that call is in
+      another task, as with gather, the block or handler can end first. The release or completion still waits for the function.
     - work and consume cancel their handlers and await them. The jobs go back without counting an attempt. To let the handlers
       finish, set stop instead.
     - An enqueue, publish or cancel may have been applied. To repeat one that adds work, give both calls the same
@@ -52,18 +54,22 @@ class AsyncAgent(BaseAgent):
 
     A loss cancels the task that entered the block:
 
-    - Code can swallow the cancellation, as asyncio.wait_for sometimes does before Python 3.12. So call check in loops.
+    - Code can swallow the cancellation, as asyncio.wait_for sometimes does before Python 3.12, and a failing TaskGroup
+      before 3.13. So call check in loops.
     - As with asyncio.timeout, do not keep a block open across a generator's yield, except in a context manager.
-    - Before Python 3.11, asyncio does not count cancellations. A task that is canceled just as it loses its hold gets Lost.
-    - On Python 3.11 and 3.12, a body that has caught the failure of a TaskGroup can get CancelledError instead of Lost.
+    - A task that is also canceled from outside gets CancelledError. Before Python 3.11 it gets Lost, because asyncio does
+      not count cancellations.
+    - On Python 3.11 and 3.12, a TaskGroup that fails can leave Task.cancelling raised. An open block wraps its task's cancel
+      method to correct that count.
 
     Limits:
 
-    - Each wait has a connection and a thread, and each hold or running job has a second thread. None of them uses the loop's
+    - Each wait has a connection and a thread, and each hold or running job has a second thread. Only to_thread uses the loop's
       executor. They share the GIL with the loop, so thousands of calls or hundreds of cancellations at once delay the loop.
     - Beyond the agent's --max-requests (1,024), a call repeats its request as in an outage. It raises Unavailable if its wait
-      or timeout ends.
-    - Near ulimit -n, a wait for a lock or leadership behaves in the same way, to leave a sixteenth of the descriptors to holders.
+      or timeout ends, or if it is a nested lock as in Agent.lock. A task that is created inside a block counts as a holder.
+    - Near ulimit -n, a wait for a lock, a leadership or a result repeats its request too, to leave a sixteenth of the
+      descriptors to holders.
     - At most 64 calls of enqueue, publish, get and cancel are sent at once. Others wait, within their timeout.
     - After the process was paused, check blocks the loop for at most 2 s, until the hold is confirmed or lost.
     """
