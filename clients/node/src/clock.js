@@ -8,38 +8,66 @@
 //    only in seconds can lengthen the promise of a late line by up to a second.
 // 3. A request that has waited is too long a round trip. If its first line does not fit a verified estimate, the client
 //    requests the agent's time. If that fails, the promise counts from the request.
+// 4. A round trip is prompt, and a line fits, only if both the wall clock and the monotonic clock show it.
+//
+// This gives the skew with which a hold begins. promise.js follows it from there.
 
 /** The milliseconds by which a time that the agent gives in milliseconds can be wrong. */
 const ROUNDING = 2;
 /** The milliseconds within which a round trip verifies the estimate. */
-const PROMPT = 200;
+export const PROMPT = 200;
 /** The milliseconds that a first line may look old and still fit the estimate. */
 const AGE_MAX = 500;
 const MEASUREMENTS_MAX = 3;
 
-export class RoundTrip {
-  #resolution;
+/**
+ * @typedef {{wall: number, monotonic: number}} Instant One time by both clocks of this machine.
+ * @typedef {{wall: number, monotonic: number}} Skew Each clock of this machine minus the agent's.
+ */
 
+/** @returns {Instant} */
+export function instant() {
+  const monotonic = performance.now(); // first, so that a pause between the two can only shorten a promise
+  return { wall: Date.now(), monotonic };
+}
+
+/**
+ * Changes when the wall clock is set, and when the machine is suspended.
+ * @param {Instant | Skew} clocks
+ */
+export function offset({ wall, monotonic }) {
+  return wall - monotonic;
+}
+
+/** @param {Instant} local @param {number} agentTime @returns {Skew} */
+export function minus({ wall, monotonic }, agentTime) {
+  return { wall: wall - agentTime, monotonic: monotonic - agentTime };
+}
+
+export class RoundTrip {
   /**
-   * Takes three Unix times. sent and received are from this machine's clock, and agentTime is rounded down to the resolution.
-   * @param {number} sent @param {number} agentTime @param {number} received
+   * agentTime is a Unix time, rounded down to the resolution.
+   * @param {Instant} sent @param {number} agentTime @param {Instant} received
    */
   constructor(sent, agentTime, received, resolution = ROUNDING) {
-    this.#resolution = resolution;
-    this.isPrompt = sent <= received && received <= sent + PROMPT;
-    this.leastSkew = sent - agentTime;
-    this.greatestSkew = received - agentTime;
+    const byWall = received.wall - sent.wall;
+    this.isPrompt = 0 <= byWall && byWall <= PROMPT && received.monotonic - sent.monotonic <= PROMPT;
+    this.leastSkew = minus(sent, agentTime);
+    /** Is leastSkew, less what the rounding of agentTime may have added. */
+    this.provenSkew = minus(sent, agentTime + resolution);
+    this.greatestSkew = minus(received, agentTime);
   }
 
-  /** @param {number} skew */
+  /** @param {Skew} skew */
   allows(skew) {
-    return this.leastSkew - this.#resolution <= skew && skew <= this.greatestSkew + ROUNDING;
+    return this.provenSkew.wall <= skew.wall && skew.wall <= this.greatestSkew.wall + ROUNDING;
   }
 }
 
-/** Estimates the skew: this clock minus the agent's. */
+/** Estimates the skew. */
 export class Clock {
-  #skew = 0;
+  /** monotonic has no meaning until it is verified. */
+  #skew = { wall: 0, monotonic: 0 };
   #isVerified = false;
 
   /**
@@ -49,14 +77,16 @@ export class Clock {
   async skew(firstLine, requestTime) {
     if (firstLine.isPrompt) this.#verify(firstLine);
     else if (!this.#fits(firstLine)) await this.#measure(requestTime);
-    this.#skew = Math.min(this.#skew, firstLine.greatestSkew + ROUNDING);
+    const { wall, monotonic } = firstLine.greatestSkew;
+    this.#skew = { wall: Math.min(this.#skew.wall, wall + ROUNDING), monotonic: Math.min(this.#skew.monotonic, monotonic + ROUNDING) };
     return this.#skew;
   }
 
   /** @param {RoundTrip} firstLine */
   #fits(firstLine) {
-    const age = firstLine.greatestSkew - this.#skew;
-    return this.#isVerified && -PROMPT <= age && age <= AGE_MAX;
+    const { wall, monotonic } = firstLine.greatestSkew;
+    const ages = [wall - this.#skew.wall, monotonic - this.#skew.monotonic];
+    return this.#isVerified && ages.every((age) => -PROMPT <= age && age <= AGE_MAX);
   }
 
   /**
@@ -74,7 +104,8 @@ export class Clock {
 
   /** @param {RoundTrip} trip */
   #verify(trip) {
-    if (!trip.allows(this.#skew)) this.#skew = trip.leastSkew;
+    const { wall } = trip.allows(this.#skew) ? this.#skew : trip.leastSkew;
+    this.#skew = { wall, monotonic: wall - offset(trip.leastSkew) };
     this.#isVerified = true;
   }
 }

@@ -1,11 +1,13 @@
 // What a caller holds or receives.
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
+import { instant } from "./clock.js";
 import { Lost, Refused, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
 import { GRACE, SILENCE } from "./http.js";
+import { HoldPromise } from "./promise.js";
 
-/** The milliseconds by which a holder is told before the agent's promise ends. */
-const MARGIN = 200;
+/** The milliseconds between two looks at the wall clock. A timer does not count a suspension. */
+const LOOK_INTERVAL = 100;
 /** A verdict is sent at most this often while the agent keeps the hold, with a pause of that many milliseconds. */
 const VERDICT_ATTEMPTS = 100;
 const VERDICT_PAUSE = 250;
@@ -13,8 +15,11 @@ const VERDICT_PAUSE = 250;
 const CATCH_UP_TURNS = 20;
 const UNCONFIRMED = "the agent has not confirmed it in time, or the event loop was blocked; after a long block, " +
   'let the loop run with "await confirm()" before using "check" or "signal", or raise the agent\'s --ttl for promises of up to 10 s';
+const OVERDUE = "its promise has ended while the machine was suspended, or the clock was set forward";
 
 /**
+ * @typedef {import("./clock.js").Instant} Instant
+ * @typedef {import("./clock.js").Skew} Skew
  * @typedef {import("./http.js").Transport} Transport
  * @typedef {import("./http.js").Response} Response
  * @typedef {import("./item.js").ItemFields} ItemFields
@@ -35,13 +40,21 @@ export function holdsAnything() {
 
 /** Something that is held. It reads its connection in the background, whatever the program keeps a reference to. */
 export class Holding {
+  /**
+   * Looks at all holds, and runs only while there are any.
+   * @type {NodeJS.Timeout | undefined}
+   */
+  static #watchdog;
+
   #transport;
   #response;
   #aborter = new AbortController();
   #stopper = new AbortController();
-  /** This clock minus the agent's. */
-  #skew;
-  #deadline = 0;
+  #promise;
+  /** What #promise need not be corrected by. */
+  #measured;
+  /** At the last look, with no line since. */
+  #isOverdue = false;
   /** When the next line is due. */
   #nextLine = 0;
   /**
@@ -68,15 +81,25 @@ export class Holding {
     return holding;
   }
 
-  /** @param {Transport} transport @param {Response} response @param {Line} first @param {number} skew @param {string} what */
+  static #lookAtAll() {
+    const now = instant();
+    for (const holding of held) holding.#look(now);
+    if (held.size > 0) return;
+    clearInterval(Holding.#watchdog);
+    Holding.#watchdog = undefined;
+  }
+
+  /** @param {Transport} transport @param {Response} response @param {Line} first @param {Skew} skew @param {string} what */
   constructor(transport, response, first, skew, what) {
     this.#transport = transport;
     this.#response = response;
-    this.#skew = skew;
+    this.#promise = new HoldPromise(skew);
+    this.#measured = transport.remeasurer.latest;
     this.first = first;
     this.what = first.id ? `${first.id} of ${what}` : what;
     this.#extend(first);
     held.add(this);
+    Holding.#watchdog ??= setInterval(Holding.#lookAtAll, LOOK_INTERVAL).unref();
     void this.#read();
   }
 
@@ -94,7 +117,7 @@ export class Holding {
    * still keeps it, because the code that asked may stop halfway, and its return must not complete the work.
    */
   get lost() {
-    if (this.#behind) this.#lose(this.#stopCause ?? UNCONFIRMED);
+    if (this.#behind) this.#lose(this.#stopCause ?? this.#whyBehind);
     return this.#lost;
   }
 
@@ -154,12 +177,16 @@ export class Holding {
 
   /** Whether the last promise that was read has ended. After a blocked event loop, unread lines may extend it. */
   get #behind() {
-    return !this.#end && performance.now() >= this.#deadline;
+    return !this.#end && this.#promise.hasEnded(instant());
+  }
+
+  get #whyBehind() {
+    return performance.now() + LOOK_INTERVAL < this.#promise.deadline.monotonic ? OVERDUE : UNCONFIRMED;
   }
 
   /**
-   * Returns when the hold is promised or lost. #read decides that by the time that the next line is due, unless each turn of
-   * a busy event loop finds another line that has expired.
+   * Returns when the hold is promised or lost. #read or #look decides that by the time that the next line is due, unless each
+   * turn of a busy event loop finds another line that has expired.
    */
   async #catchUp() {
     const end = performance.now() + SILENCE;
@@ -213,18 +240,38 @@ export class Holding {
     await this.#transport.open(request, GRACE).then((response) => response.rest()).catch(() => {});
   }
 
-  /**
-   * Takes a promise. It counts from when the line was written, which may be long before it is read.
-   * @param {Line} line
-   */
+  /** @param {Line} line */
   #extend(line) {
-    const began = performance.now();
-    const now = Date.now();
-    this.#skew = Math.min(this.#skew, now - written(line));
-    this.#deadline = began + line.until + this.#skew - now - MARGIN;
-    this.#nextLine = line.paused ? Math.max(this.#deadline, began + GRACE) : this.#deadline;
+    const now = instant();
+    this.#promise.extend(written(line), line.valid_ms, now);
+    this.#isOverdue = false;
+    this.#nextLine = this.#promise.nextLine(now);
+    if (line.paused) this.#nextLine = Math.max(this.#nextLine, now.monotonic + GRACE);
     this.#stopCause = line.stopping;
     if (line.stopping) this.#stopper.abort(new Lost(`${this.what} will end soon: ${line.stopping}`));
+  }
+
+  /**
+   * Keeps the skew current, and ends a promise that only the wall clock shows to have ended.
+   * #read gets the time between two looks to find a newer line. Its own timeout judges the monotonic clock.
+   * @param {Instant} now
+   */
+  #look(now) {
+    const { deadline } = this.#promise;
+    if (now.monotonic >= deadline.monotonic) return;
+    if (now.wall < deadline.wall) this.#followClock(now);
+    else if (this.#isOverdue) this.#reportLoss(this.#stopCause ?? OVERDUE);
+    else this.#isOverdue = true;
+  }
+
+  /** @param {Instant} now */
+  #followClock(now) {
+    const { remeasurer } = this.#transport;
+    if (remeasurer.latest && remeasurer.latest !== this.#measured) {
+      this.#measured = remeasurer.latest;
+      this.#promise.correct(remeasurer.latest);
+    }
+    if (this.#promise.needsRoundTrip(now)) remeasurer.request(() => this.#transport.requestTime(this.#response.request), now);
   }
 
   /** @param {string} cause */

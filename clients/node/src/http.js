@@ -2,9 +2,10 @@
 import http from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Clock, RoundTrip } from "./clock.js";
+import { Clock, RoundTrip, instant } from "./clock.js";
 import { Full, Refused, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
 import { Pool, TLSOutage, TLSPool } from "./pool.js";
+import { QueryDropped, Remeasurer } from "./remeasure.js";
 import { selectRoots } from "./roots.js";
 
 /** The milliseconds for the response to a request that was given up. */
@@ -84,7 +85,7 @@ export class Response {
 
   /**
    * @param {Request} request @param {AbortSignal | undefined} signal of the request
-   * @param {http.IncomingMessage} message @param {number} sent the Unix time just before the request
+   * @param {http.IncomingMessage} message @param {import("./clock.js").Instant} sent just before the request
    */
   constructor(request, signal, message, sent) {
     this.request = request;
@@ -152,6 +153,7 @@ export class Transport {
     this.#options.headers = token ? { authorization: `Bearer ${token}` } : {};
     this.timeout = timeout;
     this.onError = guard(onError);
+    this.remeasurer = new Remeasurer(this.onError);
     const secure = /^https:\/\//i.test(url);
     if (cacert && !secure) throw new TypeError(`cacert is set, so the agent's URL ${JSON.stringify(url)} must be https://HOST:PORT`);
     this.#pool = secure ? new TLSPool(SILENCE, selectRoots(cacert)) : new Pool(SILENCE);
@@ -209,14 +211,14 @@ export class Transport {
   }
 
   /**
-   * Returns this clock minus the agent's, given the agent's time in the first line of a response.
+   * Returns the skew for a new hold, given the agent's time in the first line of a response.
    * @param {Response} response @param {number} written
    */
   async skew(response, written) {
-    const firstLine = new RoundTrip(response.sent, written, Date.now());
-    const waited = Date.now() - response.sent; // what the promise loses without the agent's time
+    const firstLine = new RoundTrip(response.sent, written, instant());
+    const waited = performance.now() - response.sent.monotonic; // what the promise loses without the agent's time
     const deadline = performance.now() + Math.min(waited, TIME_PATIENCE);
-    const attempt = () => this.#requestTime(response.request);
+    const attempt = () => this.requestTime(response.request);
     const measure = async () => {
       try {
         return await this.persist("read the agent's clock", attempt, { deadline, signal: response.signal });
@@ -237,12 +239,12 @@ export class Transport {
    * Uses the hold's route, which every proxy forwards. An older agent refuses the parameter, and gives only Date.
    * @param {Request} hold
    */
-  async #requestTime({ route, name, params }) {
+  async requestTime({ route, name, params }) {
     const response = await this.#send({ route, name, params: { ...params, clock: "only" } }, GRACE);
-    const received = Date.now();
+    const received = instant();
     if (response.status === 200) { // the start of another hold, which ends with its connection
       response.close();
-      throw new Refused("a proxy has dropped the query");
+      throw new QueryDropped("a proxy has dropped the query");
     }
     await response.rest(GRACE);
     const time = Number(response.headers["latchkey-time"]);
@@ -251,7 +253,7 @@ export class Transport {
     const isFromAgent = response.headers["content-type"] === PROBLEM; // a proxy's response has the proxy's clock
     if (Number.isNaN(date) || !isFromAgent) throw new Unavailable(`status ${response.status}, without the agent's time`);
     const trip = new RoundTrip(response.sent, date, received, 1000);
-    if (response.headers.server && trip.leastSkew > DATE_LAG_MAX) { // it could make a late line look new
+    if (response.headers.server && trip.leastSkew.wall > DATE_LAG_MAX) { // it could make a late line look new
       throw new Refused("Date is behind this machine's clock, and a proxy may have replaced it; upgrade the agent");
     }
     return trip;
@@ -275,10 +277,10 @@ export class Transport {
       headers: { ...this.#options.headers, ...headers, "latchkey-path": repeated },
     });
     let connected = false;
-    let sent = 0;
+    let sent = instant();
     const ready = () => {
       connected = true;
-      sent = Date.now();
+      sent = instant();
     };
     request.on("socket", (socket) => this.#pool.whenReady(socket, ready));
     request.setSocketKeepAlive(true, SILENCE); // a wait has no other traffic

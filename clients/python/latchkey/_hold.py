@@ -13,16 +13,19 @@ from types import TracebackType
 from typing import Any, Callable
 
 from ._burst import note_holder, note_release
+from ._clock import Instant
 from ._completion import Completion
 from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
 from ._info import parse_data, parse_time
 from ._process import current_process
+from ._promise import Promise
+from ._watchdog import watchdog
 
-MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
 CATCH_UP_POLL = 0.01  # seconds between two looks at a thread that is reading old lines
 VERDICT_ATTEMPTS = 100  # while the agent keeps the hold
 VERDICT_PAUSE = 0.25  # seconds between two of them
+OVERDUE = "its promise has ended while the machine was suspended, or the clock was set forward"
 
 _entered: dict[Holding, int] = {}  # the thread that has entered each open with block; other threads may leave it
 _held: set[Holding] = set()  # those of every Agent that have not ended
@@ -43,16 +46,24 @@ class Holding:
         self._receipt: str = first["receipt"]
         self._what = what
         self._timeout = timeout
-        self._mutex = threading.Lock()  # protects _end, the events and their observers
+        self._mutex = threading.Lock()  # protects _end, changes of _promise, the events and their observers
         self._observers: dict[threading.Event, Callable[[], None]] = {}
         self._end = ""  # why it is no longer held
         self._finished = False
         self._closed = threading.Event()  # set when the response has ended
         self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
-        self._skew = transport.skew(response, _written(first))  # this clock minus the agent's
+        self._request = response.request._replace(body=b"")
+        self._promise = Promise(transport.skew(response, _written(first)))
+        self._measured = transport.remeasurer.latest  # what _promise need not be corrected by
+        self._is_overdue = False  # at the last look, with no line since
         self._extend(first)
+        watchdog().add(self._look)
         _held.add(self)
-        threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
+        try:
+            threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
+        except RuntimeError as error:  # the limit on threads
+            self._lose(str(error))
+            raise
 
     def check(self) -> None:
         """Raises Lost unless it is still held. Call it before each side effect."""
@@ -90,20 +101,48 @@ class Holding:
     def _catch_up(self) -> None:
         """Returns when the hold is promised or lost. After a call that kept the GIL, unread lines may extend the promise."""
         for _ in range(round(GRACE / CATCH_UP_POLL)):  # not by the clock, because another thread may keep the GIL again
-            if time.monotonic() < self._deadline or self.lost.wait(CATCH_UP_POLL):
+            if not self._promise.has_ended(Instant.now()) or self.lost.wait(CATCH_UP_POLL):
                 return
         self._lose(self._stop_cause or "the agent has not confirmed it in time")
 
     def _extend(self, line: dict[str, Any]) -> None:
-        """Takes a promise. It counts from when the line was written, which may be long before it is read."""
-        began, now = time.monotonic(), time.time()
-        self._skew = min(self._skew, now - _written(line))
-        self._deadline: float = began + line["until"] / 1000 + self._skew - now - MARGIN
-        self._next_line: float = max(self._deadline, began + GRACE) if "paused" in line else self._deadline  # when it is due
-        self._stop_cause: str = line.get("stopping", "")  # why the promises will end
-        if self._stop_cause:
-            with self._mutex:
+        with self._mutex:
+            now = Instant.now()
+            self._promise.extend(_written(line), line["valid_ms"] / 1000, now)
+            self._is_overdue = False
+            self._next_line: float = self._promise.next_line(now)
+            if "paused" in line:
+                self._next_line = max(self._next_line, now.monotonic + GRACE)
+            self._stop_cause: str = line.get("stopping", "")  # why the promises will end
+            if self._stop_cause:
                 self._set(self.stopping)
+
+    def _look(self, now: Instant) -> str | None:
+        """Keeps the skew current, and ends a promise that only the wall clock shows to have ended. It returns a warning.
+
+        The reading thread gets the time between two looks to find a newer line. Its own timeout judges the monotonic clock.
+        """
+        deadline = self._promise.deadline
+        if now.monotonic >= deadline.monotonic:
+            return None
+        if now.wall < deadline.wall:
+            self._follow_clock(now)
+            return None
+        with self._mutex:
+            was_overdue = self._is_overdue
+            self._is_overdue = self._promise.deadline is deadline
+            has_ended = was_overdue and self._is_overdue
+        return self._lose_with_warning(self._stop_cause or OVERDUE) if has_ended else None
+
+    def _follow_clock(self, now: Instant) -> None:
+        remeasurer = self._transport.remeasurer
+        latest = remeasurer.latest
+        if latest and latest is not self._measured:
+            self._measured = latest
+            with self._mutex:
+                self._promise.correct(latest)
+        if self._promise.needs_round_trip(now):
+            remeasurer.request(lambda: self._transport.request_time(self._request), now)
 
     def _lose(self, cause: str) -> bool:
         """Returns whether it was held until now."""
@@ -111,13 +150,20 @@ class Holding:
             held = not self._end
             self._end = self._end or cause
             _held.discard(self)
+            watchdog().discard(self._look)
             self._set(self.lost)
         return held
 
+    def _lose_with_warning(self, cause: str) -> str | None:
+        """Is _lose, and returns what to log, because code that hangs never reaches the call that raises Lost."""
+        if not self._lose(cause):
+            return None
+        return f"{self._what} was lost while its code is still running: {cause}"
+
     def _report_loss(self, cause: str) -> None:
-        """Is _lose with a warning, because code that hangs never reaches the call that raises Lost."""
-        if self._lose(cause):
-            log.warning("latchkey: %s was lost while its code is still running: %s", self._what, cause)
+        warning = self._lose_with_warning(cause)
+        if warning:
+            log.warning("latchkey: %s", warning)
 
     def _read(self, response: Response) -> None:
         try:

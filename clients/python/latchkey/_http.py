@@ -17,9 +17,10 @@ import urllib.parse
 import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
-from ._clock import Clock, RoundTrip
+from ._clock import Clock, Instant, RoundTrip, Skew
 from ._errors import SECONDS_MAX, Full, LatchkeyError, Refused, TLSOutage, Unavailable, Uncertain, from_problem
 from ._process import current_process
+from ._remeasure import QueryDropped, Remeasurer
 from ._sockets import connect_tcp, connect_unix, is_reserved
 from ._stop import NEVER, Stop, Stopped, withdraw
 
@@ -63,12 +64,12 @@ class Response:
     """A response that owns its connection. One thread at a time may use it."""
 
     def __init__(
-        self, request: Request, stop: Stop, connection: Connection, keep: Callable[[Connection], None], sent: float,
+        self, request: Request, stop: Stop, connection: Connection, keep: Callable[[Connection], None], sent: Instant,
         is_withdrawn: bool,
     ) -> None:
         self.request = request
         self.stop = stop  # of the request
-        self.sent = sent  # the Unix time just before the request
+        self.sent = sent  # just before the request
         self.is_withdrawn = is_withdrawn
         self.socket: socket.socket = connection.sock
         self._connection = connection
@@ -126,6 +127,7 @@ class Transport:
         self._headers = {"Authorization": "Bearer " + token} if token else {}
         self._idle = Idle()
         self._clock = Clock()
+        self.remeasurer = Remeasurer()
         weakref.finalize(self, _close_all, self._idle)
 
     def __reduce__(self) -> tuple[type[Transport], tuple[str, str, str], dict[str, bool]]:
@@ -146,14 +148,14 @@ class Transport:
         detail = f"status {response.raw.status} is not from the agent: {body[:200]!r}"
         raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
 
-    def skew(self, response: Response, written: float) -> float:
-        """Returns this clock minus the agent's, given the agent's time in the first line of a response."""
-        first_line = RoundTrip(response.sent, written, time.time())
-        waited = first_line.received - first_line.sent  # what the promise loses without the agent's time
+    def skew(self, response: Response, written: float) -> Skew:
+        """Returns the skew for a new hold, given the agent's time in the first line of a response."""
+        first_line = RoundTrip(response.sent, written, Instant.now())
+        waited = first_line.received.monotonic - first_line.sent.monotonic  # what the promise loses without the agent's time
         deadline = time.monotonic() + min(waited, TIME_PATIENCE)
 
         def attempt() -> RoundTrip:
-            return self._request_time(response.request)
+            return self.request_time(response.request)
 
         def measure() -> RoundTrip:
             try:
@@ -175,7 +177,7 @@ class Transport:
             path = request.path()
             headers = {**self._headers, **request.headers, "Latchkey-Path": _repeated(path)}
             connection.sock.settimeout(timeout)
-            sent = time.time()
+            sent = Instant.now()
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
                 connection.request(request.method(), self._prefix + path, request.body, headers)
             is_withdrawn = stop is not NEVER and not _await_response(connection.sock, stop)
@@ -184,13 +186,13 @@ class Transport:
                 connection.sock.settimeout(GRACE)
             return Response(request, stop, connection, self._keep, sent, is_withdrawn)
 
-    def _request_time(self, hold: Request) -> RoundTrip:
+    def request_time(self, hold: Request) -> RoundTrip:
         """Uses the hold's route, which every proxy forwards. An older agent refuses the parameter, and gives only Date."""
         response = self._exchange(Request(hold.route, hold.name, {**hold.params, "clock": "only"}), GRACE, NEVER)
-        received = time.time()
+        received = Instant.now()
         if response.raw.status == 200:  # the start of another hold, which ends with its connection
             response.close()
-            raise Refused("a proxy has dropped the query")
+            raise QueryDropped("a proxy has dropped the query")
         response.rest()
         milliseconds = response.raw.getheader("Latchkey-Time", "")
         if milliseconds.isdecimal():
@@ -199,7 +201,7 @@ class Transport:
         if date is None or response.raw.getheader("Content-Type") != PROBLEM:  # a proxy's response has the proxy's clock
             raise Unavailable(f"status {response.raw.status}, without the agent's time")
         trip = RoundTrip(response.sent, email.utils.mktime_tz(date), received, resolution=1)
-        if response.raw.getheader("Server") and trip.least_skew() > DATE_LAG_MAX:  # it could make a late line look new
+        if response.raw.getheader("Server") and trip.least_skew().wall > DATE_LAG_MAX:  # it could make a late line look new
             raise Refused("Date is behind this machine's clock, and a proxy may have replaced it; upgrade the agent")
         return trip
 

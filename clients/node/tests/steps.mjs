@@ -1,0 +1,81 @@
+// A holder whose clocks interop/agent/steps_test.go sets: steps.mjs SCENARIO NAME.
+// clients/python/tests/steps.py is its twin, and lists the commands.
+import { EventEmitter, on, once } from "node:events";
+import { appendFileSync, writeSync } from "node:fs";
+import { createInterface } from "node:readline";
+
+import { Agent, Lost } from "../src/index.js";
+
+const [scenario, name] = process.argv.slice(2);
+const trueTime = Date.now;
+const trueMonotonic = performance.now.bind(performance);
+const shifts = { wall: 0, monotonic: 0 };
+const input = new EventEmitter();
+const commands = on(input, "command");
+const agent = new Agent({ onError: ({ message }) => appendFileSync(`${name}.errors`, `${message}\n`) });
+
+const say = (text) => writeSync(1, `${text}\n`);
+
+function shift([wall, monotonic]) {
+  shifts.wall += 1000 * wall;
+  shifts.monotonic += 1000 * monotonic;
+}
+
+function readCommand(line) {
+  const [command, ...seconds] = line.split(" ");
+  if (command === "shift") {
+    shift(seconds);
+    say("ok");
+  } else {
+    input.emit("command", command, seconds);
+  }
+}
+
+function sayWhetherHeld(hold) {
+  try {
+    hold.check();
+    say("held");
+  } catch (error) {
+    if (!(error instanceof Lost)) throw error;
+    say("lost");
+  }
+}
+
+async function obey(hold) {
+  // Reading signal.aborted would look at the clock.
+  const events = { told: once(hold.signal, "abort"), stopping: once(hold.stopping, "abort") };
+  say("begun");
+  for await (const [command, seconds] of commands) {
+    shift(seconds);
+    if (command === "finish") return;
+    if (command === "check") {
+      sayWhetherHeld(hold);
+    } else {
+      await events[command];
+      say("ok");
+    }
+  }
+}
+
+const lock = (count) => agent.lock(`${name}-${count}`, count === 1 ? obey : () => lock(count - 1));
+
+const scenarios = {
+  lock: () => lock(1),
+  locks: () => lock(20),
+  job() {
+    const done = new AbortController();
+    return agent.work(name, { signal: done.signal }, (job) => obey(job).then(() => done.abort()));
+  },
+};
+
+Date.now = () => trueTime() + shifts.wall;
+performance.now = () => trueMonotonic() + shifts.monotonic;
+createInterface(process.stdin).on("line", readCommand);
+try {
+  await scenarios[scenario]();
+  say("finished");
+} catch (error) {
+  if (!(error instanceof Lost)) throw error;
+  say("lost");
+}
+process.exit(); // the scripted agent does not end its responses
