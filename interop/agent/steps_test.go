@@ -347,15 +347,15 @@ func (s *stepper) nextLine() string {
 	if written.IsZero() {
 		written = time.Now().Add(s.offset)
 	}
-	return heldLine(written, s.stopping)
+	return heldLine(written, steppedPromise, s.stopping)
 }
 
-// heldLine returns a line of a job or lock that promises steppedPromise.
-func heldLine(written time.Time, stopping string) string {
+// heldLine returns a line of a job or lock.
+func heldLine(written time.Time, valid time.Duration, stopping string) string {
 	const item = `"receipt":"receipt","token":1,"id":"1","uid":"1","time":"2026-01-01T00:00:00Z","attempt":1,"data":"1"`
 	if stopping != "" {
 		stopping = fmt.Sprintf(`"stopping":%q,`, stopping)
 	}
-	until := written.Add(steppedPromise).UnixMilli()
-	return fmt.Sprintf(`{"event":"held","valid_ms":%d,"until":%d,%s%s}`+"\n", steppedPromise.Milliseconds(), until, stopping, item)
+	until := written.Add(valid).UnixMilli()
+	return fmt.Sprintf(`{"event":"held","valid_ms":%d,"until":%d,%s%s}`+"\n", valid.Milliseconds(), until, stopping, item)
 }

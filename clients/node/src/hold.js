@@ -63,6 +63,8 @@ export class Holding {
    */
   #end;
   #lost = false;
+  /** From view to finish. */
+  #isCallbackRunning = false;
   /** Whether the response goes on, so that the agent still takes a verdict. */
   #open = true;
   /**
@@ -122,10 +124,11 @@ export class Holding {
   }
 
   /**
-   * Returns what a callback gets.
+   * Returns what a callback gets. The caller begins the callback, or calls finish, without awaiting anything.
    * @returns {import("../index.js").Holding & import("../index.js").Confirmable}
    */
   view() {
+    this.#isCallbackRunning = true;
     const { signal } = this.#aborter;
     // No timer runs while the event loop is blocked, so the signal looks at the clock whenever it is asked.
     const aborted = () => this.lost || Reflect.get(AbortSignal.prototype, "aborted", signal);
@@ -159,6 +162,7 @@ export class Holding {
    * @param {string} route @param {Record<string, string | undefined>} [params] @param {string} [body]
    */
   async finish(route, params, body) {
+    this.#isCallbackRunning = false;
     if (this.#behind) await this.#catchUp();
     try {
       if (this.#lost) {
@@ -284,12 +288,13 @@ export class Holding {
   }
 
   /**
-   * Is #lose with a report, because a callback that hangs never settles its call.
+   * Is #lose with a report, because a callback that hangs never settles its call. Without a callback, finish throws the loss.
    * @param {string} cause
    */
   #reportLoss(cause) {
     if (this.#end) return;
     this.#lose(cause);
+    if (!this.#isCallbackRunning) return;
     this.#transport.onError(new Lost(`${this.what} was lost while its callback is still running: ${cause}`));
   }
 

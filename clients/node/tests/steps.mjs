@@ -62,6 +62,11 @@ const lock = (count) => agent.lock(`${name}-${count}`, count === 1 ? obey : () =
 const scenarios = {
   lock: () => lock(1),
   locks: () => lock(20),
+  async aborted() {
+    const stopper = new AbortController();
+    input.on("command", () => stopper.abort());
+    await agent.work(name, { signal: stopper.signal }, obey);
+  },
   job() {
     const done = new AbortController();
     return agent.work(name, { signal: done.signal }, (job) => obey(job).then(() => done.abort()));

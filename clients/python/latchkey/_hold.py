@@ -50,6 +50,7 @@ class Holding:
         self._observers: dict[threading.Event, Callable[[], None]] = {}
         self._end = ""  # why it is no longer held
         self._finished = False
+        self._is_code_running = not isinstance(self, Item)  # a lock needs no with block, but a handler begins after _is_held
         self._closed = threading.Event()  # set when the response has ended
         self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
         self._request = response.request._replace(body=b"")
@@ -77,11 +78,14 @@ class Holding:
         return Lost(f"{self._what} is no longer held: {self._end}")
 
     def _is_held(self) -> bool:
+        """If it returns True, the caller begins the handler."""
         try:
             self.check()
         except Lost:
             return False
-        return True
+        with self._mutex:
+            self._is_code_running = not self._end
+            return self._is_code_running
 
     def _observe(self, on_stopping: Callable[[], None], on_lost: Callable[[], None]) -> None:
         """Calls each function once, in any thread, when its event is or has been set. The functions must not block."""
@@ -156,7 +160,8 @@ class Holding:
 
     def _lose_with_warning(self, cause: str) -> str | None:
         """Is _lose, and returns what to log, because code that hangs never reaches the call that raises Lost."""
-        if not self._lose(cause):
+        was_held = self._lose(cause)
+        if not was_held or not self._is_code_running:
             return None
         return f"{self._what} was lost while its code is still running: {cause}"
 
@@ -185,6 +190,7 @@ class Holding:
         if current_process() is not self._process:
             return
         request = Request(route, self._receipt, params or {}, body)
+        self._is_code_running = False
         self._catch_up()
         held = self._lose("it was released")
         try:
