@@ -24,6 +24,9 @@ const (
 	caSystem   = "SSL_CERT_FILE="
 )
 
+// caBytes begins an entry whose value the caller passes to the option as bytes.
+const caBytes = "CACERT_BYTES="
+
 func tlsFlags(pair certtest.Pair) []string {
 	return []string{"--listen-cert=" + pair.Cert, "--listen-key=" + pair.Key}
 }
@@ -140,14 +143,46 @@ func TestClientsVerifyTheAgentsCertificate(t *testing.T) {
 	cases := trustCases(s)
 	eachLanguage(s, func(p *programs) {
 		for _, c := range cases {
-			client := p.startTLS(c.url, "outcomes", c.env...)
-			outcomes := 0
-			for client.lines.Scan() {
-				assert.Regexp(p.t, c.want, client.lines.Text(), c.name)
-				outcomes++
-			}
-			require.Positive(p.t, outcomes, c.name)
-			client.succeed()
+			p.expectOutcomes(c)
+		}
+	})
+}
+
+func (p *programs) expectOutcomes(c trustCase) {
+	client := p.startTLS(c.url, "outcomes", c.env...)
+	outcomes := 0
+	for client.lines.Scan() {
+		assert.Regexp(p.t, c.want, client.lines.Text(), c.name)
+		outcomes++
+	}
+	require.Positive(p.t, outcomes, c.name)
+	client.succeed()
+}
+
+// Node's own option ca takes content, and Python's cafile takes a path.
+func TestClientsAcceptOrBrieflyRefusePEMContent(t *testing.T) {
+	s := newParallelSite(t, 1)
+	ca := certtest.New(t)
+	url := s.tlsAgent(ca.Issue("agent")).URL
+	pem, err := os.ReadFile(ca.File())
+	require.NoError(t, err)
+	other, err := os.ReadFile(certtest.New(t).File())
+	require.NoError(t, err)
+
+	const refused = "^constructor: .{0,40} must be the path of a PEM file.{0,40} not its content$"
+	eachOf(s, []string{"python", "node"}, func(p *programs) {
+		right, wrong, invalid := refused, refused, refused
+		if p.language == "node" {
+			right, wrong, invalid = "^ok$", "^Refused: .*not trusted", "^constructor: cacert: .{0,60} no certificate found$"
+		}
+		for _, c := range []trustCase{
+			{"text", url, []string{caOption + string(pem)}, right},
+			{"bytes", url, []string{caBytes + string(pem)}, right},
+			{"another CA", url, []string{caBytes + string(other), caSystem + ca.File()}, wrong},
+			{"no certificate", url, []string{caBytes + "text"}, invalid},
+			{"variable", url, []string{caVariable + string(pem)}, refused},
+		} {
+			p.expectOutcomes(c)
 		}
 	})
 }

@@ -145,7 +145,7 @@ export class Transport {
   #clock = new Clock();
 
   /**
-   * @param {string} url @param {string} token @param {string | undefined} cacert
+   * @param {string} url @param {string} token @param {string | Uint8Array | undefined} cacert
    * @param {number} timeout @param {(error: Error) => void} onError
    */
   constructor(url, token, cacert, timeout, onError) {

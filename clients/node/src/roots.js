@@ -13,6 +13,7 @@ const SYSTEM_FILES = [
   "/etc/ssl/ca-bundle.pem", // SUSE
   "/etc/ssl/cert.pem", // macOS, BSD
 ];
+const PEM_START = "-----BEGIN";
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /** @typedef {() => tls.SecureContext} Roots Reads the roots again, so that a new CA needs no restart. */
@@ -24,17 +25,34 @@ const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 let system;
 
 /**
- * Returns the roots that the option or the environment selects. It throws if their file is unusable.
- * @param {string | undefined} cacert @returns {Roots}
+ * Returns the roots that the option or the environment selects. It throws if they are unusable.
+ * No error quotes PEM content, which is long and may have a private key.
+ * @param {string | Uint8Array | undefined} cacert a path, or the content of a file @returns {Roots}
  */
 export function selectRoots(cacert) {
+  if (cacert instanceof Uint8Array) return contentRoots(Buffer.from(cacert).toString());
+  if (cacert && typeof cacert !== "string") {
+    throw new TypeError("cacert must be the path of a PEM file, or its content as a string or Buffer");
+  }
+  if (cacert?.includes(PEM_START)) return contentRoots(cacert);
   const file = cacert || process.env.LATCHKEY_AGENT_CACERT?.trim();
   if (!file) return systemRoots;
+  if (file.includes(PEM_START)) throw new TypeError("LATCHKEY_AGENT_CACERT must be the path of a PEM file, not its content");
   try {
     return fileRoots(resolve(file));
   } catch (cause) {
     const source = cacert ? "cacert" : "LATCHKEY_AGENT_CACERT";
     throw new TypeError(`${source}: ${JSON.stringify(file)} must be a PEM file with certificates: ${describe(cause)}`, { cause });
+  }
+}
+
+/** @param {string} text @returns {Roots} */
+function contentRoots(text) {
+  try {
+    const context = parse(text);
+    return () => context;
+  } catch (cause) {
+    throw new TypeError(`cacert: the content must be PEM with certificates: ${describe(cause)}`, { cause });
   }
 }
 

@@ -1,5 +1,5 @@
 // The Node side of interop/agent/tls_test.go: tls.mjs SCENARIO NAME. clients/python/tests/tls.py is its twin.
-// The variable CACERT_OPTION is the option cacert.
+// The variable CACERT_OPTION is the option cacert, and CACERT_BYTES is the same as a Buffer.
 import { appendFileSync, writeSync } from "node:fs";
 
 import { Agent } from "../src/index.js";
@@ -7,7 +7,7 @@ import { Agent } from "../src/index.js";
 const [scenario, name] = process.argv.slice(2);
 const options = {
   timeout: 300_000,
-  cacert: process.env.CACERT_OPTION,
+  cacert: process.env.CACERT_BYTES ? Buffer.from(process.env.CACERT_BYTES) : process.env.CACERT_OPTION,
   onError: (error) => appendFileSync(`${name}.errors`, `${error.message}\n`),
 };
 const stopper = new AbortController();

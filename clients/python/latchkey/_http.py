@@ -115,6 +115,8 @@ class Transport:
             raise ValueError(f"the agent's URL {url!r} must be http://HOST:PORT, https://HOST:PORT or unix://PATH")
         if not re.fullmatch("[!-~]*", token):
             raise ValueError("the agent's token must have only printable ASCII characters, and no spaces")
+        if not isinstance(cacert, str) or "-----BEGIN" in cacert:  # not quoted: it is long, and may have a private key
+            raise ValueError("cacert or LATCHKEY_AGENT_CACERT must be the path of a PEM file, as a str or Path, not its content")
         self._address = ("localhost", 80) if self._path else (self._url.hostname or "", self._url.port or PORTS[self._url.scheme])
         self._cacert = cacert
         self._tls = None

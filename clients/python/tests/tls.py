@@ -1,6 +1,6 @@
 """The Python side of interop/agent/tls_test.go: tls.py SCENARIO NAME. clients/node/tests/tls.mjs is its twin.
 
-The variable CLIENT is python or asyncio, and CACERT_OPTION is the option cacert.
+The variable CLIENT is python or asyncio. CACERT_OPTION is the option cacert, and CACERT_BYTES is the same as bytes.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ import threading
 import latchkey
 
 scenario, name = sys.argv[1:]
-options = {"timeout": 300, "cacert": os.environ.get("CACERT_OPTION")}
+options = {"timeout": 300, "cacert": os.environb.get(b"CACERT_BYTES") or os.environ.get("CACERT_OPTION")}
 
 
 def say(*words):
