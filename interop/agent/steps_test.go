@@ -185,20 +185,22 @@ type stepper struct {
 	stopping string
 }
 
-// runSteps runs the cases at the same time, because they mostly wait.
+// runSteps runs several cases at a time, because they mostly wait.
 func runSteps(t *testing.T, cases map[string]func(*stepper)) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	slots := make(chan struct{}, 3) // limits the processes that start at once
 	var running sync.WaitGroup
 	defer running.Wait()
 	for name, run := range cases {
+		slots <- struct{}{}
 		running.Go(func() {
+			defer func() { <-slots }()
 			t.Run(name, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+				defer cancel()
 				eachLanguage(&site{t: t, ctx: ctx}, func(p *programs) { run(&stepper{programs: p}) })
 			})
 		})
-		pause(ctx, 250*time.Millisecond) // spreads the CPU time that the processes need to start
 	}
 }
 

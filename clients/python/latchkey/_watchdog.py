@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import threading
 import time
@@ -42,7 +43,8 @@ class Watchdog:
             now = Instant.now()
             warnings = [look(now) for look in self._looks.copy()]  # first, because a log handler may block
             for warning in filter(None, warnings):
-                log.warning("latchkey: %s", warning)
+                with contextlib.suppress(Exception):  # a faulty log handler must not end the thread
+                    log.warning("latchkey: %s", warning)
 
     def _goes_on(self) -> bool:
         with self._mutex:
