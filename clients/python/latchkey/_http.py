@@ -52,8 +52,9 @@ class Request(NamedTuple):
     def method(self) -> str:
         return "GET" if self.route in ("subscribe", "get", "wait") else "POST"
 
-    def is_for_lock_or_leadership(self) -> bool:
-        return self.route in ("lock", "campaign") and "clock" not in self.params
+    def may_wait_for_holder(self) -> bool:
+        """Returns whether it waits for a lock, a leadership or a job's result."""
+        return self.route in ("lock", "campaign", "wait") and "clock" not in self.params
 
     def path(self) -> str:
         query = urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
@@ -174,7 +175,7 @@ class Transport:
     def _exchange(self, request: Request, timeout: float | None, stop: Stop) -> Response:
         connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
         with _exchanging(connection.close):
-            if self.saves_descriptors and request.is_for_lock_or_leadership() and is_reserved(connection.sock):
+            if self.saves_descriptors and request.may_wait_for_holder() and is_reserved(connection.sock):
                 raise Unavailable("too many open files, and the rest are kept for holders; raise the limit with ulimit -n")
             path = request.path()
             headers = {**self._headers, **request.headers, "Latchkey-Path": _repeated(path)}
