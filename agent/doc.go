@@ -53,9 +53,13 @@
 //   - Python processes: processes that get an Agent by a fork or by pickling never use the same connection. A hold
 //     stays with its process, and is entered once.
 //   - Python tasks: a task of AsyncAgent that is canceled at any point leaves nothing held. A loss cancels its body or
-//     handler, and the hold is released only when that has ended.
-//   - Clients' clocks: the Python and Node clients work with any difference between their clock and the agent's, and
-//     take no promise from a line that has expired before it is read.
+//     handler, and the hold is released only when that and the functions of to_thread have ended.
+//   - Clients' clocks: the Python and Node clients work with any difference or drift between their clock and the
+//     agent's, and take no promise from a line that has expired before it is read. On a machine that was suspended past a
+//     promise, the holder is told within 250 ms of waking. Setting the wall clock forward past the promise has the same
+//     effect, and setting it back lengthens no promise.
+//   - Nested locks: if a burst of nested locks fills the agent, a Python or Node holder's next lock fails after the
+//     client's timeout, unless the process gains or releases a lock meanwhile.
 //
 // # The promised time
 //

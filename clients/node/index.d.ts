@@ -6,7 +6,7 @@ export interface AgentOptions {
   /** Default: $LATCHKEY_AGENT_TOKEN. */
   token?: string;
   /**
-   * The path of a PEM file with the only CAs to trust, for an https URL. It is read again for each new connection.
+   * The only CAs to trust, for an https URL: the path of a PEM file, which is read again for each new connection, or its content.
    * Default: $LATCHKEY_AGENT_CACERT, or else the system's roots, $SSL_CERT_FILE and $NODE_EXTRA_CA_CERTS.
    *
    * The system's roots are the file that update-ca-certificates writes, or Node's bundled roots if there is no such file. The
@@ -15,7 +15,7 @@ export interface AgentOptions {
    * A certificate that is untrusted, expired or for another host makes a call reject with Refused. If the Agent has connected
    * before, the error is Unavailable instead, and workers report it and keep trying.
    */
-  cacert?: string;
+  cacert?: string | Uint8Array;
   /**
    * Limits enqueue, publish, get and cancel, with their repetitions. Default: 30 s.
    *
@@ -28,7 +28,11 @@ export interface AgentOptions {
 }
 
 /**
- * Something that is held while a callback runs. This machine's clock need not agree with the agent's.
+ * Something that is held while a callback runs.
+ *
+ * This machine's clock need not agree with the agent's, and the two may drift. If the machine is suspended beyond the agent's
+ * promise, the hold is lost within 250 ms of waking. Setting the wall clock forward beyond the promise has the same effect. A
+ * smaller step ends no hold, and a backward step lengthens no promise.
  *
  * A killed program keeps what it holds for up to 10 s, or 15 s if the agent has a longer --ttl. A program that blocks the event
  * loop for 20 s loses its locks and leaderships. A handler that blocks keeps its job until the job's timeout, or else for 30 minutes.

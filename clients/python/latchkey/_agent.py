@@ -21,8 +21,8 @@ class Agent(BaseAgent):
     """A client of "latchkey agent". Threads may share it, and it may be forked or pickled. All durations are in seconds.
 
     url is http://HOST:PORT, https://HOST:PORT or unix://PATH; the default is $LATCHKEY_AGENT_URL, or else
-    http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. cacert is a PEM file with the CA of the agent's
-    certificate; the default is $LATCHKEY_AGENT_CACERT, or else the system's roots.
+    http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. cacert is the path of a PEM file with the CA of the
+    agent's certificate; the default is $LATCHKEY_AGENT_CACERT, or else the system's roots.
 
     timeout limits enqueue, publish, get and cancel, with their repetitions. It does not limit a release or a job's completion.
     Those are repeated for as long as the agent keeps the hold, up to 100 times, which can take timeout plus four minutes.
@@ -35,7 +35,9 @@ class Agent(BaseAgent):
 
     Locks, leaderships and jobs:
 
-    - A background thread keeps each of them. This machine's clock need not agree with the agent's.
+    - A background thread keeps each of them. This machine's clock need not agree with the agent's, and the two may drift.
+    - If the machine is suspended beyond the agent's promise, they are lost within 250 ms of waking. Setting the wall clock
+      forward beyond the promise has the same effect. A smaller step ends no hold, and a backward step lengthens no promise.
     - A killed program keeps them for up to 10 s, or 15 s if the agent has a longer --ttl.
     - A program that keeps the GIL for 20 s loses its locks and leaderships. A handler that keeps the GIL keeps its job until
       the job's timeout, or else for 30 minutes.
