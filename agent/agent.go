@@ -142,7 +142,7 @@ func (a *Agent) logProblem(r *request, err error) {
 	switch kind := typeOf(err); kind {
 	case errHeld, errDuplicate, errNoJob, errUnavailable:
 	default:
-		if !errors.Is(err, errGone) {
+		if !errors.Is(err, errGone) && !errors.Is(err, queue.ErrCancelled) {
 			a.log.With("type", kind.name).Warn("request failed", "path", fmt.Sprintf("%.200s", r.URL.Path), "error", err)
 		}
 	}

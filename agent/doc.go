@@ -88,8 +88,8 @@
 // # Logs
 //
 // The agent logs to the client's logger. It logs failed requests, except those of the types held, duplicate, no-job and
-// unavailable: the first of each type, and then a count each minute. It also logs a caller with release=explicit that has
-// not finished within the stop time after a loss.
+// unavailable, and those that finish a canceled job: the first of each type, and then a count each minute. It also logs a
+// caller with release=explicit that has not finished within the stop time after a loss.
 //
 // [docs/agent.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/agent.md
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras

@@ -46,6 +46,7 @@ type line struct {
 	Stopping string      `json:"stopping,omitempty"` // why the hold will end soon
 	Paused   bool        `json:"paused,omitempty"`   // the next line comes only when the caller has read this one
 	Cause    string      `json:"cause,omitempty"`
+	Canceled bool        `json:"canceled,omitempty"` // the cause of the loss is that the job was canceled or replaced
 	Token    fence.Token `json:"token,omitempty"`
 	Receipt  string      `json:"receipt,omitempty"`
 	*item
@@ -130,7 +131,7 @@ func (a *Agent) keep(r *request, h *hold) error {
 	gone := errors.Is(ended, errGone)
 	told := r.streaming && !gone && !h.receipt.isDecided()
 	if told {
-		_ = r.writeLine(line{Event: eventLost, Cause: ended.Error()}, 0)
+		_ = r.writeLine(outcome{eventLost, ended}.line(), 0)
 	}
 	if told || r.streaming && gone && r.explicit() { // the caller may still be working
 		a.lasting.Go(func() {

@@ -13,7 +13,7 @@ import (
 // stateDone is the state of a job that has succeeded, for as long as its result is kept.
 const stateDone queue.State = "done"
 
-var errNoID = errInvalid.errorf("parameter id is required")
+var errNoID = errInvalid.errorf("parameter id is required, as in /v1/get/QUEUE?id=ID")
 
 // jobStatus is a job as get and wait report it. Of a job that has left the queue, only its outcome is known.
 type jobStatus struct {

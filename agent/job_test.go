@@ -135,7 +135,7 @@ func TestReplaceAndCancelReachARunningJob(t *testing.T) {
 			hold := s.do(200, "POST take/q", "")
 			job := hold.next()
 			change(job.ID)
-			require.Contains(t, hold.last().Cause, queue.ErrCancelled.Error(), name)
+			require.True(t, hold.last().Canceled, name)
 			s.refused(errLost, "POST complete/"+job.Receipt+"?result=body&delay=0s", "7")
 			s.refused(errNoJob, "GET get/q?id="+job.ID, "")
 			s.do(204, "POST take/q?wait=5s", "")
@@ -184,7 +184,7 @@ func TestCompletionAddsTheNextJobOnce(t *testing.T) {
 }
 
 func TestJobThatHasTheKeyContinuesTheSeries(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(_ *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
 		s.do(201, "POST enqueue/q?key=k&until=start", "old")
 		job := s.do(200, "POST take/q", "").next()

@@ -109,6 +109,7 @@ type fields struct {
 	Attempts          int
 	Duplicate, Vacant bool
 	Paused, Removed   bool
+	Canceled          bool
 	Due, Ended        time.Time
 	Result            json.RawMessage
 	Headers           map[string]string

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // outcomesMax is how many outcomes are remembered at least, and half as many as at most.
@@ -32,7 +33,7 @@ func settled(v verdict, err error) outcome {
 
 func (o outcome) line() line {
 	if o.err != nil {
-		return line{Event: o.event, Cause: o.err.Error()}
+		return line{Event: o.event, Cause: o.err.Error(), Canceled: errors.Is(o.err, queue.ErrCancelled)}
 	}
 	return line{Event: o.event}
 }

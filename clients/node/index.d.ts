@@ -94,7 +94,7 @@ export interface Delivery<T = unknown> extends Item<T>, Holding {
  * Each job that `work` passes to a handler also has this. A named function that uses it takes a `Job<T>`.
  *
  * Both calls take effect with the job's completion. They have no effect if the handler throws, or the job is canceled or replaced.
- * A second call replaces the first.
+ * Once the job is known to be lost, they throw Lost. A second call replaces the first.
  */
 export interface Completable {
   /** Sets the job's result, as JSON of at most 1 MiB. It is stored if the job was enqueued with `keepResult`. */

@@ -6,7 +6,7 @@ import { types } from "node:util";
 
 import { Deadlock, watch, withLock } from "./burst.js";
 import { lockHeaders } from "./drain.js";
-import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
+import { LatchkeyError, Unavailable, Uncertain, describe, isCausedByLoss, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
 import { GRACE, SILENCE, Transport, duration } from "./http.js";
 import { cancel, enqueueWithKey, get, jobParams, waitForResult } from "./jobs.js";
@@ -150,7 +150,7 @@ export class Agent {
       const run = () => enclosing.run([...outer, holding], () => holder(hold));
       result = await (request.route === "lock" ? withLock(holding, run) : run());
     } catch (error) {
-      const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.ended;
+      const causedByLoss = isCausedByLoss(error) && holding.ended;
       await holding.finish("release").catch((failure) => {
         if (causedByLoss) throw failure;
         this.#transport.onError(failure); // the callback's own exception wins

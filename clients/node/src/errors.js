@@ -106,6 +106,14 @@ export function isTransient(error) {
 }
 
 /**
+ * Reports whether a callback may have thrown this because its signal was aborted.
+ * @param {unknown} error
+ */
+export function isCausedByLoss(error) {
+  return error instanceof Error && (error instanceof Lost || error.name === "AbortError");
+}
+
+/**
  * Returns the text of anything that was thrown.
  * @param {unknown} error
  */

@@ -24,7 +24,7 @@ const OVERDUE = "its promise has ended while the machine was suspended, or the c
  * @typedef {import("./http.js").Response} Response
  * @typedef {import("./item.js").ItemFields} ItemFields
  * @typedef {ItemFields & {event: string, valid_ms: number, until: number, stopping?: string, cause?: string,
- *   paused?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
+ *   paused?: boolean, canceled?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
  */
 
 /**
@@ -63,6 +63,8 @@ export class Holding {
    */
   #end;
   #lost = false;
+  /** Whether it is a job that was canceled or replaced. */
+  isCanceled = false;
   /** From view to finish. */
   #isCallbackRunning = false;
   /** Whether the response goes on, so that the agent still takes a verdict. */
@@ -304,6 +306,7 @@ export class Holding {
         /** @type {Line} */
         const line = JSON.parse(await this.#response.line(this.#nextLine - performance.now()));
         if (line.event !== "held") {
+          this.isCanceled = line.canceled ?? false;
           this.#reportLoss(line.cause ?? line.event);
           await this.#response.rest();
           return;

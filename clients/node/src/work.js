@@ -5,7 +5,7 @@ import { inspect } from "node:util";
 import { withoutLocks } from "./burst.js";
 import { Completion } from "./completion.js";
 import { markChildren } from "./drain.js";
-import { Discard, LatchkeyError, Lost, Retry, Uncertain, refuseUnknown } from "./errors.js";
+import { Discard, LatchkeyError, Lost, Retry, Uncertain, isCausedByLoss, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
 import { SILENCE, duration } from "./http.js";
 import { item } from "./item.js";
@@ -74,7 +74,7 @@ async function deliver(holding, handler, stop, onError) {
     await (stop.aborted || holding.lost ? holding.finish("release") : run(holding, handler, onError));
   } catch (error) {
     if (!(error instanceof Lost || error instanceof Uncertain)) throw error;
-    onError(error); // it may be delivered again
+    if (!holding.isCanceled) onError(error); // it may be delivered again
   }
 }
 
@@ -91,7 +91,8 @@ async function run(holding, handler, onError) {
     try {
       return await holding.finish("fail", { dead, delay }, reason.slice(0, REASON_MAX));
     } finally {
-      onError(new LatchkeyError(`attempt ${attempt} at ${holding.what} failed: ${reason}`, { cause }));
+      const hasStoppedAsTold = holding.isCanceled && isCausedByLoss(cause);
+      if (!hasStoppedAsTold) onError(new LatchkeyError(`attempt ${attempt} at ${holding.what} failed: ${reason}`, { cause }));
     }
   }
   return holding.finish("complete", completion.params, completion.result);

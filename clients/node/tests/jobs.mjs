@@ -5,7 +5,8 @@ import { once } from "node:events";
 import { Agent, Dead, Duplicate, Lost, NotFound, Pending, Refused, Retry, Uncertain } from "../src/index.js";
 
 const [scenario, name] = process.argv.slice(2);
-const agent = new Agent({ timeout: 300_000, onError: (error) => console.error(error.message) });
+const reported = [];
+const agent = new Agent({ timeout: 300_000, onError: (error) => reported.push(error.message) });
 const HOUR = 3_600_000;
 
 const inAnHour = () => new Date(Date.now() + HOUR);
@@ -104,7 +105,7 @@ const scenarios = {
     assert.equal((await agent.get(name, running)).state, "done");
   },
 
-  /** The handler runs until the cancel reaches it. */
+  /** The handler runs until the cancel reaches it. That is no failure of the attempt. */
   async canceled() {
     const id = await agent.enqueue(name, 1, { key: "k", keepResult: HOUR });
     await take(async (job) => {
@@ -112,7 +113,9 @@ const scenarios = {
       job.repeat({ delay: 0 });
       assert.equal(await agent.cancel(name, { key: "k" }), true);
       await aborted;
+      job.check();
     });
+    assert.doesNotMatch(reported.join(), /failed|no longer held/);
     await assert.rejects(agent.wait(name, id), NotFound);
     assert.equal(await agent.cancel(name, { key: "k" }), false);
   },

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import threading
 from types import TracebackType
 from typing import TYPE_CHECKING, Callable, TypeVar
@@ -85,6 +86,8 @@ class AsyncHolding:
 
         A loss cannot stop func, so a long func should call check before each step.
         """
+        if inspect.iscoroutinefunction(func):
+            raise TypeError(f"{func!r} is async, and would not run in a thread; await it instead")
         return await self._thread_calls.run(self._holding, functools.partial(func, *args, **kwargs))
 
 

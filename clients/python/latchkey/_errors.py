@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import math
 from typing import Any
 
@@ -90,8 +91,10 @@ class Retry(Exception):
 
 def seconds(name: str, value: float) -> float:
     """Returns a valid duration of at most 100 years, or raises ValueError."""
+    if isinstance(value, datetime.timedelta):
+        raise TypeError(f"{name}={value!r} must be a number of seconds; pass its total_seconds()")
     if not 0 <= value < math.inf:
-        raise ValueError(f"{name}={value!r} must be a number of seconds, from 0")
+        raise ValueError(f"{name}={value!r} must be a number of seconds, from 0, and finite")
     return min(value, SECONDS_MAX)
 
 

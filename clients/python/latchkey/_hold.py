@@ -49,6 +49,7 @@ class Holding:
         self._mutex = threading.Lock()  # protects _end, changes of _promise, the events and their observers
         self._observers: dict[threading.Event, Callable[[], None]] = {}
         self._end = ""  # why it is no longer held
+        self._is_canceled = False  # it is a job that was canceled or replaced
         self._finished = False
         self._is_code_running = not isinstance(self, Item)  # a lock needs no with block, but a handler begins after _is_held
         self._closed = threading.Event()  # set when the response has ended
@@ -177,6 +178,7 @@ class Holding:
                     response.close()
                     return
                 self._extend(line)
+            self._is_canceled = line.get("canceled", False)
             self._report_loss(line.get("cause", line["event"]))
             response.rest()
         except Exception as error:

@@ -76,7 +76,8 @@ def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
         else:
             _run(delivery, handler)
     except (Lost, Uncertain) as error:
-        log.warning("latchkey: %s; unless it was canceled, it may be delivered again", error)
+        if not delivery._is_canceled:
+            log.warning("latchkey: %s; it may be delivered again", error)
 
 
 def _run(delivery: Delivery, handler: Handler) -> None:
@@ -88,7 +89,9 @@ def _run(delivery: Delivery, handler: Handler) -> None:
         delivery._finish("release")
     except Exception as error:
         expected = isinstance(error, (Discard, Lost, Retry))
-        log.warning("latchkey: attempt %d at %s failed: %r", delivery.attempt, delivery._what, error, exc_info=not expected)
+        has_stopped_as_told = delivery._is_canceled and isinstance(error, Lost)
+        if not has_stopped_as_told:
+            log.warning("latchkey: attempt %d at %s failed: %r", delivery.attempt, delivery._what, error, exc_info=not expected)
         _fail(delivery, error)
     except BaseException as error:  # the program is ending
         with contextlib.suppress(Lost, Uncertain):

@@ -1,8 +1,8 @@
 """Jobs after their enqueue: jobs.py SCENARIO NAME. With ASYNCIO=1 it uses AsyncAgent. clients/node/tests/jobs.mjs is its twin."""
 
 import asyncio
-import contextlib
 import datetime
+import logging
 import math
 import os
 import threading
@@ -147,7 +147,7 @@ def debounced():
 
 
 def canceled():
-    """The handler runs until the cancel reaches it. The worker then continues."""
+    """The handler runs until the cancel reaches it. That is no failure of the attempt."""
     stop = threading.Event()
 
     def begin(job):
@@ -158,23 +158,30 @@ def canceled():
         begin(job)
         job.lost.wait()
         stop.set()
+        job.check()
 
     async def work_async():
         stopping = asyncio.Event()
 
         async def handle_async(job):
+            with expect.assertRaises(TypeError):
+                await job.to_thread(asyncio.sleep, 0)
             begin(job)
-            with contextlib.suppress(asyncio.CancelledError):
+            try:
                 await asyncio.Event().wait()
-            stopping.set()
+            finally:
+                stopping.set()
 
         await agent.agent.work(name, handle_async, stop=stopping)
 
     job = agent.enqueue(name, 1, key="k", keep_result=HOUR)
-    if is_async:
-        asyncio.run(work_async())
-    else:
-        agent.work(name, handle, stop=stop)
+    with expect.assertLogs("latchkey") as logs:
+        logging.getLogger("latchkey").warning("the worker starts")  # assertLogs needs a line
+        if is_async:
+            asyncio.run(work_async())
+        else:
+            agent.work(name, handle, stop=stop)
+    expect.assertNotRegex(str(logs.output), "failed|again")
     expect.assertRaises(latchkey.NotFound, agent.wait, name, job)
     expect.assertFalse(agent.cancel(name, key="k"))
 
@@ -184,6 +191,7 @@ def mistaken():
         (ValueError, {"at": datetime.datetime.now()}),
         (TypeError, {"at": time.time()}),
         (TypeError, {"keep_result": True}),
+        (TypeError, {"delay": datetime.timedelta(hours=1)}),
         (ValueError, {"key": "k", "idempotency_key": "7"}),
         (latchkey.Refused, {"at": in_an_hour(), "delay": 1}),
         (latchkey.Refused, {"replace": True}),
