@@ -68,6 +68,13 @@ func TestBackwardStepLengthensNoPromise(t *testing.T) {
 			s.sendLateLine()
 			s.command("check", elapse(smallStep)).expect("lost")
 		},
+		"agent's clock, while lines are late": func(s *stepper) {
+			s.begin("lock").holdBackLines()
+			s.shift(clockStep{wall: mostOfPromise, monotonic: mostOfPromise})
+			s.awaitMeasurement()
+			s.sendLateLine()
+			s.command("check", elapse(smallStep)).expect("lost")
+		},
 		"late first line": func(s *stepper) {
 			s.fallSilent()
 			s.start("lock")
@@ -82,12 +89,15 @@ func TestBackwardStepLengthensNoPromise(t *testing.T) {
 }
 
 func TestHealthyHoldOutlastsDriftAndSteps(t *testing.T) {
+	// Each round adds a drift, and then lets more time pass, so that a line is surely written after the measurement.
+	const drift = 90 * time.Second
 	gains := func(gain clockStep, service timeService) func(*stepper) {
 		return func(s *stepper) {
 			s.begin("job").serveTime(service)
-			for range 3 {
+			for range steppedPromise/drift + 1 {
 				s.shift(gain)
 				s.awaitMeasurement()
+				s.shift(elapse(2*drift + 10*time.Second))
 			}
 			s.expectCompletion()
 		}
@@ -100,10 +110,10 @@ func TestHealthyHoldOutlastsDriftAndSteps(t *testing.T) {
 		}
 	}
 	runSteps(t, map[string]func(*stepper){
-		"both clocks gain":         gains(clockStep{wall: smallStep, monotonic: smallStep}, timeExact),
-		"both gain, only Date":     gains(clockStep{wall: smallStep, monotonic: smallStep}, timeOnlyDate),
-		"wall clock gains":         gains(clockStep{wall: smallStep}, timeExact),
-		"monotonic clock gains":    gains(clockStep{monotonic: smallStep}, timeExact),
+		"both clocks gain":         gains(clockStep{wall: drift, monotonic: drift}, timeExact),
+		"both gain, only Date":     gains(clockStep{wall: drift, monotonic: drift}, timeOnlyDate),
+		"wall clock gains":         gains(clockStep{wall: drift}, timeExact),
+		"monotonic clock gains":    gains(clockStep{monotonic: drift}, timeExact),
 		"wall clock is set back":   jumps(clockStep{wall: -time.Hour}),
 		"agent's is set back":      jumps(clockStep{agent: -time.Hour}),
 		"agent's is set forward":   jumps(clockStep{agent: time.Hour}),
@@ -133,7 +143,7 @@ func TestClientsMeasureTheClockAgainWithCare(t *testing.T) {
 			s.awaitLines()
 			s.serveTime(timeExact)
 			for range 2 {
-				s.awaitAnswer()
+				s.awaitTimeResponse()
 				s.shift(clockStep{wall: smallStep})
 			}
 			s.expectCompletion()
@@ -171,11 +181,11 @@ type stepper struct {
 	*programs
 	caller *caller
 
-	holds        atomic.Int64 // requests for a lock or job
-	measurements atomic.Int64 // requests for the time
-	answers      atomic.Int64 // responses with the time
-	completed    atomic.Bool
-	dropsQuery   atomic.Bool
+	holds         atomic.Int64 // requests for a lock or job
+	measurements  atomic.Int64 // requests for the time
+	timeResponses atomic.Int64
+	completed     atomic.Bool
+	dropsQuery    atomic.Bool
 
 	mu       sync.Mutex // protects the fields below
 	offset   time.Duration
@@ -280,8 +290,8 @@ func (s *stepper) awaitLines() {
 // awaitMeasurement returns when the caller has requested the time since the last call, and has had time to use it.
 func (s *stepper) awaitMeasurement() { s.awaitCount(&s.measurements) }
 
-// awaitAnswer is awaitMeasurement for a request that succeeds.
-func (s *stepper) awaitAnswer() { s.awaitCount(&s.answers) }
+// awaitTimeResponse is awaitMeasurement for a request that succeeds.
+func (s *stepper) awaitTimeResponse() { s.awaitCount(&s.timeResponses) }
 
 func (s *stepper) awaitCount(count *atomic.Int64) {
 	s.await("the agent's time is not requested", func() bool { return count.Swap(0) > 0 })
@@ -323,7 +333,7 @@ func (s *stepper) writeTime(w http.ResponseWriter, r *http.Request) {
 	default:
 		w.Header().Set(timeHeader, strconv.FormatInt(now.UnixMilli(), 10))
 		w.WriteHeader(http.StatusNoContent)
-		s.answers.Add(1)
+		s.timeResponses.Add(1)
 	}
 }
 

@@ -52,6 +52,7 @@ export class RoundTrip {
   constructor(sent, agentTime, received, resolution = ROUNDING) {
     const byWall = received.wall - sent.wall;
     this.isPrompt = 0 <= byWall && byWall <= PROMPT && received.monotonic - sent.monotonic <= PROMPT;
+    this.received = received;
     this.leastSkew = minus(sent, agentTime);
     /** Is leastSkew, less what the rounding of agentTime may have added. */
     this.provenSkew = minus(sent, agentTime + resolution);

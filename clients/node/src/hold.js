@@ -51,8 +51,8 @@ export class Holding {
   #aborter = new AbortController();
   #stopper = new AbortController();
   #promise;
-  /** What #promise need not be corrected by. */
-  #measured;
+  /** Only a later round trip corrects #promise. */
+  #lastTrip;
   /** At the last look, with no line since. */
   #isOverdue = false;
   /** When the next line is due. */
@@ -98,7 +98,7 @@ export class Holding {
     this.#transport = transport;
     this.#response = response;
     this.#promise = new HoldPromise(skew);
-    this.#measured = transport.remeasurer.latest;
+    this.#lastTrip = transport.remeasurer.latest;
     this.first = first;
     this.what = first.id ? `${first.id} of ${what}` : what;
     this.#extend(first);
@@ -273,8 +273,8 @@ export class Holding {
   /** @param {Instant} now */
   #followClock(now) {
     const { remeasurer } = this.#transport;
-    if (remeasurer.latest && remeasurer.latest !== this.#measured) {
-      this.#measured = remeasurer.latest;
+    if (remeasurer.latest && remeasurer.latest !== this.#lastTrip) {
+      this.#lastTrip = remeasurer.latest;
       this.#promise.correct(remeasurer.latest);
     }
     if (this.#promise.needsRoundTrip(now)) remeasurer.request(() => this.#transport.requestTime(this.#response.request), now);

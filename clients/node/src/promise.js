@@ -8,7 +8,8 @@
 // 3. Otherwise only a round trip raises a skew, to the least that it allows. So a late line stays late, and a slow or failed
 //    round trip changes nothing.
 // 4. A hold requests a round trip if its lines keep looking old, or if the wall clock has gained on the monotonic clock.
-// 5. A round trip does not revive a promise that has ended, and does not move the monotonic deadline of a line that was read.
+// 5. A round trip does not revive a promise that has ended. It raises the monotonic skew only from the first line that was
+//    written after it, because the agent's clock may have been set back since an earlier line.
 import { PROMPT, minus, offset } from "./clock.js";
 
 /** The milliseconds by which a holder is told before the agent's promise ends. */
@@ -18,6 +19,7 @@ const OLD_TIME_MAX = 1000;
 
 /**
  * @typedef {import("./clock.js").Instant} Instant
+ * @typedef {import("./clock.js").RoundTrip} RoundTrip
  * @typedef {import("./clock.js").Skew} Skew
  */
 
@@ -30,6 +32,11 @@ export class HoldPromise {
   /** The monotonic time from which every line has looked old. */
   #oldSince = Infinity;
   #staysOld = false;
+  /**
+   * The first round trip that no line has followed yet.
+   * @type {RoundTrip | undefined}
+   */
+  #pending;
 
   /** @param {Skew} skew */
   constructor(skew) {
@@ -54,6 +61,11 @@ export class HoldPromise {
    * @param {number} written @param {number} valid @param {Instant} now
    */
   extend(written, valid, now) {
+    if (this.#pending && written + this.#skew.monotonic >= this.#pending.received.monotonic) {
+      this.#skew = { ...this.#skew, monotonic: Math.max(this.#skew.monotonic, this.#pending.provenSkew.monotonic) };
+      this.#pending = undefined;
+    }
+
     const wall = Math.min(Math.max(written + this.#skew.wall, this.#written.wall), now.wall);
     const monotonic = Math.min(Math.max(written + this.#skew.monotonic, this.#written.monotonic), now.monotonic);
     this.#written = { wall, monotonic };
@@ -72,13 +84,14 @@ export class HoldPromise {
   }
 
   /**
-   * Raises the skews to those that a round trip has proved.
-   * @param {Skew} least
+   * Raises the wall skew to what a round trip has proved. extend raises the monotonic skew.
+   * @param {RoundTrip} trip
    */
-  correct(least) {
-    const skew = { wall: Math.max(this.#skew.wall, least.wall), monotonic: Math.max(this.#skew.monotonic, least.monotonic) };
-    this.deadline = { ...this.deadline, wall: this.deadline.wall + skew.wall - this.#skew.wall };
-    this.#skew = skew;
+  correct(trip) {
+    const gain = Math.max(trip.provenSkew.wall - this.#skew.wall, 0);
+    this.deadline = { ...this.deadline, wall: this.deadline.wall + gain };
+    this.#skew = { ...this.#skew, wall: this.#skew.wall + gain };
+    this.#pending ??= trip;
     this.#oldSince = Infinity;
     this.#staysOld = false;
   }

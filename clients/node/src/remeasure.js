@@ -13,8 +13,8 @@ export class QueryDropped extends Refused {}
 /** Makes one round trip at a time for all holds of an Agent, in the background. */
 export class Remeasurer {
   /**
-   * What the last successful round trip has proved.
-   * @type {import("./clock.js").Skew | undefined}
+   * The last successful round trip.
+   * @type {import("./clock.js").RoundTrip | undefined}
    */
   latest;
   #onError;
@@ -46,7 +46,7 @@ export class Remeasurer {
   /** @param {Measure} measure */
   async #run(measure) {
     try {
-      this.latest = (await measure()).provenSkew;
+      this.latest = await measure();
       this.#isFailing = false;
     } catch (error) {
       this.#isDisabled = error instanceof QueryDropped; // each repetition could cost a job an attempt

@@ -56,7 +56,7 @@ class Holding:
         self._process = current_process()  # a forked child has no thread that reads, and must not end its parent's hold
         self._request = response.request._replace(body=b"")
         self._promise = Promise(transport.skew(response, _written(first)))
-        self._measured = transport.remeasurer.latest  # what _promise need not be corrected by
+        self._last_trip = transport.remeasurer.latest  # only a later one corrects _promise
         self._is_overdue = False  # at the last look, with no line since
         self._extend(first)
         watchdog().add(self._look)
@@ -142,8 +142,8 @@ class Holding:
     def _follow_clock(self, now: Instant) -> None:
         remeasurer = self._transport.remeasurer
         latest = remeasurer.latest
-        if latest and latest is not self._measured:
-            self._measured = latest
+        if latest and latest is not self._last_trip:
+            self._last_trip = latest
             with self._mutex:
                 self._promise.correct(latest)
         if self._promise.needs_round_trip(now):

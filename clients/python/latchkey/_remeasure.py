@@ -8,7 +8,7 @@ import threading
 import time
 from typing import Callable
 
-from ._clock import PROMPT, Instant, RoundTrip, Skew
+from ._clock import PROMPT, Instant, RoundTrip
 from ._errors import Refused
 from ._process import Process, current_process
 
@@ -25,7 +25,7 @@ class Remeasurer:
     """Makes one round trip at a time for all holds of an Agent, in the background. Only the watchdog calls request."""
 
     def __init__(self) -> None:
-        self.latest: Skew | None = None  # what the last successful round trip has proved
+        self.latest: RoundTrip | None = None  # the last successful one
         self._busy_in: Process | None = None  # a forked child does not have the thread
         self._pause_end = -math.inf  # a monotonic time
         self._offset = 0.0  # at the start of the last round trip
@@ -46,7 +46,7 @@ class Remeasurer:
 
     def _run(self, measure: Callable[[], RoundTrip]) -> None:
         try:
-            self.latest = measure().proven_skew()
+            self.latest = measure()
             self._is_failing = False
         except Exception as error:
             self._is_disabled = isinstance(error, QueryDropped)  # each repetition could cost a job an attempt
