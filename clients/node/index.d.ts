@@ -235,8 +235,8 @@ export class Agent {
   /**
    * Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early.
    *
-   * Without `wait`, it rejects with Unavailable if it is called inside another lock's callback, a full agent has refused it for
-   * the Agent's `timeout`, and the process has gained or released no lock in that time.
+   * Without `wait`, it rejects with Unavailable if it is the only open call of lock inside another lock's callback, a full agent
+   * has refused it for the Agent's `timeout`, and the process has gained or released no lock in that time.
    */
   lock<R>(name: string, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Is lock for a leadership. As in Go, a value that is a string or bytes is stored unchanged, and others as JSON. */

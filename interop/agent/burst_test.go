@@ -31,15 +31,23 @@ var burstScripts = map[string]string{
 func TestClientsEndADeadlockedBurst(t *testing.T) {
 	only := map[string][]string{
 		"python":  {"without_block", "passed_on"},
-		"asyncio": {"children", "deadlock_inside_lock"},
+		"asyncio": {"deadlock_inside_lock"},
 		"node":    {"deadlock_inside_lock"},
 	}
 	runBursts(t, burstLimit, []string{"deadlock"}, only)
 }
 
+func TestClientsEndALargeBurstAtOnce(t *testing.T) {
+	runBursts(t, agent.DefaultMaxRequests, []string{"large"}, nil)
+}
+
 func TestClientsKeepWaitingWithoutADeadlock(t *testing.T) {
-	scenarios := []string{"single", "bystander", "ended", "outage", "flapping", "contended", "with_wait", "leading", "leader", "handler"}
-	only := map[string][]string{"python": {"lost", "forked"}, "asyncio": {"single_inside_lock"}, "node": {"single_inside_lock"}}
+	scenarios := []string{"single", "bystander", "ended", "outage", "flapping", "contended", "with_wait", "leading", "leader"}
+	only := map[string][]string{
+		"python":  {"lost", "forked"},
+		"asyncio": {"single_inside_lock", "waiting_inside_lock", "handler"},
+		"node":    {"single_inside_lock", "waiting_inside_lock"},
+	}
 	runBursts(t, burstLimit, scenarios, only)
 }
 
@@ -78,6 +86,7 @@ func runBursts(t *testing.T, limit int, scenarios []string, only map[string][]st
 // refusingAgent passes requests to an agent. The last segment of a name selects a fault:
 //
 //   - busy: refused as busy for refusalTime.
+//   - full: always refused as busy.
 //   - outage: refused as unavailable for refusalTime, with the same text.
 //   - flapping: the two in turn.
 //   - paced: like busy, but each refusal waits for a request with a new path. So a stall of the cluster, which stops the
@@ -109,6 +118,8 @@ func (a *refusingAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 		defer cancel()
 		a.agent.ServeHTTP(w, r.WithContext(ctx))
+	case fault == "full":
+		refuseBurst(w, "busy", http.StatusTooManyRequests)
 	case !refuses:
 		a.agent.ServeHTTP(w, r)
 	case fault == "outage", fault == "flapping" && earlier.count%2 == 1:

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 
-import { Deadlock, watch, withLock } from "./burst.js";
+import { Deadlock, LockCall } from "./burst.js";
 import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Unavailable, Uncertain, describe, isCausedByLoss, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
@@ -53,7 +53,13 @@ export class Agent {
 
   /** @template R @param {string} name @param {WithOptions<HoldOptions, Holder<R>>} args */
   async lock(name, ...args) {
-    return this.#hold({ route: "lock", name }, `lock ${JSON.stringify(name)}`, ...split(args));
+    const [options, holder] = split(args);
+    const call = new LockCall(enclosingHolds(), options.wait === undefined ? this.#transport.timeout : Infinity);
+    try {
+      return await this.#hold({ route: "lock", name }, `lock ${JSON.stringify(name)}`, options, holder, call);
+    } finally {
+      call.end();
+    }
   }
 
   /** @template R @param {string} name @param {unknown} value @param {WithOptions<HoldOptions, Holder<R>>} args */
@@ -132,14 +138,17 @@ export class Agent {
     if (!started) throw new Unavailable(`publish to ${JSON.stringify(topic)}: an earlier subscription has not reached the cluster`);
   }
 
-  /** @template R @param {Request} request @param {string} what @param {HoldOptions} options @param {Holder<R>} holder */
-  async #hold(request, what, options, holder) {
-    const outer = (enclosing.getStore() ?? []).filter((held) => !held.ended);
+  /**
+   * @template R
+   * @param {Request} request @param {string} what @param {HoldOptions} options @param {Holder<R>} holder @param {LockCall} [call]
+   */
+  async #hold(request, what, options, holder, call) {
+    const outer = enclosingHolds();
     if (options.wait !== 0 && outer.some((held) => held.what === what)) {
       // It is not refused, because the callback may not await this call.
       this.#transport.onError(new LatchkeyError(`a call waits for ${what} inside its own callback; it is not reentrant`));
     }
-    const holding = await this.#acquire(request, what, options);
+    const holding = await this.#acquire(request, what, options, call);
     const hold = { ...holding.view(), token: holding.first.token };
     const abort = () => holding.abort(options.signal?.reason);
     options.signal?.addEventListener("abort", abort);
@@ -147,8 +156,7 @@ export class Agent {
     try {
       if (options.signal?.aborted) throw options.signal.reason;
       hold.check();
-      const run = () => enclosing.run([...outer, holding], () => holder(hold));
-      result = await (request.route === "lock" ? withLock(holding, run) : run());
+      result = await enclosing.run([...outer, holding], () => holder(hold));
     } catch (error) {
       const causedByLoss = isCausedByLoss(error) && holding.ended;
       await holding.finish("release").catch((failure) => {
@@ -163,8 +171,8 @@ export class Agent {
     return result;
   }
 
-  /** @param {Request} request @param {string} what @param {HoldOptions} options */
-  async #acquire(request, what, { wait, signal, ...rest }) {
+  /** @param {Request} request @param {string} what @param {HoldOptions} options @param {LockCall} [call] */
+  async #acquire(request, what, { wait, signal, ...rest }, call) {
     refuseUnknown(rest);
     const deadline = wait === undefined ? Infinity : performance.now() + milliseconds("wait", wait);
     const attempt = async () => {
@@ -174,8 +182,7 @@ export class Agent {
       const response = await this.#transport.open({ ...request, params, headers }, (left ?? Infinity) + SILENCE, signal);
       return Holding.start(this.#transport, response, what);
     };
-    const patience = wait === undefined ? this.#transport.timeout : Infinity;
-    const watched = request.route === "lock" ? watch(attempt, patience) : attempt;
+    const watched = call ? () => call.watch(attempt) : attempt;
     try {
       return await this.#transport.persist(what, watched, { deadline, signal });
     } catch (cause) {
@@ -213,6 +220,11 @@ export class Agent {
       throw Object.assign(new Uncertain(`${what} may have been applied: ${describe(cause)}; ${advice}`, { cause }), { idempotencyKey });
     }
   }
+}
+
+/** Returns the enclosing holds that have not ended. */
+function enclosingHolds() {
+  return (enclosing.getStore() ?? []).filter((held) => !held.ended);
 }
 
 /** @template O, F @param {WithOptions<O, F>} args @returns {[Partial<O>, F]} */

@@ -2,93 +2,86 @@
 //
 // The first locks of a burst can fill the agent, which then refuses every holder's second lock. A lock without wait fails if:
 //
-// 1. The callback of a lock that is still held has started the call.
+// 1. The callback of a lock that is still held has started the call, and has no other call of lock open. Several calls at once
+//    are like several threads, each of which holds nothing.
 // 2. The agent has refused it as busy for timeout, with no other outcome in between.
 // 3. The process has gained or released no lock in that time.
 //
-// The enclosing locks do not count while a sibling call holds a lock inside all of them, because the sibling's release makes room.
-// A handler inherits no locks from its worker's caller. The Python client has the same rule.
-import { AsyncLocalStorage } from "node:async_hooks";
-
+// A failed caller releases its locks. That does not help the others that had met the rule by then, or a large burst would take one
+// timeout for each caller. The Python client has the same rule.
 import { Busy } from "./errors.js";
 
 /** @typedef {import("./hold.js").Holding} Holding */
 
 /**
- * The locks whose callbacks have started the running code, without leaderships.
- * @type {AsyncLocalStorage<Holding[]>}
+ * The open calls of lock that the callback of each lock has started.
+ * @type {WeakMap<Holding, Set<LockCall>>}
  */
-const own = new AsyncLocalStorage();
-
-/**
- * The locks whose callbacks are running. Each has the locks that enclosed its call.
- * @type {Map<Holding, Holding[]>}
- */
-const running = new Map();
+const callsInside = new WeakMap();
 
 /** When this process last gained or released a lock. */
 let lastProgress = -Infinity;
 
+/** The last period without such progress in which a lock has failed. */
+let lastDeadlock = { start: -Infinity, end: -Infinity };
+
 /** Ends the attempts at a lock. It is not Unavailable, which persist would repeat. */
 export class Deadlock extends Error {}
 
-/**
- * Returns an attempt at a lock that records its grant, and throws Deadlock by the rule above.
- * @param {() => Promise<Holding>} attempt @param {number} timeout
- */
-export function watch(attempt, timeout) {
-  let busySince = Infinity;
-  return async () => {
+/** One call of lock, from its first attempt until it has failed or released the lock. */
+export class LockCall {
+  /** The innermost lock whose callback has started the call. */
+  #outer;
+  #timeout;
+  #busySince = Infinity;
+  #isGranted = false;
+
+  /** @param {Holding[]} enclosing @param {number} timeout */
+  constructor(enclosing, timeout) {
+    this.#outer = enclosing.filter((holding) => callsInside.has(holding)).at(-1);
+    this.#timeout = timeout;
+    this.#siblings?.add(this);
+  }
+
+  /**
+   * Makes an attempt at the lock, and throws Deadlock by the rule above.
+   * @param {() => Promise<Holding>} attempt
+   */
+  async watch(attempt) {
     try {
       const holding = await attempt();
+      callsInside.set(holding, new Set());
+      this.#isGranted = true;
       lastProgress = performance.now();
       return holding;
     } catch (cause) {
       if (!(cause instanceof Busy)) {
-        busySince = Infinity;
+        this.#busySince = Infinity;
         throw cause;
       }
-      const now = performance.now();
-      busySince = Math.min(busySince, now);
-      const stalled = now - Math.max(busySince, lastProgress);
-      if (stalled < timeout || !isNested()) throw cause;
+      this.#busySince = Math.min(this.#busySince, performance.now());
+      if (!this.#isDeadlocked()) throw cause;
       throw new Deadlock(`${cause.message}; the caller holds another lock, and this process has gained or released none for ` +
-        `${timeout} ms; start fewer at once, or raise the agent's --max-requests`, { cause });
+        `${this.#timeout} ms; start fewer at once, or raise the agent's --max-requests`, { cause });
     }
-  };
-}
-
-/**
- * Runs the callback of a lock. Its end counts as the release, which must follow.
- * @template R @param {Holding} holding @param {() => R} callback
- */
-export async function withLock(holding, callback) {
-  const outer = ownLocks();
-  running.set(holding, outer);
-  try {
-    return await own.run([...outer, holding], callback);
-  } finally {
-    running.delete(holding);
-    lastProgress = performance.now();
   }
-}
 
-/**
- * Hides the caller's locks from a worker's handlers.
- * @template R @param {() => R} callback
- */
-export function withoutLocks(callback) {
-  return own.getStore() ? own.run([], callback) : callback(); // the first run slows down every promise of the process
-}
+  end() {
+    this.#siblings?.delete(this);
+    if (this.#isGranted) lastProgress = performance.now();
+  }
 
-/** Reports whether the running code holds locks, and no sibling call holds a lock inside all of them. */
-function isNested() {
-  const locks = ownLocks();
-  const hasSibling = [...running.values()].some((outer) => locks.every((holding) => outer.includes(holding)));
-  return locks.length > 0 && !hasSibling;
-}
+  /** The open calls inside #outer, including this one. */
+  get #siblings() {
+    return this.#outer && callsInside.get(this.#outer);
+  }
 
-/** Returns the locks that the running code still holds. */
-function ownLocks() {
-  return (own.getStore() ?? []).filter((holding) => !holding.ended);
+  /** Applies the rule above, and records a period that meets it. */
+  #isDeadlocked() {
+    if (this.#siblings?.size !== 1 || this.#outer?.ended) return false;
+    const stalls = [{ start: lastProgress, end: performance.now() }, lastDeadlock];
+    const stall = stalls.find(({ start, end }) => end - Math.max(start, this.#busySince) >= this.#timeout);
+    if (stall) lastDeadlock = stall;
+    return stall !== undefined;
+  }
 }

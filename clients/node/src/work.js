@@ -2,7 +2,6 @@
 import { setMaxListeners } from "node:events";
 import { inspect } from "node:util";
 
-import { withoutLocks } from "./burst.js";
 import { Completion } from "./completion.js";
 import { markChildren } from "./drain.js";
 import { Discard, LatchkeyError, Lost, Retry, Uncertain, isCausedByLoss, refuseUnknown } from "./errors.js";
@@ -59,7 +58,7 @@ export async function work(transport, request, what, { concurrency = 1, signal, 
   markChildren();
   setMaxListeners(0, stopper.signal);
   signal?.addEventListener("abort", stop);
-  await Promise.all(Array.from({ length: concurrency }, () => withoutLocks(loop)));
+  await Promise.all(Array.from({ length: concurrency }, loop));
   signal?.removeEventListener("abort", stop);
   if (errors.length > 0) throw errors[0];
 }

@@ -6,6 +6,8 @@ import { Agent, Unavailable } from "../src/index.js";
 
 /** The agent's limit. */
 const LIMIT = 4;
+/** The callers of a large burst. */
+const LARGE = 100;
 const TIMEOUT = 500;
 /** Longer than a loaded machine takes to read a refusal. */
 const PROGRESS_TIMEOUT = 2000;
@@ -58,9 +60,26 @@ const scenarios = {
     }
   },
 
+  async large() {
+    const allHold = event();
+    let entered = 0;
+    const transfer = (i) => lock(`from${i}`, async () => {
+      entered++;
+      if (entered === LARGE) allHold.set();
+      await allHold;
+      const began = performance.now();
+      await assert.rejects(take("full"), ADVICE);
+      return performance.now() - began;
+    });
+    const times = await Promise.all(Array.from({ length: LARGE }, (_, i) => transfer(i)));
+    assert.ok(Math.max(...times) < LARGE * TIMEOUT / 2, String(times));
+  },
+
   single: () => Promise.all(burst((i) => lock(i, () => sleep(i < LIMIT ? 2000 : 0)))),
 
   single_inside_lock: () => lock("outer", scenarios.single),
+
+  waiting_inside_lock: () => lock("outer", () => Promise.all([take("first/busy"), take("second/busy")])),
 
   deadlock_inside_lock: () => lock("outer", () => scenarios.deadlock(LIMIT - 1)),
 
@@ -119,21 +138,6 @@ const scenarios = {
   leading: () => lock("outer", () => agent.lead(`${name}/busy`, "", () => {})),
 
   leader: () => agent.lead(`${name}/outer`, "", () => take("busy")),
-
-  async handler() {
-    const stopper = new AbortController();
-    let isDone = false;
-    await new Agent().enqueue(name, 1);
-    await lock("outer", async () => {
-      await agent.work(name, { signal: stopper.signal }, async () => {
-        stopper.abort();
-        await take("busy");
-        isDone = true;
-      });
-      assert.ok(isDone);
-      await assert.rejects(take("again/busy"), ADVICE);
-    });
-  },
 };
 
 await scenarios[scenario]();

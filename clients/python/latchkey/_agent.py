@@ -163,4 +163,4 @@ class Agent(BaseAgent):
     def _hold(self, request: Request, wait: float | None) -> Hold:
         if wait != 0:
             check_reentry(self._transport, _requests.subject(request))
-        return self._acquire(request, wait)
+        return self._acquire(request, wait, threading.current_thread())

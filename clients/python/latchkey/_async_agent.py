@@ -67,7 +67,7 @@ class AsyncAgent(BaseAgent):
     - Each wait has a connection and a thread, and each hold or running job has a second thread. Only to_thread uses the loop's
       executor. They share the GIL with the loop, so thousands of calls or hundreds of cancellations at once delay the loop.
     - Beyond the agent's --max-requests (1,024), a call repeats its request as in an outage. It raises Unavailable if its wait
-      or timeout ends, or if it is a nested lock as in Agent.lock. A task that is created inside a block counts as a holder.
+      or timeout ends, or if it is a nested lock as in Agent.lock. Only the task that has entered a block counts as its holder.
     - Near ulimit -n, a wait for a lock, a leadership or a result repeats its request too, to leave a sixteenth of the
       descriptors to holders.
     - At most 64 calls of enqueue, publish, get and cancel are sent at once. Others wait, within their timeout.
@@ -166,8 +166,8 @@ class AsyncAgent(BaseAgent):
         return AsyncSubscription(self._waits, self._transport, _requests.subscribe(topic, earliest, max_age), after, stop)
 
     def _block(self, request: Request, wait: float | None) -> AsyncBlock:
-        def acquire(stop: Stop) -> Hold:
-            return self._acquire(request, wait, stop)
+        def acquire(task: asyncio.Task[object], stop: Stop) -> Hold:
+            return self._acquire(request, wait, task, stop)
 
         return AsyncBlock(self._waits, acquire, self._transport.url, _requests.subject(request), waits=wait != 0)
 

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _BlockKey = tuple["asyncio.Task[object]", str, str]  # the task, the agent's URL, and what is held
+_Acquire = Callable[["asyncio.Task[object]", Stop], Hold]
 
 _open_blocks: set[_BlockKey] = set()
 
@@ -156,7 +157,7 @@ class AsyncBlock:
     _key: _BlockKey
     _held: AsyncHold
 
-    def __init__(self, threads: Threads, acquire: Callable[[Stop], Hold], url: str, what: str, waits: bool) -> None:
+    def __init__(self, threads: Threads, acquire: _Acquire, url: str, what: str, waits: bool) -> None:
         self._threads = threads
         self._acquire = acquire
         self._url = url
@@ -174,7 +175,7 @@ class AsyncBlock:
         if self._waits and self._key in _open_blocks:
             log.warning("latchkey: this task waits for %s inside its own block; it is not reentrant", self._what)
 
-        hold, call = await self._wait()
+        hold, call = await self._wait(task)
         self._held = AsyncHold(hold, call, self._thread_calls, task)
         note_entry(hold._holding)
         try:
@@ -204,7 +205,7 @@ class AsyncBlock:
         log.warning("latchkey: the task that entered %s has ended, so a loss cancels nothing; enter it in the task that does "
                     "the work, not through gather or wait_for, and limit the wait with wait=", self._what)
 
-    async def _wait(self) -> tuple[Hold, Call[None]]:
+    async def _wait(self, task: asyncio.Task[object]) -> tuple[Hold, Call[None]]:
         """Returns the hold, and the call that releases it when stopped."""
         loop = asyncio.get_running_loop()
         stop = Cancellation()
@@ -212,7 +213,7 @@ class AsyncBlock:
         granted: list[Hold] = []
 
         def keep() -> None:
-            hold = self._acquire(stop)
+            hold = self._acquire(task, stop)
             try:
                 hold._holding._catch_up()  # here, so that the task's first check does not block the loop
                 granted.append(hold)

@@ -19,7 +19,6 @@ from ._async_call import Call, forwarding, wait_for_holder
 from ._async_cancel import ShutdownDetector, cancel, current_task
 from ._async_hold import AsyncHolding
 from ._async_to_thread import ThreadCalls, wait_despite_cancellations
-from ._burst import without_locks
 from ._hold import Delivery, Item
 from ._stop import Cancellation, Stop
 from ._threads import Threads
@@ -68,8 +67,7 @@ class AsyncWorker:
         self._caller_stop = stop
         self._stop = Cancellation(stop)
         self._loop = asyncio.get_running_loop()
-        with without_locks():
-            self._context = contextvars.copy_context()
+        self._context = contextvars.copy_context()
         self._tasks: dict[Delivery, asyncio.Task[object]] = {}
         self._is_canceled = False
         self._shutdown = ShutdownDetector()

@@ -8,7 +8,7 @@ import math
 import os
 import time
 import uuid
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._burst import Deadlock, watch
 from ._drain import lock_headers, mark_children
@@ -19,6 +19,9 @@ from ._jobs import enqueue_with_key
 from ._requests import action, subject
 from ._stop import NEVER, Stop
 from ._work import Handler, work
+
+if TYPE_CHECKING:
+    from ._burst import Caller
 
 TIMEOUT_MAX = 300.0  # half of the time for which the agent remembers an idempotency key
 TAKE_WAIT = 30.0  # seconds after which an idle worker asks again, and so learns of an outage
@@ -39,7 +42,7 @@ class BaseAgent:
         self._transport = Transport(url.strip(), token.lstrip("\ufeff").strip(), cacert)
         self._timeout = timeout
 
-    def _acquire(self, request: Request, wait: float | None, stop: Stop = NEVER) -> Hold:
+    def _acquire(self, request: Request, wait: float | None, caller: Caller, stop: Stop = NEVER) -> Hold:
         what = subject(request)
         deadline = math.inf if wait is None else time.monotonic() + seconds("wait", wait)
 
@@ -52,19 +55,19 @@ class BaseAgent:
             return Hold(self._transport, response, self._first_line(response), what, self._timeout)
 
         patience = self._timeout if wait is None else math.inf
-        watched = watch(attempt, patience) if request.route == "lock" else attempt
+        watched = watch(attempt, caller, patience) if request.route == "lock" else attempt
         try:
             return persist(what, watched, deadline=deadline, stop=stop)
         except (Deadlock, Uncertain) as error:  # what the agent may have granted ends by itself
             raise Unavailable(f"{what}: {error}") from error
 
-    def _add(self, request: Request, key: str | None, deadline: float, stop: Stop = NEVER) -> str:
+    def _add(self, request: Request, idempotency_key: str | None, deadline: float, stop: Stop = NEVER) -> str:
         """A stop prevents repetitions, and lets the request that was sent finish."""
         if request.route == "enqueue" and request.params["key"] is not None:
-            if key is not None:
+            if idempotency_key is not None:
                 raise ValueError("key and idempotency_key cannot be combined: a job has one unique key")
             return enqueue_with_key(self._transport, request, deadline, stop)
-        key = uuid.uuid4().hex if key is None else key
+        key = uuid.uuid4().hex if idempotency_key is None else idempotency_key
         if not isinstance(key, str):
             raise TypeError(f"idempotency_key={key!r} must be a str")
         keyed = request._replace(headers={"Idempotency-Key": key.encode().decode("latin-1")})  # sent as UTF-8

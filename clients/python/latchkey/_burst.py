@@ -6,38 +6,50 @@ The first locks of a burst can fill the agent, which then refuses every holder's
 2. The agent has refused it as busy for timeout, with no other outcome in between.
 3. The process has gained or released no lock in that time.
 
-A task or thread also holds the locks of the context that it has inherited, until those end, because a block may be awaiting its
-child task. Such locks do not count while a sibling holds a lock inside all of them, because the sibling's release makes room.
-A handler inherits no locks. The Node client has the same rule.
+A failed caller releases its locks. That does not help the others that had met the rule by then, or a large burst would take one
+timeout for each caller. The Node client has the same rule.
 """
 
 from __future__ import annotations
 
-import contextlib
-import contextvars
 import math
 import time
 import weakref
-from typing import TYPE_CHECKING, Callable, Iterator
+from typing import TYPE_CHECKING, Callable, NamedTuple, Union
 
 from ._errors import Busy
 from ._process import current_process
 
 if TYPE_CHECKING:
+    import asyncio
+    import threading
+
     from ._hold import Hold, Holding
 
-# The references are weak, because a Holding keeps its Agent's connections open.
-_own: contextvars.ContextVar[tuple[weakref.ref[Holding], ...]] = contextvars.ContextVar("latchkey locks", default=())
-# The locks of every Agent, without leaderships and jobs. Each has the locks that its caller held when it was granted.
-_unreleased: weakref.WeakKeyDictionary[Holding, frozenset[Holding]] = weakref.WeakKeyDictionary()
+    Caller = Union[threading.Thread, asyncio.Task[object]]
+
+
+class Stall(NamedTuple):
+    """A monotonic period in which the process has gained or released no lock."""
+
+    start: float
+    end: float
+
+    def length_since(self, earliest: float) -> float:
+        return self.end - max(self.start, earliest)
+
+
+# The locks of every Agent, without leaderships and jobs. The references are weak, because a Holding keeps connections open.
+_holders: weakref.WeakKeyDictionary[Holding, weakref.ref[Caller]] = weakref.WeakKeyDictionary()
 _last_progress = -math.inf  # when this process last gained or released a lock
+_last_deadlock = Stall(-math.inf, -math.inf)  # the last stall in which a lock has failed
 
 
 class Deadlock(Exception):
     """Ends the attempts at a lock. It is not Unavailable, which persist would repeat."""
 
 
-def watch(attempt: Callable[[], Hold], timeout: float) -> Callable[[], Hold]:
+def watch(attempt: Callable[[], Hold], caller: Caller, timeout: float) -> Callable[[], Hold]:
     """Returns an attempt at a lock that records its grant, and raises Deadlock by the rule above."""
     busy_since = math.inf
 
@@ -46,10 +58,8 @@ def watch(attempt: Callable[[], Hold], timeout: float) -> Callable[[], Hold]:
         try:
             hold = attempt()
         except Busy as error:
-            now = time.monotonic()
-            busy_since = min(busy_since, now)
-            stalled = now - max(busy_since, _last_progress)
-            if stalled >= timeout and _is_nested():
+            busy_since = min(busy_since, time.monotonic())
+            if _is_deadlocked(caller, busy_since, timeout):
                 raise Deadlock(f"{error}; the caller holds another lock, and this process has gained or released none for "
                                f"timeout={timeout}; start fewer at once, or raise the agent's --max-requests") from error
             raise
@@ -57,35 +67,22 @@ def watch(attempt: Callable[[], Hold], timeout: float) -> Callable[[], Hold]:
             busy_since = math.inf
             raise
         _note_progress()
-        _unreleased[hold._holding] = frozenset(_own_locks())
-        note_holder(hold._holding)
+        _holders[hold._holding] = weakref.ref(caller)
         return hold
 
     return watched
 
 
-def note_holder(holding: Holding) -> None:
-    """Records that the calling task or thread holds a lock. It ignores a leadership."""
-    if holding in _unreleased:
-        locks = {*_own_locks(), holding}
-        _own.set(tuple(map(weakref.ref, locks)))
+def note_holder(holding: Holding, caller: Caller) -> None:
+    """Records that a lock has passed to another thread. It ignores a leadership."""
+    if holding in _holders:
+        _holders[holding] = weakref.ref(caller)
 
 
 def note_release(holding: Holding) -> None:
     """Records the first release of a lock. It ignores a leadership."""
-    if _unreleased.pop(holding, None) is not None:
+    if _holders.pop(holding, None) is not None:
         _note_progress()
-
-
-@contextlib.contextmanager
-def without_locks() -> Iterator[None]:
-    """Hides the caller's locks from a worker's handlers."""
-    outer = _own.get()
-    _own.set(())
-    try:
-        yield
-    finally:
-        _own.set(outer + _own.get())
 
 
 def _note_progress() -> None:
@@ -93,16 +90,19 @@ def _note_progress() -> None:
     _last_progress = time.monotonic()
 
 
-def _is_nested() -> bool:
-    """Returns whether the calling task or thread holds locks, and no sibling holds a lock inside all of them."""
-    own = frozenset(_own_locks())
-    unreleased = (reference() for reference in _unreleased.keyrefs())  # a copy, because other threads change it
-    others = (h for h in unreleased if h is not None and h not in own)
-    return bool(own) and not any(own <= _unreleased.get(other, frozenset()) for other in others)
+def _is_deadlocked(caller: Caller, busy_since: float, timeout: float) -> bool:
+    """Applies the rule above, and records a stall that meets it."""
+    global _last_deadlock
+    for stall in (Stall(_last_progress, time.monotonic()), _last_deadlock):
+        if stall.length_since(busy_since) >= timeout and _holds_lock(caller):
+            _last_deadlock = stall
+            return True
+    return False
 
 
-def _own_locks() -> list[Holding]:
-    """Returns the locks that the calling task or thread still holds."""
+def _holds_lock(caller: Caller) -> bool:
     process = current_process()
-    holdings = (reference() for reference in _own.get())
-    return [h for h in holdings if h is not None and h._process is process and not h.lost.is_set()]
+    holder = weakref.ref(caller)
+    holdings = filter(None, (reference() for reference in _holders.keyrefs()))  # a copy, because other threads change it
+    own = (holding for holding in holdings if _holders.get(holding) == holder)
+    return any(holding._process is process and not holding.lost.is_set() for holding in own)

@@ -273,6 +273,7 @@ class Hold:
             self.release()
             raise
         note_entry(self._holding)
+        note_holder(self._holding, threading.current_thread())
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
@@ -298,7 +299,6 @@ def holds_anything() -> bool:
 def note_entry(holding: Holding) -> None:
     """Records for check_reentry that this thread has entered a block. Hold.release removes the record."""
     _entered[holding] = threading.get_ident()
-    note_holder(holding)
 
 
 def check_reentry(transport: Transport, what: str) -> None:

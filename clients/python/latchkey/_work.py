@@ -8,7 +8,6 @@ import inspect
 import threading
 from typing import Callable
 
-from ._burst import without_locks
 from ._errors import Discard, Lost, Retry, Uncertain
 from ._hold import Delivery
 from ._http import duration, log
@@ -38,7 +37,7 @@ def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
 
     def loop() -> None:
         try:
-            with contextlib.suppress(Stopped), without_locks():
+            with contextlib.suppress(Stopped):
                 while True:
                     delivery = take()
                     if delivery:

@@ -9,6 +9,7 @@ import latchkey
 from common import expect, name, scenario
 
 LIMIT = 4  # of the agent
+LARGE = 100  # callers of a large burst
 TIMEOUT = 0.5
 PROGRESS_TIMEOUT = 2  # longer than a loaded machine takes to read a refusal
 ADVICE = f"{LIMIT} requests .* limit.* fewer .*--max-requests"
@@ -54,6 +55,20 @@ def deadlock():
     for error in errors:
         expect.assertIs(type(error), latchkey.Unavailable)
         expect.assertRegex(str(error), ADVICE)
+
+
+def large():
+    all_hold = threading.Barrier(LARGE)
+
+    def transfer(i):
+        with lock(f"from{i}"):
+            all_hold.wait()
+            began = time.monotonic()
+            expect.assertRaisesRegex(latchkey.Unavailable, ADVICE, take, "full")
+            return time.monotonic() - began
+
+    with concurrent.futures.ThreadPoolExecutor(LARGE) as threads:
+        expect.assertLess(max(threads.map(transfer, range(LARGE))), LARGE * TIMEOUT / 2)
 
 
 def without_block():
@@ -145,22 +160,6 @@ def leading():
 def leader():
     with agent.lead(f"{name}/outer"):
         take("busy")
-
-
-def handler():
-    stop = threading.Event()
-    done = []
-
-    def handle(job):
-        stop.set()
-        take("busy")
-        done.append(job)
-
-    latchkey.Agent().enqueue(name, 1)
-    with lock("outer"):
-        agent.work(name, handle, stop=stop)
-        expect.assertTrue(done)
-        expect.assertRaisesRegex(latchkey.Unavailable, ADVICE, take, "again/busy")
 
 
 globals()[scenario]()

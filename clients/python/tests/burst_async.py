@@ -3,11 +3,13 @@
 import asyncio
 import contextlib
 import itertools
+import time
 
 import latchkey
 from common import expect, name, scenario
 
 LIMIT = 4  # of the agent
+LARGE = 100  # callers of a large burst
 TIMEOUT = 0.5
 PROGRESS_TIMEOUT = 2  # longer than a loaded machine takes to read a refusal
 ADVICE = f"{LIMIT} requests .* limit.* fewer .*--max-requests"
@@ -34,7 +36,7 @@ async def take_after(event, suffix):
     await take(suffix)
 
 
-async def deadlock(start=lambda call: call, room=LIMIT):
+async def deadlock(room=LIMIT):
     entered = []
     full = asyncio.Event()
 
@@ -43,7 +45,7 @@ async def deadlock(start=lambda call: call, room=LIMIT):
             entered.append(i)
             if len(entered) == room:
                 full.set()
-            await start(take_after(full, f"to{i}"))
+            await take_after(full, f"to{i}")
 
     results = await asyncio.gather(*map(transfer, range(LIMIT + 1)), return_exceptions=True)
     errors = [error for error in results if error]
@@ -53,8 +55,22 @@ async def deadlock(start=lambda call: call, room=LIMIT):
         expect.assertRegex(str(error), ADVICE)
 
 
-async def children():
-    await deadlock(lambda call: asyncio.gather(asyncio.wait_for(call, 600)))
+async def large():
+    entered = []
+    all_hold = asyncio.Event()
+
+    async def transfer(i):
+        async with lock(f"from{i}"):
+            entered.append(i)
+            if len(entered) == LARGE:
+                all_hold.set()
+            await all_hold.wait()
+            began = time.monotonic()
+            with expect.assertRaisesRegex(latchkey.Unavailable, ADVICE):
+                await take("full")
+            return time.monotonic() - began
+
+    expect.assertLess(max(await asyncio.gather(*map(transfer, range(LARGE)))), LARGE * TIMEOUT / 2)
 
 
 async def single():
@@ -64,6 +80,11 @@ async def single():
 async def single_inside_lock():
     async with lock("outer"):
         await single()
+
+
+async def waiting_inside_lock():
+    async with lock("outer"):
+        await asyncio.gather(take("first/busy"), take("second/busy"))
 
 
 async def deadlock_inside_lock():
