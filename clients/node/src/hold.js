@@ -1,4 +1,5 @@
 // What a caller holds or receives.
+import { clearInterval, setInterval } from "node:timers";
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { instant } from "./clock.js";
