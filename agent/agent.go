@@ -179,7 +179,7 @@ func (a *Agent) serve(r *request) error {
 	if r.URL.Query().Has("clock") {
 		return serveTime(r, name, route)
 	}
-	r.handlerMayNeed = verb == "lock" && r.mayBeHandler() || verb == "wait"
+	r.handlerMayNeed = (verb == "lock" && r.mayBeHandler()) || verb == "wait"
 	if err := a.admit(route.class, r.handlerMayNeed); err != nil {
 		return err
 	}

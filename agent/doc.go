@@ -36,8 +36,8 @@
 //   - Attempts: a job or message whose first line was written and that is not completed or released counts as a failed
 //     attempt, unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller
 //     never read, counts nothing, unless it times out.
-//   - Results and next jobs: a job's result and its next job are stored with its completion, or not at all. A job that was
-//     canceled or replaced stores neither.
+//   - Results and next jobs: a job's next job is stored with its completion, or not at all. So is its result, except that a
+//     dead letter may keep the result of a refused completion. A job that was canceled or replaced stores neither.
 //   - Keyed requests: the Python and Node clients send an enqueue with a unique key, or a cancel, again only if it had no
 //     effect. An older agent refuses the routes and parameters that it lacks, and the clients report that.
 //   - Draining: a draining agent grants locks only while a job or message is held, and none to a caller that sends

@@ -84,36 +84,47 @@ func (a *Agent) readStatus(ctx context.Context, r *request, read statusReader) (
 	return status, err
 }
 
-func (a *Agent) getJob(r *request) error {
+// statusNow reads the status of the request's job within the time of one request to the cluster.
+func (a *Agent) statusNow(r *request) (jobStatus, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), a.client.RequestTimeout())
 	defer cancel()
-	status, err := a.readStatus(ctx, r, currentStatus)
+	return a.readStatus(ctx, r, currentStatus)
+}
+
+// statusAtEnd waits for the end of the request's job. It returns the zero status if the wait ends first.
+func (a *Agent) statusAtEnd(r *request) (jobStatus, error) {
+	ctx, cancel := a.waiting(r)
+	defer cancel()
+	status, err := a.readStatus(ctx, r, awaitEnd)
+	if err == nil {
+		return status, nil
+	}
+	err = cause(ctx, err)
+	if errors.Is(err, errWaited) {
+		return jobStatus{}, nil
+	}
+	return jobStatus{}, err
+}
+
+func (a *Agent) getJob(r *request) error {
+	status, err := a.statusNow(r)
 	if err != nil {
-		return cause(ctx, err)
+		return err
 	}
 	return r.write(http.StatusOK, "application/json", encode(status))
 }
 
 // waitForJob responds with the outcome of a job, or with 204 if the job has not ended in time.
 func (a *Agent) waitForJob(r *request) error {
-	var ctx context.Context
-	var cancel context.CancelFunc
-	read := awaitEnd
+	read := a.statusAtEnd
 	if r.immediate() {
-		ctx, cancel = context.WithTimeout(r.Context(), a.client.RequestTimeout())
-		read = currentStatus
-	} else {
-		ctx, cancel = a.waiting(r)
+		read = a.statusNow
 	}
-	defer cancel()
-	status, err := a.readStatus(ctx, r, read)
+	status, err := read(r)
 	if err != nil {
-		err = cause(ctx, err)
-	}
-	switch {
-	case err != nil && !errors.Is(err, errWaited):
 		return err
-	case !status.hasEnded():
+	}
+	if !status.hasEnded() {
 		return r.write(http.StatusNoContent, "", nil)
 	}
 	return r.write(http.StatusOK, "application/json", encode(status))
@@ -124,6 +135,7 @@ type cancellation struct {
 	Removed bool `json:"removed"`
 }
 
+// cancelJob removes a job. A missing job or queue is no error, so a caller can repeat the request.
 func (a *Agent) cancelJob(r *request) error {
 	if r.query.Has("id") == r.query.Has("key") {
 		return errInvalid.errorf("exactly one of the parameters id and key is required")

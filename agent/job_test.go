@@ -196,17 +196,46 @@ func TestJobThatHasTheKeyContinuesTheSeries(t *testing.T) {
 }
 
 func TestRefusedCompletionFailsTheAttempt(t *testing.T) {
+	large := `"` + strings.Repeat("x", bodyBytesMax*9/10) + `"`
+	growing := `"` + strings.Repeat("<", bodyBytesMax/2) + `"` // Go's JSON escapes it
+	for name, row := range map[string]struct{ enqueue, payload, complete, result, reason string }{
+		"forgotten key":           {enqueue: "key=k&until=start", complete: "delay=1s", reason: "name the key again"},
+		"large result":            {enqueue: "attempts=1", complete: "result=body", result: growing, reason: "the limit is"},
+		"large result and repeat": {enqueue: "attempts=1&keep-result=1h", payload: large, complete: "result=body&delay=1s", result: large, reason: "large"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				s := c.sidecar(Config{})
+				s.do(201, "POST enqueue/q?"+row.enqueue, row.payload)
+				job := s.do(200, "POST take/q", "").next()
+				require.Contains(t, s.refused(errLost, "POST complete/"+job.Receipt+"?"+row.complete, row.result).Detail, row.reason)
+				dead := s.do(200, "GET wait/q?wait=1m&id="+job.ID, "").next()
+				require.Equal(t, "dead", dead.State)
+				require.Contains(t, dead.LastError, row.reason)
+			})
+		})
+	}
+}
+
+func TestJobThatKeepsItsKeyForAWindowCannotPassItOn(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
-		for query, reason := range map[string]string{"delay=1s": "name the key again", "result=body": "the limit is"} {
-			s.do(201, "POST enqueue/q?key=k&until=start&attempts=1", "")
-			job := s.do(200, "POST take/q", "").next()
-			growing := `"` + strings.Repeat("<", bodyBytesMax/2) + `"` // Go's JSON escapes it
-			require.Contains(t, s.refused(errLost, "POST complete/"+job.Receipt+"?"+query, growing).Detail, reason)
-			dead := s.getJobOf(job.ID)
-			require.Equal(t, "dead", dead.State)
-			require.Contains(t, dead.LastError, reason)
-		}
+		id, err := c.queue("q").Enqueue(t.Context(), nil, queue.Unique("k", queue.Window(time.Hour)), queue.Attempts(1))
+		require.NoError(t, err)
+		s.refused(errLost, "POST complete/"+s.do(200, "POST take/q", "").next().Receipt+"?key=k&delay=0s", "")
+		require.Equal(t, "dead", s.getJobOf(string(id)).State)
+	})
+}
+
+func TestOutageFailsNoAttemptOfARepeatingJob(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		s.do(201, "POST enqueue/q?key=k&attempts=1", "")
+		job := s.do(200, "POST take/q", "").next()
+		s.cut(6 * time.Second)
+		s.do(204, "POST complete/"+job.Receipt+"?delay=0s", "")
+		next := s.do(200, "POST take/q", "").next()
+		require.NotEqual(t, job.ID, next.ID)
 	})
 }
 

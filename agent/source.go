@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"math"
 	"sync"
 	"time"
@@ -22,8 +21,6 @@ const (
 	jobPatience     = 20 * time.Millisecond
 	messagePatience = 500 * time.Millisecond
 )
-
-var errCompletionRefused = errors.New("the completion was refused, so the attempt has failed")
 
 // item is a job or message as a caller sees it.
 type item struct {
@@ -90,7 +87,7 @@ func pullError(err error, offered bool) error {
 
 // queueSource is one worker for all callers, so that their claims and completions share transactions. While none waits,
 // it asks for no job, and the queue's other workers take its shards.
-func queueSource(q *queue.Queue[[]byte]) source {
+func (a *Agent) queueSource(q *queue.Queue[[]byte]) source {
 	return source{workers: func() int { return 1 }, pull: func(ctx context.Context, p *pool) error {
 		offered := false
 		for job, err := range q.Jobs(ctx, queue.WithConcurrency(jobsMax), queue.WithMiddleware(keepAtClose)) {
@@ -102,7 +99,7 @@ func queueSource(q *queue.Queue[[]byte]) source {
 			inUse.Add(1)
 			settle := func(ctx context.Context, v verdict) error {
 				inUse.Done()
-				return settleJob(ctx, q, job, v)
+				return a.settleJob(ctx, q, job, v)
 			}
 			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), settle}, jobPatience) {
 				_ = settle(ctx, verdict{event: eventReleased}) // after an error the job is no longer this worker's
@@ -131,42 +128,14 @@ func keepAtClose(next queue.RawHandler) queue.RawHandler {
 	}
 }
 
-func settleJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
+func (a *Agent) settleJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
 	switch v.event {
 	case eventCompleted:
-		return completeJob(ctx, q, job, v)
+		return a.completeJob(ctx, q, job, v)
 	case eventReleased:
 		return job.Finish(ctx, queue.Snooze(0))
 	}
 	return job.Finish(ctx, v.failure())
-}
-
-// completeJob stores a completion with its result and its next job. If one of those is refused, the attempt fails.
-func completeJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
-	refusal := stageCompletion(q, job, v)
-	if refusal == nil {
-		return job.Ack(ctx)
-	}
-	if err := job.Finish(ctx, refusal); err != nil {
-		return err
-	}
-	return fmt.Errorf("%w: %w", errCompletionRefused, refusal)
-}
-
-func stageCompletion(q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
-	if v.result != nil {
-		if err := job.SetResult(v.result); err != nil {
-			return err
-		}
-	}
-	if v.repeat == nil {
-		return nil
-	}
-	_, err := q.Repeat(&job.Job, v.repeat...)
-	if errors.Is(err, queue.ErrDuplicate) { // the job that has the key continues the series
-		return nil
-	}
-	return err
 }
 
 // groupSource is one member of the group for each caller, so that partitions are divided as among processes that handle

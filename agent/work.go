@@ -23,7 +23,7 @@ const (
 func (a *Agent) take(r *request) error {
 	return a.work(r, func(ctx context.Context) error {
 		return a.withQueue(ctx, r, func(q *queue.Queue[[]byte]) error {
-			return a.deliver(ctx, r, poolKey{name: r.name}, queueSource(q))
+			return a.deliver(ctx, r, poolKey{name: r.name}, a.queueSource(q))
 		})
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 )
 
@@ -16,16 +15,21 @@ import (
 //
 // The copy has j.Value and the job's group, priority, headers, unique key, [Attempts], [Timeout] and [KeepResult]. It has no
 // [TTL] and no [Window], and belongs to no batch. opts are applied last; without [Delay] or [At], the copy is due at once.
-// A job forgets a key that was freed at its [Start], so opts must name that key again. Otherwise the error is [ErrOption].
+//
+// The copy does not inherit [Start], because a series cannot be canceled by a key that its running job has freed. A job forgets
+// such a key, so opts must name the key again. Otherwise the error is [ErrOption].
 func (q *Queue[T]) Repeat(j *Job[T], opts ...EnqueueOption) (ID, error) {
-	opts = slices.Concat([]EnqueueOption{j.copyOptions}, opts)
-	var o producer.Options
-	applyOptions(&o, opts)
-	if o.AtStart && o.Unique == "" && o.Windowed == "" {
-		attempt.StagingFailed(j.Tx())
+	var given producer.Options
+	applyOptions(&given, opts)
+	if j.hasFreedKey() && given.Unique == "" && given.Windowed == "" {
 		return "", fmt.Errorf("repeat job %s: %w: its unique key was freed at its start, so name the key again", j.ID, ErrOption)
 	}
-	return q.EnqueueTx(j.Tx(), j.Value, opts...)
+	return q.EnqueueTx(j.Tx(), j.Value, slices.Concat([]EnqueueOption{j.copyOptions}, opts)...)
+}
+
+func (j *RawJob) hasFreedKey() bool {
+	stored := j.state().Item
+	return stored != nil && stored.AtStart
 }
 
 // copyOptions sets the options that a copy of the job keeps.
@@ -38,7 +42,6 @@ func (j *RawJob) copyOptions(o *enqueueOptions) {
 	o.Priority = stored.Lane
 	o.Header = maps.Clone(stored.Header)
 	o.UniqueHash = stored.Unique
-	o.AtStart = stored.AtStart
 	o.Attempts = stored.Attempts
 	o.Timeout = time.Duration(stored.Timeout) * time.Millisecond
 	o.KeepResult = time.Duration(stored.Result) * time.Second

@@ -72,9 +72,10 @@ func testRepeatKeys(t *testing.T, h *harness) {
 	require.True(t, removed)
 
 	h.enqueue(q, "job", queue.Unique("k", queue.Start()))
-	h.repeat(q, h.receive(q), queue.Unique("k"))
 	d := h.receive(q)
-	require.False(t, h.remove(q), "the copy has freed the key at its start")
 	_, err = q.Repeat(&d.Job)
 	require.ErrorIs(t, err, queue.ErrOption)
+	h.repeat(q, d, queue.Unique("k"))
+	h.receive(q)
+	require.True(t, h.remove(q), "the copy keeps the key while it runs")
 }

@@ -1,0 +1,60 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// repeatPause separates two attempts at staging a next job during an outage.
+const repeatPause = 250 * time.Millisecond
+
+var errCompletionRefused = errors.New("the completion was refused")
+
+// completeJob stores a completion with its next job and its result, or else ends the attempt by resultAfter.
+func (a *Agent) completeJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
+	refusal := a.stageNextJob(ctx, q, job, v.repeat)
+	if refusal == nil && v.result != nil {
+		refusal = job.SetResult(v.result)
+	}
+	if refusal == nil {
+		return job.Ack(ctx)
+	}
+	consequence, handlerErr := resultAfter(refusal)
+	if err := job.Finish(ctx, handlerErr); err != nil {
+		return err
+	}
+	return fmt.Errorf("%w, so %s: %w", errCompletionRefused, consequence, refusal)
+}
+
+// resultAfter says what a refused completion leads to, and returns the handler's error that has this effect.
+func resultAfter(refusal error) (consequence string, handlerErr error) {
+	switch {
+	case unanswered(refusal):
+		return "the job runs again", queue.Snooze(0)
+	case errors.Is(refusal, queue.ErrOption): // each attempt would do the work again, and be refused again
+		return "the job is a dead letter", queue.Discard(refusal)
+	}
+	return "the attempt has failed", refusal
+}
+
+// stageNextJob stages the copy that opts describe, if any. Staging reads from the cluster, so it is repeated in an outage.
+func (a *Agent) stageNextJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], opts []queue.EnqueueOption) error {
+	if opts == nil {
+		return nil
+	}
+	_, err := q.Repeat(&job.Job, opts...)
+	for unanswered(err) && job.Context().Err() == nil && backoff.Sleep(ctx, repeatPause) {
+		_, err = q.Repeat(&job.Job, opts...)
+	}
+	duplicate, isDuplicate := errors.AsType[*queue.DuplicateError](err)
+	if !isDuplicate || duplicate.Jobs[0] == job.ID { // a job keeps a key with a window beyond its end
+		return err
+	}
+	a.log.With("name", q.Name()).Info("a job is not repeated, because another job has the key", "job", job.ID, "other", duplicate.Jobs[0])
+	return nil
+}
