@@ -99,7 +99,7 @@ export interface Delivery<T = unknown> extends Item<T>, Holding {
 export interface Completable {
   /** Sets the job's result, as JSON of at most 1 MiB. It is stored if the job was enqueued with `keepResult`. */
   readonly setResult: (value: unknown) => void;
-  /** Adds a copy of the job. The copy has a new id, and the job's value and options. */
+  /** Adds a copy of the job. The copy has a new id, and the job's value and options, except `until`. */
   readonly repeat: (options: RepeatOptions) => void;
 }
 
@@ -111,8 +111,8 @@ export interface RepeatOptions {
   delay?: number;
   at?: Date;
   /**
-   * The copy's unique key. Default: the job's key. It is required if the job has `until: "start"`. If another job has the key,
-   * that job continues the series instead of the copy.
+   * The copy's unique key. Default: the job's key. A job with `until: "start"` needs it, or becomes a dead letter.
+   * If another job has the key, that job continues the series instead of the copy.
    */
   key?: string;
 }

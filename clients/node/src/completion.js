@@ -1,10 +1,12 @@
 // What a handler adds to its job's completion.
 import { Lost, Refused, refuseUnknown } from "./errors.js";
 import { duration } from "./http.js";
-import { timestamp } from "./jobs.js";
+import { timestamp, uniqueKey } from "./jobs.js";
 import { encode } from "./json.js";
 
 const RESULT_BYTES_MAX = 1 << 20;
+/** The bytes that Go's JSON adds for each <, > and &. */
+const ESCAPE_GROWTH = 5;
 
 /** Checks its arguments at once, so that a handler gets the error at its own call. */
 export class Completion {
@@ -37,8 +39,8 @@ export class Completion {
     this.#check("a message has no result; only a job has one");
     const result = encode(value);
     if (typeof result !== "string") throw new TypeError("a result is JSON, and cannot be bytes");
-    const size = Buffer.byteLength(result);
-    if (size > RESULT_BYTES_MAX) throw new RangeError(`the result has ${size} bytes; the limit is ${RESULT_BYTES_MAX}`);
+    const size = Buffer.byteLength(result) + ESCAPE_GROWTH * (result.match(/[<>&]/g)?.length ?? 0);
+    if (size > RESULT_BYTES_MAX) throw new RangeError(`the result has ${size} bytes as stored; the limit is ${RESULT_BYTES_MAX}`);
     this.result = result;
   }
 
@@ -48,7 +50,7 @@ export class Completion {
     refuseUnknown(rest);
     if ((delay === undefined) === (at === undefined)) throw new TypeError("repeat needs either { delay } or { at }");
     if (key === "") throw new RangeError("key must not be empty");
-    this.#repetition = { delay: duration("delay", delay), at: timestamp(at), key };
+    this.#repetition = { delay: duration("delay", delay), at: timestamp(at), key: uniqueKey(key) };
   }
 
   /**

@@ -1,7 +1,7 @@
 // The options of a job, and the calls that name a job by its id or its unique key.
 import { inspect, types } from "node:util";
 
-import { Dead, Pending, Unavailable, Uncertain, isTransient, milliseconds, refuseUnknown } from "./errors.js";
+import { Dead, LatchkeyError, Pending, Unavailable, Uncertain, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { GRACE, SILENCE, duration } from "./http.js";
 import { jobInfo } from "./item.js";
 
@@ -9,6 +9,8 @@ import { jobInfo } from "./item.js";
 const ATTEMPTS_MAX = 2 ** 31 - 1;
 /** The milliseconds after which a caller that waits asks again, and so learns of an outage. */
 const WAIT_MAX = 30_000;
+/** How a job's id begins. It is only used for a warning. */
+const ID_START = /^[0-9a-f]{4}-[0-9a-f]{2}-/;
 
 /**
  * @typedef {import("./http.js").Transport} Transport
@@ -26,13 +28,23 @@ export function jobParams({ delay, at, group, priority, key, until, replace, att
     "at": timestamp(at),
     group,
     priority,
-    "key": key ?? undefined,
+    "key": uniqueKey(key),
     until,
     "replace": replace ? "true" : undefined,
     "attempts": attempts && Math.min(attempts, ATTEMPTS_MAX),
     "keep-result": duration("keepResult", keepResult),
     "max-length": maxLength,
   };
+}
+
+/**
+ * Refuses an object, because most have the same text.
+ * @param {string | null | undefined} key
+ */
+export function uniqueKey(key) {
+  if (key === undefined || key === null) return undefined;
+  if (!["string", "number", "bigint"].includes(typeof key)) throw new TypeError(`key: ${inspect(key)} must be a string`);
+  return key;
 }
 
 /** @param {Date | undefined} at */
@@ -52,7 +64,11 @@ export async function enqueueWithKey(transport, request) {
 export async function cancel(transport, queue, job) {
   const request = { route: "cancel", name: queue, params: typeof job === "string" ? { id: job } : keyParams(job) };
   const body = await writeOnce(transport, request, `cancel a job of ${JSON.stringify(queue)}`);
-  return JSON.parse(body).removed;
+  const { removed } = JSON.parse(body);
+  if (!removed && typeof job === "string" && !ID_START.test(job)) {
+    transport.onError(new LatchkeyError(`cancel: ${JSON.stringify(job)} is not a job's id; for a unique key, pass { key }`));
+  }
+  return removed;
 }
 
 /**
@@ -103,7 +119,7 @@ function keyParams(job) {
   const { key = null, ...rest } = job ?? {};
   if (key === null) throw new TypeError(`cancel needs a job's id or { key }, not ${inspect(job)}`);
   refuseUnknown(rest);
-  return { key };
+  return { key: uniqueKey(key) };
 }
 
 /** @param {string} id */

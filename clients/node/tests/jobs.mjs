@@ -127,6 +127,7 @@ const scenarios = {
       [RangeError, { keepResult: true }],
       [TypeError, { key: "k", idempotencyKey: "7" }],
       [TypeError, { key: "k", unique: true }],
+      [TypeError, { key: { user: 7 } }],
       [Refused, { at: inAnHour(), delay: 1 }],
       [Refused, { replace: true }],
       [Refused, { key: "" }],
@@ -135,7 +136,9 @@ const scenarios = {
     ]) {
       await assert.rejects(agent.enqueue(name, "refused", options), error, JSON.stringify(options));
     }
-    for (const job of [undefined, 7, {}, { key: "k", id: "7" }]) await assert.rejects(agent.cancel(name, job), TypeError);
+    for (const job of [undefined, 7, {}, { key: "k", id: "7" }, { key: {} }]) await assert.rejects(agent.cancel(name, job), TypeError);
+    assert.equal(await agent.cancel(name, "user-7"), false);
+    assert.match(reported.at(-1), /pass \{ key \}/);
     await assert.rejects(agent.get(name), TypeError);
     await assert.rejects(agent.wait(name, "7", 1000), TypeError);
 
@@ -148,6 +151,8 @@ const scenarios = {
       assert.throws(() => job.setResult(Buffer.from("bytes")), TypeError);
       assert.throws(() => job.setResult(Promise.resolve(1)), TypeError);
       assert.throws(() => job.setResult("x".repeat(2 ** 20)), RangeError);
+      assert.throws(() => job.setResult("<".repeat(2 ** 18)), RangeError);
+      assert.throws(() => job.repeat({ delay: 1, key: [] }), TypeError);
     });
     assert.equal(taken.id, id);
     assert.equal(await agent.wait(name, id), undefined);

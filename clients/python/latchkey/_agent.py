@@ -103,7 +103,7 @@ class Agent(BaseAgent):
         """Waits for a job that was enqueued with keep_result, through any outage. It returns the job's result, or None.
 
         It raises Dead for a dead letter, and NotFound if the job was canceled or no result is kept. After timeout it raises
-        Pending, or Unavailable in an outage; 0 looks once, and any other timeout lasts at least 0.5 s.
+        Pending; 0 looks once, and any other timeout lasts at least 0.5 s. In an outage it raises Unavailable, about 5 s later.
         """
         return _jobs.wait(self._transport, _requests.wait(queue, id), timeout, NEVER)
 

@@ -6,9 +6,10 @@ import datetime
 
 from ._errors import Refused, seconds
 from ._http import duration
-from ._requests import timestamp, to_json
+from ._requests import timestamp, to_json, unique_key
 
 RESULT_BYTES_MAX = 1 << 20
+ESCAPE_GROWTH = 5  # bytes that Go's JSON adds for each <, > and &
 
 
 class Completion:
@@ -26,9 +27,10 @@ class Completion:
     def set_result(self, value: object) -> None:
         if not self._is_job:
             raise Refused("a message has no result; only a job has one")
-        result = to_json(value)
-        if len(result) > RESULT_BYTES_MAX:
-            raise ValueError(f"the result has {len(result)} bytes; the limit is {RESULT_BYTES_MAX}")
+        result = to_json(value, ensure_ascii=False)
+        size = len(result) + ESCAPE_GROWTH * sum(map(result.count, b"<>&"))
+        if size > RESULT_BYTES_MAX:
+            raise ValueError(f"the result has {size} bytes as stored; the limit is {RESULT_BYTES_MAX}")
         self.result = result
 
     def repeat(self, delay: float | None, at: datetime.datetime | None, key: str | None) -> None:
@@ -38,4 +40,8 @@ class Completion:
             raise TypeError("repeat needs either delay= or at=")
         if key == "":
             raise ValueError("key must not be empty")
-        self._repeat = {"delay": None if delay is None else duration(seconds("delay", delay)), "at": timestamp(at), "key": key}
+        self._repeat = {
+            "delay": None if delay is None else duration(seconds("delay", delay)),
+            "at": timestamp(at),
+            "key": unique_key(key),
+        }

@@ -379,8 +379,8 @@ class Delivery(Item, Holding):
         """Adds a copy of the job with its completion, which is due after delay or at a time. A second call replaces the first.
 
         If the handler raises, or the job is canceled or replaced, there is no copy. The copy has a new id, and the job's value
-        and options. key gives the copy another unique key, and is required if the job has until="start". If another job has
-        the copy's key, that job continues the series instead.
+        and options, except until. key gives the copy another unique key. A job with until="start" needs it, or becomes a dead
+        letter. If another job has the copy's key, that job continues the series instead.
         """
         self.check()
         self._completion.repeat(delay, at, key)

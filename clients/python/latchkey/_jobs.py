@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import json
 import math
+import re
 import time
 from typing import Any, Callable
 
 from ._errors import Dead, Pending, Unavailable, Uncertain, seconds
-from ._http import GRACE, SILENCE, Request, Transport, duration, persist
+from ._http import GRACE, SILENCE, Request, Transport, duration, log, persist
 from ._info import JobInfo, parse_info
 from ._requests import action
 from ._stop import Stop
 
 WAIT_MAX = 30.0  # seconds after which a caller that waits asks again, and so learns of an outage
+ID_START = "[0-9a-f]{4}-[0-9a-f]{2}-"  # how a job's id begins; it is only used for a warning
 
 
 def enqueue_with_key(transport: Transport, request: Request, deadline: float, stop: Stop) -> str:
@@ -21,7 +23,11 @@ def enqueue_with_key(transport: Transport, request: Request, deadline: float, st
 
 
 def cancel(transport: Transport, request: Request, deadline: float, stop: Stop) -> bool:
-    return bool(_write_once(transport, request, deadline, stop)["removed"])
+    removed = bool(_write_once(transport, request, deadline, stop)["removed"])
+    id = request.params["id"]
+    if not removed and isinstance(id, str) and not re.match(ID_START, id):
+        log.warning("latchkey: cancel: %r is not a job's id; for a unique key, pass key=", id)
+    return removed
 
 
 def get(transport: Transport, request: Request, deadline: float, stop: Stop) -> JobInfo:

@@ -51,7 +51,7 @@ def enqueue(
         "at": timestamp(at),
         "group": group,
         "priority": priority,
-        "key": key,
+        "key": unique_key(key),
         "until": until,
         "replace": "true" if replace else None,
         "attempts": _attempts(attempts),
@@ -72,7 +72,7 @@ def wait(queue: str, id: str) -> Request:
 def cancel(queue: str, id: str | None, key: str | None) -> Request:
     if (id is None) == (key is None):
         raise TypeError("cancel needs either a job's id or key=")
-    return Request("cancel", queue, {"id": id, "key": key})
+    return Request("cancel", queue, {"id": None if id is None else _job_id(id), "key": unique_key(key)})
 
 
 def publish(topic: str, value: object, key: str | None, max_age: float | None, headers: Mapping[str, str] | None) -> Request:
@@ -102,8 +102,16 @@ def timestamp(at: datetime.datetime | None) -> str | None:
     return at.astimezone(datetime.timezone.utc).isoformat()
 
 
-def to_json(value: object) -> bytes:
-    return json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
+def unique_key(key: str | None) -> str | None:
+    """Refuses an object, whose text may differ between two calls, or be the same for two objects."""
+    if key is not None and not isinstance(key, (str, int)):
+        raise TypeError(f"key={key!r} must be a str")
+    return key
+
+
+def to_json(value: object, *, ensure_ascii: bool = True) -> bytes:
+    text = json.dumps(value, allow_nan=False, separators=(",", ":"), ensure_ascii=ensure_ascii)
+    return text.encode(errors="backslashreplace")  # which writes a surrogate as JSON does
 
 
 def _job_id(id: str) -> str:

@@ -191,6 +191,7 @@ def mistaken():
         (ValueError, {"at": datetime.datetime.now()}),
         (TypeError, {"at": time.time()}),
         (TypeError, {"keep_result": True}),
+        (TypeError, {"key": ("user", 7)}),
         (TypeError, {"delay": datetime.timedelta(hours=1)}),
         (ValueError, {"key": "k", "idempotency_key": "7"}),
         (latchkey.Refused, {"at": in_an_hour(), "delay": 1}),
@@ -203,7 +204,12 @@ def mistaken():
             agent.enqueue(name, "refused", **options)
     expect.assertRaises(TypeError, agent.cancel, name)
     expect.assertRaises(TypeError, agent.cancel, name, "7", key="k")
+    expect.assertRaises(TypeError, agent.cancel, name, key=object())
     expect.assertRaises(TypeError, agent.get, name, None)
+    with expect.assertLogs("latchkey") as logs:
+        expect.assertFalse(agent.cancel(name, "user-7"))
+    expect.assertIn("pass key=", logs.output[-1])
+    result = "\u20ac" * 2**18 + "\ud800"  # too large if each character is escaped
 
     def misuse(job):
         expect.assertRaises(TypeError, job.repeat)
@@ -211,10 +217,13 @@ def mistaken():
         expect.assertRaises(ValueError, job.repeat, delay=-1)
         expect.assertRaises(TypeError, job.set_result, b"bytes")
         expect.assertRaises(ValueError, job.set_result, "x" * 2**20)
+        expect.assertRaises(ValueError, job.set_result, "<" * 2**18)
+        expect.assertRaises(TypeError, job.repeat, delay=1, key=[])
+        job.set_result(result)
 
     job = agent.enqueue(name, "accepted", keep_result=HOUR)
     expect.assertEqual(take(misuse)[0].id, job)
-    expect.assertIsNone(agent.wait(name, job))
+    expect.assertTrue(agent.wait(name, job) == result)
 
     stop = threading.Event()
 
