@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -19,7 +20,7 @@ var errCompletionRefused = errors.New("the completion was refused")
 func (a *Agent) completeJob(ctx context.Context, q *queue.Queue[[]byte], job *queue.Delivery[[]byte], v verdict) error {
 	refusal := a.stageNextJob(ctx, q, job, v.repeat)
 	if refusal == nil && v.result != nil {
-		refusal = job.SetResult(v.result)
+		refusal = stageResult(job, v)
 	}
 	if refusal == nil {
 		return job.Ack(ctx)
@@ -29,6 +30,18 @@ func (a *Agent) completeJob(ctx context.Context, q *queue.Queue[[]byte], job *qu
 		return err
 	}
 	return fmt.Errorf("%w, so %s: %w", errCompletionRefused, consequence, refusal)
+}
+
+// stageResult refuses a result that would not fit into one request with the next job, or with the dead letter after a refusal.
+func stageResult(job *queue.Delivery[[]byte], v verdict) error {
+	encoded, err := json.Marshal(v.result)
+	if err != nil {
+		return err
+	}
+	if size := len(encoded) + len(job.Payload); v.repeat != nil && size > bodyBytesMax {
+		return fmt.Errorf("the result and the next job's payload have %d bytes together; the limit is %d", size, bodyBytesMax)
+	}
+	return job.SetResult(v.result)
 }
 
 // resultAfter says what a refused completion leads to, and returns the handler's error that has this effect.
@@ -52,9 +65,15 @@ func (a *Agent) stageNextJob(ctx context.Context, q *queue.Queue[[]byte], job *q
 		_, err = q.Repeat(&job.Job, opts...)
 	}
 	duplicate, isDuplicate := errors.AsType[*queue.DuplicateError](err)
-	if !isDuplicate || duplicate.Jobs[0] == job.ID { // a job keeps a key with a window beyond its end
+	if !isDuplicate || !continuesSeries(ctx, q, job.ID, duplicate.Jobs[0]) {
 		return err
 	}
 	a.log.With("name", q.Name()).Info("a job is not repeated, because another job has the key", "job", job.ID, "other", duplicate.Jobs[0])
 	return nil
+}
+
+// continuesSeries reports whether the holder of a key is another job that is still stored. A window holds a key beyond its job's end.
+func continuesSeries(ctx context.Context, q *queue.Queue[[]byte], job, holder queue.ID) bool {
+	_, err := q.Get(ctx, holder)
+	return holder != job && !errors.Is(err, queue.ErrNotFound)
 }

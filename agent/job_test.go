@@ -201,7 +201,7 @@ func TestRefusedCompletionFailsTheAttempt(t *testing.T) {
 	for name, row := range map[string]struct{ enqueue, payload, complete, result, reason string }{
 		"forgotten key":           {enqueue: "key=k&until=start", complete: "delay=1s", reason: "name the key again"},
 		"large result":            {enqueue: "attempts=1", complete: "result=body", result: growing, reason: "the limit is"},
-		"large result and repeat": {enqueue: "attempts=1&keep-result=1h", payload: large, complete: "result=body&delay=1s", result: large, reason: "large"},
+		"large result and repeat": {enqueue: "attempts=1&keep-result=1h", payload: large, complete: "result=body&delay=1s", result: large, reason: "together"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
@@ -217,13 +217,17 @@ func TestRefusedCompletionFailsTheAttempt(t *testing.T) {
 	}
 }
 
-func TestJobThatKeepsItsKeyForAWindowCannotPassItOn(t *testing.T) {
+func TestWindowDoesNotEndASeriesInSilence(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
 		id, err := c.queue("q").Enqueue(t.Context(), nil, queue.Unique("k", queue.Window(time.Hour)), queue.Attempts(1))
 		require.NoError(t, err)
 		s.refused(errLost, "POST complete/"+s.do(200, "POST take/q", "").next().Receipt+"?key=k&delay=0s", "")
 		require.Equal(t, "dead", s.getJobOf(string(id)).State)
+
+		require.True(t, s.removes("id="+string(id)))
+		s.do(201, "POST enqueue/q", "")
+		s.refused(errLost, "POST complete/"+s.do(200, "POST take/q", "").next().Receipt+"?key=k&delay=0s", "")
 	})
 }
 

@@ -99,7 +99,10 @@ export interface Delivery<T = unknown> extends Item<T>, Holding {
 export interface Completable {
   /** Sets the job's result, as JSON of at most 1 MiB. It is stored if the job was enqueued with `keepResult`. */
   readonly setResult: (value: unknown) => void;
-  /** Adds a copy of the job. The copy has a new id, and the job's value and options, except `until`. */
+  /**
+   * Adds a copy of the job. The copy has a new id, and the job's value and options, except `until`. The job's data and its result
+   * may have 1 MiB together.
+   */
   readonly repeat: (options: RepeatOptions) => void;
 }
 

@@ -380,7 +380,8 @@ class Delivery(Item, Holding):
 
         If the handler raises, or the job is canceled or replaced, there is no copy. The copy has a new id, and the job's value
         and options, except until. key gives the copy another unique key. A job with until="start" needs it, or becomes a dead
-        letter. If another job has the copy's key, that job continues the series instead.
+        letter. If another job has the copy's key, that job continues the series instead. The job's data and its result may
+        have 1 MiB together.
         """
         self.check()
         self._completion.repeat(delay, at, key)

@@ -75,16 +75,12 @@ func keepsDelay(ctx context.Context, verdict attempt.Verdict) bool {
 	return !errors.Is(verdict.Err, ctx.Err()) && !errors.Is(verdict.Err, context.Cause(ctx))
 }
 
-// letterBytesMax limits a dead letter together with its result's value. Servers accept requests of 1.5 MiB, and the rest is
-// for keys and errors.
-const letterBytesMax = 1500 << 10
-
-// deadLetter returns the end of a job whose last attempt has failed with err. It leaves out a result's value that does not fit.
+// deadLetter returns the end of a job whose last attempt has failed with err.
 func deadLetter(j *job, a *Attempt, err error) scheduler.End {
 	// A handler that hangs, or a caller that still has its delivery, may be writing a.Result.
 	userCodeMayRun := errors.Is(err, attempt.ErrAbandoned) || errors.Is(err, ErrReturned)
 	var value json.RawMessage
-	if !userCodeMayRun && j.item.Size()+len(a.Result) <= letterBytesMax {
+	if !userCodeMayRun {
 		value = a.Result
 	}
 	return scheduler.End{Kind: scheduler.Dead, Error: err.Error(), Result: j.encodeResult(value, err)}
