@@ -46,7 +46,7 @@ func TestClientsKeepWaitingWithoutADeadlock(t *testing.T) {
 	only := map[string][]string{
 		"python":  {"lost", "forked"},
 		"asyncio": {"single_inside_lock", "waiting_inside_lock", "handler"},
-		"node":    {"single_inside_lock", "waiting_inside_lock"},
+		"node":    {"single_inside_lock", "waiting_inside_lock", "handler"},
 	}
 	runBursts(t, burstLimit, scenarios, only)
 }

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 
-import { Deadlock, LockCall } from "./burst.js";
+import { Deadlock, LockCall, asWorker } from "./burst.js";
 import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Unavailable, Uncertain, describe, isCausedByLoss, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
@@ -99,7 +99,8 @@ export class Agent {
 
   /** @template T @param {string} queue @param {WithOptions<WorkOptions, import("../index.js").JobHandler<T>>} args */
   async work(queue, ...args) {
-    return work(this.#transport, { route: "take", name: queue }, `queue ${JSON.stringify(queue)}`, ...split(args));
+    const request = { route: "take", name: queue };
+    return asWorker(enclosingHolds(), () => work(this.#transport, request, `queue ${JSON.stringify(queue)}`, ...split(args)));
   }
 
   /**
@@ -110,7 +111,7 @@ export class Agent {
   async consume(topic, group, ...args) {
     const [{ maxAge, ...options }, handler] = split(args);
     const request = { route: "consume", name: topic, params: { group, "max-age": duration("maxAge", maxAge) } };
-    return work(this.#transport, request, `topic ${JSON.stringify(topic)}`, options, handler);
+    return asWorker(enclosingHolds(), () => work(this.#transport, request, `topic ${JSON.stringify(topic)}`, options, handler));
   }
 
   /**

@@ -2,8 +2,8 @@
 //
 // The first locks of a burst can fill the agent, which then refuses every holder's second lock. A lock without wait fails if:
 //
-// 1. The callback of a lock that is still held has started the call, and has no other call of lock open. Several calls at once
-//    are like several threads, each of which holds nothing.
+// 1. The callback of a lock that is still held has started the call, and has no other call of lock open, and no worker. Several
+//    calls at once, and a worker's handlers, are like several threads, each of which holds nothing.
 // 2. The agent has refused it as busy for timeout, with no other outcome in between.
 // 3. The process has gained or released no lock in that time.
 //
@@ -14,8 +14,8 @@ import { Busy } from "./errors.js";
 /** @typedef {import("./hold.js").Holding} Holding */
 
 /**
- * The open calls of lock that the callback of each lock has started.
- * @type {WeakMap<Holding, Set<LockCall>>}
+ * The open calls of lock, and the workers, that the callback of each lock has started.
+ * @type {WeakMap<Holding, Set<LockCall | symbol>>}
  */
 const callsInside = new WeakMap();
 
@@ -38,7 +38,7 @@ export class LockCall {
 
   /** @param {Holding[]} enclosing @param {number} timeout */
   constructor(enclosing, timeout) {
-    this.#outer = enclosing.filter((holding) => callsInside.has(holding)).at(-1);
+    this.#outer = innermostLock(enclosing);
     this.#timeout = timeout;
     this.#siblings?.add(this);
   }
@@ -84,4 +84,25 @@ export class LockCall {
     if (stall) lastDeadlock = stall;
     return stall !== undefined;
   }
+}
+
+/**
+ * Runs a worker, which counts as an open call inside the enclosing lock.
+ * @param {Holding[]} enclosing @param {() => Promise<void>} run
+ */
+export async function asWorker(enclosing, run) {
+  const outer = innermostLock(enclosing);
+  const calls = outer && callsInside.get(outer);
+  const worker = Symbol("worker");
+  calls?.add(worker);
+  try {
+    await run();
+  } finally {
+    calls?.delete(worker);
+  }
+}
+
+/** @param {Holding[]} enclosing */
+function innermostLock(enclosing) {
+  return enclosing.filter((holding) => callsInside.has(holding)).at(-1);
 }

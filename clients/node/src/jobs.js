@@ -10,7 +10,7 @@ const ATTEMPTS_MAX = 2 ** 31 - 1;
 /** The milliseconds after which a caller that waits asks again, and so learns of an outage. */
 const WAIT_MAX = 30_000;
 /** How a job's id begins. It is only used for a warning. */
-const ID_START = /^[0-9a-f]{4}-[0-9a-f]{2}-/;
+const ID_START = /^[0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}/;
 
 /**
  * @typedef {import("./http.js").Transport} Transport

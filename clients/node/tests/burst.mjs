@@ -138,6 +138,21 @@ const scenarios = {
   leading: () => lock("outer", () => agent.lead(`${name}/busy`, "", () => {})),
 
   leader: () => agent.lead(`${name}/outer`, "", () => take("busy")),
+
+  async handler() {
+    const stopper = new AbortController();
+    let isDone = false;
+    await new Agent().enqueue(name, 1);
+    await lock("outer", async () => {
+      await agent.work(name, { signal: stopper.signal }, async () => {
+        stopper.abort();
+        await take("busy");
+        isDone = true;
+      });
+      assert.ok(isDone);
+      await assert.rejects(take("again/busy"), ADVICE);
+    });
+  },
 };
 
 await scenarios[scenario]();

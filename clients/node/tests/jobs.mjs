@@ -137,7 +137,7 @@ const scenarios = {
       await assert.rejects(agent.enqueue(name, "refused", options), error, JSON.stringify(options));
     }
     for (const job of [undefined, 7, {}, { key: "k", id: "7" }, { key: {} }]) await assert.rejects(agent.cancel(name, job), TypeError);
-    assert.equal(await agent.cancel(name, "user-7"), false);
+    assert.equal(await agent.cancel(name, "2027-01-04-digest"), false);
     assert.match(reported.at(-1), /pass \{ key \}/);
     await assert.rejects(agent.get(name), TypeError);
     await assert.rejects(agent.wait(name, "7", 1000), TypeError);

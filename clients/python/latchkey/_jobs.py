@@ -15,7 +15,7 @@ from ._requests import action
 from ._stop import Stop
 
 WAIT_MAX = 30.0  # seconds after which a caller that waits asks again, and so learns of an outage
-ID_START = "[0-9a-f]{4}-[0-9a-f]{2}-"  # how a job's id begins; it is only used for a warning
+ID_START = "[0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}"  # how a job's id begins; it is only used for a warning
 
 
 def enqueue_with_key(transport: Transport, request: Request, deadline: float, stop: Stop) -> str:

@@ -36,7 +36,7 @@ class Watchdog:
             self._is_running = True
             try:
                 threading.Thread(target=self._run, name="latchkey watchdog", daemon=True).start()
-            except RuntimeError:
+            except BaseException:  # also that of a signal handler
                 self._looks.discard(look)
                 self._is_running = False
                 raise

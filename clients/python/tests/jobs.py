@@ -207,7 +207,7 @@ def mistaken():
     expect.assertRaises(TypeError, agent.cancel, name, key=object())
     expect.assertRaises(TypeError, agent.get, name, None)
     with expect.assertLogs("latchkey") as logs:
-        expect.assertFalse(agent.cancel(name, "user-7"))
+        expect.assertFalse(agent.cancel(name, "2027-01-04-digest"))
     expect.assertIn("pass key=", logs.output[-1])
     result = "\u20ac" * 2**18 + "\ud800"  # too large if each character is escaped
 
