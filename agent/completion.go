@@ -65,15 +65,19 @@ func (a *Agent) stageNextJob(ctx context.Context, q *queue.Queue[[]byte], job *q
 		_, err = q.Repeat(&job.Job, opts...)
 	}
 	duplicate, isDuplicate := errors.AsType[*queue.DuplicateError](err)
-	if !isDuplicate || !continuesSeries(ctx, q, job.ID, duplicate.Jobs[0]) {
+	if !isDuplicate {
 		return err
+	}
+	if !continuesSeries(ctx, q, job.ID, duplicate.Jobs[0]) {
+		return fmt.Errorf("%w, whose window keeps the key after the job's end", err)
 	}
 	a.log.With("name", q.Name()).Info("a job is not repeated, because another job has the key", "job", job.ID, "other", duplicate.Jobs[0])
 	return nil
 }
 
-// continuesSeries reports whether the holder of a key is another job that is still stored. A window holds a key beyond its job's end.
+// continuesSeries reports whether the holder of a key is another job that has not ended.
 func continuesSeries(ctx context.Context, q *queue.Queue[[]byte], job, holder queue.ID) bool {
-	_, err := q.Get(ctx, holder)
-	return holder != job && !errors.Is(err, queue.ErrNotFound)
+	info, err := q.Get(ctx, holder)
+	hasEnded := errors.Is(err, queue.ErrNotFound) || info.State == queue.Dead
+	return holder != job && !hasEnded
 }

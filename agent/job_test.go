@@ -222,12 +222,19 @@ func TestWindowDoesNotEndASeriesInSilence(t *testing.T) {
 		s := c.sidecar(Config{})
 		id, err := c.queue("q").Enqueue(t.Context(), nil, queue.Unique("k", queue.Window(time.Hour)), queue.Attempts(1))
 		require.NoError(t, err)
-		s.refused(errLost, "POST complete/"+s.do(200, "POST take/q", "").next().Receipt+"?key=k&delay=0s", "")
+		repeatIsRefused := func() {
+			receipt := s.do(200, "POST take/q", "").next().Receipt
+			require.Contains(t, s.refused(errLost, "POST complete/"+receipt+"?key=k&delay=0s", "").Detail, "window")
+		}
+		repeatIsRefused()
 		require.Equal(t, "dead", s.getJobOf(string(id)).State)
 
+		s.do(201, "POST enqueue/q?attempts=1", "")
+		repeatIsRefused()
+
 		require.True(t, s.removes("id="+string(id)))
-		s.do(201, "POST enqueue/q", "")
-		s.refused(errLost, "POST complete/"+s.do(200, "POST take/q", "").next().Receipt+"?key=k&delay=0s", "")
+		s.do(201, "POST enqueue/q?attempts=1", "")
+		repeatIsRefused()
 	})
 }
 
