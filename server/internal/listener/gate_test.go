@@ -228,6 +228,7 @@ func TestStalledHandshakes(t *testing.T) {
 		for i := range stalled {
 			stalled[i] = dial(t, addr)
 		}
+		synctest.Wait() // each handshake begins in its own goroutine, and the next one must be the newest
 		done := pinging(t, tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true}))
 		c := echo(t, l)
 		<-done
