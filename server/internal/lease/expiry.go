@@ -12,8 +12,10 @@ import (
 )
 
 const (
-	// expiryInterval is how often the leader looks for leases that have ended.
+	// expiryInterval is how often the leader looks for leases that have ended. It omits the looks at which none can have.
 	expiryInterval = 50 * time.Millisecond
+	// expiryPauseMax is the shortest TTL, so that a lease which is granted during a pause does not end before the pause does.
+	expiryPauseMax = time.Second
 	// expiryBatch bounds the leases of one log entry: a few milliseconds of
 	// applying, between which puts go on.
 	expiryBatch = 1000
@@ -65,9 +67,20 @@ func (l *Lessor) expire() {
 		return
 	}
 	l.expired.Add(int64(len(ids)))
-	if next, ok := l.clock.Next(); ok && !next.After(now) {
+	next, ok := l.clock.Next()
+	switch {
+	case !ok:
+	case !next.After(now):
 		l.expiryTask.Wake()
+	case x.inFlight == 0 && len(x.retries) == 0: // a batch that fails makes its leases due again
+		l.expiryTask.WakeAfter(expiryPause(next.Sub(now)))
 	}
+}
+
+// expiryPause returns the time until the next look, if no lease ends sooner than after d.
+func expiryPause(d time.Duration) time.Duration {
+	d = min(d, expiryPauseMax)
+	return (d + expiryInterval - 1).Truncate(expiryInterval)
 }
 
 // propose proposes a batch, in its term and in no other, and reports whether the loop took it. The caller holds mu.
