@@ -214,7 +214,12 @@ func (in *inbound) offer(frame []byte) {
 // that does not take its pulse, something else is under way.
 func (in *inbound) pulse(ctx context.Context, interval time.Duration) {
 	frame := sealed(framePulse)
-	for backoff.Sleep(ctx, interval) {
+	for backoff.Sleep(ctx, untilPulse(time.Now(), interval)) {
 		in.offer(frame)
 	}
+}
+
+// untilPulse returns the time until the next multiple of interval. The pulses of all connections thus share one wake-up.
+func untilPulse(now time.Time, interval time.Duration) time.Duration {
+	return now.Truncate(interval).Add(interval).Sub(now)
 }
