@@ -2,12 +2,11 @@ package daemon
 
 import (
 	"context"
+	"iter"
+	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
-	"time"
-
-	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // The headroom is how far the heap may grow between two collections. It follows what a collection costs: a fixed part,
@@ -20,27 +19,21 @@ const (
 	gcPercentMax = 50
 )
 
-// heapPollInterval is how soon after a collection the headroom is adjusted.
-const heapPollInterval = 250 * time.Millisecond
-
 // heapStats are the runtime's figures that decide the headroom.
 type heapStats struct {
-	collections uint64
-	live        uint64 // bytes, as of the last collection
-	scannable   uint64 // bytes, with stacks, and with the garbage since the last collection
+	live      uint64 // bytes, as of the last collection
+	scannable uint64 // bytes, with stacks, and with the garbage since the last collection
 }
 
 func readHeapStats() heapStats {
 	samples := []metrics.Sample{
-		{Name: "/gc/cycles/total:gc-cycles"},
 		{Name: "/gc/heap/live:bytes"},
 		{Name: "/gc/scan/total:bytes"},
 	}
 	metrics.Read(samples)
 	return heapStats{
-		collections: samples[0].Value.Uint64(),
-		live:        samples[1].Value.Uint64(),
-		scannable:   samples[2].Value.Uint64(),
+		live:      samples[0].Value.Uint64(),
+		scannable: samples[1].Value.Uint64(),
 	}
 }
 
@@ -59,7 +52,7 @@ func (a *app) adjustHeadroom() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var following sync.WaitGroup
 	following.Go(func() {
-		followHeap(ctx, readHeapStats, func(percent int) { debug.SetGCPercent(percent) })
+		followHeap(heapReadings(ctx), func(percent int) { debug.SetGCPercent(percent) })
 	})
 	return func() {
 		cancel()
@@ -67,19 +60,40 @@ func (a *app) adjustHeadroom() (stop func()) {
 	}
 }
 
-// followHeap calls set with the first value of GOGC and with each change, until ctx ends. It uses only the first reading
-// after a collection: in later ones, garbage would raise the headroom, and so delay its own collection.
-func followHeap(ctx context.Context, read func() heapStats, set func(percent int)) {
-	last := read()
-	set(last.gcPercent())
-	for backoff.Sleep(ctx, heapPollInterval) {
-		now := read()
-		if now.collections == last.collections {
-			continue
+// heapReadings yields a reading at once, and one soon after each collection, until ctx ends. Later readings would be wrong:
+// garbage would raise the headroom, and so delay its own collection.
+func heapReadings(ctx context.Context) iter.Seq[heapStats] {
+	return func(yield func(heapStats) bool) {
+		for {
+			collected := nextCollection()
+			if !yield(readHeapStats()) {
+				return
+			}
+			select {
+			case <-collected:
+			case <-ctx.Done():
+				return
+			}
 		}
-		if now.gcPercent() != last.gcPercent() { // setting it stops all goroutines for a moment
-			set(now.gcPercent())
+	}
+}
+
+// nextCollection returns a channel that is closed after the next collection that begins.
+func nextCollection() <-chan struct{} {
+	collected := make(chan struct{})
+	garbage := new(*byte) // the runtime packs small objects without pointers, and may never clean up one of those
+	runtime.AddCleanup(garbage, func(c chan struct{}) { close(c) }, collected)
+	return collected
+}
+
+// followHeap calls set with the first value of GOGC and with each change.
+func followHeap(readings iter.Seq[heapStats], set func(percent int)) {
+	last := 0
+	for reading := range readings {
+		percent := reading.gcPercent()
+		if percent != last { // setting it stops all goroutines for a moment
+			set(percent)
 		}
-		last = now
+		last = percent
 	}
 }

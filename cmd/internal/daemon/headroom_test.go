@@ -4,12 +4,13 @@ import (
 	"context"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 func TestHeadroomFollowsTheScannableHeap(t *testing.T) {
@@ -28,39 +29,40 @@ func TestHeadroomFollowsTheScannableHeap(t *testing.T) {
 	}
 }
 
-func TestHeadroomChangesOnlyAfterACollection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		readings := []heapStats{
-			{},
-			{collections: 1, live: 1 << 30},
-			{collections: 1, live: 1 << 30, scannable: 100 << 20}, // garbage
-			{collections: 2, live: 2 << 30},
-			{collections: 3, live: 1 << 20}, // the store was emptied
+func TestHeadroomIsSetOnlyWhenItChanges(t *testing.T) {
+	readings := []heapStats{
+		{},
+		{live: 1 << 30},
+		{live: 2 << 30},
+		{live: 1 << 20}, // the store was emptied
+	}
+	var settings []int
+	followHeap(slices.Values(readings), func(percent int) { settings = append(settings, percent) })
+	require.Equal(t, []int{50, 10, 50}, settings)
+}
+
+func TestHeapIsReadAfterEachCollection(t *testing.T) {
+	const size = 8 << 20
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var values [][]byte
+	for reading := range heapReadings(ctx) {
+		require.GreaterOrEqual(t, reading.live, uint64(len(values)*size))
+		if len(values) == 3 {
+			return
 		}
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		read := func() heapStats {
-			next := readings[0]
-			readings = readings[1:]
-			if len(readings) == 0 {
-				cancel()
-			}
-			return next
-		}
-		var settings []int
-		followHeap(ctx, read, func(percent int) { settings = append(settings, percent) })
-		require.Equal(t, []int{50, 10, 50}, settings)
-	})
+		values = append(values, make([]byte, size))
+		runtime.GC()
+	}
+	t.Fatalf("no reading follows collection %d", len(values))
 }
 
 func TestValuesAreLiveButNotScannable(t *testing.T) {
 	const size = 32 << 20
-	before := readHeapStats()
 	value := make([]byte, size)
 	runtime.GC()
 	after := readHeapStats()
 	runtime.KeepAlive(value)
-	require.Greater(t, after.collections, before.collections)
 	require.Greater(t, after.live, after.scannable+size/2)
 }
 
