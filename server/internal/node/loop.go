@@ -32,8 +32,8 @@ type loop struct {
 	closed    bool // no further iteration
 	spare     []input
 	later     *completions // of this iteration
-	lastTick  time.Time
-	ticks     uint64
+	lastTick  time.Time    // when the replica's last tick was due; zero before Start
+	idleTicks int          // that tickTimer skips
 	waits     deadlines
 	failed    int64 // requests whose outcome is not known
 	suspect   failureDetector
@@ -64,11 +64,6 @@ const waitingMax = 100_000
 // applyGapMax is how many entries may be committed and not applied here before
 // new proposals are refused, as in etcd.
 const applyGapMax = 5000
-
-// ticksMax bounds how many ticks one iteration makes up for. After a stall longer
-// than that (a suspended process) the messages that arrived meanwhile must be
-// read before time goes on, or the member campaigns against a healthy leader.
-const ticksMax = 2
 
 // flushDelay is how long a busy leader delays replication to a follower that the quorum does not need (lazy
 // replication). It is busy when it appends at least twice in that time, on average.
@@ -159,14 +154,16 @@ func (l *loop) iterate() *completions {
 	if l.closed {
 		return nil
 	}
-	l.waits.sweep(l.ticks, l.timeOut) // in each iteration: the finished hold on to their requests
 	inputs := l.inbox.take(l.spare)
+	l.endIdleTicks()
+	l.waits.sweep(l.r.Ticks(), l.timeOut) // in each iteration: the finished hold on to their requests
 	for i := range inputs {
 		l.feed(&inputs[i])
 	}
 	l.spare = inputs
 	l.r.SetWatched(l.cfg.Hooks.Watched())
 	l.work()
+	l.startTickTimer()
 	if l.r.Deferred() {
 		l.flushTimer.start(flushDelay)
 	}
@@ -183,30 +180,8 @@ func (l *loop) iterate() *completions {
 	return later
 }
 
-// onTick does what depends on the time, and gives the replica the ticks that are due.
-func (l *loop) onTick(r *replica.Replica) {
-	l.advanceTransfers() // before raft gives up an attempt, so that proposals pass between two attempts
-	l.checkDisk()
-	now := l.cfg.Scheduler.Now()
-	due := int(now.Sub(l.lastTick) / l.tick)
-	if due > ticksMax {
-		l.cfg.Logger.Debug("the loop was stalled", "for", now.Sub(l.lastTick))
-		l.lastTick, due = now, ticksMax
-	} else {
-		l.lastTick = l.lastTick.Add(time.Duration(due) * l.tick)
-	}
-	for range due {
-		r.Tick()
-		l.ticks++
-		l.flushTimer.cancel() // a tick flushes
-		l.leadership.advance(l.tick)
-	}
-	l.prolongTransfers(now)
-	l.tickTimer.start(l.lastTick.Add(l.tick).Sub(now))
-}
-
 // deadline returns the tick at which a request that arrives now times out.
-func (l *loop) deadline() uint64 { return l.ticks + uint64(l.cfg.RequestTimeout/l.tick) }
+func (l *loop) deadline() uint64 { return l.r.Ticks() + uint64(l.cfg.RequestTimeout/l.tick) }
 
 // timeOut gives up on a request: what became of a write is then not known.
 func (l *loop) timeOut(o *outcome) {

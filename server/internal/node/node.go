@@ -99,11 +99,12 @@ type Node struct {
 	commits    commitMonitor
 }
 
-// The names of the tasks that do I/O or long work. The others run the loop.
+// The names of the tasks that do I/O or long work, and of the task of raft's clock. That one and all others run the loop.
 const (
 	AppenderTask  = "appender"
 	ApplierTask   = "applier"
 	WALReaderTask = "WAL reader"
+	TickTask      = "tick"
 )
 
 // New returns a Node that does not run yet. Calls that wait for it fail once stopped has ended.
@@ -130,18 +131,12 @@ func New(stopped context.Context, c Config) (*Node, error) {
 	l.loads.task = c.Scheduler.NewTask(WALReaderTask, l.readWAL)
 	n.appender.inbox.task = c.Scheduler.NewTask(AppenderTask, n.appender.step)
 	n.applier.inbox.task = c.Scheduler.NewTask(ApplierTask, n.applier.step)
-	l.initTimer(&l.tickTimer, "tick", l.onTick)
+	l.initTimer(&l.tickTimer, TickTask, l.onTick)
 	l.initTimer(&l.suspectTimer, "failure detector", l.onSuspicionTick)
 	l.initTimer(&l.flushTimer, "flush", (*replica.Replica).Flush)
 	l.initTimer(&l.groupTimer, "group commit", (*replica.Replica).EndCommitDelay)
 	return n, nil
 }
-
-// ticksPerHeartbeat makes raft's clock finer than a heartbeat: followers draw
-// their election timeouts in ticks, and with few to draw from they collide. A
-// tick also costs an idle member a wake-up, which is most of what it costs at
-// all.
-const ticksPerHeartbeat = 2
 
 // electionBackoffMax is the election timeout up to which failed elections double it.
 const electionBackoffMax = 3200 * time.Millisecond
@@ -180,7 +175,6 @@ func newReplica(c Config) (*replica.Replica, error) {
 func (n *Node) Start() {
 	n.Do(func(r *replica.Replica) {
 		n.loop.lastTick = n.cfg.Scheduler.Now()
-		n.loop.tickTimer.start(n.loop.tick)
 		if voters, _ := r.Configuration(); slices.Equal(voters, []uint64{n.cfg.ID}) {
 			r.Campaign()
 		}

@@ -148,6 +148,9 @@ func (d *deadlines) add(who *outcome, tick uint64) {
 	d.waits = append(d.waits, deadline{who, tick})
 }
 
+// empty reports whether all had finished at the last sweep, and none was added since.
+func (d *deadlines) empty() bool { return d.head == len(d.waits) }
+
 // len returns how many are not finished.
 func (d *deadlines) len() int {
 	n := 0

@@ -37,9 +37,10 @@ type Replica struct {
 	reads   reads
 	changes changes
 
-	election election
-	catchUps catchUps
-	heard    map[uint64]uint64 // by member: the tick of its last message
+	election   election
+	heartbeats heartbeats
+	catchUps   catchUps
+	heard      map[uint64]uint64 // by member: the tick of its last message
 
 	answers
 	gathering
@@ -128,6 +129,7 @@ func New(c Config) (*Replica, error) {
 func (r *Replica) Tick() {
 	r.ticks++
 	r.blocked = false
+	r.heartbeats.tick(r.look())
 	if r.tickRaft() {
 		r.node.Tick()
 	}
@@ -168,6 +170,7 @@ func (r *Replica) stepNow(m *raftpb.Message) error {
 	if err := r.node.Step(m); err != nil {
 		return fmt.Errorf("replica: step %s from %x: %w", m.GetType(), m.GetFrom(), err)
 	}
+	r.noteHeartbeat(m)
 	if m.GetType() == raftpb.MsgProp {
 		r.changes.took(m, typ, r.look())
 		r.office.appended(m)
