@@ -33,7 +33,7 @@ func (n *member) assemble(rec replica.Recovered) {
 		Hooks: node.Hooks{
 			Lead: n.leaderChanged, Applied: n.published, Install: n.install, Fail: n.fail, LogLost: n.fail,
 			SlowWrite: func(w node.SlowWrite) { n.watchdog.Observe(w) },
-			Watched:   func() bool { return n.hub.Stats().Watchers > 0 },
+			Watched:   n.watched,
 
 			AuthEvents: func([]state.AuthEvent) {}, SyncTook: func(float64) {}, ApplyTook: func(time.Duration) {},
 		},
@@ -68,6 +68,12 @@ func (n *member) assemble(rec replica.Recovered) {
 		n.driver.Start()
 	}
 	n.driver.Flush()
+}
+
+// watched is the hook that the loop calls in each iteration.
+func (n *member) watched() bool {
+	n.checkTicks()
+	return n.hub.Stats().Watchers > 0
 }
 
 // fail ends the process on an error that a fault explains.

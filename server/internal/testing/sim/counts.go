@@ -12,6 +12,7 @@ type Counts struct {
 	NotApplied, Repeated                int
 	Reads, LocalReads, OldReads         int
 	Deferrals                           int // times that a leader sent while it kept messages back
+	IdleTicks                           int // times that a loop skipped ticks
 	Elections                           int
 	Checkpoints, Snapshots, Loads       int
 	Compactions, Renewals, Expiries     int
@@ -110,6 +111,7 @@ func (c *Counts) fields() []countField {
 		{"failed syncs", &c.SyncFailures},
 		{"restarts", &c.Restarts},
 		{"deferrals", &c.Deferrals},
+		{"skipped ticks", &c.IdleTicks},
 		{"partitions", &c.Partitions},
 		{"pauses", &c.Pauses},
 		{"stalls", &c.Stalls},

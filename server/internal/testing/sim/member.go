@@ -84,9 +84,11 @@ type process struct {
 	role   replica.Role
 	lead   uint64
 	tenure tenure
+	ticks  tickOracle
 
 	leases       lessorState
 	openRequests int
+	timersFired  int           // of its tasks
 	publishedAt  time.Duration // of the last batch
 
 	dispatcher   *task

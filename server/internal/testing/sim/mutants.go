@@ -74,6 +74,8 @@ const (
 	ChangeSkipped               // a leader that sends a snapshot does not tell raft of a membership change
 	ExpiryRestored              // the leases of an expiry that has timed out are renewed again
 	CompactionMissed            // a stream does not notice a compaction during its read of the archive
+	LateHeartbeat               // an idle leader skips the tick of its heartbeat too
+	IdleUntilTimeout            // an idle follower skips ticks although a heartbeat is overdue
 	mutants
 )
 
@@ -96,7 +98,7 @@ func (m Mutant) String() string {
 		"ReaderWaitsForDisk", "IdentityIgnored", "TimelineIgnored", "LoadingIgnored", "ForceUnchecked", "RemovalForgotten",
 		"JoinIgnored", "HasRunIgnored", "NotAddedIgnored", "DataIgnored", "UntrustedIgnored", "MissingIgnored", "NeverFounds", "SeedKept",
 		"MemberDiscarded", "ForgetQuotaChange", "EarlyVoteRequest", "VoteRequestBeforeLog", "EarlyVote", "LateChangeCommit",
-		"ChangeSkipped", "ExpiryRestored", "CompactionMissed",
+		"ChangeSkipped", "ExpiryRestored", "CompactionMissed", "LateHeartbeat", "IdleUntilTimeout",
 	}[m]
 }
 
@@ -368,4 +370,13 @@ func (m Mutant) resuming(r *watch.Request) {
 	if m == WatchSkips && r.Start > 2 {
 		r.Start++
 	}
+}
+
+// timer spoils the delay of a task's timer.
+func (m Mutant) timer(t *task, d time.Duration) time.Duration {
+	skipsTicks := t.name == node.TickTask && d > tick
+	if skipsTicks && (m == LateHeartbeat && t.n.leads() || m == IdleUntilTimeout && !t.n.leads()) {
+		return d + tick
+	}
+	return d
 }

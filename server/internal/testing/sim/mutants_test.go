@@ -111,6 +111,14 @@ var hunts = map[Mutant]hunt{
 	LoopWaitsForDisk:   {first: 1, seeds: 20, oracles: []string{"election", "liveness"}, tune: only(Trial{Failure: StalledDisk})},
 	ReaderWaitsForDisk: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
 
+	LateHeartbeat: {first: 1, seeds: 20, oracles: []string{"ticks"}, tune: idle},
+	IdleUntilTimeout: {first: 1, seeds: 20, oracles: []string{"ticks"}, tune: func(o *Options) {
+		idle(o)
+		o.Members = 3
+		o.Partitions = ms(300)
+		o.Outage = ms(200)
+	}},
+
 	IdentityIgnored: {
 		first: 1, seeds: 30, oracles: mixed, incidental: []string{"founding", "liveness"},
 		tune: longer(mistakes(400, 3000, Mistakes{Emptying: ms(2000)})),

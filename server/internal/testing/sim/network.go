@@ -102,6 +102,7 @@ func (w *network) reportBroken(n, other *member) {
 func (w *network) send(from *member, m *raftpb.Message) {
 	s := w.s
 	from.checkMessage(m)
+	from.checkHeartbeat(m)
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgHeartbeat {
 		s.observer.leads(m.GetTerm(), from)
 	}
@@ -184,6 +185,7 @@ func (n *member) readControl() {
 	messages := n.control
 	n.control = nil
 	if len(messages) > 0 {
+		n.noteHeartbeats(messages)
 		n.driver.Step(messages)
 	}
 }

@@ -113,6 +113,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"local reads", sum.LocalReads, 50},
 		{"reads of old revisions", sum.OldReads, 50},
 		{"deferrals", sum.Deferrals, 1},
+		{"skipped ticks", sum.IdleTicks, 20},
 		{"elections", sum.Elections, 3},
 		{"crashes", sum.Crashes, 3},
 		{"power cuts", sum.PowerCuts, 1},

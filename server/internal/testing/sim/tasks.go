@@ -101,8 +101,9 @@ func (t *task) Wake() {
 func (t *task) WakeAfter(d time.Duration) {
 	t.timer++
 	timer := t.timer
-	t.n.afterLocal(d, func() {
+	t.n.afterLocal(t.n.s.Mutant.timer(t, d), func() {
 		if timer == t.timer {
+			t.n.timersFired++
 			t.run()
 		}
 	})
