@@ -6,6 +6,8 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Usage is what a member's process has consumed.
@@ -18,34 +20,25 @@ type Usage struct {
 	WriteOps int64         // write system calls of the current process
 }
 
-// clockTick is the unit of /proc/<pid>/stat's times: USER_HZ, which is 100 on
-// every Linux that Go supports.
-const clockTick = 10 * time.Millisecond
-
-// Positions in /proc/<pid>/stat counted after the command's closing bracket;
-// the command itself may hold spaces and brackets.
-const (
-	statUserTime   = 11
-	statSystemTime = 12
-)
+// processCPU returns the CPU time of a process, with that of its ended threads, in the scheduler's own precision.
+// The times in /proc/<pid>/stat are multiples of 10 ms, which is about what an idle member uses in a second.
+func processCPU(pid int) (time.Duration, error) {
+	const schedulerClock = 2                 // the kernel's CPUCLOCK_SCHED
+	clock := int32(^pid<<3 | schedulerClock) // as clock_getcpuclockid(3) computes it
+	var used unix.Timespec
+	if err := unix.ClockGettime(clock, &used); err != nil {
+		return 0, err
+	}
+	return time.Duration(used.Nano()), nil
+}
 
 // processUsage reads the kernel's account of a running process.
 func processUsage(pid int) (Usage, error) {
-	var u Usage
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	cpu, err := processCPU(pid)
 	if err != nil {
-		return u, fmt.Errorf("usage of process %d: %w", pid, err)
+		return Usage{}, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= statSystemTime {
-		return u, fmt.Errorf("usage of process %d: short stat %q", pid, stat)
-	}
-	user, err1 := strconv.ParseInt(string(fields[statUserTime]), 10, 64)
-	system, err2 := strconv.ParseInt(string(fields[statSystemTime]), 10, 64)
-	if err1 != nil || err2 != nil {
-		return u, fmt.Errorf("usage of process %d: unreadable stat %q", pid, stat)
-	}
-	u.CPU = time.Duration(user+system) * clockTick
+	u := Usage{CPU: cpu}
 
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
