@@ -1,10 +1,11 @@
 // Command bench measures etcd and Latchkey side by side on the same work, and
-// prints one table. docs/performance.md has its results, and docs/internals/benchmarks.md their commands.
+// prints tables. docs/performance.md has its results, and docs/internals/benchmarks.md their commands.
 //
 //	go run ./bench                                  # official and failover, 10 pairs of 5 s runs
 //	go run ./bench -scenario recipes,typed          # the other groups of scenarios
 //	go run ./bench -scenario put64,cas64 -pairs 3   # some scenarios, quickly
 //	go run ./bench -cloud                           # with 2 ms syncs, and a round trip of 1 ms between members
+//	go run ./bench -scenario idle -duration 10s     # CPU time and memory without load
 //	go run ./bench -scenario scale -pairs 1         # a million keys, leases and watches
 //	go run ./bench -scenario put512 -rate 7000      # latency at a fixed rate of arrivals
 //	go run ./bench -only etcd                       # one side alone
@@ -40,6 +41,13 @@
 //
 // A fault is seen by a client that writes 1,000 times a second, watches what it
 // writes, and holds a lock.
+//
+// # Idle clusters
+//
+// The scenario "idle" runs first in a pair, wherever -scenario lists it. Five seconds after the
+// start it notes the members' memory. It then measures their CPU time for -duration, and again
+// with one lease that nobody renews; -json calls that run "idle-lease". No client is connected,
+// and both clusters are measured in the same window.
 //
 // # Replacing jobs
 //

@@ -231,6 +231,24 @@ func startAll(ctx context.Context, o *options, network bool) (clusters []*harnes
 	return clusters, closeAll, nil
 }
 
+// has reports whether a scenario of the pairs is to be run.
+func (o *options) has(name string) bool {
+	return slices.ContainsFunc(o.scenarios, func(s scenario) bool { return s.name == name })
+}
+
+// pairTime is about how long the scenarios of one pair take.
+func (o *options) pairTime() time.Duration {
+	var total time.Duration
+	for _, s := range o.scenarios {
+		if s.name == idleName {
+			total += idleTime(o.duration)
+		} else {
+			total += time.Duration(len(o.kinds)) * (warmUp + o.duration)
+		}
+	}
+	return total
+}
+
 func measurePair(ctx context.Context, o *options, r *Report, pair int) (err error) {
 	clusters, closeAll, err := startAll(ctx, o, false)
 	if err != nil {
@@ -243,10 +261,14 @@ func measurePair(ctx context.Context, o *options, r *Report, pair int) (err erro
 			if c.Kind != harness.Latchkey {
 				continue
 			}
-			all := time.Duration(len(o.scenarios)*len(clusters)) * (warmUp + o.duration)
 			profiled := make(chan error, 1)
-			go func() { profiled <- profileAll(ctx, c, o.profiles, pair, all) }()
+			go func() { profiled <- profileAll(ctx, c, o.profiles, pair, o.pairTime()) }()
 			defer func() { err = errors.Join(err, <-profiled) }()
+		}
+	}
+	if o.has(idleName) {
+		if err := measureIdle(ctx, o, r, clusters, pair); err != nil {
+			return fmt.Errorf("%s: %w", idleName, err)
 		}
 	}
 	for i, s := range o.scenarios {
@@ -275,16 +297,11 @@ func measurePair(ctx context.Context, o *options, r *Report, pair int) (err erro
 func measureMemory(ctx context.Context, o *options, r *Report, clusters []*harness.Cluster, ops map[harness.Kind]int64, pair int) error {
 	first := len(r.Memory)
 	for _, c := range clusters {
-		_, each, err := c.Usage()
+		m, err := memoryOf(c, pair)
 		if err != nil {
 			return err
 		}
-		m := Memory{Kind: c.Kind, Pair: pair, AfterOps: ops[c.Kind]}
-		for _, u := range each {
-			m.RSS = append(m.RSS, u.RSS)
-			m.FileRSS = append(m.FileRSS, u.FileRSS)
-			m.PeakRSS = append(m.PeakRSS, u.PeakRSS)
-		}
+		m.AfterOps = ops[c.Kind]
 		r.Memory = append(r.Memory, m)
 	}
 	if err := wait(ctx, settleTime); err != nil {
@@ -305,6 +322,21 @@ func measureMemory(ctx context.Context, o *options, r *Report, clusters []*harne
 		}
 	}
 	return nil
+}
+
+// memoryOf returns what the members hold now.
+func memoryOf(c *harness.Cluster, pair int) (Memory, error) {
+	_, each, err := c.Usage()
+	if err != nil {
+		return Memory{}, err
+	}
+	m := Memory{Kind: c.Kind, Pair: pair}
+	for _, u := range each {
+		m.RSS = append(m.RSS, u.RSS)
+		m.FileRSS = append(m.FileRSS, u.FileRSS)
+		m.PeakRSS = append(m.PeakRSS, u.PeakRSS)
+	}
+	return m, nil
 }
 
 func measureOne(ctx context.Context, o *options, s scenario, c *harness.Cluster, pair int) (*Run, error) {

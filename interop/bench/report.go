@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
-// Memory is what the members of one cluster held at the end of a pair.
+// Memory is what the members of one cluster held at the end of a pair, or while they were fresh and idle.
 type Memory struct {
 	Kind     harness.Kind `json:"kind"`
 	Pair     int          `json:"pair"`
@@ -36,6 +36,8 @@ type Report struct {
 	Large     []*Large          `json:"large"`
 	Pairs     int               `json:"pairs"`
 	Window    time.Duration     `json:"window_ns"`
+
+	IdleMemory []Memory `json:"idle_memory"` // of the scenario idle; without Settled
 }
 
 // side collects one kind's runs of one scenario, by pair.
@@ -59,16 +61,17 @@ func (s side) values(f func(*Run) float64) []float64 {
 	return out
 }
 
+func (s side) byPair(f func(*Run) float64) byPair {
+	out := make(byPair)
+	for pair, run := range s {
+		out[pair] = f(run)
+	}
+	return out
+}
+
 // ratios pairs each run with the other side's run of the same pair.
 func ratios(num, den side, f func(*Run) float64) []float64 {
-	var out []float64
-	for pair, n := range num {
-		if d, ok := den[pair]; ok && f(d) > 0 {
-			out = append(out, f(n)/f(d))
-		}
-	}
-	slices.Sort(out)
-	return out
+	return num.byPair(f).over(den.byPair(f))
 }
 
 func (s side) latency() *histogram {
@@ -90,7 +93,7 @@ func (r *Report) write(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])
 	}
-	if err := errors.Join(r.writeRates(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
+	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
 		return err
 	}
 	r.writeLarge(w)
@@ -130,19 +133,13 @@ func (r *Report) writeRow(w io.Writer, s scenario) {
 	if len(etcd)+len(latchkey) == 0 {
 		return
 	}
-	if s.name == "idle" {
+	if s.name == idleName {
 		fmt.Fprintf(w, "%s\t%s\t%s\t\t\t\t\t\t\t\t\t\t\n", s.name,
 			idleText(etcd), idleText(latchkey))
 		return
 	}
 	cells := []string{s.name, countText(etcd), countText(latchkey)}
-	ratio := ratios(latchkey, etcd, (*Run).Rate)
-	if len(ratio) > 0 {
-		low, high := spread(ratio)
-		cells = append(cells, fmt.Sprintf("%.2fx", median(ratio)), fmt.Sprintf("[%.2f-%.2f]", low, high))
-	} else {
-		cells = append(cells, "", "")
-	}
+	cells = append(cells, ratioCells(ratios(latchkey, etcd, (*Run).Rate), "%.2f"))
 	cells = append(cells, latencyText(etcd)...)
 	cells = append(cells, latencyText(latchkey)...)
 	cells = append(cells, cpuText(etcd), cpuText(latchkey))

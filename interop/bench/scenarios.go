@@ -57,7 +57,7 @@ type group struct {
 
 var groups = []group{
 	{"official", []scenario{
-		{name: "idle", what: "no load: the servers' CPU a second of wall time", run: runIdle},
+		{name: idleName, what: "no load, without and with a lease: CPU time and memory"}, // no runner: see measureIdle
 		{name: "put1", what: "put, 1 client", workers: 1, run: runPut},
 		{name: "put64", what: "put, 64 clients", workers: 64, run: runPut},
 		{name: "put512", what: "put, 512 clients", workers: 512, run: runPut},
@@ -148,10 +148,6 @@ func ownLock(worker int) string { return fmt.Sprintf("bench/mutex/%03d", worker)
 
 // hotLock is the name that everybody wants.
 const hotLock = "bench/hot"
-
-func runIdle(ctx context.Context, e *env) (*Run, error) {
-	return e.measure(ctx, func(context.Context, *window) {}, func() *histogram { return &histogram{} })
-}
 
 func runPut(ctx context.Context, e *env) (*Run, error) {
 	return e.closedLoop(ctx, func(ctx context.Context, worker int) error {
