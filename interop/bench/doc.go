@@ -6,6 +6,7 @@
 //	go run ./bench -scenario put64,cas64 -pairs 3   # some scenarios, quickly
 //	go run ./bench -cloud                           # with 2 ms syncs, and a round trip of 1 ms between members
 //	go run ./bench -scenario idle -duration 10s     # CPU time and memory without load
+//	go run ./bench -scenario puts300k -pairs 3      # memory after equal work
 //	go run ./bench -scenario scale -pairs 1         # a million keys, leases and watches
 //	go run ./bench -scenario put512 -rate 7000      # latency at a fixed rate of arrivals
 //	go run ./bench -only etcd                       # one side alone
@@ -32,7 +33,7 @@
 // Those of "scale" have no rate: each fills a fresh cluster with one thing in
 // large numbers and notes what a member then holds, five seconds later, and how
 // long a member that was killed, or told to stop, is away. -scale 0.1 takes a
-// tenth of the numbers. Those of "stress" and "batch", jobs400k, sessions10k, h2load and soak have
+// tenth of the numbers. Those of "stress" and "batch", puts300k, jobs400k, sessions10k, h2load and soak have
 // fresh clusters too, and heed -scale.
 //
 // Those of "rate" count the grants of a limiter whose limit is never reached. Those of
@@ -125,6 +126,8 @@
 // of the member that has most. If the cores that members and client use add up to
 // those of the machine, the client's share limits the rate.
 //
-// A member's peak memory covers all scenarios of a pair. To compare it at the same
-// offered load, run one scenario with -rate.
+// The memory at the end of a pair covers all its scenarios, in which the faster side
+// has done more operations. The report gives their numbers, and warns if they differ.
+// To compare memory, run puts300k, which makes the same puts on both sides, or one
+// scenario with a -rate that both sides reach.
 package main

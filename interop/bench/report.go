@@ -188,28 +188,6 @@ func durationText(d time.Duration) string {
 	return fmt.Sprintf("%.0fms", d.Seconds()*1e3)
 }
 
-func (r *Report) writeMemory(w io.Writer) {
-	for _, kind := range []harness.Kind{harness.Etcd, harness.Latchkey} {
-		var resident, files, peak, settled []float64
-		for _, m := range r.Memory {
-			if m.Kind != kind {
-				continue
-			}
-			for i := range m.RSS {
-				resident = append(resident, float64(m.RSS[i])/(1<<20))
-				files = append(files, float64(m.FileRSS[i])/(1<<20))
-				peak = append(peak, float64(m.PeakRSS[i])/(1<<20))
-				settled = append(settled, float64(m.Settled[i])/(1<<20))
-			}
-		}
-		if len(resident) > 0 {
-			fmt.Fprintf(w, "\nresident memory of a %s member after all scenarios: median %.0f MB (%.0f of files), most %.0f MB, peak %.0f MB; %v later %.0f MB",
-				kind, median(resident), median(files), slices.Max(resident), slices.Max(peak), settleTime, median(settled))
-		}
-	}
-	fmt.Fprintln(w)
-}
-
 // writeNoise says what might make the figures worthless.
 func (r *Report) writeNoise(w io.Writer) {
 	var steal float64

@@ -47,6 +47,7 @@ var scaleScenarios = []scaleScenario{
 	{stressGroup, "sweep", "latency of puts at 10 to 90 % of each side's own most", sweepRates},
 	{stressGroup, "expiry100k", "100,000 leases with a key each that end together", expireLeases},
 	{stressGroup, "rejoin", "a follower catches up beside a writer, from the log and by a snapshot", rejoinFollower},
+	{equalPutsName, equalPutsName, "300,000 puts of 256 bytes to 8,192 keys: resident memory after equal work", putEqually},
 	{"jobs400k", "jobs400k", "400,000 waiting jobs of 256 bytes: resident memory", fillJobs},
 	{batchGroup, "batch20k", "a batch of 20,000 empty jobs beside as many plain ones: time and memory", measureBatch(20_000)},
 	{batchGroup, "batch200k", "the same with 200,000", measureBatch(200_000)},
