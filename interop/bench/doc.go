@@ -6,6 +6,7 @@
 //	go run ./bench -scenario put64,cas64 -pairs 3   # some scenarios, quickly
 //	go run ./bench -cloud                           # with 2 ms syncs, and a round trip of 1 ms between members
 //	go run ./bench -scenario idle -duration 10s     # CPU time and memory without load
+//	go run ./bench -scenario floor -duration 1s     # one write, lock and job beside bare replicated writes
 //	go run ./bench -scenario puts300k -pairs 3      # memory after equal work
 //	go run ./bench -scenario scale -pairs 1         # a million keys, leases and watches
 //	go run ./bench -scenario put512 -rate 7000      # latency at a fixed rate of arrivals
@@ -28,7 +29,7 @@
 // Those of "recipes" put this project's recipes, over its client on latchkey,
 // beside etcd's own recipe over the official client on etcd. Where etcd has no
 // recipe that does the work, only latchkey has figures; pubfan100 has plain puts
-// and watches in its place.
+// and watches in its place. job1 runs this project's queue on both sides.
 //
 // Those of "scale" have no rate: each fills a fresh cluster with one thing in
 // large numbers and notes what a member then holds, five seconds later, and how
@@ -49,6 +50,18 @@
 // start it notes the members' memory. It then measures their CPU time for -duration, and again
 // with one lease that nobody renews; -json calls that run "idle-lease". No client is connected,
 // and both clusters are measured in the same window.
+//
+// # The floor
+//
+// The floor is the time that three processes take which only replicate and sync one write after
+// the other. The scenario "floor" measures it in each pair, and then runs these on both sides:
+//
+//	typed-put1  one commit
+//	lock1       two: the acquisition and the release
+//	job1        two: the enqueue and the worker's claim
+//
+// A side's distance from the floor is its median latency, divided by the floor's median in the
+// same pair and by the commits.
 //
 // # Replacing jobs
 //

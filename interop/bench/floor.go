@@ -22,12 +22,14 @@ import (
 // one of the others has done so too. There is no consensus, no store and no gRPC in it, no goroutine but one and no
 // poller: each waits in the system call that brings what it waits for. What a server takes beyond this is its own.
 type floor struct {
-	Latency time.Duration `json:"latency_ns"`
+	Latency time.Duration `json:"latency_ns"` // the mean
+	P50     time.Duration `json:"p50_ns"`
 	CPU     time.Duration `json:"cpu_ns"` // of the three, for a write
 }
 
 const (
 	floorArg     = "floor-member" // first argument of the processes; the others are followers to connect to
+	floorMembers = 3
 	floorFor     = 1500 * time.Millisecond
 	floorRequest = 300
 	floorAnswer  = 64
@@ -54,7 +56,7 @@ func measureFloor(delays harness.Delays) (f floor, err error) {
 		return cpu
 	}
 	defer end()
-	for i := range 3 {
+	for i := range floorMembers {
 		args := []string{floorArg, filepath.Join(dir, fmt.Sprint(i))}
 		if i == 2 {
 			args = append(args, addresses...)
@@ -87,24 +89,30 @@ func measureFloor(delays harness.Delays) (f floor, err error) {
 	if err != nil {
 		return f, err
 	}
-	return floor{Latency: took / time.Duration(writes), CPU: end() / time.Duration(writes)}, nil
+	n := time.Duration(writes.count)
+	return floor{Latency: took / n, P50: writes.quantile(0.5), CPU: end() / n}, nil
 }
 
-// floorClient writes for floorFor, one write at a time.
-func floorClient(leader string) (writes int, took time.Duration, err error) {
+// floorClient writes for floorFor, one write at a time. It returns the time of each write, and of all.
+func floorClient(leader string) (writes *histogram, took time.Duration, err error) {
 	c, err := net.Dial("tcp", leader)
 	if err != nil {
-		return 0, 0, err
+		return nil, 0, err
 	}
 	defer c.Close()
 	buf := make([]byte, floorRequest)
-	for start := time.Now(); took < floorFor; writes, took = writes+1, time.Since(start) {
+	writes = &histogram{}
+	for took < floorFor {
+		start := time.Now()
 		if _, err := c.Write(buf); err != nil {
-			return 0, 0, err
+			return nil, 0, err
 		}
 		if _, err := io.ReadFull(c, buf[:floorAnswer]); err != nil {
-			return 0, 0, err
+			return nil, 0, err
 		}
+		latency := time.Since(start)
+		writes.add(latency)
+		took += latency
 	}
 	return writes, took, nil
 }

@@ -27,6 +27,7 @@ type options struct {
 	scenarios []scenario
 	scales    []scaleScenario
 	faults    []fault
+	floor     bool    // each pair also measures the floor
 	sizes     []int64 // of the scenario large, in bytes; empty if it is not run
 	value     int     // bytes of each value that the scenario large fills in
 	kinds     []harness.Kind
@@ -114,7 +115,7 @@ func scenarioNames() []string {
 	for _, f := range faults {
 		names = append(names, f.name)
 	}
-	names = append(names, scaleGroup, stressGroup, batchGroup, rateKeysGroup, outboxGroup, largeName)
+	names = append(names, scaleGroup, stressGroup, batchGroup, rateKeysGroup, outboxGroup, largeName, floorName)
 	names = append(names, replaceLoadGroup, replaceFullGroup, replaceTimeGroup)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
@@ -177,6 +178,9 @@ func parse(args []string) (*options, error) {
 		switch {
 		case fault >= 0:
 			o.faults = append(o.faults, faults[fault])
+		case name == floorName:
+			o.floor = true
+			o.scenarios = append(o.scenarios, floorScenarios()...)
 		case name == largeName:
 			parsed, err := parseSizes(*sizes)
 			if err != nil {
@@ -189,6 +193,12 @@ func parse(args []string) (*options, error) {
 	}
 	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.rate < 0 || o.scale <= 0 {
 		return nil, errors.New("counts and durations must be positive")
+	}
+	if o.floor && o.members != floorMembers {
+		return nil, fmt.Errorf("-members %d: the floor is that of %d members", o.members, floorMembers)
+	}
+	if o.floor && (o.clients > 1 || o.rate > 0) {
+		return nil, errors.New("-scenario floor: the floor is that of one caller without pauses, so omit -clients and -rate")
 	}
 	return o, nil
 }
@@ -239,6 +249,9 @@ func (o *options) has(name string) bool {
 // pairTime is about how long the scenarios of one pair take.
 func (o *options) pairTime() time.Duration {
 	var total time.Duration
+	if o.floor {
+		total += floorFor
+	}
 	for _, s := range o.scenarios {
 		if s.name == idleName {
 			total += idleTime(o.duration)
@@ -270,6 +283,14 @@ func measurePair(ctx context.Context, o *options, r *Report, pair int) (err erro
 		if err := measureIdle(ctx, o, r, clusters, pair); err != nil {
 			return fmt.Errorf("%s: %w", idleName, err)
 		}
+	}
+	if o.floor {
+		f, err := measureFloor(o.delays)
+		if err != nil {
+			return fmt.Errorf("%s: %w", floorName, err)
+		}
+		r.Floors = append(r.Floors, f)
+		progress("pair %d/%d  %-12s p50 %v", pair+1, o.pairs, floorName, f.P50.Round(time.Microsecond))
 	}
 	for i, s := range o.scenarios {
 		for j := range clusters {

@@ -151,6 +151,17 @@ func runQueue(ctx context.Context, e *env) (*Run, error) {
 	return r.measure(ctx)
 }
 
+// runOneJob enqueues each job when the handler of the last one has started. A job starts after two commits: its enqueue,
+// and the worker's claim. Its completion shares the commit of the next claim.
+func runOneJob(ctx context.Context, e *env) (*Run, error) {
+	r, err := newQueueRun(ctx, e, "job1", 1)
+	if err != nil {
+		return nil, err
+	}
+	r.produce = enqueue
+	return r.measure(ctx)
+}
+
 func runQueuePacked(ctx context.Context, e *env) (*Run, error) {
 	r, err := newQueueRun(ctx, e, "queuepacked", jobsAheadPacked)
 	if err != nil {

@@ -38,6 +38,7 @@ type Report struct {
 	Window    time.Duration     `json:"window_ns"`
 
 	IdleMemory []Memory `json:"idle_memory"` // of the scenario idle; without Settled
+	Floors     []floor  `json:"floors"`      // of the scenario floor, one for each pair
 }
 
 // side collects one kind's runs of one scenario, by pair.
@@ -93,7 +94,7 @@ func (r *Report) write(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])
 	}
-	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
+	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeDistances(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
 		return err
 	}
 	r.writeLarge(w)

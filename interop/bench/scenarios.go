@@ -27,6 +27,10 @@ type scenario struct {
 	shared bool
 	run    runner
 	ours   runner // through this project's client, on latchkey; nil for run
+	// oursOnEtcd has etcd run ours too.
+	oursOnEtcd bool
+	// commits is how many replicated writes an operation needs, one after the other; 0 if the scenario has no floor.
+	commits int
 }
 
 // runner measures a scenario on one cluster.
@@ -35,7 +39,7 @@ type runner func(ctx context.Context, e *env) (*Run, error)
 // on returns how the scenario is run on a cluster of a kind, and whether that is
 // through this project's client. It returns nil if it is not.
 func (s scenario) on(kind harness.Kind) (run runner, ours bool) {
-	if kind == harness.Latchkey && s.ours != nil {
+	if s.ours != nil && (kind == harness.Latchkey || s.oursOnEtcd) {
 		return s.ours, true
 	}
 	return s.run, false
@@ -82,7 +86,7 @@ var groups = []group{
 		{name: "range10mb", what: "a range of 10 MB, 1 client", workers: 1, run: runLargeRange},
 	}},
 	{"typed", []scenario{
-		{name: "typed-put1", what: "put1, latchkey through package client, one for all", workers: 1, run: runPut, ours: runTypedPut},
+		{name: "typed-put1", what: "put1, latchkey through package client, one for all", workers: 1, run: runPut, ours: runTypedPut, commits: 1},
 		{name: "typed-put64", what: "put64, as above", workers: 64, run: runPut, ours: runTypedPut, shared: true},
 		{name: "typed-put512", what: "put512, as above", workers: 512, run: runPut, ours: runTypedPut, shared: true},
 		{name: "typed-get64", what: "get64, as above", workers: 64, run: runGet(), ours: runTypedGet(), shared: true},
@@ -92,11 +96,12 @@ var groups = []group{
 		{name: "typed-fan1000", what: "fan1000, as above", workers: 1000, run: runFanOut, ours: runTypedFanOut, shared: true},
 	}},
 	{"recipes", []scenario{
-		{name: "lock1", what: "recipes/lock beside concurrency.Mutex: acquire + release, 1 caller", workers: 1, run: runMutex, ours: runLock},
+		{name: "lock1", what: "recipes/lock beside concurrency.Mutex: acquire + release, 1 caller", workers: 1, run: runMutex, ours: runLock, commits: 2},
 		{name: "lock64", what: "acquire + release, 64 names and callers", workers: 64, run: runMutex, ours: runLock, shared: true},
 		{name: "hotlock16", what: "one lock that 16 clients want: hand-offs", workers: 16, conns: 16, run: runHotMutex, ours: runHotLock},
 		{name: "handover", what: "recipes/election beside concurrency.Election: from resigning to the next one's start", workers: 4, conns: 4, run: runResign, ours: runHandOver},
 		{name: "barrier50", what: "recipes/barrier, a double barrier of 50 members on 5 clients: rounds", workers: 50, conns: 5, ours: runBarrier},
+		{name: "job1", what: "recipes/queue on both sides, one job at a time: from Enqueue to the start of the handler", workers: 1, ours: runOneJob, oursOnEtcd: true, commits: 2},
 		{name: "queue16", what: "recipes/queue beside etcd's recipe: 16 producers and 16 workers, each on its client: jobs worked on", workers: 16, conns: 16, run: runEtcdQueue, ours: runQueue},
 		{name: "queue16on4", what: "the same on 4 clients, whose workers have 4 jobs at once", workers: 16, conns: 4, ours: runQueue},
 		{name: "agent16", what: "queue16 over HTTP, through one agent: jobs worked on", workers: 16, conns: 1, ours: runAgentQueue},
