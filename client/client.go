@@ -15,7 +15,6 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
-	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
 )
@@ -137,7 +136,7 @@ type core struct {
 	transport conn.Transport       // the pool, with the handling of a full store
 	now       func() renew.Instant // the clocks of sessions
 	renewer   *renew.Renewer
-	watches   [2]*watchmux.Mux[Event] // with and without a leader required
+	watches   [2]watchMux // with and without a leader required
 	own       ownSession
 	markers   markers
 	locals    sync.Map // see Local
@@ -181,7 +180,7 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
 	co.closingCtx, co.beginClose = context.WithCancel(co.ctx)
 	co.renewer = renew.New(renew.Config{Cluster: renewCluster{co}, Now: now, Context: co.ctx, Go: co.start})
-	co.watches = [2]*watchmux.Mux[Event]{newWatchMux(co, true), newWatchMux(co, false)}
+	co.watches = [2]watchMux{newWatchMux(co, true), newWatchMux(co, false)}
 	co.own.init()
 	if co.pool, err = newPool(co); err != nil {
 		co.cancel(err)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
-	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
 // Seen returns the highest revision in any response that this client has received, in any namespace, or zero before the
@@ -53,7 +52,7 @@ func newPool(co *core) (*conn.Pool, error) {
 // poolObserver passes the pool's events to sessions and watches.
 type poolObserver struct {
 	renewer *renew.Renewer
-	watches [2]*watchmux.Mux[Event]
+	watches [2]watchMux
 }
 
 func (o poolObserver) EndpointChanged() {

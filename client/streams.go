@@ -56,8 +56,24 @@ func (s stream[Req, Resp]) Recv() (*Resp, error) {
 
 func (s stream[Req, Resp]) Close() { s.close() }
 
+// watchMux is a [watchmux.Mux] of events. It is an interface because every package that uses a [Client] compiles again
+// the methods of each generic type that the fields of Client lead to.
+type watchMux interface {
+	Add(req watchmux.Request, outages bool) (*watchmux.Watch[Event], error)
+	Start(w *watchmux.Watch[Event]) (from int64, responded bool)
+	Take(w *watchmux.Watch[Event]) ([]watchmux.Batch[Event], error)
+	Remove(w *watchmux.Watch[Event])
+
+	AskProgress()
+	NoProgress() string
+
+	Moved()
+	WakeForOutage()
+	EndEpoch(err error)
+}
+
 // newWatchMux returns a multiplexer whose streams require a leader, or not.
-func newWatchMux(co *core, leader bool) *watchmux.Mux[Event] {
+func newWatchMux(co *core, leader bool) watchMux {
 	return watchmux.New(watchmux.Config[Event]{
 		Cluster: watchCluster{co, leader}, Context: co.ctx, Go: co.start, Logger: co.detached,
 		Convert:  watchEvent,

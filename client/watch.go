@@ -150,7 +150,7 @@ func (c *Client) watch(ctx context.Context, req watchRequest, yield func(WatchBa
 }
 
 // addWatch adds a watch to the multiplexer that it returns. The caller must remove it.
-func (c *Client) addWatch(req watchRequest, outages bool) (*watchmux.Mux[Event], *watchmux.Watch[Event], error) {
+func (c *Client) addWatch(req watchRequest, outages bool) (watchMux, *watchmux.Watch[Event], error) {
 	if req.keys.single() && req.keys.key == "" {
 		return nil, nil, &Error{Op: methodWatch.name, Kind: ErrEmptyKey}
 	}
@@ -181,7 +181,7 @@ func muxError(err error) error {
 }
 
 // consume is the loop of watch. It calls trouble, if that is set, once for each outage that it waits out.
-func (co *core) consume(ctx context.Context, mux *watchmux.Mux[Event], w *watchmux.Watch[Event], trouble func(error), yield func(WatchBatch) bool) error {
+func (co *core) consume(ctx context.Context, mux watchMux, w *watchmux.Watch[Event], trouble func(error), yield func(WatchBatch) bool) error {
 	defer context.AfterFunc(ctx, w.Wake)() // waiting on one channel costs half as much as on two
 	var reported error
 	for {

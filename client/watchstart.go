@@ -17,7 +17,7 @@ type watchStart struct {
 	from   Revision // zero if the client had never reached its cluster
 
 	// The watch that a member has started or refused. It belongs to the loop that stops expiry, which is nil without one.
-	mux    *watchmux.Mux[Event]
+	mux    watchMux
 	held   *watchmux.Watch[Event]
 	expiry *time.Timer
 }
@@ -35,7 +35,7 @@ func (c *Client) startWatch(ctx context.Context, req watchRequest) *watchStart {
 }
 
 // hold waits for a member's response to w, and keeps w for the loop. Without a response it removes w.
-func (s *watchStart) hold(ctx context.Context, mux *watchmux.Mux[Event], w *watchmux.Watch[Event]) {
+func (s *watchStart) hold(ctx context.Context, mux watchMux, w *watchmux.Watch[Event]) {
 	co := s.client.core
 	ctx, cancel := context.WithTimeout(ctx, co.cfg.RequestTimeout)
 	defer cancel()
