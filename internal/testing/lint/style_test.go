@@ -113,7 +113,7 @@ func checkWaits(s source) (faults []string) {
 		case pkg == "synctest" && name == "Test":
 			fault = "synctest.Test can crash the race detector: use Test of internal/testing/bubble"
 		case (pkg == "t" || pkg == "b") && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, name):
-			fault = "only a missing program is a reason to skip: use Program or Missing of internal/testing/testrun"
+			fault = "only a level or a missing program is a reason to skip: use SkipBelow, Program or Missing of internal/testing/testrun"
 		case pkg == "time" && name == "Sleep":
 			fault = "time.Sleep in a test: wait for a signal, or use internal/testing/bubble"
 		case (pkg == "require" || pkg == "assert") && slices.Contains(polling, name):

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 )
 
 // Level says how much a run tests. Each level includes those before it.
@@ -39,6 +40,20 @@ func Size[T any](byDefault, integration, full T) T {
 
 // AtLeast reports whether the run has level l or a higher one.
 func AtLeast(l Level) bool { return currentLevel() >= l }
+
+// SkipBelow skips the test if the run's level is below l. The message gives the reason, such as "it takes a minute",
+// and says how to run the test. Unlike Missing, it also skips if CI is true: another stage has the level.
+func SkipBelow(t testing.TB, l Level, reason string) {
+	t.Helper()
+	if AtLeast(l) {
+		return
+	}
+	setting := "-tags=integration"
+	if l == Full {
+		setting = "LATCHKEY_TEST_FULL=1"
+	}
+	t.Skipf("%s: run it with %s", reason, setting)
+}
 
 // RealTime reports whether tests may depend on the real clock, which only the build tag integration allows. Without
 // the tag, the full sizes run in virtual time.

@@ -28,8 +28,8 @@ func WriteProgram(t testing.TB, path, text string) {
 	}
 }
 
-// Missing ends a test that lacks an outside program. It skips the test, or fails it if the variable CI is true. No
-// test is skipped in any other way.
+// Missing ends a test that lacks an outside program. It skips the test, or fails it if the variable CI is true.
+// SkipBelow is the only other way to skip a test.
 func Missing(t testing.TB, reason error) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
