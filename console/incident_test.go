@@ -349,9 +349,10 @@ func TestIncidents(t *testing.T) {
 			require.NotEqual(t, in.log == "", in.noLog == "", "it needs a log line, or the reason for none")
 			require.NotEqual(t, in.finding == "", in.noFinding == "", "it needs a finding, or the reason for none")
 			requireAlert(t, in.metric, in.entry)
-			if testrun.AtLeast(testrun.Integration) || slices.Contains(defaultIncidents, in.name) {
-				onSite(t, in.play)
+			if !slices.Contains(defaultIncidents, in.name) {
+				testrun.SkipBelow(t, testrun.Integration, "the default run plays a sample of the incidents")
 			}
+			onSite(t, in.play)
 		})
 	}
 }

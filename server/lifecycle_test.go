@@ -366,10 +366,8 @@ func TestClient(t *testing.T) {
 		t.Parallel()
 		clienttest.Run(t, fixture.SuiteEndpoints(t, 1))
 	})
-	if !testrun.AtLeast(testrun.Integration) {
-		return // three members for each case take too much CPU time
-	}
 	t.Run("three", func(t *testing.T) {
+		testrun.SkipBelow(t, testrun.Integration, "three members for each case take much CPU time")
 		t.Parallel()
 		// An election on a busy machine would leave a write uncertain.
 		steady := servertest.WithConfig(func(c *server.Config) { c.ElectionTimeout = 2 * time.Second })

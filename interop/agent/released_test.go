@@ -40,9 +40,6 @@ func TestReleasedClientsWorkWithTheAgent(t *testing.T) {
 	a := s.agentWithToken("secret")
 	eachLanguage(s, func(p *programs) {
 		script := filepath.Join(clients, languages[p.language].script)
-		if _, err := os.Stat(script); os.IsNotExist(err) && p.language == "asyncio" {
-			return // the release has no AsyncAgent
-		}
 		p.env = []string{"PYTHONPATH=" + filepath.Join(clients, "python")}
 		p.useEveryCall(a.URL, script)
 	})

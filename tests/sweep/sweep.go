@@ -42,6 +42,7 @@ type Result struct {
 
 // Run sweeps the rows with each of the faults, in parallel subtests.
 func Run(t *testing.T, backend Backend, rows []Row, faults []Fault) {
+	require.NotEmpty(t, rows, "no row is selected at this level")
 	var trials atomic.Int64
 	t.Cleanup(func() { t.Logf("%d rows, %d faults, %d trials", len(rows), len(faults), trials.Load()) })
 	check := func(t *testing.T, results []Result) {

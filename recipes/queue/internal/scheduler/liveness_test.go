@@ -207,6 +207,7 @@ var (
 // starves, and keys and memory return to what they were.
 func TestLiveness(t *testing.T) {
 	t.Parallel()
+	require.LessOrEqual(t, *livenessFirst, *livenessLast, "-liveness.first is beyond -liveness.last, so no seed would run")
 	require.Empty(t, checkFleets(t, *livenessFirst, *livenessLast, 0))
 }
 

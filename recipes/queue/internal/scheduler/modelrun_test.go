@@ -304,13 +304,10 @@ func (x *sim) checkOrder(first map[string]*schema.Item) {
 	}
 }
 
-var replay = flag.Int64("model.seed", 0, "replay one seed of the model, with its trace")
+var replay = flag.Int64("model.seed", 0, "the only seed that TestModel runs, with its trace")
 
-func TestModelReplay(t *testing.T) {
-	if *replay == 0 {
-		return
-	}
-	x := newSim(*replay, 0)
+func traceSeed(t *testing.T, seed int64) {
+	x := newSim(seed, 0)
 	x.trace = t.Logf
 	x.run()
 	require.Empty(t, x.failure)
@@ -329,6 +326,10 @@ func modelSeeds() int { return testrun.Size(4, 20, fullSeeds) }
 
 func TestModel(t *testing.T) {
 	t.Parallel()
+	if *replay != 0 {
+		traceSeed(t, *replay)
+		return
+	}
 	const parts = 4
 	seeds := modelSeeds()
 	type result struct {
