@@ -25,7 +25,7 @@ jobs:
           - fullsim fuzz
           - fleet chaos
           - browser alerts
-          - cross pie install clientv3 newestgrpc
+          - cross pie install newestgrpc
           - dist
     uses: ./.github/workflows/stages.yml
     with:

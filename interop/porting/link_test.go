@@ -22,36 +22,53 @@ const (
 	repository = "../.."
 	// adapter is Go kit's service discovery on etcd. Its module requires etcd's client 3.5.0.
 	adapter = "github.com/go-kit/kit/sd/etcdv3@v0.13.0"
+	// upgrade begins the command of the remedy.
+	upgrade = "go get go.etcd.io/"
 	// commandTimeout allows for downloading and compiling everything on a busy machine.
 	commandTimeout = 10 * time.Minute
 )
 
 var quotedError = regexp.MustCompile(`missing method \w+`)
 
-// TestLinkAnAdapterOfClient35 adds the library to a program that has a published etcd adapter, with the commands of the
+// TestRemedyForOlderEtcdClients keeps the README equal to the guide, whose commands TestLinkOlderEtcdClients runs.
+func TestRemedyForOlderEtcdClients(t *testing.T) {
+	guide := readGuide(t)
+	readme := manual.Read(t, repository+"/README.md").Find(t, "Use it from Go")
+	require.Equal(t, errorIn(t, guide), errorIn(t, readme))
+	remedy := commandsWith(t, guide, upgrade)
+	require.Equal(t, remedy, commandsWith(t, readme, upgrade))
+
+	requirements, err := os.ReadFile(repository + "/go.mod")
+	require.NoError(t, err)
+	_, version, _ := strings.Cut(remedy, "@")
+	require.Contains(t, string(requirements), "go.etcd.io/etcd/api/v3 "+version, "the remedy must name the version in go.mod")
+}
+
+// TestLinkOlderEtcdClients adds the library to a program that has a published etcd adapter, with the commands of the
 // manual. The program fails to compile as the guide says, and after the guide's remedy it runs.
-func TestLinkAnAdapterOfClient35(t *testing.T) {
-	if !testrun.AtLeast(testrun.Full) {
-		t.Log("runs only with LATCHKEY_TEST_FULL=1: it asks the module proxy, and compiles its own versions of the dependencies")
-		return
+func TestLinkOlderEtcdClients(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Full, "it asks the module proxy, and compiles its own versions of the dependencies")
+	for _, version := range []string{"v3.5.0", "v3.5.21", "v3.6.8"} {
+		t.Run(version, func(t *testing.T) { linkEtcdClient(t, version) })
 	}
-	guide := manual.Read(t, repository+"/docs/porting.md").Find(t, "Link etcd's client beside Latchkey")
-	documented := quotedError.FindString(guide.Text)
-	require.NotEmpty(t, documented, "the guide quotes the error")
+}
+
+func linkEtcdClient(t *testing.T, version string) {
+	guide := readGuide(t)
 	install := manual.Read(t, repository+"/README.md").Find(t, "Install")
 
 	m := newModule(t)
 	m.add("adapter.go")
-	m.run("go get " + adapter)
+	m.run("go get " + adapter + " go.etcd.io/etcd/client/v3@" + version)
 	m.run(commandsWith(t, install, "go mod edit -replace"))
 	m.add("main.go")
 	m.run("go get .") // adds what go.sum lacks, which would hide the error
-	require.Equal(t, "v3.5.0\n", m.run("go list -m -f '{{.Version}}' go.etcd.io/etcd/client/v3"))
+	require.Equal(t, version+"\n", m.run("go list -m -f '{{.Version}}' go.etcd.io/etcd/client/v3"))
 	output, err := m.try("go build")
 	require.Error(t, err, "the program compiles without the remedy")
-	require.Contains(t, output, documented)
+	require.Contains(t, output, errorIn(t, guide))
 
-	m.run(commandsWith(t, guide, "go get go.etcd.io/"))
+	m.run(commandsWith(t, guide, upgrade))
 	m.run("go build")
 	member := interoptest.Start(t, string(harness.Latchkey), 1)
 	program := exec.CommandContext(interoptest.Context(t), filepath.Join(m.dir, "program"), member.Endpoints()[0])
@@ -59,6 +76,19 @@ func TestLinkAnAdapterOfClient35(t *testing.T) {
 	printed, err := program.Output()
 	require.NoError(t, err)
 	require.Equal(t, "the library reads first\nthe adapter reads [second]\n", string(printed))
+}
+
+func readGuide(t *testing.T) *manual.Section {
+	t.Helper()
+	return manual.Read(t, repository+"/docs/porting.md").Find(t, "Link etcd's client beside Latchkey")
+}
+
+// errorIn returns the compiler's error that the section quotes.
+func errorIn(t *testing.T, section *manual.Section) string {
+	t.Helper()
+	quoted := quotedError.FindString(section.Text)
+	require.NotEmpty(t, quoted, "%q does not quote the error", section.Heading)
+	return quoted
 }
 
 // commandsWith returns the section's first block of commands that contains the text.
