@@ -86,13 +86,11 @@ func TestSeeds(t *testing.T) {
 	}
 	took := time.Since(began)
 	t.Logf("%d seeds in %v, %.1f a second: %v", count, took.Round(time.Millisecond), float64(count)/took.Seconds(), sum)
-	if *trustClaims || *planted != None.String() {
-		return // such runs check less, or end early
-	}
-	if count >= quickSeeds {
+	ordinary := !*trustClaims && *planted == None.String() // other runs check less, or end early
+	if ordinary && count >= quickSeeds {
 		requireEnough(t, sum)
 	}
-	if count >= longSeeds {
+	if ordinary && count >= longSeeds {
 		for _, f := range sum.coverageFields() {
 			assert.NotZero(t, *f.n, "never reached in %d seeds: %s", count, f.name)
 		}
