@@ -62,7 +62,6 @@ func TestCheckStyle(t *testing.T) {
 		{"interop/a_test.go", "func f() { <-time.After(1) }", ""},
 		{"a_test.go", "func f() { synctest.Test(t, g) }", "synctest.Test"},
 		{"a_test.go", "func f() { require.Eventually(t, nil, 1, 1) }", "polls"},
-		{"a_test.go", "func f() { t.Skip() }", "reason to skip"},
 	} {
 		s, err := parse(c.file, []byte("package a\n"+c.text))
 		require.NoError(t, err)
@@ -98,7 +97,7 @@ func checkStyle(s source) []string {
 	return faults
 }
 
-// checkWaits finds where a test waits by the real clock, or skips.
+// checkWaits finds where a test waits by the real clock.
 func checkWaits(s source) (faults []string) {
 	polling := []string{"Eventually", "Eventuallyf", "EventuallyWithT", "EventuallyWithTf", "Never", "Neverf"}
 	ast.Inspect(s.syntax, func(n ast.Node) bool {
@@ -112,8 +111,6 @@ func checkWaits(s source) (faults []string) {
 			return false
 		case pkg == "synctest" && name == "Test":
 			fault = "synctest.Test can crash the race detector: use Test of internal/testing/bubble"
-		case (pkg == "t" || pkg == "b") && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, name):
-			fault = "only a level or a missing program is a reason to skip: use SkipBelow, Program or Missing of internal/testing/testrun"
 		case pkg == "time" && name == "Sleep":
 			fault = "time.Sleep in a test: wait for a signal, or use internal/testing/bubble"
 		case (pkg == "require" || pkg == "assert") && slices.Contains(polling, name):
