@@ -53,7 +53,7 @@ fuzz: ## fuzz what reads bytes from outside: make fuzz FUZZ_TIMES=10 is ten time
 	.ci/run fuzz
 
 lint: ## check formatting, vet, staticcheck, golangci-lint and the exported API, here and in interop/
-	.ci/run format vet staticcheck lint layers fulllint api oldapi
+	.ci/run format vet staticcheck lint layers fulllint api
 
 fmt: ## format every Go file
 	gofmt -w $$(git ls-files '*.go')

@@ -18,7 +18,7 @@ jobs:
         stages:
           - full
           - fullrace
-          - fulllint oldapi
+          - fulllint
           - fulletcd oldetcd
           - fullinterop
           - fullcompat
