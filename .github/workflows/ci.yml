@@ -22,7 +22,7 @@ jobs:
       matrix:
         stages:
           - format vet staticcheck lint layers api
-          - test tour sweep sim
+          - test sweep sim
           - integration compat
           - race
           - etcd upgrade
