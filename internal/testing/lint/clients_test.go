@@ -1,20 +1,22 @@
 package lint
 
 import (
-	"fmt"
 	"regexp"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
-// clientPoints is how many points docs/internals/clients.md promises.
-const clientPoints = 28
+var pointRow = regexp.MustCompile(`(?m)^\| (C\d+) \|.*\|(.*)\|$`)
 
-// TestClientPoints requires a test for every point of docs/internals/clients.md.
+// TestClientPoints requires a test for every point of docs/internals/clients.md. TestManualNamesExistingTests requires
+// that the test exists.
 func TestClientPoints(t *testing.T) {
-	page := manual(t)["docs/internals/clients.md"]
-	for i := range clientPoints {
-		if !regexp.MustCompile(fmt.Sprintf("(?m)^\\| C%d \\|.*`Test", i+1)).MatchString(page) {
-			t.Errorf("docs/internals/clients.md names no test for C%d", i+1)
-		}
+	rows := pointRow.FindAllStringSubmatch(manual(t)["docs/internals/clients.md"], -1)
+	require.NotEmpty(t, rows)
+	for _, row := range rows {
+		point, tests := row[1], row[2]
+		assert.Regexp(t, testName, tests, "docs/internals/clients.md names no test for %s", point)
 	}
 }
