@@ -12,10 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var (
-	releaseNumber = regexp.MustCompile(`(?:^|[^\d.])(0\.\d+\.\d+)\.?(?:[^\d.]|$)`)
-	healthAlias   = regexp.MustCompile(`cluster-health|endpoint health`)
-)
+var releaseNumber = regexp.MustCompile(`(?:^|[^\d.])(0\.\d+\.\d+)\.?(?:[^\d.]|$)`)
 
 // guides returns the pages for users, without the one that describes earlier releases.
 func guides(t *testing.T) map[string]string {
@@ -34,14 +31,6 @@ func TestOnlyUpgradePagesNameReleases(t *testing.T) {
 			require.NotNil(t, found)
 		} else if found != nil {
 			t.Errorf("%s names the release %s; that belongs in docs/upgrade.md", name, found[1])
-		}
-	}
-}
-
-func TestGuidesNameOneHealthCommand(t *testing.T) {
-	for name, text := range guides(t) {
-		if alias := healthAlias.FindString(text); alias != "" {
-			t.Errorf("%s names %q instead of health", name, alias)
 		}
 	}
 }

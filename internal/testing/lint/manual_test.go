@@ -20,6 +20,7 @@ var (
 	notInAnchor = regexp.MustCompile(`[^\pL\pN _-]`)
 	testName    = regexp.MustCompile("`(Test[A-Z]\\w*)(?:/([\\w/]+))?`")
 	commandLine = regexp.MustCompile("(?m)(?:^ *|`)latchkey ([a-z][^`#\n]*)")
+	subcommand  = regexp.MustCompile(`^[a-z][a-z-]*$`)
 	flagName    = regexp.MustCompile("[ `](--[a-z][a-z-]+)")
 )
 
@@ -119,7 +120,7 @@ func TestManualCommandsExist(t *testing.T) {
 		}
 		for _, m := range commandLine.FindAllStringSubmatch(strings.ReplaceAll(text, "\\\n", ""), -1) {
 			line, _, _ := strings.Cut(m[1], " -- ")
-			if !regexp.MustCompile("`" + regexp.QuoteMeta(strings.Fields(line)[0]) + "[ `]").MatchString(generated) {
+			if !listsCommand(generated, strings.Fields(line)) {
 				t.Errorf("%s: latchkey %s: unknown command", name, line)
 			}
 			for _, flag := range flagName.FindAllStringSubmatch(line, -1) {
@@ -128,6 +129,34 @@ func TestManualCommandsExist(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// listsCommand reports whether a generated page has the command with which the words begin. Deprecated commands are not
+// listed. A second word is a subcommand if the page shows the first only with subcommands.
+func listsCommand(page string, words []string) bool {
+	has := func(name, next string) bool {
+		return regexp.MustCompile("`" + regexp.QuoteMeta(name) + next).MatchString(page)
+	}
+	name := words[0]
+	if len(words) > 1 && subcommand.MatchString(words[1]) && !has(name, "(`| [^a-z])") {
+		name += " " + words[1]
+	}
+	return has(name, "[ `]")
+}
+
+func TestListsCommand(t *testing.T) {
+	const page = "| `endpoint status` |\n| `elect NAME` |\n| `elect list NAME` |\n| `health` |\n"
+	for line, want := range map[string]bool{
+		"health":          true,
+		"cluster-health":  false,
+		"endpoint":        true,
+		"endpoint --help": true,
+		"endpoint status": true,
+		"endpoint health": false,
+		"elect leader":    true,
+	} {
+		require.Equal(t, want, listsCommand(page, strings.Fields(line)), line)
 	}
 }
 
