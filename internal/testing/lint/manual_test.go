@@ -29,7 +29,7 @@ func manual(t *testing.T) map[string]string {
 	t.Helper()
 	repository := os.DirFS(root)
 	pages := make(map[string]string)
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "clients/*/README.md", "examples/README.md", "tests/README.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "clients/*/README.md", "examples/README.md", "interop/README.md", "tests/README.md"} {
 		names, err := fs.Glob(repository, pattern)
 		require.NoError(t, err)
 		require.NotEmpty(t, names, pattern)
