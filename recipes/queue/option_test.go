@@ -1,14 +1,17 @@
-package queue
+package queue_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // The wait grows, is bounded, and differs.
 func TestBackoff(t *testing.T) {
+	const backoffMin, backoffMax = time.Second, 10 * time.Minute
 	seen := make(map[time.Duration]bool)
 	for attempt := range 60 {
 		top := backoffMax
@@ -16,7 +19,7 @@ func TestBackoff(t *testing.T) {
 			top = min(backoffMax, backoffMin<<max(0, attempt-1))
 		}
 		for range 50 {
-			d := Backoff(attempt)
+			d := queue.Backoff(attempt)
 			require.LessOrEqual(t, d, top, "attempt %d", attempt)
 			require.Greater(t, d, top*3/4-1, "attempt %d", attempt)
 			seen[d] = true

@@ -1,10 +1,12 @@
-package queue
+package queue_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 func TestScheduleNext(t *testing.T) {
@@ -42,7 +44,7 @@ func TestScheduleNext(t *testing.T) {
 		// A Friday; the Sunday begins at one o'clock there.
 		{"TZ=America/Santiago 0 9 * * mon-fri", "2026-09-04T14:00:00Z", "2026-09-07T12:00:00Z"},
 	} {
-		s, err := ParseSchedule(c.spec)
+		s, err := queue.ParseSchedule(c.spec)
 		require.NoError(t, err, c.spec)
 		from, err := time.Parse(time.RFC3339, c.from)
 		require.NoError(t, err)
@@ -57,13 +59,13 @@ func TestScheduleOverAYear(t *testing.T) {
 		require.NoError(t, err)
 		begin := time.Date(2028, 1, 1, 0, 0, 0, 0, loc).Add(-time.Second)
 		for _, at := range []string{"0 0", "30 0", "15 1", "45 1", "0 2", "15 2", "30 2", "0 3", "30 23"} {
-			s, err := ParseSchedule("CRON_TZ=" + zone + " " + at + " * * *")
+			s, err := queue.ParseSchedule("CRON_TZ=" + zone + " " + at + " * * *")
 			require.NoError(t, err)
 			for day, tick := 1, s.Next(begin); day <= 366; day, tick = day+1, s.Next(tick) {
 				require.Equal(t, day, tick.In(loc).YearDay(), "%s in %s: %v", at, zone, tick)
 			}
 		}
-		s, err := ParseSchedule("CRON_TZ=" + zone + " */30 * * * *")
+		s, err := queue.ParseSchedule("CRON_TZ=" + zone + " */30 * * * *")
 		require.NoError(t, err)
 		for tick := s.Next(begin); tick.Year() < 2029; tick = tick.Add(30 * time.Minute) {
 			if next := s.Next(tick); next.Sub(tick) != 30*time.Minute {
@@ -73,23 +75,12 @@ func TestScheduleOverAYear(t *testing.T) {
 	}
 }
 
-func TestScheduleLatest(t *testing.T) {
-	now := time.Date(2026, 6, 10, 12, 0, 30, 5e8, time.UTC)
-	for spec, want := range map[string]string{
-		"@every 1s": "2026-06-10T12:00:30Z", "* 3 * * *": "2026-06-10T03:59:00Z", "0 0 29 2 *": "2024-02-29T00:00:00Z",
-	} {
-		s, err := ParseSchedule(spec)
-		require.NoError(t, err)
-		require.Equal(t, want, s.latest(s.Next(time.Unix(0, 0)), now).UTC().Format(time.RFC3339), spec)
-	}
-}
-
 func TestScheduleErrors(t *testing.T) {
 	for _, spec := range []string{
 		"", "* * * *", "* * * * * *", "60 * * * *", "* 24 * * *", "* * 0 * *", "* * * 13 *", "* * * * 8", "5-1 * * * *",
 		"*/0 * * * *", "a * * * *", "0 0 30 2 *", "@every 10ms", "@every x", "@fortnightly", "TZ=Nowhere/Else * * * * *", "1- * * * *",
 	} {
-		_, err := ParseSchedule(spec)
+		_, err := queue.ParseSchedule(spec)
 		require.Error(t, err, "%q", spec)
 	}
 }

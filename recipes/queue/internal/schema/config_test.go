@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,4 +18,23 @@ func TestUnusedShards(t *testing.T) {
 	} {
 		require.Equal(t, c.want, c.conf.Unused(), name)
 	}
+}
+
+func TestShardsOfGroups(t *testing.T) {
+	c := &Config{First: 10, Shards: 8, Old: []Span{{First: 2, Shards: 8}}}
+	used := make(map[int]int)
+	for i := range 800 {
+		n := c.Home(fmt.Sprint("group", i))
+		require.True(t, c.Current(n))
+		used[n]++
+	}
+	require.Len(t, used, 8)
+	for _, n := range used {
+		require.Greater(t, n, 50, "%v", used)
+	}
+	require.Len(t, c.All(), 16)
+	require.Equal(t, 3, c.Keep(3, ""))
+	require.Equal(t, 12, c.Keep(12, ""))
+	require.True(t, c.Current(c.Keep(1, "")))
+	require.Equal(t, c.Home("g"), c.Keep(3, "g"))
 }
