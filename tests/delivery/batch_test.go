@@ -1,3 +1,5 @@
+//go:build integration
+
 package delivery
 
 import (
@@ -25,7 +27,7 @@ const setName = "crawls"
 var allQueues = append([]string{batch.FollowUpQueue(setName)}, taskQueues...)
 
 // TestBatches runs the even seeds on three members.
-func TestBatches(t *testing.T) { forSeeds(t, testrun.Size[uint64](1, 2, 60), []int{3, 1}, runBatches) }
+func TestBatches(t *testing.T) { forSeeds(t, testrun.Size[uint64](2, 2, 60), []int{3, 1}, runBatches) }
 
 // batches is the recipe of TestBatches. It starts the producers and the waiters, and is the operator.
 type batches struct {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package delivery
 
 import (
@@ -27,7 +29,7 @@ const (
 
 // TestRetriedBatches runs the even seeds on three members.
 func TestRetriedBatches(t *testing.T) {
-	forSeeds(t, testrun.Size[uint64](1, 2, 60), []int{3, 1}, runRetries)
+	forSeeds(t, testrun.Size[uint64](2, 2, 60), []int{3, 1}, runRetries)
 }
 
 // retries is the recipe of TestRetriedBatches. It has the consumers of batches, with other producers and another operator.

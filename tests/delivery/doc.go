@@ -1,4 +1,4 @@
-// Package delivery holds the random runs of queues, consumer groups and batches. It has no other code.
+// Package delivery holds the random runs of queues, consumer groups and batches. They need the build tag integration.
 //
 // In a run, one process sends jobs or messages and three handle them, for 30 s of virtual time. Meanwhile:
 //
@@ -64,5 +64,5 @@
 // seed too, but the Go scheduler and the client's random pauses decide which call gets which. So a replay may need several
 // runs. A failure prints the command:
 //
-//	LATCHKEY_TEST_SEED=17 go test ./tests/delivery -run '^TestQueue$' -count=20 -failfast
+//	LATCHKEY_TEST_SEED=17 go test -tags=integration ./tests/delivery -run '^TestQueue$' -count=20 -failfast
 package delivery

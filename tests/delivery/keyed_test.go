@@ -1,3 +1,5 @@
+//go:build integration
+
 package delivery
 
 import (
@@ -31,7 +33,7 @@ const (
 
 // TestKeyed has several processes replace and cancel the jobs of the same few unique keys.
 func TestKeyed(t *testing.T) {
-	forSeeds(t, testrun.Size[uint64](2, 5, 250), []int{1, 1, 3}, func(r *run) {
+	forSeeds(t, testrun.Size[uint64](5, 5, 250), []int{1, 1, 3}, func(r *run) {
 		k := openKeyed(r)
 		r.play(k, func() { checkKeyed(r, k.ledger) })
 	})

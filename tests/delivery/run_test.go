@@ -1,3 +1,5 @@
+//go:build integration
+
 package delivery
 
 import (
@@ -80,7 +82,7 @@ type process struct {
 
 // runSeeds checks the delivery of a recipe's items, for each seed of the level.
 func runSeeds(t *testing.T, open func(*run) recipe) {
-	forSeeds(t, testrun.Size[uint64](2, 5, 250), []int{1}, func(r *run) {
+	forSeeds(t, testrun.Size[uint64](5, 5, 250), []int{1}, func(r *run) {
 		r.play(open(r), func() { r.ledger.check(r.admin) })
 	})
 }
@@ -94,7 +96,7 @@ func forSeeds(t *testing.T, last uint64, members []int, f func(*run)) {
 		_, text, _ := strings.Cut(t.Name(), "seed=")
 		seed, err := strconv.Atoi(text)
 		require.NoError(t, err)
-		t.Logf("replay: LATCHKEY_TEST_SEED=%d go test ./tests/delivery -run '^%s$' -count=20 -failfast", seed, test)
+		t.Logf("replay: LATCHKEY_TEST_SEED=%d go test -tags=integration ./tests/delivery -run '^%s$' -count=20 -failfast", seed, test)
 		bubble.Test(t, func(t *testing.T) { f(newRun(t, newRandom(c.Uint64()), members[seed%len(members)])) })
 	})
 }
