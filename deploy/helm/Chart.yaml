@@ -5,4 +5,5 @@ type: application
 version: 0.8.0
 appVersion: "0.8.0"
 home: https://github.com/latchkey-go/latchkey
+icon: https://raw.githubusercontent.com/latchkey-go/latchkey/main/console/assets/icon.svg
 keywords: [coordination, etcd, locks, queues]

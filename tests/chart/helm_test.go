@@ -38,6 +38,7 @@ monitoring: {enabled: true}
 )
 
 // helm runs a command with values in YAML. It has none of the user's settings, and so knows no cluster.
+// A warning fails the test.
 func helm(t *testing.T, values string, args ...string) (string, error) {
 	t.Helper()
 	var stderr strings.Builder
@@ -49,6 +50,7 @@ func helm(t *testing.T, values string, args ...string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w\n%s%s", err, out, &stderr)
 	}
+	require.Empty(t, stderr.String(), "the warnings of %s", cmd)
 	return string(out), nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/release"
 )
 
-var rewrite = flag.Bool("rewrite", false, "render the manifest from the chart")
+var rewrite = flag.Bool("rewrite", false, "render the manifest from the chart, and copy the alert rules into the chart")
 
 const (
 	manifestPath   = "deploy/kubernetes/latchkey.yaml"
@@ -36,9 +36,15 @@ const (
 
 func TestLint(t *testing.T) {
 	for _, values := range []string{"", allFeatures} {
-		_, err := helm(t, values, "lint", "--strict", chartDir)
+		report, err := helm(t, values, "lint", "--strict", chartDir)
 		require.NoError(t, err)
+		require.NotContains(t, report, "[INFO]", "--strict accepts recommendations")
 	}
+}
+
+func TestIconExists(t *testing.T) {
+	chart := decode[struct{ Icon string }](t, read(t, "deploy/helm/Chart.yaml"))
+	require.FileExists(t, checkout+strings.TrimPrefix(chart.Icon, "https://raw.githubusercontent.com/latchkey-go/latchkey/main/"))
 }
 
 func TestVersion(t *testing.T) {

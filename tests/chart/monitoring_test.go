@@ -3,6 +3,7 @@
 package chart
 
 import (
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -37,6 +38,18 @@ func TestEachTargetIsScrapedOnce(t *testing.T) {
 		require.Equal(t, []string{service}, scraped)
 	}
 	all.expect(t, fields{"Service/latchkey-peers.spec.publishNotReadyAddresses": "true"})
+}
+
+// A chart can read only its own files, and Helm warns about each symbolic link.
+func TestRulesAreCopies(t *testing.T) {
+	for _, name := range []string{"alerts.yaml", "recipes.yaml"} {
+		original := read(t, "deploy/prometheus/"+name)
+		path := "deploy/helm/rules/" + name
+		if *rewrite {
+			require.NoError(t, os.WriteFile(checkout+path, []byte(original), 0o600))
+		}
+		require.Equal(t, original, read(t, path), "change deploy/prometheus/%s, and run this test with -rewrite", name)
+	}
 }
 
 // The rules are those of deploy/prometheus, but for the jobs that the ServiceMonitors yield.

@@ -43,7 +43,7 @@ spec:
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 {{- $members := .Files.Get "rules/alerts.yaml" | replace `job="latchkey"` (printf "job=%q" $job) | fromYaml }}
-{{- $groups := required "rules/alerts.yaml has no rules: it must be a link to deploy/prometheus/alerts.yaml, or a copy" $members.groups }}
+{{- $groups := required "rules/alerts.yaml has no rules: it must be a copy of deploy/prometheus/alerts.yaml" $members.groups }}
 {{- if .Values.console.enabled }}
   {{- range (.Files.Get "rules/recipes.yaml" | fromYaml).groups }}
     {{- range .rules }}
