@@ -96,6 +96,7 @@ priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+# They take precedence over the chart's labels, except for "app", which is refused.
 podLabels: {}
 podSecurityContext:
   runAsNonRoot: true

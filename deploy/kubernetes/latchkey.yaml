@@ -14,6 +14,12 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: latchkey
+  labels:
+    app: latchkey
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: latchkey
+    app.kubernetes.io/name: latchkey
+    app.kubernetes.io/version: 0.8.0
 spec:
   maxUnavailable: 1
   selector:
@@ -23,7 +29,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: latchkey-peers
-  labels: {app: latchkey}
+  labels:
+    app: latchkey
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: latchkey
+    app.kubernetes.io/name: latchkey
+    app.kubernetes.io/version: 0.8.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # members have to find each other before any of them is ready
@@ -37,7 +48,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: latchkey
-  labels: {app: latchkey}
+  labels:
+    app: latchkey
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: latchkey
+    app.kubernetes.io/name: latchkey
+    app.kubernetes.io/version: 0.8.0
 spec:
   selector: {app: latchkey}
   ports:
@@ -47,7 +63,12 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: latchkey
-  labels: {app: latchkey}
+  labels:
+    app: latchkey
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: latchkey
+    app.kubernetes.io/name: latchkey
+    app.kubernetes.io/version: 0.8.0
 spec:
   serviceName: latchkey-peers
   replicas: 3
@@ -58,6 +79,9 @@ spec:
     metadata:
       labels:
         app: latchkey
+        app.kubernetes.io/component: member
+        app.kubernetes.io/instance: latchkey
+        app.kubernetes.io/name: latchkey
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false

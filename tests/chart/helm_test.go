@@ -56,9 +56,38 @@ func helm(t *testing.T, values string, args ...string) (string, error) {
 
 func render(t *testing.T, release, values string) objects {
 	t.Helper()
-	text, err := helm(t, values, "template", release, chartDir, "--namespace=shop")
+	return renderChart(t, chartDir, release, values)
+}
+
+func renderChart(t *testing.T, dir, release, values string) objects {
+	t.Helper()
+	text, err := helm(t, values, "template", release, dir, "--namespace=shop")
 	require.NoError(t, err)
 	return parse(t, text)
+}
+
+// copyChart copies a chart, with files in place of symbolic links, and returns the copy's directory.
+func copyChart(t *testing.T, dir string) string {
+	t.Helper()
+	copied := filepath.Join(t.TempDir(), "chart")
+	run(t, "cp", "-RL", dir, copied)
+	return copied
+}
+
+// changedChart returns the directory of a copy of the chart in which one file has another content.
+func changedChart(t *testing.T, name, content string) string {
+	t.Helper()
+	dir := copyChart(t, chartDir)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
+	return dir
+}
+
+func run(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s\n%s", cmd, out)
+	return string(out)
 }
 
 // objects are Kubernetes objects by KIND/NAME.

@@ -5,7 +5,6 @@ package chart
 import (
 	"flag"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -33,6 +32,9 @@ const (
 # tests/chart renders this file from deploy/helm with the default values.
 `
 )
+
+// helmLabels matches the labels that are wrong on objects that kubectl applies.
+var helmLabels = regexp.MustCompile(`(?m)^ +(app\.kubernetes\.io/managed-by|helm\.sh/chart): .*\n`)
 
 func TestLint(t *testing.T) {
 	for _, values := range []string{"", allFeatures} {
@@ -65,6 +67,7 @@ func TestManifestIsRendered(t *testing.T) {
 	text, err := helm(t, "", "template", "latchkey", chartDir, "--namespace=shop")
 	require.NoError(t, err)
 	require.NotContains(t, text, "shop", "the manifest is for any namespace")
+	text = helmLabels.ReplaceAllString(text, "")
 	require.NotContains(t, strings.ToLower(text), "helm")
 
 	text = regexp.MustCompile(`(?m)^(# Source: .*)?\n`).ReplaceAllString(text, "")
@@ -76,10 +79,7 @@ func TestManifestIsRendered(t *testing.T) {
 }
 
 func TestManifestAppliesOverLastRelease(t *testing.T) {
-	last := release.Earlier[len(release.Earlier)-1]
-	text, err := exec.CommandContext(t.Context(), "git", "show", last.Commit+":"+manifestPath).CombinedOutput()
-	require.NoError(t, err, "%s", text)
-	released := parse(t, string(text))
+	released := parse(t, run(t, "git", "show", lastRelease.Commit+":"+manifestPath))
 	current := parse(t, read(t, manifestPath))
 	for key := range released {
 		require.Contains(t, current, key)

@@ -26,11 +26,11 @@ func TestEachTargetIsScrapedOnce(t *testing.T) {
 		"ServiceMonitor/latchkey":         "Service/latchkey-peers",
 		"ServiceMonitor/latchkey-console": "Service/latchkey-console",
 	} {
-		selector := all.at(t, monitor+".spec.selector.matchLabels")
+		selector := decode[labels](t, all.at(t, monitor+".spec.selector.matchLabels"))
 		var scraped []string
 		for _, endpoint := range decode[[]struct{ Port string }](t, all.at(t, monitor+".spec.endpoints")) {
 			for key := range all {
-				if all.at(t, key+".metadata.labels") == selector && all.at(t, key+".spec.ports."+endpoint.Port) != "null" {
+				if all.labelsOf(t, key).match(selector) && all.at(t, key+".spec.ports."+endpoint.Port) != "null" {
 					scraped = append(scraped, key)
 				}
 			}

@@ -176,14 +176,15 @@ func TestReleasesAndConsolesSelectTheirOwnPods(t *testing.T) {
 	second := render(t, "queues", allFeatures)
 	for key := range second {
 		require.NotContains(t, first, key)
-		require.NotRegexp(t, `app: latchkey|[^-]latchkey-(peers|console|0)`, second.at(t, key))
+		text := helmLabels.ReplaceAllString(second.at(t, key), "") // the chart's name and version look like a pod's name
+		require.NotRegexp(t, `(app|instance): latchkey|[^-]latchkey-(peers|console|0)`, text)
 	}
 	second.expect(t, fields{
-		"StatefulSet/queues-latchkey.spec.template.metadata.labels":        "app: queues-latchkey",
-		"Service/queues-latchkey.spec.selector":                            "app: queues-latchkey",
-		"Service/queues-latchkey-peers.spec.selector":                      "app: queues-latchkey",
-		"PodDisruptionBudget/queues-latchkey.spec.selector.matchLabels":    "app: queues-latchkey",
-		"Deployment/queues-latchkey-console.spec.template.metadata.labels": "app: queues-latchkey-console",
-		"Service/queues-latchkey-console.spec.selector":                    "app: queues-latchkey-console",
+		"StatefulSet/queues-latchkey.spec.template.metadata.labels.app":        "queues-latchkey",
+		"Service/queues-latchkey.spec.selector":                                "app: queues-latchkey",
+		"Service/queues-latchkey-peers.spec.selector":                          "app: queues-latchkey",
+		"PodDisruptionBudget/queues-latchkey.spec.selector.matchLabels":        "app: queues-latchkey",
+		"Deployment/queues-latchkey-console.spec.template.metadata.labels.app": "queues-latchkey-console",
+		"Service/queues-latchkey-console.spec.selector":                        "app: queues-latchkey-console",
 	})
 }

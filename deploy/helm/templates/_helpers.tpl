@@ -3,6 +3,36 @@
 {{ .Release.Name }}{{ if not (contains "latchkey" .Release.Name) }}-latchkey{{ end }}
 {{- end }}
 
+{{/*
+The labels of a pod. The argument is a dict of root (the top context), app, component, and optionally extra, which are
+the user's labels and take precedence. None names a version, so a new chart with the same pods restarts nothing.
+Selectors use only "app": those of a StatefulSet and a Deployment cannot change.
+*/}}
+{{- define "latchkey.podLabels" }}
+  {{- $labels := dict
+    "app" .app
+    "app.kubernetes.io/name" "latchkey"
+    "app.kubernetes.io/instance" .root.Release.Name
+    "app.kubernetes.io/component" .component }}
+  {{- mergeOverwrite $labels (.extra | default dict) | toYaml }}
+{{- end }}
+
+{{/* The labels of any other object, for the same argument. */}}
+{{- define "latchkey.labels" }}
+  {{- $chart := .root.Chart }}
+  {{- $tag := .root.Values.image.tag | default $chart.AppVersion | splitList "@" | first }}
+  {{- $labels := dict
+    "app.kubernetes.io/version" (include "latchkey.labelValue" $tag)
+    "app.kubernetes.io/managed-by" .root.Release.Service
+    "helm.sh/chart" (include "latchkey.labelValue" (print $chart.Name "-" $chart.Version)) }}
+  {{- mergeOverwrite $labels (include "latchkey.podLabels" . | fromYaml) | toYaml }}
+{{- end }}
+
+{{/* A version as a label's value, which has no "+", at most 63 characters, and a letter or digit at each end. */}}
+{{- define "latchkey.labelValue" }}
+  {{- replace "+" "_" . | trunc 63 | trimAll "-_." }}
+{{- end }}
+
 {{- define "latchkey.manual" -}}
 {{ .Chart.Home }}/blob/main/docs/containers.md
 {{- end }}

@@ -1,6 +1,8 @@
 {{- if .Values.console.enabled }}
 {{- $members := include "latchkey.name" . }}
 {{- $name := print $members "-console" }}
+{{- $labelArgs := dict "root" . "app" $name "component" "console" }}
+{{- $podLabelArgs := dict "root" . "app" $name "component" "console" "extra" .Values.podLabels }}
 {{- $endpoints := list }}
 {{- range until (int .Values.members) }}
   {{- $endpoints = append $endpoints (printf "%s://%s-%d.%s:2379" (include "latchkey.scheme" $) $members . (include "latchkey.domain" $)) }}
@@ -12,7 +14,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {app: {{ $name }}}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   selector: {app: {{ $name }}}
   ports:
@@ -22,16 +24,14 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  labels: {app: {{ $name }}}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   replicas: 1 # logins are kept in memory
   selector:
     matchLabels: {app: {{ $name }}}
   template:
     metadata:
-      labels:
-        app: {{ $name }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      labels: {{- include "latchkey.podLabels" $podLabelArgs | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -1,13 +1,14 @@
 {{- if .Values.monitoring.enabled }}
 {{- $name := include "latchkey.name" . }}
-{{- $labels := merge (dict) (.Values.monitoring.labels | default dict) (dict "app" $name) }}
+{{- $labelArgs := dict "root" . "app" $name "component" "member" "extra" .Values.monitoring.labels }}
+{{- $consoleLabelArgs := dict "root" . "app" $name "component" "console" "extra" .Values.monitoring.labels }}
 {{- /* The rules take a job for one cluster, so each release has its own. */}}
 {{- $job := printf "%s/%s" .Release.Namespace $name -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}
-  labels: {{- toYaml $labels | nindent 4 }}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   selector:
     matchLabels: {app: {{ $name }}}
@@ -25,7 +26,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}-console
-  labels: {{- toYaml $labels | nindent 4 }}
+  labels: {{- include "latchkey.labels" $consoleLabelArgs | nindent 4 }}
 spec:
   selector:
     matchLabels: {app: {{ $name }}-console}
@@ -59,7 +60,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  labels: {{- toYaml $labels | nindent 4 }}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}

@@ -1,9 +1,10 @@
-{{- $name := include "latchkey.name" . -}}
+{{- $name := include "latchkey.name" . }}
+{{- $labelArgs := dict "root" . "app" $name "component" "member" -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-peers
-  labels: {app: {{ $name }}}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # members have to find each other before any of them is ready
@@ -17,7 +18,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {app: {{ $name }}}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   selector: {app: {{ $name }}}
   ports:

@@ -1,5 +1,7 @@
 {{- include "latchkey.check" . }}
 {{- $name := include "latchkey.name" . }}
+{{- $labelArgs := dict "root" . "app" $name "component" "member" }}
+{{- $podLabelArgs := dict "root" . "app" $name "component" "member" "extra" .Values.podLabels }}
 {{- $scheme := include "latchkey.scheme" . }}
 {{- $domain := include "latchkey.domain" . }}
 {{- $quota := include "latchkey.bytes" .Values.quota }}
@@ -13,7 +15,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {app: {{ $name }}}
+  labels: {{- include "latchkey.labels" $labelArgs | nindent 4 }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ .Values.members }}
@@ -22,9 +24,7 @@ spec:
     matchLabels: {app: {{ $name }}}
   template:
     metadata:
-      labels:
-        app: {{ $name }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      labels: {{- include "latchkey.podLabels" $podLabelArgs | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
