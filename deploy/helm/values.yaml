@@ -95,6 +95,8 @@ priorityClassName: ""
 # These apply to the members and the console.
 nodeSelector: {}
 tolerations: []
+# An existing ServiceAccount, in place of the namespace's default. It needs no permissions, and its token is not mounted.
+serviceAccountName: ""
 podAnnotations: {}
 # They take precedence over the chart's labels, except for "app", which is refused.
 podLabels: {}

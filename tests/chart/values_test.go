@@ -83,6 +83,10 @@ var effects = map[string]fields{
 		memberPod + "priorityClassName":         "high",
 		memberPod + "topologySpreadConstraints": "[{maxSkew: 1}]",
 	},
+	`{serviceAccountName: "", console: {enabled: true}}`: {
+		memberPod + "serviceAccountName":  "null",
+		consolePod + "serviceAccountName": "null",
+	},
 	`global: {of: a parent chart}`: {},
 }
 
@@ -100,19 +104,23 @@ func TestValuesOfAllPods(t *testing.T) {
 imagePullSecrets: [{name: registry}]
 nodeSelector: {disk: ssd}
 tolerations: [{operator: Exists}]
+serviceAccountName: "123"
 podAnnotations: {a: "true"}
 podLabels: {team: shop}
 podSecurityContext: {runAsUser: 1000680000, fsGroup: null}
 `)
 	for _, pod := range []string{members + "template.", "Deployment/latchkey-console.spec.template."} {
 		all.expect(t, fields{
-			pod + "metadata.annotations":           `a: "true"`,
-			pod + "metadata.labels.team":           "shop",
-			pod + "spec.imagePullSecrets":          "[{name: registry}]",
-			pod + "spec.nodeSelector":              "disk: ssd",
-			pod + "spec.tolerations":               "[{operator: Exists}]",
-			pod + "spec.securityContext.runAsUser": "1000680000",
-			pod + "spec.securityContext.fsGroup":   "null",
+			pod + "metadata.annotations":              `a: "true"`,
+			pod + "metadata.labels.team":              "shop",
+			pod + "spec.imagePullSecrets":             "[{name: registry}]",
+			pod + "spec.serviceAccountName":           `"123"`,
+			pod + "spec.serviceAccount":               `"123"`,
+			pod + "spec.automountServiceAccountToken": "false",
+			pod + "spec.nodeSelector":                 "disk: ssd",
+			pod + "spec.tolerations":                  "[{operator: Exists}]",
+			pod + "spec.securityContext.runAsUser":    "1000680000",
+			pod + "spec.securityContext.fsGroup":      "null",
 		})
 	}
 }
@@ -137,6 +145,7 @@ func TestRefusedValues(t *testing.T) {
 		`backups: {interval: 1d}`:                    "interval",
 		`backups: {keep: 0}`:                         "keep",
 		`monitoring: {interval: 61s}`:                "interval",
+		`serviceAccountName: Shop`:                   "serviceAccountName",
 		`podLabels: {app: other}`:                    "must not set app",
 		`extraEnv: [{name: ETCD_CONFIG_FILE}]`:       "would ignore",
 		`extraEnv: [{name: ETCD_FORCE_NEW_CLUSTER}]`: "second cluster",

@@ -84,6 +84,11 @@ Selectors use only "app": those of a StatefulSet and a Deployment cannot change.
 {{- define "latchkey.pod" -}}
 enableServiceLinks: false
 automountServiceAccountToken: false
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- /* Kubernetes keeps this deprecated alias equal to the name. Unless Helm removes both, the alias restores the name. */}}
+serviceAccount: {{ quote . }}
+{{- end }}
 {{- with .Values.podSecurityContext }}
 securityContext: {{- toYaml . | nindent 2 }}
 {{- end }}
