@@ -26,7 +26,7 @@ type artifacts struct {
 	nodeImage  string
 	components string // the directory of kube and coredns
 	helm       string // the program
-	shared     string // every node's /shared; it has the pods' images as images/NAME:TAG.tar
+	shared     string // every node's /shared; it has the pods' images as images/NAME:TAG.tar, and the last release's deploy
 }
 
 func build(t *testing.T) artifacts {
@@ -39,6 +39,7 @@ func build(t *testing.T) artifacts {
 	released := t.TempDir()
 	onHost(t, checkout, "git", "archive", "--output="+filepath.Join(released, "source.tar"), lastRelease.Commit)
 	onHost(t, released, "tar", "-xf", "source.tar")
+	onHost(t, released, "cp", "-R", "deploy", a.shared)
 	a.makeImage(t, released, lastRelease.Version)
 	latchkey := a.makeImage(t, checkout, release.Current.Version)
 

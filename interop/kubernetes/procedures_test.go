@@ -38,8 +38,8 @@ type procedure struct {
 
 var parts = map[string][]procedure{
 	"Chart": {
-		{"Install", (*operator).installLastImage},
-		{"Upgrade", (*operator).upgrade},
+		{"LastRelease", (*operator).installLastRelease},
+		{"Upgrade", (*operator).upgradeChart},
 		{"FailedRollout", (*operator).undoRollout},
 		{"LostVolume", (*operator).loseVolume},
 		{"Reinstall", (*operator).reinstall},
@@ -108,11 +108,6 @@ func (o *operator) rollOut(t *testing.T, values ...string) {
 func (o *operator) install(t *testing.T) {
 	o.start(t, 3)
 	o.history.during(t, func() {})
-}
-
-func (o *operator) installLastImage(t *testing.T) {
-	o.start(t, 3, fmt.Sprintf("image: {tag: %q}", lastRelease.Version))
-	o.checkVersion(t, lastRelease.Version)
 }
 
 func (o *operator) upgrade(t *testing.T) {
