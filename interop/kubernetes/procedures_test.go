@@ -41,6 +41,8 @@ var parts = map[string][]procedure{
 		{"LastRelease", (*operator).installLastRelease},
 		{"Upgrade", (*operator).upgradeChart},
 		{"FailedRollout", (*operator).undoRollout},
+		{"PodLeftInPlace", (*operator).undoStuckRollout},
+		{"MissingAccount", (*operator).undoMissingAccount},
 		{"LostVolume", (*operator).loseVolume},
 		{"Reinstall", (*operator).reinstall},
 		{"LargerVolumes", (*operator).enlargeVolumes},
@@ -120,18 +122,6 @@ func (o *operator) checkVersion(t *testing.T, version string) {
 	for n := range 3 {
 		require.Contains(t, o.query(t, "kubectl exec "+podName(n)+" -- /latchkey version"), version)
 	}
-}
-
-func (o *operator) undoRollout(t *testing.T) {
-	const otherPods = "kubectl get pod latchkey-0 latchkey-1 --output=jsonpath='{.items[*].metadata.uid}'"
-	before := o.query(t, otherPods)
-	o.withoutOutage(t, func() {
-		o.run(t, helmUpgrade+" --set='extraEnv[0].name=ETCD_ELECTION_TIMEOUT,extraEnv[0].value=soon'")
-		o.waitForExit(t, "latchkey-2")
-		o.run(t, o.steps(t, "Change settings or upgrade", 2)[1])
-	})
-	o.check(t, 3)
-	require.Equal(t, before, o.query(t, otherPods), "the rollout went on")
 }
 
 func (o *operator) waitForExit(t *testing.T, pod string) {
