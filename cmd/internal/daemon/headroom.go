@@ -61,7 +61,7 @@ func (a *app) adjustHeadroom() (stop func()) {
 }
 
 // heapReadings yields a reading at once, and one soon after each collection, until ctx ends. Later readings would be wrong:
-// garbage would raise the headroom, and so delay its own collection.
+// garbage would raise the headroom, and so delay its own collection. A collection that is under way at a reading has none.
 func heapReadings(ctx context.Context) iter.Seq[heapStats] {
 	return func(yield func(heapStats) bool) {
 		for {

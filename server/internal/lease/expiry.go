@@ -14,7 +14,8 @@ import (
 const (
 	// expiryInterval is how often the leader looks for leases that have ended. It omits the looks at which none can have.
 	expiryInterval = 50 * time.Millisecond
-	// expiryPauseMax is the shortest TTL, so that a lease which is granted during a pause does not end before the pause does.
+	// expiryPauseMax is the shortest TTL that the state machine grants. A lease that is granted during a pause therefore
+	// does not end before the pause does.
 	expiryPauseMax = time.Second
 	// expiryBatch bounds the leases of one log entry: a few milliseconds of
 	// applying, between which puts go on.

@@ -33,8 +33,9 @@
 //  5. An entry takes effect only in the term in which it was proposed. A proposal that a later term has dropped is
 //     therefore safe to propose again.
 //  6. After a failed WAL write or apply, that stage does nothing more, and nothing of its batch is acknowledged.
-//  7. An idle member does not wake for every tick, but the replica gets the ticks that are due before any input. So raft
-//     sees the same sequence of ticks and inputs. No heartbeat, campaign or timeout falls on a skipped tick.
+//  7. An idle member does not wake for every tick, but the replica gets the skipped ticks before any later input. Unless
+//     the process is paused, raft thus sees the same sequence of ticks and inputs. No heartbeat, campaign or timeout falls
+//     on a skipped tick.
 //
 // # Catching up
 //

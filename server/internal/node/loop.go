@@ -33,7 +33,7 @@ type loop struct {
 	spare     []input
 	later     *completions // of this iteration
 	lastTick  time.Time    // when the replica's last tick was due; zero before Start
-	idleTicks int          // that tickTimer skips
+	idleTicks int          // how many ticks tickTimer skips before it fires
 	waits     deadlines
 	failed    int64 // requests whose outcome is not known
 	suspect   failureDetector

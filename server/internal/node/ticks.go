@@ -10,9 +10,9 @@ import (
 // their election timeouts in ticks, and with few to draw from they collide.
 const ticksPerHeartbeat = 2
 
-// ticksMax bounds how many ticks one iteration makes up for, besides the idle ones. After a stall longer
-// than that (a suspended process) the messages that arrived meanwhile must be
-// read before time goes on, or the member campaigns against a healthy leader.
+// ticksMax bounds how many ticks one iteration makes up for, unless the timer was set for more. The other ticks of a
+// stall (a suspended process) are dropped. Otherwise the member would campaign against a healthy leader, before it has
+// read the messages that have arrived meanwhile.
 const ticksMax = 2
 
 // onTick does what depends on the time, and gives the replica the ticks that are due.
@@ -32,12 +32,12 @@ func (l *loop) onTick(r *replica.Replica) {
 func (l *loop) takeDueTicks(now time.Time) int {
 	passed := now.Sub(l.lastTick)
 	due := int(passed / l.tick)
-	stalled := due > l.idleTicks+ticksMax
+	limit := max(ticksMax, l.idleTicks+1)
 	l.idleTicks = 0
-	if stalled {
+	if due > limit {
 		l.cfg.Logger.Debug("the loop was stalled", "for", passed)
 		l.lastTick = now
-		return ticksMax
+		return limit
 	}
 	l.lastTick = l.lastTick.Add(time.Duration(due) * l.tick)
 	return due

@@ -81,7 +81,8 @@ func (c *cluster) restart(m *member) {
 	m.start++
 	cfg := c.cfg
 	cfg.ID, cfg.Origin = m.id, m.id<<32|uint64(m.start)
-	cfg.ElectionTicks, cfg.HeartbeatTicks = 10, 1
+	cfg.ElectionTicks = 10
+	cfg.HeartbeatTicks = max(cfg.HeartbeatTicks, 1)
 	cfg.Applied = m.base.Index
 	cfg.Log = Recovered{
 		Snapshot: m.base, BaseIndex: m.base.Index, BaseTerm: m.base.Term, Entries: slices.Clone(m.log), HardState: m.hs,

@@ -37,8 +37,8 @@ func (r *Replica) Ticks() uint64 { return r.ticks }
 // IdleTicks returns how many of the next ticks need not be on time, as of the last call of Work. The owner may give them
 // together with the tick that follows them, but must give those that are due before any other input.
 //
-// A leader is idle until its next heartbeat, and a follower until a second heartbeat is due. A follower could be idle until
-// its election timeout, but its owner cannot tell idle ticks from a pause of the process, which must not count as silence of the leader.
+// A leader is idle until it sends its next heartbeat, and a follower until that heartbeat is overdue. A follower could be idle
+// for longer, but its owner cannot tell idle ticks from a pause of the process, which must not count as silence of the leader.
 func (r *Replica) IdleTicks() int {
 	if r.view.leader == 0 || r.working() {
 		return 0
@@ -48,8 +48,7 @@ func (r *Replica) IdleTicks() int {
 		return interval - 1 - r.heartbeats.ticksLed(r.view.term)%interval
 	}
 	silence := int(r.ticks - r.heartbeats.received)
-	limit := min(2*interval, r.cfg.ElectionTicks/2)
-	return max(0, limit-1-silence)
+	return max(0, interval-silence)
 }
 
 // working reports whether anything is under way that a tick may repeat, flush or give up.

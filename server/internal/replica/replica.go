@@ -124,8 +124,8 @@ func New(c Config) (*Replica, error) {
 	return r, nil
 }
 
-// Tick advances raft's clock by one. After a long stall the owner steps what has arrived before it ticks, and does not
-// make up for missed ticks.
+// Tick advances raft's clock by one. The owner does not make up for all the ticks of a long stall: the member would
+// campaign before it has read the messages that have arrived meanwhile.
 func (r *Replica) Tick() {
 	r.ticks++
 	r.blocked = false

@@ -99,7 +99,8 @@
 //     acknowledged renewal plus the time to live, on that leader's clock. The response to a renewal or TimeToLive fits
 //     a lease that had the id during the call, and the remaining time is at least what was promised (leaseoracle.go).
 //   - ticks: between pauses, a replica has had each tick that is due when its loop takes an input, and a leader's heartbeats
-//     are on time. No tick is skipped without a leader, during a write, or once a heartbeat is overdue (tickoracle.go).
+//     are on time. No tick is skipped without a leader, during a read or a WAL write, or once a heartbeat is overdue
+//     (tickoracle.go).
 //   - published: reads and watches have a revision before any response does. A member's figures, health checks and signals
 //     about its leader agree with its state (audit.go).
 //   - lock: tokens ascend, a holder's key is the oldest at the revision that made it holder, and guarded writes ascend.

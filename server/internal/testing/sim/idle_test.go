@@ -24,7 +24,8 @@ func TestIdleMembersWakeOnlyForHeartbeats(t *testing.T) {
 	})
 }
 
-// After the pause, the leader's next heartbeats are late, as they are when the whole machine has stalled.
+// The leader stays silent for a while after the pause, as when a whole machine has stalled. A pause counts as three
+// ticks, and the next heartbeat comes within two ticks of the silence, which makes nine of the ten of an election timeout.
 func TestPausedFollowerKeepsItsLeader(t *testing.T) {
 	scenario(t, func(s *sim, leader, follower *member) {
 		for range 20 { // each start draws another election timeout
@@ -36,7 +37,7 @@ func TestPausedFollowerKeepsItsLeader(t *testing.T) {
 				s.runUntil(s.now + 2*heartbeatInterval + s.around(tick))
 				follower.pausedUntil = s.now + pause
 				s.net.cut(leader.id, follower.id)
-				s.runUntil(follower.pausedUntil + tick)
+				s.runUntil(follower.pausedUntil + 4*tick)
 				s.net.join(leader.id, follower.id)
 				s.runUntil(s.now + heartbeatInterval)
 				require.NoError(t, tenure.Err(), "the follower has given up its leader after a pause of %v", pause)

@@ -88,6 +88,8 @@ type process struct {
 
 	leases       lessorState
 	openRequests int
+	readsBegun   int
+	readsEnded   int
 	timersFired  int           // of its tasks
 	publishedAt  time.Duration // of the last batch
 

@@ -108,8 +108,10 @@ func (n *member) read(serve func(*state.View)) {
 	n.countOldLeader()
 	floor := n.s.oracle.index()
 	finish := n.beginRequest()
+	n.readsBegun++
 	answer := node.Callback(func(_ proto.Message, err error) {
 		finish()
+		n.readsEnded++
 		if err == nil {
 			n.s.oracle.read(n, n.index(), floor)
 			n.s.counts.Reads++

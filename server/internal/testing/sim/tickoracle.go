@@ -21,9 +21,10 @@ type tickOracle struct {
 	// The time less the replica's ticks stays within one tick. These are its extremes; zero before the first tick.
 	earliest, latest time.Time
 
-	iterated time.Time // when the loop's last iteration ran
-	// The next iteration must not be later than one tick after that one, or than this time.
-	idleUntil time.Time
+	// These describe the loop's last iteration.
+	iterated  time.Time
+	idleUntil time.Time // when a follower's next heartbeat is overdue
+	reads     int       // how many the member had begun
 
 	heartbeatReceived time.Time
 	heartbeatSent     map[heartbeatTarget]time.Time
@@ -54,9 +55,10 @@ func (n *member) checkTicks() {
 		n.checkIdle(o, now)
 	}
 	o.iterated = now
+	o.reads = n.readsBegun
 	o.idleUntil = time.Time{}
 	if !o.heartbeatReceived.IsZero() {
-		o.idleUntil = o.heartbeatReceived.Add(2 * heartbeatInterval)
+		o.idleUntil = o.heartbeatReceived.Add(heartbeatInterval + tick)
 	}
 }
 
@@ -80,6 +82,8 @@ func (n *member) checkIdle(o *tickOracle, now time.Time) {
 	switch {
 	case n.lead == 0:
 		n.s.violate("ticks", "member %d skips ticks for %v without a leader", n.id, slept)
+	case n.readsEnded < o.reads:
+		n.s.violate("ticks", "member %d skips ticks for %v during a read", n.id, slept)
 	case n.writing.closed:
 		n.s.violate("ticks", "member %d skips ticks for %v during a write", n.id, slept)
 	case !n.leads() && !o.idleUntil.IsZero() && now.Sub(o.idleUntil) > timerSlack:
