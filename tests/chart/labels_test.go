@@ -73,7 +73,8 @@ func TestLabelsOfPods(t *testing.T) {
 
 func TestVersionLabelIsValid(t *testing.T) {
 	for tag, want := range map[string]string{
-		"1.10": "1.10",
+		"1.10":   "1.10",
+		"1.11\n": "1.11",
 		"1.2.3@sha256:" + strings.Repeat("f", 64): "1.2.3",
 		"_nightly-":                      "nightly",
 		strings.Repeat("a", 62) + "-rc1": strings.Repeat("a", 62),

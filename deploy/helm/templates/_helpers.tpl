@@ -28,9 +28,9 @@ Selectors use only "app": those of a StatefulSet and a Deployment cannot change.
   {{- mergeOverwrite $labels (include "latchkey.podLabels" . | fromYaml) | toYaml }}
 {{- end }}
 
-{{/* A version as a label's value, which has no "+", at most 63 characters, and a letter or digit at each end. */}}
+{{/* A version as a label's value, which has no "+" or white space, at most 63 characters, and a letter or digit at each end. */}}
 {{- define "latchkey.labelValue" }}
-  {{- replace "+" "_" . | trunc 63 | trimAll "-_." }}
+  {{- regexReplaceAll "[^-A-Za-z0-9_.]" . "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
 
 {{- define "latchkey.manual" -}}
