@@ -65,7 +65,7 @@ func TestGuidesNameNothingDeprecated(t *testing.T) {
 			if !current[name] {
 				pattern = "[`.]" + name + "[`(]"
 			}
-			if regexp.MustCompile(pattern).MatchString(text) {
+			if strings.Contains(text, name) && regexp.MustCompile(pattern).MatchString(text) {
 				t.Errorf("%s names %s, which is deprecated", page, full)
 			}
 		}

@@ -32,7 +32,9 @@ type packageDoc struct {
 }
 
 func TestPackageDocs(t *testing.T) {
-	docs := packageDocs(sources(t))
+	all, err := parseRepository() // packageDocs changes the trees
+	require.NoError(t, err)
+	docs := packageDocs(all)
 	require.Contains(t, docs, "client")
 	for _, fault := range checkPackageDocs(docs, manual(t)) {
 		t.Error(fault)

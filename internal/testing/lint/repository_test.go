@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -73,9 +74,17 @@ func TestDependencies(t *testing.T) {
 	}
 }
 
-// sources parses every file below root, in a fixed order.
+// sources returns every file below root, in a fixed order. The tests share the syntax trees and must not change them.
 func sources(t *testing.T) []source {
 	t.Helper()
+	all, err := sharedSources()
+	require.NoError(t, err)
+	return all
+}
+
+var sharedSources = sync.OnceValues(parseRepository)
+
+func parseRepository() ([]source, error) {
 	var all []source
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -107,8 +116,7 @@ func sources(t *testing.T) []source {
 		all = append(all, s)
 		return nil
 	})
-	require.NoError(t, err)
-	return all
+	return all, err
 }
 
 func parse(name string, text []byte) (source, error) {
