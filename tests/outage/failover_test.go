@@ -126,6 +126,7 @@ func TestLockThroughFailover(t *testing.T) {
 	f.mustDo(first.Release)
 	require.NoError(t, <-acquired)
 	require.Greater(t, second.Token(), first.Token())
+	f.mustDo(second.Release) // or Close would wait for the stop time
 }
 
 func TestElectionThroughFailover(t *testing.T) {
@@ -145,6 +146,7 @@ func TestElectionThroughFailover(t *testing.T) {
 	f.mustDo(first.Resign)
 	require.NoError(t, <-elected)
 	require.Greater(t, second.Term(), first.Term())
+	f.mustDo(second.Resign) // or Close would wait for the stop time
 }
 
 func TestQueueThroughFailover(t *testing.T) {
