@@ -6,7 +6,7 @@
 // The tag affects a declaration if:
 //
 //  1. the build constraint of its file names the tag;
-//  2. it uses testrun.RealTime or testrun.Integration, or testrun.Size with different first and second values;
+//  2. it uses testrun.RealTime, testrun.Integration or testrun.Sample, or testrun.Size with different first and second values;
 //  3. it names an affected declaration of any package. A type includes its methods.
 //
 // All examples are selected, and all tests of a package whose TestMain or init is affected. Names are compared without

@@ -162,7 +162,7 @@ func (f file) imported(selector *ast.SelectorExpr) (symbol, bool) {
 	dir, ok := f.imports[f.source(selector.X)]
 	name := selector.Sel.Name
 	if dir == testrunDir {
-		return tag, name == "Size" || name == "Integration" || name == "RealTime"
+		return tag, name == "Size" || name == "Sample" || name == "Integration" || name == "RealTime"
 	}
 	return symbol{dir: dir, name: name}, ok
 }

@@ -34,6 +34,7 @@ func TestSelectsWhatTheTagAffects(t *testing.T) {
 		"func TestA() { testrun.Size(1, 2, 2) }",
 		"func TestA() { testrun.Size[[]int]([]int{1}, []int{2}, nil) }",
 		"func TestA() { testrun.AtLeast(testrun.Integration) }",
+		"func TestA() { testrun.Sample(table, 1) }",
 		"func TestA() { helpers.Clock().Now() }",
 		"func TestA() { run(seeds) }; var seeds = testrun.Size(1, 2, 3)",
 		"func TestA() { a() }; func a() { b() }; func b() { a(); testrun.RealTime() }",

@@ -19,6 +19,15 @@ func TestLevelsWithoutTheTag(t *testing.T) {
 	}
 }
 
+func TestSample(t *testing.T) {
+	table := map[string]int{"a": 1, "b": 2}
+	for variable, want := range map[string]map[string]int{"": {"b": 2}, "1": table} {
+		t.Setenv("LATCHKEY_TEST_FULL", variable)
+		require.Equal(t, want, Sample(table, "b"))
+		require.PanicsWithValue(t, "testrun.Sample: the table has no case c", func() { Sample(table, "c") })
+	}
+}
+
 // skipRecorder keeps the message of a skip, and does not end the test.
 type skipRecorder struct {
 	testing.TB
