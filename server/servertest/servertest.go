@@ -22,6 +22,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -31,6 +32,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/server/internal/auth"
 )
 
 // startTimeout bounds how long a member may take to join.
@@ -50,6 +52,9 @@ func WithLog(t testing.TB) Option {
 }
 
 func withoutLog(c *server.Config) { c.Logger = slog.New(slog.DiscardHandler) }
+
+// withCheapPasswords is for this project's tests in virtual time. The default cost takes 60 ms of CPU time for each login.
+func withCheapPasswords(c *server.Config) { c.Auth.BcryptCost = auth.CostMin }
 
 // Cluster is a running cluster. It may be used from several goroutines, but one
 // member must not be stopped and restarted at the same time, and no member be
@@ -84,7 +89,11 @@ func Three(t testing.TB, opts ...Option) *Cluster {
 // not come up.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
-	opts = append([]Option{withoutLog}, opts...)
+	defaults := []Option{withoutLog}
+	if bubble.Contains(t) {
+		defaults = append(defaults, withCheapPasswords)
+	}
+	opts = slices.Concat(defaults, opts)
 	c := &Cluster{t: t, dir: t.TempDir(), opts: opts, members: make([]*server.Server, n), learner: make(map[int]bool)}
 	c.configure(n)
 	t.Cleanup(c.stopAll)
