@@ -70,7 +70,7 @@ func (k *leaderKiller) during(n int, call func()) bool {
 // every fourth n.
 func TestEachEndHasOneFollowUpThroughLeaderChanges(t *testing.T) {
 	fates := map[string]clienttest.Fate{"before the request": clienttest.Arrives, "before the response": clienttest.AnswerDropped}
-	for when, fate := range fates {
+	for when, fate := range testrun.Sample(fates, "before the response") {
 		t.Run(when, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {

@@ -53,9 +53,9 @@ const (
 	batchLimit = resumeLimit + 3*time.Second
 )
 
-// TestBatchesContinueAfterEveryOutage has only sessions that outlast the outage in the default size.
+// TestBatchesContinueAfterEveryOutage has only two outages, and sessions that outlast them, in the default size.
 func TestBatchesContinueAfterEveryOutage(t *testing.T) {
-	for _, o := range outages {
+	for _, o := range testrun.Size(outages[:2], outages, outages) {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, o.checkBatches)

@@ -12,13 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 // Other data has filled the quota, and the messages have one key, so each that fails holds up the rest.
 func TestDeadLettersOfOneKeyAtAFullQuota(t *testing.T) {
 	const messages = 200
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		onStore bool
 		fails   func(i int) bool
 		handled int64
@@ -27,7 +28,8 @@ func TestDeadLettersOfOneKeyAtAFullQuota(t *testing.T) {
 		"a run of failures in a prefix": {fails: func(i int) bool { return i < 150 }, handled: 50, deadMax: 150},
 		"some failures in the store":    {onStore: true, fails: func(i int) bool { return i%4 > 0 }, handled: 50, deadMax: 150},
 		"an outage in the store":        {onStore: true, fails: func(i int) bool { return i > 0 }, handled: 1, deadMax: 32},
-	} {
+	}
+	for name, c := range testrun.Sample(cases, "a run of failures in a prefix") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -100,8 +101,9 @@ func (s *teams) awaitEmpty(q *queue.Queue[string]) {
 }
 
 // atFullPrefix runs a test for each way in which team a's prefix becomes full, and checks that team b notices nothing.
-func atFullPrefix(t *testing.T, test func(s *teams, fill func())) {
-	for name, fill := range map[string]func(*teams){
+// The default run has only the way that sample names.
+func atFullPrefix(t *testing.T, sample string, test func(s *teams, fill func())) {
+	cases := map[string]func(*teams){
 		"producers": func(s *teams) {
 			q := s.queue(s.client("a"), "filler")
 			s.fill(func(_, value string) error { return errorOf(q.Enqueue(s.ctx, value)) })
@@ -112,7 +114,8 @@ func atFullPrefix(t *testing.T, test func(s *teams, fill func())) {
 			s.fillWithPuts("a")
 			s.setQuota("a/", 1<<10)
 		},
-	} {
+	}
+	for name, fill := range testrun.Sample(cases, sample) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
@@ -153,7 +156,7 @@ func TestProducersStopBeforeThePrefixIsFull(t *testing.T) {
 }
 
 func TestCoordinationAtAFullPrefix(t *testing.T) {
-	atFullPrefix(t, func(s *teams, fill func()) {
+	atFullPrefix(t, "producers", func(s *teams, fill func()) {
 		fill()
 		s.coordinate("a")
 	})
@@ -162,7 +165,7 @@ func TestCoordinationAtAFullPrefix(t *testing.T) {
 func TestQueueDrainsAtAFullPrefix(t *testing.T) {
 	const each = 8
 	large := strings.Repeat("x", 2<<10)
-	atFullPrefix(t, func(s *teams, fill func()) {
+	atFullPrefix(t, "puts", func(s *teams, fill func()) {
 		producer := s.client("a")
 		s.queue(producer, "second-stage")
 		for _, value := range []string{"retry", "discard", "pass on", "expand", "next step", "record", large} {
@@ -203,7 +206,7 @@ func TestQueueDrainsAtAFullPrefix(t *testing.T) {
 
 func TestTopicIsConsumedAndTrimmedAtAFullPrefix(t *testing.T) {
 	const messages = 20
-	atFullPrefix(t, func(s *teams, fill func()) {
+	atFullPrefix(t, "lowered limit", func(s *teams, fill func()) {
 		producer := s.client("a")
 		s.publish(s.topic(producer, "events"), messages)
 		s.queue(producer, "jobs")
@@ -243,7 +246,7 @@ func TestTopicIsConsumedAndTrimmedAtAFullPrefix(t *testing.T) {
 func TestHandlersLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 	const each = 10
 	large := strings.Repeat("x", 100<<10)
-	atFullPrefix(t, func(s *teams, fill func()) {
+	atFullPrefix(t, "puts", func(s *teams, fill func()) {
 		c := s.client("a")
 		next, topic := s.queue(c, "next"), s.topic(c, "events")
 		handlers := map[*queue.Queue[string]]func(*job) error{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -20,7 +21,7 @@ import (
 func TestRetriesHardlyGrowAtAFullPrefix(t *testing.T) {
 	const each = 100
 	down := errors.New(strings.Repeat("x", 1000))
-	atFullPrefix(t, func(s *teams, fill func()) {
+	atFullPrefix(t, "producers", func(s *teams, fill func()) {
 		c := s.client("a")
 		q, topic := s.queue(c, "jobs"), s.topic(c, "events")
 		s.send(q, each, 1, "job")
@@ -66,7 +67,8 @@ func TestRetryKeepsItsErrorWhileThePrefixHasRoom(t *testing.T) {
 
 func TestWaitsForSpaceEndWithTheDrain(t *testing.T) {
 	large := strings.Repeat("x", 4<<10)
-	for name, result := range map[string]error{"commit": nil, "dead letter": queue.Discard(errors.New(large))} {
+	cases := map[string]error{"commit": nil, "dead letter": queue.Discard(errors.New(large))}
+	for name, result := range testrun.Sample(cases, "commit") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {

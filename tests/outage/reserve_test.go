@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -22,11 +23,12 @@ import (
 const smallStoreBytes = 2 << 20
 
 func TestCoordinationWithoutSpace(t *testing.T) {
-	for name, fill := range map[string]func(*teams){
+	cases := map[string]func(*teams){
 		"without users":                func(s *teams) { s.fillWithPuts("a") },
 		"another team's puts":          func(s *teams) { s.withUsers().fillWithPuts("a") },
 		"another team's registrations": func(s *teams) { s.withUsers().fillWithRegistrations("a") },
-	} {
+	}
+	for name, fill := range testrun.Sample(cases, "without users", "another team's puts") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -24,9 +25,12 @@ var errDown = errors.New("dependency is down")
 
 var jobKinds = []string{"plain", "packed", "grouped"}
 
-// withoutRoom runs a test for each kind of job, on the result of queueWithoutRoom.
-func withoutRoom(t *testing.T, values []string, test func(s *teams, q *queue.Queue[string], warnings func() string)) {
-	for _, kind := range jobKinds {
+// kindsOr returns jobKinds, or in the default run only the sample.
+func kindsOr(sample string) []string { return testrun.Size([]string{sample}, jobKinds, jobKinds) }
+
+// withoutRoom runs a test for each of kindsOr(sample), on the result of queueWithoutRoom.
+func withoutRoom(t *testing.T, sample string, values []string, test func(s *teams, q *queue.Queue[string], warnings func() string)) {
+	for _, kind := range kindsOr(sample) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) { test(queueWithoutRoom(t, kind, values)) })
@@ -75,7 +79,7 @@ func words(n int, text string) []string { return strings.Fields(strings.Repeat(t
 
 func TestUnstoredRetriesKeepTheirAttemptsAndDelays(t *testing.T) {
 	const jobs = 16
-	withoutRoom(t, words(jobs, "job"), func(s *teams, q *queue.Queue[string], warnings func() string) {
+	withoutRoom(t, "grouped", words(jobs, "job"), func(s *teams, q *queue.Queue[string], warnings func() string) {
 		began := time.Now()
 		var calls atomic.Int64
 		s.work(q, func(j *job) error {
@@ -100,7 +104,7 @@ func TestUnstoredRetriesKeepTheirAttemptsAndDelays(t *testing.T) {
 
 // The failing jobs are always due, and are more than a worker reads ahead.
 func TestUnstoredRetriesLetLaterJobsRun(t *testing.T) {
-	withoutRoom(t, append(words(1199, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
+	withoutRoom(t, "plain", append(words(1199, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
 		var passed atomic.Bool
 		s.work(q, func(j *job) error {
 			if j.Value == "good" {
@@ -116,7 +120,7 @@ func TestUnstoredRetriesLetLaterJobsRun(t *testing.T) {
 
 func TestReceivePassesUnstoredRetries(t *testing.T) {
 	const bad = 23
-	withoutRoom(t, append(words(bad, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
+	withoutRoom(t, "packed", append(words(bad, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
 		var received []string
 		for range bad + 1 {
 			ds, release, err := q.Receive(s.ctx, 1)
@@ -131,6 +135,7 @@ func TestReceivePassesUnstoredRetries(t *testing.T) {
 
 // Each chunk needs a key for the jobs that have succeeded. Without room for those, the worker stops at the chunks that it has.
 func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it needs 1,300 chunks")
 	const chunks = 1300
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -153,7 +158,8 @@ func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
 
 // A call that ignores its context is abandoned, and returns later.
 func TestRetriesOfHangingCallsNeedRoomToo(t *testing.T) {
-	withoutRoom(t, words(128, "job"), func(s *teams, _ *queue.Queue[string], _ func() string) {
+	testrun.SkipBelow(t, testrun.Integration, "it lets 128 jobs hang many times")
+	withoutRoom(t, "packed", words(128, "job"), func(s *teams, _ *queue.Queue[string], _ func() string) {
 		q, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithTimeout(100*time.Millisecond))
 		require.NoError(s, err)
 		before := s.used()
@@ -189,7 +195,7 @@ func TestRetriesOfJobsWithATTLUseTheReserve(t *testing.T) {
 // One worker fails each job at once, and so claims nearly all of them first.
 func TestUnstoredRetriesPassToAnotherWorker(t *testing.T) {
 	const jobs = 256
-	withoutRoom(t, words(jobs, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+	withoutRoom(t, "plain", words(jobs, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
 		faulty, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithMaxAttempts(5))
 		require.NoError(s, err)
 		s.work(faulty, func(*job) error { return errDown })
@@ -207,7 +213,7 @@ func TestUnstoredRetriesPassToAnotherWorker(t *testing.T) {
 // Each new owner of a shard reads all of its unstored retries, so jobs that fail everywhere must not keep it moving.
 func TestUnstoredRetriesStayOnceAllWorkersHaveTried(t *testing.T) {
 	const workers = 3
-	withoutRoom(t, words(8, "job"), func(s *teams, _ *queue.Queue[string], _ func() string) {
+	withoutRoom(t, "grouped", words(8, "job"), func(s *teams, _ *queue.Queue[string], _ func() string) {
 		var calls [workers]atomic.Int64
 		for i := range workers {
 			q, err := queue.Open[string](s.ctx, s.client("a"), "jobs", queue.WithMaxAttempts(1000))
@@ -232,7 +238,7 @@ func TestUnstoredRetriesStayOnceAllWorkersHaveTried(t *testing.T) {
 }
 
 func TestUnstoredTimeoutsCountAsAttempts(t *testing.T) {
-	withoutRoom(t, words(8, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+	withoutRoom(t, "packed", words(8, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
 		var calls atomic.Int64
 		wait := func(ctx context.Context, _ *job) error {
 			calls.Add(1)
@@ -252,7 +258,8 @@ func TestUnstoredTimeoutsCountAsAttempts(t *testing.T) {
 
 // A consumer that is started for each job, as by cron, remembers no retry.
 func TestShortLivedConsumersPassFailingJobs(t *testing.T) {
-	for _, pack := range []int{1, 4} {
+	packs := []int{1, 4}
+	for _, pack := range testrun.Size(packs[1:], packs, packs) {
 		t.Run(fmt.Sprint("pack ", pack), func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
@@ -277,7 +284,7 @@ func TestShortLivedConsumersPassFailingJobs(t *testing.T) {
 
 // More jobs fail than have room for a parked journal. Another worker takes over when their TTL has passed.
 func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
-	for _, kind := range jobKinds {
+	for _, kind := range kindsOr("plain") {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
@@ -312,9 +319,10 @@ func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
 // The healthy worker needs 120 s for the backlog. Five attempts take 170 s if a job is left to it for 30 s after each.
 func TestTimeoutsInOneWorkerMakeNoDeadLetters(t *testing.T) {
 	const jobs = 24
-	for _, fault := range []string{"timeout", "hang"} {
+	faults := []string{"timeout", "hang"}
+	for _, fault := range testrun.Size(faults[1:], faults, faults) {
 		t.Run(fault, func(t *testing.T) {
-			withoutRoom(t, words(jobs, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
+			withoutRoom(t, "grouped", words(jobs, "job"), func(s *teams, q *queue.Queue[string], _ func() string) {
 				ended := make(chan struct{})
 				defer close(ended)
 				run := func(slots int, handle func(context.Context, *job) error) {
@@ -359,6 +367,7 @@ func TestLaterRetriesOfGroupedJobsNeedNoRoom(t *testing.T) {
 
 // A consumer that leaves must park each job with a TTL that it has started.
 func TestLeavingConsumersStartFewJobsWithATTL(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it needs a large backlog")
 	retry := queue.Retry(errDown, time.Hour)
 	for name, consume := range map[string]func(context.Context, *queue.Queue[string]) error{
 		"Run": func(ctx context.Context, q *queue.Queue[string]) error {
