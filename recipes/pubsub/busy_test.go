@@ -24,7 +24,7 @@ func TestSlowHandlersKeepEqualShares(t *testing.T) {
 		{takes: 8 * time.Second, concurrency: 4, timeout: time.Minute},
 		{takes: 15 * time.Second, concurrency: 4, stalls: true},
 	}
-	for _, c := range testrun.Size(cases[:2], cases, cases) {
+	for _, c := range testrun.Size(cases[:1], cases, cases) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inGroupBubble(t, 6, func(r *groupRig) {
 				r.batches = c.batches

@@ -10,13 +10,16 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 // forEachSubscriber runs a test with each reader that reports gaps.
-func forEachSubscriber(t *testing.T, test func(r *groupRig, read func(*process, pubsub.Start) textLoop)) {
-	for _, name := range []string{"Subscribe", "Durable", "Merge", "Match"} {
+// The default run has only the reader that sample names.
+func forEachSubscriber(t *testing.T, sample string, test func(r *groupRig, read func(*process, pubsub.Start) textLoop)) {
+	names := []string{"Subscribe", "Durable", "Merge", "Match"}
+	for _, name := range testrun.Size([]string{sample}, names, names) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			inGroupBubble(t, 2, func(r *groupRig) {
@@ -90,7 +93,7 @@ func (r *groupRig) trimAll() {
 }
 
 func TestGapAfterAnOutage(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Subscribe", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		p := r.process()
 		wait := collect(r.T, read(p, pubsub.Latest()))
 		r.publish("k", "first")
@@ -105,7 +108,7 @@ func TestGapAfterAnOutage(t *testing.T) {
 }
 
 func TestGapWaitsForTheNextMessage(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Durable", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		p := r.process()
 		wait := collect(r.T, read(p, pubsub.Latest()))
 		bubble.Sleep(time.Second)
@@ -120,7 +123,7 @@ func TestGapWaitsForTheNextMessage(t *testing.T) {
 }
 
 func TestNoGapAfterAnOutageOnAQuietTopic(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Merge", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		p := r.process()
 		wait := collect(r.T, read(p, pubsub.Latest()))
 		r.publish("k", "first")
@@ -137,7 +140,7 @@ func TestNoGapAfterAnOutageOnAQuietTopic(t *testing.T) {
 }
 
 func TestGapAtTheStart(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Match", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		before := time.Now()
 		bubble.Sleep(time.Second)
 		first := r.publishOne("first")
@@ -161,7 +164,7 @@ func TestGapAtTheStart(t *testing.T) {
 
 // Such an offset was saved before the cluster was created again.
 func TestGapAfterAnOffsetBeyondTheRevision(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Subscribe", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		wait := collect(r.T, read(r.process(), pubsub.After(pubsub.Offset{Revision: 1 << 40})))
 		bubble.Sleep(time.Second)
 		r.publish("k", "end")
@@ -170,7 +173,7 @@ func TestGapAfterAnOffsetBeyondTheRevision(t *testing.T) {
 }
 
 func TestGapBetweenSubscribeAndItsLoop(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Durable", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		loop := read(r.process(), pubsub.Latest())
 		r.publish("k", "lost")
 		r.trimAll()
@@ -198,7 +201,7 @@ func TestGapInsideACommit(t *testing.T) {
 
 // Nothing trims an idle topic until its next subscriber starts.
 func TestNoGapWhenTheSubscriberItselfExpiresWhatItHasRead(t *testing.T) {
-	forEachSubscriber(t, func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
+	forEachSubscriber(t, "Merge", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		publisher := r.process()
 		topic := r.open(publisher.Client)
 		last, err := topic.Publish(r.Context(), "last")

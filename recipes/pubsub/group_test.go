@@ -32,7 +32,7 @@ func (r *groupRig) hanging(calls *counts, member int) handlerFunc {
 }
 
 func TestHungMessageCostsThreeSlotsInTheGroup(t *testing.T) {
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		concurrency, batches, calls int
 		loseSessions                bool
 	}{
@@ -40,7 +40,8 @@ func TestHungMessageCostsThreeSlotsInTheGroup(t *testing.T) {
 		"two slots each": {concurrency: 2, calls: 3},
 		"lost sessions":  {concurrency: 2, calls: 4, loseSessions: true},
 		"Batches":        {concurrency: 1, batches: 8, calls: 3},
-	} {
+	}
+	for name, c := range testrun.Sample(cases, "two slots each") {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 6, func(r *groupRig) {
 				r.batches = c.batches
@@ -134,7 +135,7 @@ func TestRetryRescuesAStuckCall(t *testing.T) {
 
 func TestLostSessionsBuryNothing(t *testing.T) {
 	wait := func(ctx context.Context, _ *pubsub.Msg[string]) error { return work(ctx, time.Hour) }
-	for name, lose := range map[string]func(*groupRig, []*process, int){
+	cases := map[string]func(*groupRig, []*process, int){
 		"one at a time": func(r *groupRig, members []*process, round int) { r.loseSession(members[round%2]) },
 		"an outage": func(r *groupRig, members []*process, _ int) {
 			for _, p := range members {
@@ -142,7 +143,8 @@ func TestLostSessionsBuryNothing(t *testing.T) {
 			}
 			r.cluster.Elapse(25 * time.Second)
 		},
-	} {
+	}
+	for name, lose := range testrun.Sample(cases, "one at a time") {
 		for maxCrashes := 1; maxCrashes <= testrun.Size(1, 2, 2); maxCrashes++ {
 			t.Run(fmt.Sprint(name, "/", maxCrashes), func(t *testing.T) {
 				inGroupBubble(t, 2, func(r *groupRig) {
@@ -290,6 +292,7 @@ func TestCrashesBuryOnlyTheirCause(t *testing.T) {
 
 // A partition of this topic holds 280 KB of values.
 func TestLargeMessagesOfAFailingKeyStallNoOthers(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it needs megabytes of messages")
 	const n = 12
 	large := strings.Repeat("x", 100<<10)
 	for _, trim := range []bool{false, true} {

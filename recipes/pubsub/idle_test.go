@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -37,7 +38,7 @@ func (r *topicRig) stored() int64 {
 }
 
 func TestReaderOfAnIdleTopicGetsNothingExpired(t *testing.T) {
-	for name, read := range map[string]func(*topicRig) int64{
+	cases := map[string]func(*topicRig) int64{
 		"Subscribe": func(r *topicRig) int64 { return r.read(pubsub.Earliest()) },
 		"Durable":   func(r *topicRig) int64 { return r.read(pubsub.Durable("d", pubsub.Earliest())) },
 		"Run":       (*topicRig).consume,
@@ -46,7 +47,8 @@ func TestReaderOfAnIdleTopicGetsNothingExpired(t *testing.T) {
 				return pubsub.Match[int](ctx, r.client, "*", pubsub.Earliest())
 			})
 		},
-	} {
+	}
+	for name, read := range testrun.Sample(cases, "Subscribe", "Run") {
 		t.Run(name, func(t *testing.T) {
 			inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
 				for round := range 2 {
@@ -138,9 +140,10 @@ func TestFreshMessageWithAnOldTimeIsKept(t *testing.T) {
 
 func TestWrongClockDeletesNothingFreshOfAnIdleTopic(t *testing.T) {
 	const age = 25 * time.Minute
-	for name, first := range map[string]pubsub.Option{
+	cases := map[string]pubsub.Option{
 		"unchanged": pubsub.MaxAge(age), "set later": pubsub.Unlimited(), "raised": pubsub.MaxAge(time.Second),
-	} {
+	}
+	for name, first := range testrun.Sample(cases, "raised") {
 		t.Run(name, func(t *testing.T) {
 			inTopicBubble(t, []pubsub.Option{first}, func(r *topicRig) {
 				r.publishAndExit()

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -60,11 +61,12 @@ func (r *groupRig) lostByTrim() int64 {
 }
 
 func TestRedriveFillsALimitAndNoMore(t *testing.T) {
-	for name, limits := range map[string]pubsub.Retention{
+	cases := map[string]pubsub.Retention{
 		"messages": {Messages: 12},
 		"bytes":    {Bytes: 16 << 10},
 		"both":     {Messages: 1000, Bytes: 16 << 10, Age: time.Hour},
-	} {
+	}
+	for name, limits := range testrun.Sample(cases, "both") {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 4, func(r *groupRig) {
 				value := strings.Repeat("x", 1000)
@@ -119,7 +121,8 @@ func (r *groupRig) distantGroup(roundTrip time.Duration) *pubsub.Group[string] {
 
 func TestFirstRedriveOfAClientTakesFewRoundTrips(t *testing.T) {
 	const roundTrip = 50 * time.Millisecond
-	for partitions, backlog := range map[int]int{60: 0, 8: 5000} {
+	cases := map[int]int{60: 0, 8: 5000}
+	for partitions, backlog := range testrun.Sample(cases, 60) {
 		t.Run(fmt.Sprint(partitions), func(t *testing.T) {
 			inGroupBubble(t, partitions, func(r *groupRig) {
 				letters := r.buryAll(1, "dead", pubsub.Retention{Bytes: 1 << 30})
@@ -271,7 +274,8 @@ func (r *groupRig) redriveAtOnce(letters []*letter, timeout time.Duration) int {
 }
 
 func TestConcurrentRedrivesShareTheRoom(t *testing.T) {
-	for name, limits := range map[string]pubsub.Retention{"messages": {Messages: 12}, "bytes": {Bytes: 16 << 10}} {
+	cases := map[string]pubsub.Retention{"messages": {Messages: 12}, "bytes": {Bytes: 16 << 10}}
+	for name, limits := range testrun.Sample(cases, "messages") {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 4, func(r *groupRig) {
 				letters := r.buryAll(30, strings.Repeat("x", 1000), limits)
@@ -305,14 +309,15 @@ func TestRedriveKeepsPaceWithASlowGroup(t *testing.T) {
 }
 
 func TestCostOfARedriveDoesNotGrowWithTheBacklog(t *testing.T) {
-	for _, c := range []struct {
+	cases := []struct {
 		limits         pubsub.Retention
 		requests, keys int64 // for each letter
 	}{
 		{pubsub.Retention{}, 2, 1},
 		{pubsub.Retention{Age: time.Hour}, 2, 1},
 		{pubsub.Retention{Bytes: 1 << 30}, 3, 8},
-	} {
+	}
+	for _, c := range testrun.Size(cases[2:], cases, cases) {
 		t.Run(fmt.Sprint(c.limits), func(t *testing.T) {
 			inGroupBubble(t, 2, func(r *groupRig) {
 				const warmUp, n = 10, 40

@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -202,7 +203,7 @@ func TestSegmentsOfAnEarlierReleaseAreCountedAgain(t *testing.T) {
 // No time passes, so no pass is due by the clock.
 func TestFastPublisherStaysNearMaxBytes(t *testing.T) {
 	const kept = 200
-	for name, publish := range map[string]func(*topicRig){
+	cases := map[string]func(*topicRig){
 		"Publish": func(r *topicRig) { r.publish(1) },
 		"PublishTx": func(r *topicRig) {
 			require.NoError(r, r.client.Update(r.ctx, func(tx *client.Tx) error { return r.topic.PublishTx(tx, 1) }))
@@ -213,7 +214,8 @@ func TestFastPublisherStaysNearMaxBytes(t *testing.T) {
 			require.NoError(r, err)
 			require.NoError(r, p.Close(r.ctx))
 		},
-	} {
+	}
+	for name, publish := range testrun.Sample(cases, "Publish") {
 		t.Run(name, func(t *testing.T) {
 			inTopicBubble(t, []pubsub.Option{pubsub.MaxBytes(kept * 340)}, func(r *topicRig) {
 				for range 4 * kept {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -21,7 +22,8 @@ func untilTimeout(calls *counts, name string) handlerFunc {
 
 func TestTimedOutMessageGoesToAHealthyMember(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ partitions, wedged, batches int }{{1, 1, 0}, {1, 3, 0}, {4, 1, 0}, {4, 3, 0}, {4, 3, 4}} {
+	cases := []struct{ partitions, wedged, batches int }{{1, 1, 0}, {1, 3, 0}, {4, 1, 0}, {4, 3, 0}, {4, 3, 4}}
+	for _, c := range testrun.Size(cases[3:], cases, cases) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inGroupBubble(t, c.partitions, func(r *groupRig) {
 				r.batches = c.batches

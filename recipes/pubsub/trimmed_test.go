@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -87,7 +88,7 @@ func TestEveryReaderLogsAStartThatIsTrimmed(t *testing.T) {
 }
 
 func TestEveryReaderLogsWhatIsTrimmedDuringAnOutage(t *testing.T) {
-	for name, read := range topicReaders {
+	for name, read := range testrun.Sample(topicReaders, "Subscribe", "Group") {
 		if name == "Retained" { // it does not outlast an outage
 			continue
 		}

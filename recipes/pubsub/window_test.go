@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -39,7 +40,7 @@ func TestPartitionAtALimitIsReported(t *testing.T) {
 	snooze := func(context.Context) error { return pubsub.Snooze(time.Minute) }
 	fail := func(context.Context) error { return errors.New("down") }
 	slow := func(ctx context.Context) error { return work(ctx, time.Minute) }
-	for name, tc := range map[string]struct {
+	cases := map[string]struct {
 		first                 func(context.Context) error
 		keys, batches, passed int
 	}{
@@ -50,7 +51,8 @@ func TestPartitionAtALimitIsReported(t *testing.T) {
 		"unfinished behind a failure":   {first: fail, keys: 2, passed: unfinishedMax - 1},
 		"unfinished behind a long call": {first: slow, keys: 2, passed: unfinishedMax - 1},
 		"snoozed batch":                 {first: snooze, keys: 2, batches: 10},
-	} {
+	}
+	for name, tc := range testrun.Sample(cases, "handled behind a failure", "unfinished behind a snooze") {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 1, func(r *groupRig) {
 				r.batches = tc.batches
@@ -96,12 +98,13 @@ func TestMessageBehindAWaitingOneWritesTheCursorOnce(t *testing.T) {
 	}
 	snooze := returns(pubsub.Snooze(time.Minute))
 	slow := func(ctx context.Context, _ *pubsub.Msg[string]) error { return work(ctx, time.Minute) }
-	for name, tc := range map[string]struct{ first, other handlerFunc }{
+	cases := map[string]struct{ first, other handlerFunc }{
 		"commit behind a snooze":    {first: snooze, other: commit},
 		"commit behind a failure":   {first: returns(errors.New("down")), other: commit},
 		"commit behind a long call": {first: slow, other: commit},
 		"no commit behind a snooze": {first: snooze, other: returns(nil)},
-	} {
+	}
+	for name, tc := range testrun.Sample(cases, "commit behind a failure") {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 1, func(r *groupRig) {
 				r.publish("first", "v")
@@ -170,6 +173,7 @@ func TestBacklogDoesNotCountAsBlocked(t *testing.T) {
 
 // Places in the window become free several times a second, and are taken at once.
 func TestOverlappingSnoozesAreReportedOnce(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it snoozes 1,500 messages")
 	inGroupBubble(t, 1, func(r *groupRig) {
 		r.publishNumbers(1500, 1500)
 		var calls, total counts
@@ -214,7 +218,7 @@ func TestBlockedEndsWhenOnlyABacklogIsLeft(t *testing.T) {
 }
 
 func TestSteadyProgressDoesNotCountAsBlocked(t *testing.T) {
-	for name, tc := range map[string]struct {
+	cases := map[string]struct {
 		keys, slowKeys, snoozedKeys int
 		call                        time.Duration
 	}{
@@ -222,7 +226,8 @@ func TestSteadyProgressDoesNotCountAsBlocked(t *testing.T) {
 		"one key that the others pass":  {keys: 20, slowKeys: 1, call: 4 * time.Second},
 		"all slots busy":                {keys: 16, slowKeys: 16, call: 90 * time.Second},
 		"all slots busy beside snoozes": {keys: 5000, slowKeys: 4800, snoozedKeys: 200, call: 4 * time.Second},
-	} {
+	}
+	for name, tc := range testrun.Sample(cases, "one key", "all slots busy") {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 1, func(r *groupRig) {
 				r.publishNumbers(5000, tc.keys)
@@ -246,6 +251,7 @@ func TestSteadyProgressDoesNotCountAsBlocked(t *testing.T) {
 }
 
 func TestNewOwnerOfAFullWindowReachesItsLastMessage(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it fills a whole window")
 	inGroupBubble(t, 1, func(r *groupRig) {
 		r.publishNumbers(readMax+1, readMax+1)
 		first := r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
@@ -277,7 +283,8 @@ func TestNewOwnerOfAFullWindowReachesItsLastMessage(t *testing.T) {
 // The calls after a crash are marked, and after the second one the first message has a crash of its own.
 func TestOneSlotKeepsTheOffsetOrderAfterCrashes(t *testing.T) {
 	const messages = 300
-	for _, tc := range []struct{ crashes, maxCrashes int }{{1, 1}, {1, 3}, {2, 3}} {
+	cases := []struct{ crashes, maxCrashes int }{{1, 1}, {1, 3}, {2, 3}}
+	for _, tc := range testrun.Size(cases[2:], cases, cases) {
 		t.Run(fmt.Sprint(tc.crashes, " of ", tc.maxCrashes), func(t *testing.T) {
 			inGroupBubble(t, 1, func(r *groupRig) {
 				r.publishNumbers(messages, 7)
