@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -61,7 +62,8 @@ func TestCancelAllReadsNoOtherPayloads(t *testing.T) {
 
 // The jobs get new keys after a listing: after the first, or after each.
 func TestCancelAllFindsJobsThatMove(t *testing.T) {
-	for name, moves := range map[string]int{"once": 1, "always": 10} {
+	cases := map[string]int{"once": 1, "always": 10}
+	for name, moves := range testrun.Sample(cases, "once") {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
 				p := r.open()

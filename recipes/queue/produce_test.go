@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/testing/leasetest"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -337,6 +338,7 @@ func TestFlushRepeatsAFailureUntilACommitSucceeds(t *testing.T) {
 }
 
 func TestLargeJobsAreListedAndPurgedInSmallPages(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it needs 12 MiB of jobs")
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		const jobs = 24

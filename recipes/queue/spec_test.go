@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -54,7 +55,8 @@ func TestScheduleNext(t *testing.T) {
 
 // Whatever the clocks do, a time of day fires once a day, and an interval keeps its length.
 func TestScheduleOverAYear(t *testing.T) {
-	for _, zone := range []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Europe/Dublin"} {
+	zones := []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Europe/Dublin"}
+	for _, zone := range testrun.Size(zones[:2], zones, zones) {
 		loc, err := time.LoadLocation(zone)
 		require.NoError(t, err)
 		begin := time.Date(2028, 1, 1, 0, 0, 0, 0, loc).Add(-time.Second)

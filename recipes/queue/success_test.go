@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -94,7 +95,7 @@ func TestWorkerThatStopsStoresItsLastSuccess(t *testing.T) {
 		},
 	}
 	for wayName, way := range waysToConsume {
-		for endName, end := range ends {
+		for endName, end := range testrun.Sample(ends, "context", "Close") {
 			t.Run(wayName+"/"+endName, func(t *testing.T) {
 				withRig(t, func(t *testing.T, r *rig) {
 					p := r.connect()
@@ -208,6 +209,7 @@ func TestWorkerLeavesIfItsLastSuccessIsRefused(t *testing.T) {
 }
 
 func TestUnstoredSuccessDoesNotDelayAStopInAnOutage(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it starts a member for each measurement")
 	// timeToStop returns how long a worker takes to stop, so long after an outage has begun. The outage "silent" affects
 	// only the worker's last requests, so the client does not notice it.
 	timeToStop := func(t *testing.T, outage string, after time.Duration, closes, unstored bool) (took time.Duration) {
