@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -53,6 +54,7 @@ func TestDeadFollowUpKeepsItsBatch(t *testing.T) {
 }
 
 func TestDeadFollowUpsDelayNoOtherCleanup(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it needs 200 batches")
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.open(batch.WithKeep(time.Second))
 		followUp := func(_ context.Context, j *queue.Job[batch.Ended[string]]) error {

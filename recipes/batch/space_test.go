@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
@@ -22,6 +23,7 @@ func withQuota(bytes int64) func(*server.Config) {
 
 // The workers keep up, so the queue stays small, and only the batch's keys grow.
 func TestLargeBatchLeavesOtherQueuesTheirSpace(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it runs jobs until their keys fill a quota")
 	inBubble(t, func(t *testing.T, r *rig) {
 		time.Sleep(10 * time.Second) // until the cluster has its version
 		require.NoError(t, r.member.Client().SetQuota(r.ctx, namespace, smallQuota))
@@ -67,7 +69,8 @@ func (r *rig) failAll(jobs, attempts, errorBytes int) {
 // The sizes are those of the guide. A dead letter keeps its last five attempts.
 func TestQuotaUsedByAFailingBatch(t *testing.T) {
 	const jobs = 100
-	for errorBytes, bytesPerJob := range map[int]int64{100: 2300, 1000: 5000} {
+	cases := map[int]int64{100: 2300, 1000: 5000}
+	for errorBytes, bytesPerJob := range testrun.Sample(cases, 100) {
 		t.Run(strconv.Itoa(errorBytes), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				time.Sleep(10 * time.Second) // until the cluster has its version
@@ -83,6 +86,7 @@ func TestQuotaUsedByAFailingBatch(t *testing.T) {
 
 // Without room for their dead letters, the jobs are repeated. The runbook advises Cancel.
 func TestCancelEndsAFailingBatchThatHasNoRoom(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it fails jobs until their dead letters fill a quota")
 	const jobs = 800
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.failAll(jobs, 1, 1000)

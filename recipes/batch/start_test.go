@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -159,7 +160,7 @@ func TestAnyTextIsAnIDOrAKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		id := "a/b%2F+\x00\n<é>" + strings.Repeat("\x01", 4000)
 		keys := []string{"\xff", "\xfe", "a/b", "p", "\x00"}
-		for i := range 130 {
+		for i := range testrun.Size(2, 130, 130) {
 			keys = append(keys, strings.Repeat("\x01", 4096-i))
 		}
 		var jobs []batch.Item[int]
