@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/rate"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -36,8 +37,9 @@ var ways = map[string]func(*load, *client.Client){
 }
 
 func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
+	settings := []struct{ limit, burst int }{{1, 1}, {5, 1}, {50, 1}, {100, 20}}
 	for way, add := range ways {
-		for _, s := range []struct{ limit, burst int }{{1, 1}, {5, 1}, {50, 1}, {100, 20}} {
+		for _, s := range testrun.Size(settings[2:3], settings, settings) {
 			t.Run(fmt.Sprint(way, s), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *rig) {
 					const permits = 150
@@ -72,6 +74,7 @@ func TestDistantClientGetsPermitsFarBelowTheLimit(t *testing.T) {
 
 // There are more claims than one swap fulfills.
 func TestCrowdDoesNotStarveADistantClient(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "its 31 clients take a second of CPU time")
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(ample, ample, 5*time.Second)
 		for i := range 30 {
@@ -217,6 +220,7 @@ func TestAllowStopsWaitingForMorePermitsThanOthersLeave(t *testing.T) {
 
 // A call stops waiting well before its deadline. A claim that lasted longer would get permits that no call takes.
 func TestRefusedAllowsWasteNoPermits(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it needs 20 clients")
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(10, 10, 10*time.Second)
 		l.mayTimeOut = true
@@ -650,7 +654,8 @@ func TestClaimIsFulfilledOnce(t *testing.T) {
 }
 
 func TestDistantClientWithAWrongClockGetsPermits(t *testing.T) {
-	for _, wrong := range []int{0, 1} {
+	cases := []int{0, 1}
+	for _, wrong := range testrun.Size(cases[1:], cases, cases) {
 		t.Run(fmt.Sprint(wrong), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				l := r.load(ample, ample, time.Second)

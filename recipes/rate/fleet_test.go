@@ -22,7 +22,8 @@ import (
 var errLost = status.Error(codes.Unavailable, "response lost")
 
 func TestWaitingClientsTakeTurnsWithinTheBound(t *testing.T) {
-	for _, limit := range []rate.Limit{0.5, 2, 20, 100} {
+	limits := []rate.Limit{0.5, 2, 20, 100}
+	for _, limit := range testrun.Size(limits[2:3], limits, limits) {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				l := r.load(limit, 2, time.Duration(120/limit*1e9))
@@ -109,7 +110,7 @@ func TestSlowClusterStillGrants(t *testing.T) {
 
 // Clients at random distances wait or call Allow, and lose responses. For odd seeds, some of them ignore claims.
 func TestRandomFleets(t *testing.T) {
-	for seed := range uint64(testrun.Size(6, 30, 300)) {
+	for seed := range uint64(testrun.Size(2, 30, 300)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				random := rand.New(rand.NewPCG(seed, 2))
