@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // pausedRelay waits in its probe.
@@ -76,8 +78,14 @@ func (r *rig) listPoints() (points []string) {
 // finish the work. To pause or die after a step is the same as before the next one, so most tests need only "before".
 func atEachPoint(t *testing.T, prefix string, fault func(*rig, pausedRelay) *process) {
 	inBubble(t, func(t *testing.T, r *rig) {
+		step := testrun.Size(3, 1, 1) // the default run has every third point with the prefix
+		matches := 0
 		for n, point := range r.listPoints() {
 			if !strings.HasPrefix(point, prefix) {
+				continue
+			}
+			matches++
+			if (matches-1)%step != 0 {
 				continue
 			}
 			t.Logf("point %d: %s", n, point)
