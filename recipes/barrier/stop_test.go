@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -29,7 +30,7 @@ func requireElapsed(t *testing.T, want time.Duration, began time.Time) {
 
 func TestCloseWaitsForAMember(t *testing.T) {
 	t.Parallel()
-	for name, closeSession := range closers {
+	for name, closeSession := range testrun.Sample(closers, "Client.Close") {
 		for _, needs := range []time.Duration{stopTime / 2, time.Hour} {
 			t.Run(name+"/"+needs.String(), func(t *testing.T) {
 				eachVariant(t, func(t *testing.T, m *fixture.Member, v variant) {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
@@ -128,7 +129,7 @@ func TestStepDownSaysHowTheCheckFailed(t *testing.T) {
 // Checks that never return do not pile up.
 func TestHungChecksAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), testrun.Size(10*time.Minute, time.Hour, time.Hour))
 		defer cancel()
 		var checks atomic.Int32
 		unblock := make(chan struct{})

@@ -69,7 +69,7 @@ func TestOptionsInCombination(t *testing.T) {
 	options.Complete(t, ".")
 	for _, k := range []kind{mutex, rwLock, semaphore} {
 		t.Run(string(k), func(t *testing.T) {
-			optiontest.Run(t, testrun.Size[uint64](3, 12, 300), func(t *testing.T, c optiontest.Case) {
+			optiontest.Run(t, testrun.Size[uint64](1, 12, 300), func(t *testing.T, c optiontest.Case) {
 				bubble.Test(t, func(t *testing.T) { require.NoError(t, newWorld(t, k, c).check()) })
 			})
 

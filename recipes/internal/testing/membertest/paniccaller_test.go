@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -158,7 +159,7 @@ var operations = map[string]func(*panicking) operation{
 
 // Each call of a hook, or of Config.Token, that an operation makes on its caller's goroutine panics in turn.
 func TestPanicThatReachesTheCallerLeavesNothingTaken(t *testing.T) {
-	for name, prepare := range operations {
+	for name, prepare := range testrun.Sample(operations, "enqueue", "lock") {
 		t.Run(name, func(t *testing.T) {
 			n := int32(1)
 			for panicsAtCall(t, prepare, n) {

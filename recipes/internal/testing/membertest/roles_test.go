@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -171,7 +172,7 @@ func TestNarrowRolesOfTheManual(t *testing.T) {
 	rows := manualRoles(t)
 	delete(rows, "outbox relay") // interop/outbox tests it, since it needs a database
 	require.ElementsMatch(t, slices.Collect(maps.Keys(roleUses)), slices.Collect(maps.Keys(rows)))
-	for recipe, row := range rows {
+	for recipe, row := range testrun.Sample(rows, "queue", "topic", "lock, read-write lock") {
 		t.Run(recipe, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				r, use := newRoleRig(t), roleUses[recipe]
