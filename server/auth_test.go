@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -230,6 +231,7 @@ func TestUsersAndWatches(t *testing.T) {
 
 // Users are there after a restart, and on a member that was given a checkpoint.
 func TestUsersOutliveAMember(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it writes 20 MiB on three members")
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))

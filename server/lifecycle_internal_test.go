@@ -70,11 +70,12 @@ func TestRestoredFoundersReachTheClockAfterACrashAtEverySync(t *testing.T) {
 }
 
 // atEveryFoundingSync calls f in a bubble with 0, 1 and more syncs, until it reports a complete founding. first selects
-// the founders that return first.
+// the founders that return first. The default run has every fifth number.
 func atEveryFoundingSync(t *testing.T, f func(t *testing.T, syncs, first int) (complete bool)) {
+	step := testrun.Size(5, 1, 1)
 	for round := range testrun.Size(1, 1, 3) {
 		complete := false
-		for syncs := 0; !complete && !t.Failed(); syncs++ {
+		for syncs := 0; !complete && !t.Failed(); syncs += step {
 			require.Less(t, syncs, 100, "no founding is complete")
 			t.Run(fmt.Sprint(syncs, " syncs"), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) { complete = f(t, syncs, syncs+round) })

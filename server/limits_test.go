@@ -39,6 +39,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -792,7 +793,8 @@ func TestConnectionWithSeveralUsersIsChargedOnce(t *testing.T) {
 // The clients that are refused, or never log in, reconnect whenever the member closes their connections.
 func TestReconnectingClientsKeepNobodyOut(t *testing.T) {
 	t.Parallel()
-	for _, leaker := range []string{"a", "root", "unknown"} {
+	leakers := []string{"a", "root", "unknown"}
+	for _, leaker := range testrun.Size(leakers[:1], leakers, leakers) {
 		t.Run(leaker, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				r := newConnectionRig(t)

@@ -21,6 +21,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -543,7 +544,7 @@ func crashAndStart(t *testing.T, c *servertest.Cluster, returning ...int) {
 
 func TestCrashAfterARemovalLeavesAQuorum(t *testing.T) {
 	t.Parallel()
-	for _, tc := range []struct {
+	cases := []struct {
 		voters, removed, asked int
 		returning              []int
 	}{
@@ -556,7 +557,8 @@ func TestCrashAfterARemovalLeavesAQuorum(t *testing.T) {
 		{4, 3, 1, []int{0, 2}},
 		{4, 3, 3, []int{1, 2}},
 		{4, 0, 0, []int{2, 3}},
-	} {
+	}
+	for _, tc := range testrun.Size(cases[3:6], cases, cases) {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				c := ledByFirst(t, tc.voters)

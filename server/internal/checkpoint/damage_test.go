@@ -19,6 +19,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sys/unix"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -181,7 +182,7 @@ func damagedOperations(t *testing.T, good []byte) map[string]damagedOperation {
 func TestDamagedPageIsAnError(t *testing.T) {
 	good := damageSample(t)
 	for name, operation := range damagedOperations(t, good) {
-		for kind := range pageDamages {
+		for kind := range testrun.Sample(pageDamages, "truncated", "huge count") {
 			if slices.Contains(foundOnlyByVerifying, kind) && !slices.Contains(verifyingOperations, name) {
 				continue
 			}

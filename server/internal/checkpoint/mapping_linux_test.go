@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // mappingField returns one line of what the kernel says about the store's mapping.
@@ -32,6 +34,7 @@ func residentBytes(t *testing.T, s *Store) int {
 }
 
 func TestPassesDoNotKeepTheFileResident(t *testing.T) {
+	testrun.SkipBelow(t, testrun.Integration, "it writes a file of 24 MiB")
 	const size = 24 << 20
 	s := create(t, 1)
 	fill(t, s, reload(t, s, 0), "k", size/4096, 4096)

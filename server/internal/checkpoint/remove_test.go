@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -37,7 +38,8 @@ func TestCrashBetweenRemovals(t *testing.T) {
 // Small and large rows alternate, so removing a small one writes a large one again.
 func TestRemovalsAreLimitedInBytes(t *testing.T) {
 	const pairs, valueBytes = 160, touchedBytesMax / 128
-	for _, prefix := range []string{"large", "small"} {
+	prefixes := []string{"large", "small"}
+	for _, prefix := range testrun.Size(prefixes[:1], prefixes, prefixes) {
 		t.Run(prefix, func(t *testing.T) {
 			s := create(t, 1)
 			m := reload(t, s, 0)

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
@@ -141,7 +142,8 @@ func atEverySync(t *testing.T, f func(syncs int) (complete bool)) {
 // The first process is killed after the rename of a received checkpoint, and before the sync of its directory.
 func TestSecondCrashAfterAnInterruptedInstall(t *testing.T) {
 	t.Parallel()
-	for name, index := range map[string]uint64{"the WAL is shorter": 20, "the WAL conflicts": 3} {
+	cases := map[string]uint64{"the WAL is shorter": 20, "the WAL conflicts": 3}
+	for name, index := range testrun.Sample(cases, "the WAL conflicts") {
 		t.Run(name, func(t *testing.T) {
 			atEverySync(t, func(syncs int) bool {
 				h := newHost(t)

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 const (
@@ -92,7 +93,7 @@ func (c *modelClient) watch() {
 }
 
 func TestPoolProperties(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range testrun.Size[uint64](2, 8, 8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { runModel(t, seed) })
 		})

@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 const workKeys = 10_000
@@ -38,7 +40,7 @@ func TestTxnWorkIsLimited(t *testing.T) {
 	sorted := func(q *pb.RangeRequest) {
 		q.SortTarget, q.SortOrder, q.Limit = pb.RangeRequest_MOD, pb.RangeRequest_DESCEND, 0
 	}
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		op      *pb.RequestOp
 		times   int
 		refused bool
@@ -56,7 +58,8 @@ func TestTxnWorkIsLimited(t *testing.T) {
 		"deletions":                  {opDelete("k/", "k0"), over, true},
 		"deletions of a few keys":    {opDelete("k/", "k/00010"), over, false},
 		"a branch that is not taken": {opTxn(&pb.TxnRequest{Failure: ops(opDelete("k/", "k0"))}), over, false},
-	} {
+	}
+	for name, c := range testrun.Sample(cases, "compares", "compares at the limit", "pages", "deletions") {
 		t.Run(name, func(t *testing.T) {
 			f, rest := workFixture(t, ClusterVersion3), slices.Repeat(ops(c.op), c.times)
 			r := &pb.TxnRequest{Success: ops(opPut("x", ""), opTxn(&pb.TxnRequest{Success: rest}))}
