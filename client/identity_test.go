@@ -94,7 +94,7 @@ func (r arrangement) expected(s servers) (running, fresh byte) {
 func TestEveryArrangementOfThreeEndpoints(t *testing.T) {
 	const kinds = "OXT-"
 	sample := []arrangement{"OXT", "TT-", "XT-", "T--", "XXX"}
-	for name, s := range map[string]servers{
+	cases := map[string]servers{
 		"identities":                 {true, 5000, "", ""},
 		"identities and users":       {true, 5000, "p", "p"},
 		"identities and other users": {true, 5000, "p", "q"},
@@ -102,7 +102,8 @@ func TestEveryArrangementOfThreeEndpoints(t *testing.T) {
 		"etcd, ahead":                {false, 5000, "", ""},
 		"etcd with users, behind":    {false, 5, "p", "p"},
 		"etcd with users, ahead":     {false, 5000, "p", "p"},
-	} {
+	}
+	for name, s := range testrun.Sample(cases, "identities", "identities and other users", "etcd, behind") {
 		for i := range 64 {
 			r := arrangement([]byte{kinds[i/16], kinds[i/4%4], kinds[i%4]})
 			unsorted := i/16 > i/4%4 || i/4%4 > i%4

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestAnOutageIsReportedOnceWithItsReason(t *testing.T) {
@@ -129,7 +130,7 @@ func TestALostLeaseIsRevokedWhenTheClusterReturns(t *testing.T) {
 		fake.store.mu.Lock()
 		fake.store.leases[int64(s.ID())].timer.Stop() // leases do not expire without a leader
 		fake.store.mu.Unlock()
-		pass(time.Hour)
+		pass(testrun.Size(5*time.Minute, time.Hour, time.Hour))
 		require.ErrorIs(t, s.Err(), ErrSessionExpired)
 		require.ErrorContains(t, s.Err(), "refused")
 

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // watchOne returns the next event of a key after a revision.
@@ -60,7 +61,7 @@ func TestWatchIsContinued(t *testing.T) {
 
 // TestContinuedWatchMissesNothing, whatever happens between the loops, and to the stream.
 func TestContinuedWatchMissesNothing(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testrun.Size[uint64](4, 20, 20) {
 		inBubble(t, 2, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			seen, written := Revision(1), Revision(1)
