@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
@@ -57,7 +58,7 @@ var fullQuotaAdvice = []struct {
 
 func TestAdviceWorksAtAFullQuota(t *testing.T) {
 	t.Parallel()
-	for _, full := range fullQuotas {
+	for _, full := range testrun.Size(fullQuotas[:1], fullQuotas, fullQuotas) {
 		t.Run(full.name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, full.followAdvice)
