@@ -29,8 +29,8 @@
 //
 // # Sizes
 //
-// The default run has two fixed cells of each row and one in 200 of the others, the tag integration one in 25, and
+// The tests need the build tag integration. They run two fixed cells of each row and one in 25 of the others, or with
 // LATCHKEY_TEST_FULL all. A failure prints the command that replays its cell:
 //
-//	LATCHKEY_TEST_FULL=1 go test ./tests/holds -run '^TestEveryHoldAtEveryEnd/lock.Lock.Acquire/reconnect/6s/alone$'
+//	LATCHKEY_TEST_FULL=1 go test -tags=integration ./tests/holds -run '^TestEveryHoldAtEveryEnd/lock.Lock.Acquire/reconnect/6s/alone$'
 package holds

@@ -1,3 +1,5 @@
+//go:build integration
+
 package holds
 
 import (
@@ -46,7 +48,7 @@ func TestEveryHoldAtEveryEnd(t *testing.T) {
 			t.Parallel()
 			for _, c := range cellsOf(k) {
 				t.Run(c.name(), func(t *testing.T) {
-					t.Logf("replay: LATCHKEY_TEST_FULL=1 go test ./tests/holds -run '^%s$'", t.Name())
+					t.Logf("replay: LATCHKEY_TEST_FULL=1 go test -tags=integration ./tests/holds -run '^%s$'", t.Name())
 					bubble.Test(t, c.try)
 				})
 			}
@@ -74,7 +76,7 @@ func (c cell) isSampled() bool {
 	if c.end.name == "reconnect" && c.neighbor.isNone() && (c.need == 0 || c.need == 6*time.Second) {
 		return true
 	}
-	return crc32.ChecksumIEEE([]byte(c.kind.name+c.name()))%testrun.Size[uint32](200, 25, 1) == 0
+	return crc32.ChecksumIEEE([]byte(c.kind.name+c.name()))%testrun.Size[uint32](25, 25, 1) == 0
 }
 
 func (c cell) try(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -75,7 +77,7 @@ var fillRows = []batchRow{
 
 func TestCarelessBatches(t *testing.T) {
 	for call, rows := range batchRows {
-		for _, row := range sample(0, rows) {
+		for _, row := range rows {
 			t.Run(row.name+"/"+call, func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { row.test(newBatchRig(t, call)) })

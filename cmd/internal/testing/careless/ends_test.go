@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -103,9 +105,9 @@ func holdsAndHandles() []hold {
 }
 
 func TestHolderHasItsStopTimeAtEveryEnd(t *testing.T) {
-	for i, h := range holdsAndHandles() {
+	for _, h := range holdsAndHandles() {
 		possible := slices.DeleteFunc(slices.Clone(ends), func(e end) bool { return e.applies != nil && !e.applies(h) })
-		for _, e := range sample(i, possible) {
+		for _, e := range possible {
 			t.Run(h.name+"/"+e.name, func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { endHold(newStage(t, h, e.embedded), e) })

@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -41,9 +43,9 @@ var functionRows = []struct {
 }
 
 func TestCarelessFunctions(t *testing.T) {
-	for i, row := range functionRows {
+	for _, row := range functionRows {
 		suitable := slices.DeleteFunc(slices.Clone(holds), func(h hold) bool { return h.traits&row.needs != row.needs })
-		for _, h := range sample(i, suitable) {
+		for _, h := range suitable {
 			t.Run(row.name+"/"+h.name, func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { row.test(newStage(t, h, false)) })

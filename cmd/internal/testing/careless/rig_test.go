@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -27,16 +29,6 @@ import (
 func TestMain(m *testing.M) {
 	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
-}
-
-// sample returns the columns that a row runs with: all with the build tag integration, or else every sixth and at least
-// one. Neighboring rows get different ones.
-func sample[T any](row int, columns []T) (chosen []T) {
-	stride := min(testrun.Size(6, 1, 1), len(columns))
-	for i := row % stride; i < len(columns); i += stride {
-		chosen = append(chosen, columns[i])
-	}
-	return chosen
 }
 
 const (

@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -45,8 +47,8 @@ func TestShutdownInEveryOrder(t *testing.T) {
 	} else {
 		orders = append(orders, []string{stopStep, closeStep, returnStep, cancelStep})
 	}
-	for i, h := range holds {
-		for _, order := range sample(i, orders) {
+	for _, h := range holds {
+		for _, order := range orders {
 			t.Run(h.name+"/"+strings.Join(order, ","), func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { shutDown(newStage(t, h, slices.Contains(order, stopStep)), order) })

@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -107,9 +109,9 @@ func (s *stage) keepLease(p *party) (requireKept func()) {
 }
 
 func TestFinishedHolderDoesNotWaitForTheOthersOfItsSession(t *testing.T) {
-	for i, h := range holdsAndHandles() {
+	for _, h := range holdsAndHandles() {
 		possible := slices.DeleteFunc(slices.Clone(sessionEnds), func(e sessionEnd) bool { return e.crashes && h.traits&delays != 0 })
-		for _, e := range sample(i, possible) {
+		for _, e := range possible {
 			runStage(t, h.name+"/"+e.name, h, func(s *stage) {
 				s.holder.retries = e.crashes
 				s.rival.retries = e.crashes
@@ -146,8 +148,8 @@ func TestCloseDoesNotKeepAFinishedHoldForAnotherSession(t *testing.T) {
 
 // A successor may claim what the last holder had on its lease, such as the id of a registration.
 func TestLastHoldEndsTogetherWithTheOtherKeysOfItsLease(t *testing.T) {
-	for i, h := range queued() {
-		for _, e := range sample(i, sessionEnds) {
+	for _, h := range queued() {
+		for _, e := range sessionEnds {
 			runStage(t, h.name+"/"+e.name, h, func(s *stage) {
 				fn, _ := s.stopsIn(retryPause)
 				s.startHolder(fn)
@@ -317,8 +319,8 @@ func (s *stage) startWaiter() {
 }
 
 func TestFinishedWaiterDoesNotWaitForTheHoldersOfItsSession(t *testing.T) {
-	for i, h := range queued() {
-		for _, e := range sample(i, sessionEnds) {
+	for _, h := range queued() {
+		for _, e := range sessionEnds {
 			runStage(t, h.name+"/"+e.name, h, func(s *stage) {
 				s.startHolder(obedient)
 				s.startWaiter()
@@ -393,7 +395,7 @@ func keepInOwnSession(sessionTTL time.Duration) func(*stage) {
 }
 
 func TestWaiterFailsIfAnotherSessionIsLostLaterInTheOutage(t *testing.T) {
-	for _, h := range sample(0, queued()) {
+	for _, h := range queued() {
 		runStage(t, h.name, h, func(s *stage) {
 			s.startHolder(obedient)
 			s.startWaiter()
@@ -442,7 +444,7 @@ func TestWaiterJoinsAgainOnlyIfTheHoldersOfLostSessionsFinish(t *testing.T) {
 
 // The holder ignores its own context, and learns of the loss from the error of its wait.
 func TestHolderThatWaitsForASecondLockStopsInTime(t *testing.T) {
-	for _, h := range sample(0, holdsAndHandles()) {
+	for _, h := range holdsAndHandles() {
 		runStage(t, h.name, h, func(s *stage) {
 			s.holder.retries = true
 			s.rival.retries = true
@@ -491,7 +493,7 @@ func TestHandlerThatStopsWithItsLeaseIsNotAbandoned(t *testing.T) {
 }
 
 func TestFunctionThatOutlastsItsLeaseIsLoggedOnce(t *testing.T) {
-	for _, h := range sample(0, holds) {
+	for _, h := range holds {
 		runStage(t, h.name, h, func(s *stage) {
 			fn, stopped := s.stopsIn(ttl / 2)
 			s.startHolder(fn)
@@ -519,8 +521,8 @@ func TestWaiterEndsWithTheSessionThatItWasGiven(t *testing.T) {
 }
 
 func TestWaitForAHandleThatRunsOutIsLoggedOnce(t *testing.T) {
-	for i, w := range handles {
-		for _, e := range sample(i, sessionEnds) {
+	for _, w := range handles {
+		for _, e := range sessionEnds {
 			runStage(t, w.name+"/"+e.name, w.hold(), func(s *stage) {
 				s.take(w)
 				e.cause(s, s.holder)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package careless
 
 import (
@@ -85,9 +87,9 @@ var rows = []row{
 }
 
 func TestCarelessHandlers(t *testing.T) {
-	for i, row := range rows {
+	for _, row := range rows {
 		suitable := slices.DeleteFunc(slices.Clone(ways), func(w way) bool { return w.traits&row.needs != row.needs })
-		for _, w := range sample(i, suitable) {
+		for _, w := range suitable {
 			t.Run(row.name+"/"+w.name, func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { row.test(newRig(t, w)) })
