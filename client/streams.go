@@ -58,7 +58,7 @@ func (s stream[Req, Resp]) Close() { s.close() }
 
 // watchMux is a [watchmux.Mux] of events. It is an interface because every package that uses a [Client] compiles again
 // the methods of each generic type that the fields of Client lead to.
-type watchMux interface {
+type watchMux interface { //nolint:interfacebloat // it stands for one type, and is no abstraction
 	Add(req watchmux.Request, outages bool) (*watchmux.Watch[Event], error)
 	Start(w *watchmux.Watch[Event]) (from int64, responded bool)
 	Take(w *watchmux.Watch[Event]) ([]watchmux.Batch[Event], error)
