@@ -5,7 +5,7 @@
 //	go run ./bench -scenario recipes,typed          # the other groups of scenarios
 //	go run ./bench -scenario put64,cas64 -pairs 3   # some scenarios, quickly
 //	go run ./bench -cloud                           # with 2 ms syncs, and a round trip of 1 ms between members
-//	go run ./bench -scenario idle -duration 10s     # CPU time and memory without load
+//	go run ./bench -scenario idle -duration 3s      # CPU time and memory without load
 //	go run ./bench -scenario floor -duration 1s     # one write, lock and job beside bare replicated writes
 //	go run ./bench -scenario puts300k -pairs 3      # memory after equal work
 //	go run ./bench -scenario scale -pairs 1         # a million keys, leases and watches
