@@ -363,6 +363,7 @@ func TestEmptiedFounderIsReplacedWithUnchangedSettings(t *testing.T) {
 		putOn(t, c.Member(0), "kept")
 		lost := c.Member(2).ID()
 		killAndEmpty(t, c, 2)
+		catchUp(t, c) // during an election, the peers may respond too late for the emptied member's first poll
 		_, err := c.Start(2)
 		require.ErrorIs(t, err, server.ErrStartedBefore)
 		ctx, admin := testContext(t), dial(t, c.Endpoints()[c.Leader()])
@@ -379,6 +380,7 @@ func TestEmptiedFounderIsReplacedWithUnchangedSettings(t *testing.T) {
 
 		lost = c.Member(2).ID()
 		killAndEmpty(t, c, 2)
+		catchUp(t, c)
 		_, err = c.Start(2)
 		require.ErrorIs(t, err, server.ErrStartedBefore, "the replacement is emptied too")
 		require.ErrorContains(t, err, fmt.Sprintf("member %x (m2) has run before", lost))
