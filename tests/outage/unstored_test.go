@@ -288,7 +288,7 @@ func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
-				s, q, _ := queueWithoutRoom(t, kind, words(1500, "job"), queue.TTL(time.Minute))
+				s, q, _ := queueWithoutRoom(t, kind, words(2500, "job"), queue.TTL(time.Minute))
 				before := s.used()
 				var started, done atomic.Int64
 				fail := func(context.Context, *job) error {
@@ -301,7 +301,8 @@ func TestStartedJobsOutliveTheirTTLWithoutRoom(t *testing.T) {
 					require.NoError(t, err)
 				}
 				require.Positive(t, started.Load())
-				require.Less(t, s.used()-before, int64(450<<10))
+				// The worker stops after 400 to 500 KiB, depending on the Go scheduler. All the jobs would take over 1,000 KiB.
+				require.Less(t, s.used()-before, int64(750<<10))
 
 				next, err := queue.Open[string](s.ctx, s.client("a"), "jobs")
 				require.NoError(t, err)
