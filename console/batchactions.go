@@ -128,7 +128,7 @@ func (p batchPage) whyFollowUpBlocks() string {
 	case p.FollowUp == nil:
 		return ""
 	case p.FollowUp.State == queue.Dead:
-		return "The follow-up is dead. Retry or delete that job first."
+		return "The follow-up is dead. Redrive or delete that job first."
 	case p.FollowUp.State == queue.Running:
 		return "The follow-up is running, and must finish first."
 	}

@@ -115,7 +115,7 @@ func TestOpenBatchIsRetriedOnlyWithAllowRetry(t *testing.T) {
 		page := b.page("batch?name=plain&id=trip")
 		require.Empty(t, buttonsOf(page))
 		require.Contains(t, aboutButton("retry", page), "without AllowRetry")
-		require.Contains(t, page, "retry a dead job before the batch ends")
+		require.Contains(t, page, "redrive a dead job before the batch ends")
 		require.Contains(t, b.page(jobLinks(page)[1]), "counts only before the batch ends")
 
 		page = b.page(tripPage)

@@ -130,7 +130,7 @@
 //
 // The pages have these actions:
 //
-//	Queues        retry, run now, cancel, pause, resume, redrive, purge
+//	Queues        run now, cancel, pause, resume, redrive, delete, purge
 //	Batches       retry, delete
 //	Topics        seek, redrive, delete
 //	Locks         request release, break

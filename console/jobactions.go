@@ -12,19 +12,20 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
+// queueActions has the actions by their names, which are part of the routes. The two named "retry" redrive dead letters.
 var queueActions = map[string]action{
 	"queue-pause": {label: "Pause", page: "queue", target: queueTarget, run: onQueue(pauseQueue),
 		question: "Pause {name}? Running jobs finish, and no others start until it is resumed."},
 	"queue-resume":  {label: "Resume", page: "queue", target: queueTarget, run: onQueue(resumeQueue)},
 	"queue-purge":   {label: "Purge all", page: "queue", target: queueTarget, plan: with(selectJobs(deleteJobs), "all", "yes")},
-	"queue-redrive": {label: "Redrive all", page: "queue", target: queueTarget, plan: with(with(selectJobs(retryJobs), "all", "yes"), "state", "dead")},
+	"queue-redrive": {label: "Redrive all", page: "queue", target: queueTarget, plan: with(with(selectJobs(redriveJobs), "all", "yes"), "state", "dead")},
 
-	"jobs-retry":  {label: "Retry", page: "queue", target: queueTarget, plan: with(selectJobs(retryJobs), "state", "dead")},
+	"jobs-retry":  {label: "Redrive", page: "queue", target: queueTarget, plan: with(selectJobs(redriveJobs), "state", "dead")},
 	"jobs-run":    {label: "Run now", page: "queue", target: queueTarget, plan: selectJobs(runJobs)},
 	"jobs-delete": {label: "Delete", page: "queue", target: queueTarget, plan: selectJobs(deleteJobs)},
 
 	"job-run":   {label: "Run now", page: "queue", target: queueTarget, run: onQueue(runJob)},
-	"job-retry": {label: "Retry", page: "queue", target: queueTarget, run: onQueue(retryJob)},
+	"job-retry": {label: "Redrive", page: "queue", target: queueTarget, run: onQueue(redriveJob)},
 	"job-cancel": {label: "Cancel", confirm: "Stop and delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(cancelJob),
 		question: "Cancel job {id}? This one job is deleted, and stopped if it is running. This cannot be undone."},
 	"job-delete": {label: "Delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(deleteJob),
@@ -124,9 +125,9 @@ func deleteLetters(ctx context.Context, q *rawQueue, ids ...queue.ID) (int, erro
 	return q.CancelAll(ctx, dead...)
 }
 
-func retryJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
+func redriveJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 	return change[queue.ID]{
-		verb: "Retry", noun: "dead letter", done: "put back into the queue", apply: named(s.queue.Dead().Redrive),
+		verb: "Redrive", noun: "dead letter", done: "put back into the queue", apply: named(s.queue.Dead().Redrive),
 		effect: "Each goes back into the queue with its attempts reset.",
 	}, everyJob
 }
@@ -181,7 +182,7 @@ func cancelJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
 	return "Job cancelled.", q.Cancel(ctx, queue.ID(p.Get("id")))
 }
 
-func retryJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
+func redriveJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
 	return "The job is back in the queue.", found(q.Dead().Redrive(ctx, queue.ID(p.Get("id"))))
 }
 

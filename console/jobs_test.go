@@ -157,7 +157,7 @@ func TestQueueActionsChangeExactlyWhatWasCounted(t *testing.T) {
 		}
 		var late string
 		redriven := []string{r.bury("a", "x"), r.bury("b", "x")}
-		confirm("queue-redrive", "", "Retry 2 dead letters of queue q?", "2 dead letters put back", func() { late = r.bury("c", "x") })
+		confirm("queue-redrive", "", "Redrive 2 dead letters of queue q?", "2 dead letters put back", func() { late = r.bury("c", "x") })
 		require.Equal(t, []string{late}, r.list("dead", ""))
 		confirm("queue-purge&state=dead", "", "Delete 1 dead letter ", "1 dead letter deleted", func() {
 			_, err := r.q.CancelAll(t.Context(), queue.ID(redriven[0]), queue.ID(redriven[1]))

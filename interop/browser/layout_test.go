@@ -81,7 +81,7 @@ func TestLongNames(t *testing.T) {
 		{"namespace", "queues?namespace=*/", "", long},
 		{"queues", "queues", "", long},
 		{"retrying", "queue?name=*&state=retrying", "", "Run now"},
-		{"dead", "queue?name=*&state=dead&q=*", "", "Retry"},
+		{"dead", "queue?name=*&state=dead&q=*", "", "Redrive"},
 		{"workers", "queue?name=*&state=workers", "", "pid"},
 		{"cron", "queue?name=*&state=cron", "", "@every"},
 		{"job", "queue?name=*&state=dead", "td a", "Last error"},
