@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/release"
 )
 
 var releaseNumber = regexp.MustCompile(`(?:^|[^\d.])(0\.\d+\.\d+)\.?(?:[^\d.]|$)`)
@@ -23,9 +25,15 @@ func guides(t *testing.T) map[string]string {
 	return pages
 }
 
+// The README names the current release, and no other.
 func TestOnlyUpgradePagesNameReleases(t *testing.T) {
 	for name, text := range manual(t) {
 		text = strings.ReplaceAll(text, "@v0.0.0", "") // the version of a replaced module
+		if name == "README.md" {
+			current := "This is Latchkey " + release.Current.Version + "."
+			require.Contains(t, text, current)
+			text = strings.Replace(text, current, "", 1)
+		}
 		found := releaseNumber.FindStringSubmatch(text)
 		if name == "docs/upgrade.md" || name == "CHANGELOG.md" {
 			require.NotNil(t, found)
