@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// Action runs on one member of a cyclic barrier, after the last arrival and before any member continues. See
+// Action runs on one party of a cyclic barrier, after the last arrival and before any party continues. See
 // [WithAction].
 type Action func(ctx context.Context, t *Trip) error
 

@@ -8,17 +8,17 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
 
-// Arrival describes a completed generation. It is the same for all members, except for Index.
+// Arrival describes a completed generation. It is the same for all parties, except for Index.
 type Arrival struct {
 	Generation uint64
-	// Index is the member's position in the order of arrival, from 0. Use it to divide work.
+	// Index is the party's position in the order of arrival, from 0. Use it to divide work.
 	Index int
 	// Parties is how many took part.
 	Parties int
 	// Members are their names in the order of arrival, as given by WithMember.
 	Members []string
 	// Token is a fencing token: the revision at which the generation was complete,
-	// larger than that of every earlier one. All members have the same.
+	// larger than that of every earlier one. All parties have the same.
 	Token fence.Token
 }
 

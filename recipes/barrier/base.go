@@ -89,8 +89,8 @@ func (b *base) watchIn(ctx context.Context, s *client.Session) (*sharedWatch, er
 	return watches.open(ctx, b.client, s, b.name, b.terms)
 }
 
-// Reset ends the generation with [ErrBroken] for all its members, and starts an empty one. It is for operators; a
-// broken barrier resets itself when all its members have left. After [client.ErrUncertain] a generation may have
+// Reset ends the generation with [ErrBroken] for all its parties, and starts an empty one. It is for operators; a
+// broken barrier resets itself when all its parties have left. After [client.ErrUncertain] a generation may have
 // been ended, and another call ends the next one too. It is a request.
 func (b *base) Reset(ctx context.Context) error {
 	ctx, cancel := retry.Bounded(ctx, b.client)

@@ -1,10 +1,10 @@
-// Package barrier makes processes wait for each other.
+// Package barrier makes processes wait for each other. Each process that takes part is a party.
 //
 //	in, err := barrier.NewDouble(c, "jobs/import", 50).Enter(ctx) // returns when all 50 have entered
 //	if err != nil {
 //		return err
 //	}
-//	working, stop := context.WithCancel(in.Context()) // ends if this member is lost or the barrier breaks
+//	working, stop := context.WithCancel(in.Context()) // ends if this party is lost or the barrier breaks
 //	defer stop()
 //	defer context.AfterFunc(ctx, stop)() // and with ctx, as on SIGTERM
 //	if err := work(working, in.Arrival().Index); err != nil {
@@ -14,15 +14,13 @@
 //
 // There are five kinds:
 //   - [Gate] blocks all waiters until it is opened.
-//   - [Double] makes a fixed number of members start and finish together.
-//   - [Cyclic] makes the same members meet after each round, and can run an action in between ([WithAction]).
-//   - [Phaser] does the same for members that come and go.
+//   - [Double] makes a fixed number of parties start and finish together.
+//   - [Cyclic] makes the same parties meet after each round, and can run an action between rounds ([WithAction]).
+//   - [Phaser] also has rounds, but its parties can come and go.
 //   - [Latch] opens when a number of distinct ids have been counted.
 //
-// A member is one caller that has joined a double barrier, a cyclic barrier or a phaser. The number of parties is how
-// many members a double or cyclic barrier needs, and each member takes one of that many slots. One round of a barrier
-// is a generation, or for a phaser a phase. A member withdraws if its caller gives up while it joins, and is lost if it
-// disappears without leaving.
+// One round of a double or cyclic barrier is called a generation, and one round of a phaser a phase. Some names and error
+// texts, such as [WithMember], call a party a member.
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/barrier.md.
 //
@@ -31,99 +29,118 @@
 //
 // # Waits and requests
 //
-// A wait, such as [Double.Enter], lasts until it succeeds, fails permanently, or its context or the member's session
-// ends, also through an outage. A request, such as [Gate.Open], gets [client.Config].RequestTimeout if its context has
-// no deadline.
+// A wait, such as [Double.Enter], continues through an outage. It lasts until it succeeds, fails permanently, or its context or
+// the party's session ends. A request, such as [Gate.Open], gets [client.Config].RequestTimeout if its context has no deadline.
 //
 // # Guarantees
 //
-//   - All parties: a generation of a double or cyclic barrier completes at a revision at which exactly its number of
-//     parties is present, or with [Shrink] all that remain. Extra processes wait for the next generation, or give up
-//     with [ErrFull].
-//   - One list: all members see the same member list, in order of arrival. One member writes it, in a transaction that
-//     fails if a member has left in the meantime. With more than 100 members, one that dies just then may be listed as
-//     arrived, and its loss is reported right after.
-//   - Separate generations: a fast member that returns is not counted in the previous round, and keys left by one round
-//     do not open the next.
-//   - Separate runs: the exits of one run of a job do not count for the next. A run is over when all members are gone.
-//     With Shrink, a cyclic barrier also needs all its parties again when no member of its last generation remains,
-//     even if a new member has joined by then. Runs that can overlap need their own names: the barrier cannot tell two
-//     apart if the second joins before the first has left, and the first either completed no generation or loses a
-//     member afterwards.
-//   - Lost members: every lost member is detected, even by members that never saw it, because the store counts how many
-//     joined.
-//   - Actions and arrivals: the action runs after all members have arrived and before any continues. It runs once per
-//     generation, unless its member is lost or leaves. An arrival counts once, also when a call is repeated after its
-//     deadline: Enter, Join and Register first wait until this client's earlier attempts on the name have been undone.
-//     A generation or phase that was broken or reset is never reported as completed.
-//   - Tokens: [Arrival.Token] is a fencing token. It is the same for all members, and larger than that of every earlier
+//   - All parties: a generation of a double or cyclic barrier completes only when exactly the required number of parties are
+//     present at the same time. With the policy [Shrink], the parties that have not been lost are enough. Further callers
+//     wait for the next generation, and get [ErrFull] if their context ends first.
+//   - One list: all parties see the same list of parties, in the order of their arrival. One party writes that list, in a
+//     transaction that fails if a party has left in the meantime. With more than 100 parties, the list can include a party
+//     that dies just then. Its loss is reported right afterwards.
+//   - Separate generations: a fast party that comes back for the next round is not counted in the previous round. The keys
+//     that one round leaves do not open the next round.
+//   - Separate runs: if a job uses the same barrier each time that it runs, the parties that left an earlier run do not count
+//     for a later run. A run is over when all its parties are gone. See "Runs that overlap".
+//   - Lost parties: every lost party is detected, even by parties that never saw it, because the store counts how many
+//     have joined.
+//   - Actions and arrivals: a cyclic barrier's action runs after all parties have arrived, and before any party continues.
+//     The action runs once in each generation, unless the party that runs it is lost or leaves. An arrival counts once, even if
+//     you repeat a call that has timed out. To ensure that, Enter, Join and Register first wait until this client has undone its
+//     earlier attempts to join the barrier. A generation or phase that was broken or reset is never reported as completed.
+//   - Tokens: [Arrival.Token] is a fencing token. It is the same for all parties, and larger than the token of every earlier
 //     generation.
-//   - Latches: a latch counts an id once, however often it is reported. The last count opens the latch in the same
-//     transaction. Counts outlive the processes that made them. A latch that is deleted and made again starts without
-//     counts.
-//   - Failed parties: a member that calls Fail breaks its barrier under every policy, and the others get [ErrBroken]
-//     with the reason. One that withdraws, or dies inside a double barrier after Leave has recorded that it finished,
-//     does not.
+//   - Latches: a latch counts an id once, however often that id is reported. The transaction that stores the last count also
+//     opens the latch. Counts outlive the processes that made them. A latch that is deleted and created again starts
+//     without counts.
+//   - Failed parties: a party that calls Fail breaks its barrier under every policy, and the other parties get [ErrBroken]
+//     with the reason. A party that gives up while it waits to join does not break the barrier. Neither does a party of a double
+//     barrier that dies after Leave has recorded the end of its work.
+//
+// # When a party is lost
+//
+// A party is lost when its session ends or its key is deleted. The party's context then ends with a [*LostError], and
+// its calls return that error. The barrier's [LossPolicy] decides what happens to the other parties, whether they are
+// entering, working or leaving:
+//
+//   - [Break], the default except for a phaser, ends the generation. The other parties get [ErrBroken].
+//   - [Wait] makes the other parties wait until another process has replaced the lost party. But once the parties of a double
+//     barrier have started their work, no process can replace one, so the lost party counts as having left.
+//   - [Shrink] continues without the lost party.
+//
+// A handle that is lost, or whose barrier is broken, never recovers. Call Leave, and then enter or join again. A broken
+// barrier resets itself when all its parties have left or are lost.
 //
 // # Failure handling
 //
-// A member is lost when its session ends or its key is deleted. Its context then ends with a
-// [*LostError], and its calls return that error. For the other members the [LossPolicy] applies, whether they are
-// gathering, working or leaving: [Break] ends the generation with [ErrBroken], [Wait] lets another process take the
-// slot, and Shrink continues without it. Inside a double barrier, Wait counts the member as having left.
-//
-// A lost or broken handle never recovers: leave, then enter or join again. A broken barrier resets itself when all its
-// members have left or are lost. A call that waits for that, or for a slot that a member with its own session and name
-// has, logs a warning and says so in its error.
-//
-// After the loss of a session, a client that reconnects in time keeps a member's key until that member calls Leave or Fail:
-// at most for a TTL, and at least for the stop time unless the client is closed. Its Enter, Join and Register wait until such keys
-// are gone. If the loss has left a request to join without a response, they wait until the lease is gone. A restore can bring
-// back the key of a member that had left long before, which then counts until its lease expires.
-//
-//   - A member dies or is cut off: it is lost when its lease expires; see "Sessions and trust" in package client.
-//   - A member's process restarts before its old lease has expired: it counts twice until then, even with the same
-//     [WithMember], so a generation can start with too few live members. A cluster that returns from an outage
-//     gives that lease a new TTL, so a fixed delay of restarts is not enough. Check [Arrival.Members] for a repeated name.
-//   - A member's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail, also in a function
-//     that recovers. [Latch.CountDown], and [Gate.Open] without a session, are refused if they are deferred directly.
-//     To report the work as finished anyway, make the call after the function that recovers has returned.
-//   - The client or the session is closed: the member's context ends. Close waits for Leave or Fail, also if the
-//     barrier is broken, at most for [client.Session.StopTime], and only then is the member lost to the others. Reset
-//     and a revocation give no such time: use the token or a guarded transaction.
-//   - The caller's context ends: the call returns at once, and can be repeated. A member that was joining withdraws in the
-//     background, which is no loss. Leave and Fail still take effect. [client.Client.Close] gives these writes a second.
-//   - A double barrier starts with a member before its withdrawal arrives: a repeated Enter continues as that member.
-//     Without one, the member is lost after 2 s.
-//   - The action's process dies: another member runs the action again with a larger token, and the first run's
-//     transactions fail.
-//   - The action fails or panics: all members get ErrBroken and [ErrAction].
-//   - The action hangs: all members wait. Another runs it once that member has left. Leave returns at once, but the
-//     member's key stays until the action has returned, for at most one TTL, or after Fail for the stop time.
-//   - A response is lost, or history is compacted: no effect. A member joins once or not at all, even if its request
-//     arrives late.
-//   - The cluster is unreachable: waits continue, unless the member's session ends, and requests time out. With the default
-//     TTL, a member that only waits to enter thus gets [ErrLost] after about 8 s.
-//   - The session is lost, or the cluster is re-created or restored: members get [ErrLost]. Waits on gates, latches and
-//     [Phaser.AwaitAdvance] continue. A missing gate is open.
-//   - The store is full: members wait. [Gate.Hold] and a latch's writes get [client.ErrNoSpace].
+//   - A party dies or is cut off from the cluster: it is lost when its lease expires. See "Sessions and trust" in package client.
+//   - A party's process restarts before its old lease has expired: the party counts twice until then, even with the same
+//     [WithMember]. So a generation can start with too few live parties. Check [Arrival.Members] for a repeated name. A fixed
+//     delay before each restart is not enough, because a cluster that returns from an outage gives the old lease a new TTL.
+//   - The caller's context ends: the call returns at once, and can be repeated. If the party was joining, it withdraws in the
+//     background, and the other parties keep waiting without an error. An interrupted Leave or Fail also completes in the
+//     background. [client.Client.Close] waits up to a second for these writes.
+//   - A party's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail, even if the function then
+//     recovers. If the panic runs a deferred [Latch.CountDown], or a deferred [Gate.Open] of a gate without a session, that
+//     call changes nothing. To report the work as finished in spite of a panic, recover in an inner function, and make the call
+//     after that function has returned.
+//   - The client or the session is closed: the party's context ends. Close then waits until the party calls Leave or Fail, even
+//     if the barrier is broken, but at most for [client.Session.StopTime]. Only after that wait do the other parties see the loss.
+//   - An operator calls Reset or revokes a lease: the parties get no time to stop before others continue. Protect their writes
+//     with the token or a guarded transaction.
+//   - The process that runs the action dies: another party runs the action again, with a larger token. The transactions of the
+//     first run fail.
+//   - The action fails or panics: all parties get ErrBroken and [ErrAction].
+//   - The action hangs: all parties wait. Another party runs the action once the hanging party has left. That party's Leave
+//     returns at once, but its key stays until the action has returned, for at most one TTL. After Fail, the limit is the stop time.
+//   - A response is lost, or the history is compacted: the caller notices nothing. A party joins once or not at all, even if its
+//     request arrives late.
+//   - The cluster is unreachable: requests time out, and waits continue until the party's session ends. So in a long outage,
+//     even a party that only waits to enter gets [ErrLost].
+//   - The session is lost, or the cluster is created again or restored: the parties get [ErrLost]. Waits for a gate or a latch
+//     continue, and so does [Phaser.AwaitAdvance]. A gate that no longer exists is open.
+//   - The store is full: parties wait for space. [Gate.Hold] and a latch's writes get [client.ErrNoSpace].
 //
 // # Names and keys
 //
 // A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
-// recipes/names builds a valid name from any text. While a barrier has members, using its name with other settings,
-// such as another number of parties, gives [ErrConflict].
+// recipes/names builds a valid name from any text. While a barrier has parties, a caller that uses its name with other settings,
+// such as another number of parties, gets [ErrConflict].
 //
-// A gate is closed while the key "<name>" exists, as with etcd's recipe.Barrier. A barrier's record, "<name>.gen", is
-// permanent, and a [client.Typed] or a cache over the same prefix reads it as a value, so give barriers their own
-// prefix. The keys under "<name>/g/" are deleted when all members have gone, or by the next process to join if the last
-// member was lost. [docs/internals/keys.md] describes the keys and values.
+// A gate is closed while the key "<name>" exists, as with etcd's recipe.Barrier. A barrier stores its state in the key
+// "<name>.gen", which is never deleted. A [client.Typed] or a cache over the same prefix would read that key as one of its
+// values, so give barriers their own prefix. The keys under "<name>/g/" are deleted when all parties have gone. If the last party
+// was lost, the next process to join deletes them. [docs/internals/keys.md] describes the keys and values.
 //
 // # Costs
 //
-// A round of a double barrier costs each member one request to enter and one to leave, plus three or four requests in
-// all. Each process has two watches for a barrier, which get one event for each phase however many members there are. A
-// barrier has at most 4,096 parties.
+// A round of a double barrier costs each party one request to enter and one to leave. All parties together make three or four
+// further requests. Each process has two watches for a barrier, and their number of events does not grow with the number of
+// parties. A barrier has at most 4,096 parties.
+//
+// # Runs that overlap
+//
+// Give each run of a job its own barrier if the runs can overlap. Suppose that a party of the second run joins before all
+// parties of the first run have left. The barrier cannot tell the two runs apart if the first run has completed no generation,
+// or loses a party afterwards.
+//
+// With Shrink, a cyclic barrier needs its full number of parties again once no party of its last generation remains. That holds
+// even if a new party has joined by then.
+//
+// # Rare cases
+//
+//   - A double barrier starts just as a party gives up, before its withdrawal is stored: if the caller repeats Enter within 2 s,
+//     it continues as that party. Otherwise the party is lost.
+//   - A caller waits for a broken barrier to reset itself, or for a place that a party with the caller's own session and name
+//     occupies: the call logs a warning, and its error names that cause.
+//   - A client loses its session, but reconnects before the lease expires: the client keeps a party's key until that party calls
+//     Leave or Fail, at most for a TTL. Unless the client is closed, the key stays at least for the stop time. The client's Enter,
+//     Join and Register wait until such keys are gone. If a request to join was without a response when the session was
+//     lost, those calls wait until the old lease is gone.
+//   - The cluster is restored: the snapshot can bring back the key of a party that left long ago. That party then counts until its
+//     lease expires.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/internals/keys.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md

@@ -13,14 +13,14 @@ import (
 
 // Sentinel errors, for use with errors.Is.
 var (
-	// ErrBroken means that the generation cannot complete: a member was lost, a member or the action failed, or the
+	// ErrBroken means that the generation cannot complete: a party was lost, a party or the action failed, or the
 	// barrier was reset. A [*BrokenError] has the reason.
 	ErrBroken = errors.New("barrier is broken")
-	// ErrLost means that this member's session ended or its key was deleted. A [*LostError] has the reason.
+	// ErrLost means that this party's session ended or its key was deleted. A [*LostError] has the reason.
 	ErrLost = errors.New("barrier membership is lost")
-	// ErrDeleted is a reason for a loss: the member's key was deleted.
+	// ErrDeleted is a reason for a loss: the party's key was deleted.
 	ErrDeleted = errors.New("key was deleted")
-	// ErrLeft is the cause of a member's context once it has left.
+	// ErrLeft is the cause of a party's context once it has left.
 	ErrLeft = errors.New("left the barrier")
 	// ErrFull accompanies the context's error if the context ended while the barrier had no free slot.
 	ErrFull = errors.New("barrier is full")
@@ -64,7 +64,7 @@ func (e *BrokenError) Is(target error) bool {
 	return target == ErrBroken || target == ErrAction && e.Action
 }
 
-// LostError reports how this member was lost. It matches [ErrLost] and its Reason.
+// LostError reports how this party was lost. It matches [ErrLost] and its Reason.
 type LostError struct {
 	Name string
 	// Reason is ErrDeleted, or the end of the session: client.ErrSessionLost with its

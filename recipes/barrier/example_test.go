@@ -106,7 +106,7 @@ func ExampleLatch_Delete() {
 }
 
 // Two workers meet after each round, and one of them stores the result in between. The transaction commits only for the
-// current run of the action, so it is safe if another member has to repeat that.
+// current run of the action, so it is safe if another party has to repeat that.
 func ExampleCyclic() {
 	ctx := context.Background()
 	c, stop := cluster(ctx)
@@ -133,7 +133,7 @@ func ExampleCyclic() {
 	// saving round 1
 }
 
-// A phase waits for the members that are registered at the time.
+// A phase waits for the parties that are registered at the time.
 func ExamplePhaser() {
 	ctx := context.Background()
 	c, stop := cluster(ctx)
@@ -169,7 +169,7 @@ func ExampleGate() {
 	// working
 }
 
-// With Shrink, a round is completed without a member that was lost.
+// With Shrink, a round is completed without a party that was lost.
 func ExampleWithOnLoss() {
 	ctx := context.Background()
 	c, stop := cluster(ctx)
@@ -185,7 +185,7 @@ func ExampleWithOnLoss() {
 	// Output: [survivor]
 }
 
-// After ErrBroken, a member leaves and joins again.
+// After ErrBroken, a party leaves and joins again.
 func Example_broken() {
 	ctx := context.Background()
 	c, stop := cluster(ctx)

@@ -27,7 +27,7 @@ type Gate struct {
 // NewGate returns the named gate without contacting the cluster. With [WithSession], a gate that it closes opens when
 // the session ends; otherwise only Open opens it. If the name is invalid, every call returns [ErrName].
 //
-// A gate has no members, so [WithMember], [WithOnLoss] and [WithAction] only log a warning.
+// A gate has no parties, so [WithMember], [WithOnLoss] and [WithAction] only log a warning.
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
 	if o.hasName {

@@ -24,18 +24,18 @@ type Info struct {
 	Kind string
 	// Arrived is the number of arrivals or counts so far, out of Needed.
 	Arrived, Needed int
-	// Participants are the members in the order in which they joined, or the ids that a
+	// Participants are the parties in the order in which they joined, or the ids that a
 	// latch has counted; at most 4,096.
 	Participants []Participant
 
 	// Generation and the fields after it do not apply to a latch.
 	Generation uint64
 	OnLoss     LossPolicy
-	Inside     bool   // a double barrier's members are inside, so Arrived counts those leaving
+	Inside     bool   // a double barrier's parties are inside, so Arrived counts those leaving
 	Broken     string // why the generation cannot complete; empty if it can
 }
 
-// Participant is a member of a barrier, or an id that a latch has counted.
+// Participant is a party of a barrier, or an id that a latch has counted.
 type Participant struct {
 	ID      string
 	Name    string // as given by WithMember

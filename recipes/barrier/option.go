@@ -32,14 +32,14 @@ type options struct {
 	hasOnLoss bool // WithOnLoss was given
 }
 
-// WithSession binds members, or a closed gate, to s. By default members use the client's session, and a gate uses none.
+// WithSession binds parties, or a closed gate, to s. By default parties use the client's session, and a gate uses none.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithMember sets the name that other members see, truncated to 128 bytes. Names need not be unique. Default: the host
+// WithMember sets the name that other parties see, truncated to 128 bytes. Names need not be unique. Default: the host
 // name and process id.
 func WithMember(name string) Option { return func(o *options) { o.name = name } }
 
-// WithOnLoss sets what happens to a generation when a member is lost. All members must use the same policy. Default:
+// WithOnLoss sets what happens to a generation when a party is lost. All parties must use the same policy. Default:
 // Break, or Shrink for a phaser.
 func WithOnLoss(p LossPolicy) Option {
 	return func(o *options) {
@@ -48,11 +48,11 @@ func WithOnLoss(p LossPolicy) Option {
 	}
 }
 
-// WithAction makes one member of a cyclic barrier run a after all have arrived and before any continues. All members
+// WithAction makes one party of a cyclic barrier run a after all have arrived and before any continues. All parties
 // must pass the same action, because any of them may be chosen. An error, a panic or runtime.Goexit breaks the barrier.
 // A double barrier refuses the option with [ErrOption]; a phaser and a gate only log a warning.
 //
-// The action runs once per generation, unless its process dies or loses its session. Another member then runs it again.
+// The action runs once per generation, unless its process dies or loses its session. Another party then runs it again.
 // The first run's context ends with a cause, its transactions ([Trip.Txn]) fail, and its token ([Arrival.Token], or
 // [fence.FromContext] with the barrier's name) is smaller than the second run's.
 func WithAction(a Action) Option { return func(o *options) { o.action = a } }

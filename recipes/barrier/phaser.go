@@ -10,15 +10,15 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Phaser is a barrier whose members can come and go. A phase completes when all current members have arrived. It has no
+// Phaser is a barrier whose parties can come and go. A phase completes when all current parties have arrived. It has no
 // state of its own: all Phaser values with the same name, in any process, are the same phaser. It is safe for
-// concurrent use, and each Register adds one member.
+// concurrent use, and each Register adds one party.
 type Phaser struct{ base }
 
 // NewPhaser returns the named phaser without contacting the cluster. If the name is invalid, every call returns
 // [ErrName].
 //
-// By default the phaser continues without a lost member ([Shrink]); with [Break] it breaks. [Wait] makes every call
+// By default the phaser continues without a lost party ([Shrink]); with [Break] it breaks. [Wait] makes every call
 // return [ErrPolicy]. [WithAction] only logs a warning.
 func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 	o := newOptions(options{onLoss: Shrink}, opts)
@@ -29,9 +29,9 @@ func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 	return &Phaser{newBase(c, name, terms{Recipe: phaser}, o)}
 }
 
-// Register makes the caller a member, starting with the current phase. It is a wait.
+// Register makes the caller a party, starting with the current phase. It is a wait.
 //
-// ctx applies only to the wait. If it ends, the member withdraws in the background. Errors are those of [Double.Enter].
+// ctx applies only to the wait. If it ends, the party withdraws in the background. Errors are those of [Double.Enter].
 func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
 	m, err := p.join(ctx)
 	if err != nil {
@@ -58,7 +58,7 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 
 // AwaitAdvance waits until the given phase has ended, and returns the current one. The caller need not be registered.
 // It outlasts outages, with a new session if the client's is lost, and a restore, which can take the phase back. So a
-// member should pass [Registered.Context]. It is a wait.
+// party should pass [Registered.Context]. It is a wait.
 //
 // It returns [ErrBroken] if the phase was broken or reset, also long afterwards. If 32 later phases have been broken too,
 // it cannot tell, and returns [client.ErrUncertain]. Other errors are ctx's, [ErrLost] if a session given by
@@ -112,23 +112,23 @@ func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 	}
 }
 
-// Registered is one member of a phaser. It is safe for concurrent use.
+// Registered is one party of a phaser. It is safe for concurrent use.
 type Registered struct {
 	member *member
 }
 
-// Key returns the key of this member, without the client's namespace.
+// Key returns the key of this party, without the client's namespace.
 func (g *Registered) Key() string { return g.member.key }
 
-// Context returns a context that lasts as long as the membership. Its cause is a [*LostError], a [*BrokenError] if a
-// member fails or is lost under the policy Break, or [ErrLeft].
+// Context returns a context that lasts while the party takes part. Its cause is a [*LostError], a [*BrokenError] if a
+// party fails or is lost under the policy Break, or [ErrLeft].
 func (g *Registered) Context() context.Context { return g.member.ctx }
 
-// Arrive marks this member as finished with the current phase, and returns that phase for [Phaser.AwaitAdvance].
-// Arriving twice in a phase counts once. It is a wait: in an outage it lasts until ctx or the member's session ends.
+// Arrive marks this party as finished with the current phase, and returns that phase for [Phaser.AwaitAdvance].
+// Arriving twice in a phase counts once. It is a wait: in an outage it lasts until ctx or the party's session ends.
 //
 // Errors include [ErrLost], [ErrBroken], and the client's errors that waiting cannot resolve. After
-// [client.ErrUncertain] the member may have arrived. Call Arrive again: if that arrival has completed the phase, it
+// [client.ErrUncertain] the party may have arrived. Call Arrive again: if that arrival has completed the phase, it
 // returns that phase and does not arrive in the next one.
 func (g *Registered) Arrive(ctx context.Context) (uint64, error) {
 	if err := g.member.failIfPanicking(ctx); err != nil {
@@ -165,10 +165,10 @@ func (g *Registered) arrive(ctx context.Context, a *pendingArrival) error {
 	}
 }
 
-// ArriveAndDeregister ends the membership, so that other members no longer wait for it. If the member was already lost,
+// ArriveAndDeregister removes the party, so that other parties no longer wait for it. If the party was already lost,
 // it returns that error. It treats ctx and a panic as [Party.Leave] does. It is a request.
 func (g *Registered) ArriveAndDeregister(ctx context.Context) error { return g.member.leave(ctx) }
 
-// Fail reports that this member's work has failed: it breaks the phase and ends the membership, as [Inside.Fail] does. It
+// Fail reports that this party's work has failed: it breaks the phase and removes the party, as [Inside.Fail] does. It
 // is a request.
 func (g *Registered) Fail(ctx context.Context, cause error) error { return g.member.fail(ctx, cause) }

@@ -36,18 +36,18 @@ import (
 //  6. A phase is broken by writing the reason into the record: by a member that fails, or after a loss by any process. It
 //     then admits no members. When the last member key is gone, any process deletes the counters and starts a new phase.
 
-// LossPolicy determines what happens to a generation when a member is lost: its process died, its session ended, or its
-// key was deleted. It does not apply to a member that withdraws or fails. All members must use the same policy.
+// LossPolicy determines what happens to a generation when a party is lost: its process died, its session ended, or its
+// key was deleted. It does not apply to a party that withdraws or fails. All parties must use the same policy.
 type LossPolicy uint8
 
 // The policies.
 const (
-	// Break ends the generation with ErrBroken for all its members. The next one starts when they have left. It is the
+	// Break ends the generation with ErrBroken for all its parties. The next one starts when they have left. It is the
 	// default.
 	Break LossPolicy = iota
 	// Wait keeps the slot open until another process takes it.
 	Wait
-	// Shrink continues without the lost member.
+	// Shrink continues without the lost party.
 	Shrink
 )
 
