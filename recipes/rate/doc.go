@@ -5,7 +5,8 @@
 //		return err
 //	}
 //
-// A handler calls [Limiter.Allow] instead and returns its error, which snoozes the job and frees its slot.
+// In the handler of a job or message, call [Limiter.Allow] instead, and return its error. That error postpones the job without
+// using an attempt, so the worker can run another job meanwhile.
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/rate.md.
 //
@@ -19,57 +20,72 @@
 // # Guarantees
 //
 //   - Bounded: the calls for one key that begin and end within a time t get at most burst + rate × t permits.
-//   - Stored first: only a nil error grants permits, and only after the cluster has stored that they were taken.
-//   - Turns: waiting clients take turns, however many callers each has. A client gets permits even if others are closer to the
-//     cluster; see "Distant clients".
-//   - Precedence: waiters come before Allow. If they leave a client's Allow no permit of a key for a minute, it logs a warning.
-//   - Wrong clocks: a wrong clock blocks no client. Each jump forward gains at most one burst and the reserved permits, for
-//     each key.
-//   - Idle keys: a key is deleted burst ÷ rate after its last grant, plus a tenth of that time and a few seconds.
-//     Reservations can extend that. A key keeps the longest such time of all settings that it was used with.
+//   - Stored first: a call has got its permits only if it returns nil. The cluster has then stored that they were taken.
+//   - Turns: clients that call Wait take turns, however many callers each client has. A client gets permits even if other clients
+//     are closer to the cluster; see "Distant clients".
+//   - Precedence: callers of Wait get permits before callers of Allow. A client logs a warning if, for that reason, its Allow
+//     gets no permit of a key for a minute.
+//   - Wrong clocks: a wrong clock blocks no client. Each time that a clock jumps forward, a key can grant extra permits: at
+//     most one burst, plus the permits that waiting callers have reserved.
+//   - Idle keys: an unused key is deleted once its burst has refilled, which takes burst ÷ rate seconds. The deletion follows a
+//     tenth of that time and a few seconds later, and later still if permits are reserved. If callers have used a key with
+//     different rates or bursts, the longest of their refill times applies.
 //
 // # Failure handling
 //
-//   - A response is lost: the write is sent again. If another client has written meanwhile, the first write's permits are lost.
-//   - An outage: Allow returns [client.ErrUnavailable] when a request has timed out, even if its own deadline is later.
-//     Wait logs a warning and continues.
-//   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and continues. A call uses the store's
-//     reserve, which locks need too, only if its context has [client.WithReserve].
-//   - A Wait is canceled: that costs nothing before it has reserved its permits, which it does one second and a tenth of
-//     its wait before they are due. Afterwards the client's next caller gets the permits, or they lapse.
-//   - A call is canceled after its client has stored a claim: the claimed permits may lapse.
-//   - A client dies or pauses: it delays no other client. The permits that it has reserved or claimed lapse.
-//   - The rate or the burst is changed: each caller applies its own, at once. During a deploy the larger ones bound the total.
+//   - A response is lost: the write is sent again. If another client has written the key meanwhile, the permits that the first
+//     write has taken go unused.
+//   - The cluster is unreachable: Allow returns [client.ErrUnavailable] when one request has timed out, even if its own deadline
+//     is later. Wait logs a warning and keeps waiting.
+//   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and keeps waiting. A call may use the store's
+//     reserve only if its context has [client.WithReserve]. Locks need that reserve too.
+//   - A Wait is canceled: no permits are lost unless the call has already reserved them. Wait reserves its permits shortly
+//     before they are due: one second earlier, plus a tenth of its waiting time. Reserved permits go to the next caller in the
+//     same client, or go unused.
+//   - A call is canceled while other clients take permits for it (see "Distant clients"): those permits may go unused.
+//   - A client dies or pauses: no other client has to wait for it. The permits that were taken for it go unused.
+//   - You change the rate or the burst: each caller applies its own settings at once. While a deploy runs both settings, the
+//     larger rate and the larger burst bound the total.
 //   - The cluster is restored, or a key is deleted: the key can grant one more burst.
 //
 // # Distant clients
 //
-// Taking permits is a compare-and-swap, so of two simultaneous writes, that of the client closer to the cluster wins. A client
-// that has lost twice, and for 50 ms, therefore stores a claim. A client that finds the key busy takes the claimed permits
-// with its own, and stores them for that client. No client waits for another. The distant client then gets permits about
-// once in two of its round trips, and its concurrent calls share each claim.
+// A client takes permits with a compare-and-swap of the key. So if two clients write at the same time, the one that is closer to
+// the cluster wins, and a distant client could lose every time. To prevent that, a client stores a claim, which asks the other
+// clients to take permits for it. It does so when it has lost two writes in a row, and has spent 50 ms on them.
 //
-// A claim of Allow reserves nothing. It gets its permits when the bucket has them and no waiter takes them, unless they go to a
-// client that has gone without permits for longer. The call waits for them if they are due within four times the time that
-// its client has spent on lost writes, and within a second and four round trips. So if permits are more than a second apart,
-// the first Allow to reach the cluster gets each one. Use Wait there. After two calls were canceled, or an AllowN has waited
-// in vain, the client omits that second for a minute.
+// A client that finds a key busy takes the claimed permits together with its own, and stores them for the distant client. No
+// client waits for another. The distant client then gets permits about once in two of its round trips to the cluster. Its
+// concurrent calls share one claim.
 //
-// A claim helps a call whose deadline covers about five round trips and the time until its permits are due. A Wait's permits
-// are due after one for each other waiting client. A grant that its client never fetches stays until its lease ends, which
-// is as long as the bucket's.
+// A claim can help only a call whose deadline covers about five round trips, plus the time until its permits are due. The permits
+// of a Wait are due after each other waiting client has got one.
 //
-// A client whose role covers only the bucket's key neither stores nor fulfills claims until it is restarted. A client that has
-// spent three seconds on lost writes without getting a permit logs a warning.
+// A claim of Allow reserves no permits. It is fulfilled when the key has enough permits and no caller of Wait needs them. If
+// several clients have claims, the client that has gone without permits for longest comes first.
+//
+// An Allow with a claim may wait for permits that are due soon. It waits at most four times as long as its client has spent on
+// lost writes, and at most a second plus four round trips. So if a key's permits are more than a second apart, claims do not
+// help Allow: the first call to reach the cluster gets each permit. Use Wait for such rates. If two waiting calls were canceled,
+// or an AllowN has waited without success, the client waits at most four round trips during the next minute.
+//
+// If a client never fetches the permits that were stored for it, their key stays until its lease ends. That lease lasts as long
+// as the lease of the rate's key.
+//
+// A client cannot use claims if its role permits only the rate's own key, and not the keys beside it. After you widen the role,
+// restart the client. A client that has spent three seconds on lost writes without getting a permit logs a warning.
 //
 // # Limits and keys
 //
-// A grant takes a write, which concurrent calls of one client for one key share. So the limiter suits outgoing calls, not
-// incoming traffic, and etcd needs auto-compaction. A refusal may rest on a read that is a second old. It changes no
-// key, except that a client that keeps losing writes its claim.
+// Taking permits needs a write, although the concurrent calls of one client for one key share that write. So use the limiter for
+// your outgoing calls, not for each incoming request. On etcd, turn on auto-compaction.
 //
-// After a fast clock has written a key, a new process cannot credit the time for which the key was idle before. So
-// short-lived processes get too few permits until the key is deleted. A clock that is a minute ahead is logged.
+// Allow may refuse a call based on a copy of the key that is up to a second old. A refused call writes nothing, except that a
+// client that keeps losing writes stores its claim.
+//
+// If a process whose clock is ahead has written a key, a process that starts later cannot tell for how long that key has been
+// idle. It gets no permits for that idle time. So short-lived processes get too few permits until the key is deleted. A clock that is
+// a minute ahead is logged.
 //
 // All keys are under "rate/<name>/"; [docs/internals/keys.md] describes them.
 //
