@@ -1,6 +1,6 @@
 // Package restoreclock defines the clocks at which a restored or forced cluster continues its revisions and raft terms. The
 // server sets them, and sequences detect a recovery from them. Stored data depends on these values, so they cannot change.
-// See "Revisions after a recovery" in the documentation of package server.
+// See "Revisions after a recovery" in docs/server.md.
 package restoreclock
 
 import "time"

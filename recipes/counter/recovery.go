@@ -9,7 +9,7 @@ import (
 )
 
 // A cluster that is restored or forced raises its revision and its raft term to clocks, so the two show whether a key was
-// written before that. See "Revisions after a recovery" in the documentation of package server.
+// written before that. See "Revisions after a recovery" in docs/server.md.
 const (
 	// leastJump is 10 s on both clocks. Without a recovery it takes a million writes and a thousand elections.
 	leastJump = 1_000_000
