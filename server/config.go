@@ -121,7 +121,8 @@ type Config struct {
 }
 
 // Auth configures authentication. Whether it is enabled is part of the cluster's
-// replicated state, which AuthEnable changes. The package's documentation has the rules for tokens and logins.
+// replicated state, which AuthEnable changes. For the rules on tokens and logins, see
+// https://github.com/latchkey-go/latchkey/blob/main/docs/server.md#tokens.
 type Auth struct {
 	// Token is "simple", or "jwt" with etcd's options, as in
 	// "jwt,sign-method=RS256,pub-key=app.pub,priv-key=app.key,ttl=5m". Default

@@ -11,7 +11,8 @@ import (
 )
 
 // Limits restricts the resources that clients may use. Zero fields have the
-// defaults; none can be switched off.
+// defaults; none can be switched off. For what counts towards each limit, see
+// https://github.com/latchkey-go/latchkey/blob/main/docs/server.md#admission-control.
 type Limits struct {
 	// Connections limits the clients' connections of the member, and
 	// ConnectionsPerHost those from one address that is not loopback.
