@@ -206,7 +206,7 @@ func TestNarrowRolesOfTheManual(t *testing.T) {
 	}
 }
 
-// Before 0.5.0, the manual advised the bare name as a prefix. CHANGELOG.md says how to replace it.
+// Before 0.5.0, the manual advised the bare name as a prefix. docs/upgrade.md says how to replace it.
 func TestNarrowingARoleInterruptsNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRoleRig(t)
