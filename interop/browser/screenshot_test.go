@@ -17,7 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/console"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 var (
@@ -37,7 +36,7 @@ func TestScreenshots(t *testing.T) {
 	require.Equal(t, 1360, size.Width)
 	if *manual {
 		illustrateDemo(b)
-		illustrateTutorial(b)
+		illustrateShop(b)
 	}
 	if *shots != "" {
 		saveEveryPage(b, c)
@@ -45,8 +44,7 @@ func TestScreenshots(t *testing.T) {
 }
 
 func illustrateDemo(b tab) {
-	backoff.Sleep(b.t.Context(), 70*time.Second) // for the trends, and for a lock to be held long
-	b.illustrate("overview")
+	backoff.Sleep(b.t.Context(), 70*time.Second) // for the trends
 	b.open("queue?name=thumbnails")
 	backoff.Sleep(b.t.Context(), 30*time.Second) // rates are measured only while the page is open
 	b.illustrate("queue")
@@ -58,29 +56,9 @@ func illustrateDemo(b tab) {
 	b.illustrate("cluster")
 }
 
-// illustrateTutorial shows the dead letter of docs/tutorial.md.
-func illustrateTutorial(b tab) {
-	path, err := program()
-	require.NoError(b.t, err)
-	cluster := servertest.One(b.t)
-	for _, args := range [][]string{
-		{"queue", "push", "mail", "bob", "--attempts=1"},
-		{"queue", "work", "mail", "--max=1", "--", "sh", "-c", "echo the mail server is down >&2; exit 1"},
-	} {
-		cmd := exec.CommandContext(b.t.Context(), path, args...)
-		cmd.Env = append(os.Environ(), "LATCHKEY_ENDPOINTS="+cluster.Endpoints()[0])
-		out, err := cmd.CombinedOutput()
-		require.NoError(b.t, err, string(out))
-	}
-	b.base = serve(b.t, cluster.Client(), console.Config{})
-	b.open("queue?name=mail&state=dead")
-	b.see("main", "the mail server is down")
-	b.illustrate("dead-letters")
-}
-
 // illustrate writes the open page to the manual's images. A long page ends after the last row or section that fits.
 func (b tab) illustrate(name string) {
-	const width, minHeight, maxHeight = 1280, 312, 860
+	const width, minHeight, maxHeight = 1280, 580, 900
 	b.do(chromedp.EmulateViewport(width, maxHeight))
 	height := eval[int64](b, `Math.ceil(Math.max(...[...document.querySelectorAll('main section, main tbody tr')]
 		.map(e => e.getBoundingClientRect().bottom + (e.matches('tr') ? 0 : 14))
