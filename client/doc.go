@@ -1,6 +1,6 @@
 // Package client is a typed client for Latchkey and for any other server with the etcd v3 API.
 //
-// A [Client] is safe for concurrent use. Create one with [New] and share it:
+// A [Client] is safe for concurrent use. Create one and share it:
 //
 //	c, err := client.New(client.Config{Endpoints: []string{"10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"}})
 //	if err != nil {
@@ -8,61 +8,120 @@
 //	}
 //	defer c.Close()
 //
-// The main entry points are:
-//   - [Client.Get], [Client.Put] and [Client.Delete] read and write keys.
-//   - [Client.Txn] builds a transaction by hand; [Client.Update] builds one from what a function reads and writes.
-//   - [Client.Watch] follows changes.
-//   - [Client.Session] keeps a lease alive.
-//   - [Typed] stores values of one Go type under a prefix.
-//   - [Client.Namespace] confines a client to a prefix.
+//	if _, err := c.Put(ctx, "greeting", []byte("hello")); err != nil {
+//		return err
+//	}
+//	kv, err := c.GetOne(ctx, "greeting")
+//	if err != nil {
+//		return err
+//	}
+//	fmt.Printf("%s\n", kv.Value) // hello
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/client.md.
-// Some names are only for the recipes, and are listed below.
+//
+// # Entry points
+//
+// Most programs need only these names:
+//   - Connect: [New] creates a client, and [Client.Close] shuts it down.
+//   - Read and write keys: [Client.Get] reads a key or a range of keys, and [Client.GetOne] reads exactly one key.
+//     [Client.Put] writes a key, and [Client.Delete] deletes keys.
+//   - Change keys atomically: [Client.Update] runs your function, and commits the function's writes only if the keys
+//     that it has read are unchanged. With [Client.Txn], you write a transaction's conditions and operations yourself.
+//   - Follow changes: [Client.Watch] yields the changes to a key or a range of keys.
+//   - Store Go values: [NewTyped] returns a [Typed], which stores values of one Go type under a prefix.
+//   - Keep a key while the process lives: [Client.Session] returns a session, which is a lease that the client renews.
+//   - Keep applications apart: [Client.Namespace] returns a client that adds a prefix to all its keys.
+//
+// Locks, elections, queues, topics and barriers are called recipes. Each recipe is a separate package that uses a
+// Client.
+//
+// # Administrative methods
+//
+// These methods of [Client] are for tools that operate a cluster. An application can skip them in the index:
+//   - Members (the servers of the cluster): [Client.Members], [Client.KnownMembers], [Client.AddMember],
+//     [Client.UpdateMember], [Client.PromoteMember], [Client.RemoveMember], [Client.MoveLeader], [Client.Status],
+//     [Client.MemberStatus].
+//   - Maintenance: [Client.Snapshot], [Client.Compact], [Client.Defragment], [Client.HashKV], [Client.Alarms],
+//     [Client.Disarm], [Client.Leases].
+//   - Quotas: [Client.Usage], [Client.Quotas], [Client.QuotasOf], [Client.SetQuota], [Client.RemoveQuota].
+//   - Authentication: [Client.AuthStatus], [Client.EnableAuth], [Client.DisableAuth].
+//   - Users: [Client.Users], [Client.AddUser], [Client.AddUserWithoutPassword], [Client.DeleteUser],
+//     [Client.ChangePassword], [Client.UserRoles], [Client.GrantRole], [Client.RevokeRole].
+//   - Roles: [Client.Roles], [Client.AddRole], [Client.DeleteRole], [Client.Permissions], [Client.GrantPermission],
+//     [Client.RevokePermission].
+//
+// # Names for the recipes
+//
+// The following names are exported because the recipes, which are separate packages, need them. You can skip these
+// names unless you write a recipe of your own. They stay backward compatible, like all other exported names.
+//   - Shutdown: [Session.Hold], [Session.Enter], [Session.LeaseContext], [Session.RenewalContext],
+//     [Session.LeaseRemaining], [Session.HoldersFinishWithin], [Session.HoldersDelayRevocation], [Client.Closing],
+//     [Client.Cleanup], [Client.Go].
+//   - State that calls share: [Local], [TxLocal].
+//   - Transactions that a recipe shares with its caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In],
+//     [Compare.AsHold], [Tx.StageLate], [LateWrite], [Tx.Contends], [Tx.CheckReads], [Tx.Drains].
+//   - Recovery from a lost lease or a full store: [Session.Doubt], [WithReserve], [WithoutReserve].
+//   - Reports to hooks: [Client.Hooks], [OutcomeOf], [hooks.Set.Start], [hooks.Set.Report], [hooks.Set.Announce].
 //
 // # Guarantees
 //
-// These add to the guarantees of the store, and have the same assumptions; see [docs/guarantees.md].
+// The client adds the following guarantees to those of the store. They rest on the same assumptions as the store's
+// guarantees; see [docs/guarantees.md].
 //
-//   - Unknown outcomes: a write whose outcome is unknown returns [ErrUncertain].
-//   - One cluster: a client uses one cluster. By itself it moves only when a majority of its endpoints, and all that
-//     respond, belong to a new one.
-//   - Fallback and pinning: a client uses an advertised URL only with proof of the same cluster, and a pinned client
-//     uses no other cluster.
-//   - Reads of earlier states: a serializable or historical read shows exactly one revision.
-//   - Resumed loops: a second loop over the same watch skips no event silently.
-//   - Watches of etcd's clients: they too resume an interrupted watch without loss, if their login and permissions are
-//     valid by then.
-//   - Typed writes: typed reads return what a typed write has acknowledged.
-//   - Keys of recipes: typed values and caches neither show nor harm the keys of locks and elections.
-//   - Slow members: a lease that is being renewed does not expire because a disk stalls or a member is slow to apply
-//     writes.
-//   - Lease expiry: a lease's keys are deleted in one revision.
-//   - Suspension: on a machine that was suspended past a session's deadline, the session and its holders' contexts end
-//     within 250 ms of waking.
-//   - Failed grants: a failed [Client.Grant] or [Client.NewSession] leaves no lease. If it may have created one, the
-//     client revokes that in the background.
+//   - Unknown outcomes: if the client cannot tell whether a write was applied, the call returns [ErrUncertain].
+//   - One cluster: a client uses one cluster at a time. It switches to a new cluster by itself only if a majority of
+//     its endpoints belong to the new cluster, and so do all endpoints that respond.
+//   - Fallback and pinning: when its endpoints fail, a client can fall back to the URLs that the members advertise. It
+//     uses such a URL only with proof that the URL leads to the same cluster. A client that is pinned to a cluster with
+//     Config.ClusterID uses no other cluster.
+//   - Reads of earlier states: a read with [Serializable] or [AtRevision] shows the keys as they were at exactly one
+//     revision.
+//   - Resumed loops: if you leave the loop over a watch and later loop over the same watch again, the second loop skips
+//     no event without reporting an error.
+//   - Watches of etcd's clients: when a Latchkey member interrupts a watch of one of etcd's clients, that client also
+//     resumes the watch without losing an event. Its login and permissions must be valid when it resumes.
+//   - Typed writes: if a write through [Typed] succeeds, reads through Typed return the value that was written.
+//   - Keys of recipes: locks and elections can have their keys under the prefix of a Typed or of a cache (package
+//     recipes/cache). The Typed or the cache does not show those keys, and does not damage them.
+//   - Slow members: as long as a lease is being renewed, neither a stalled disk nor a member that is slow to apply
+//     writes makes the lease expire.
+//   - Lease expiry: when a lease expires, all its keys are deleted in one revision.
+//   - Suspension: if a session's deadline passes while the machine is suspended, the session ends within 250 ms after
+//     the machine wakes. The contexts of the locks and other work in that session end within the same time.
+//   - Failed grants: a [Client.Grant] or [Client.NewSession] that fails leaves no lease behind. If the failed call may
+//     have created a lease, the client revokes that lease in the background.
 //
-// These hold for the functions and handles of all recipes:
+// The next guarantees apply to all recipes. A handle is the value that a recipe returns for something that you hold,
+// such as a lock or a job. A holder is the code that uses a handle, or a function that a recipe runs for you.
 //
-//   - Notice of a loss: a holder's context ends with the cause when its lock is lost.
-//   - Giving up a handle: a handle can be given up with any context, also its own or one that has ended. A directly
-//     deferred call, such as Ack, does not report work as finished during a panic.
-//   - Shutdown: on a healthy cluster, functions and handlers have a TTL after [Client.Close] before the next holder
-//     starts. The program may cancel, close the client, stop an embedded member and return in any order. Such a stop
-//     counts as no crash: it starts no lock delay, and costs no job or message an attempt.
-//   - Faulty functions: an error of a function that a recipe runs is returned or logged. A function that hangs is
-//     logged, and Run never calls one in a tight loop.
+//   - Notice of a loss: when a lock is lost, its holder's context ends, and context.Cause returns the reason.
+//   - Giving up a handle: a call that gives up a handle, such as Release or Ack, accepts any context. That includes the
+//     handle's own context, and a context that has ended. If such a call is deferred directly, as in "defer
+//     d.Ack(ctx)", and runs during a panic, it does not report the work as finished.
+//   - Shutdown: after [Client.Close] is called, running functions and handlers have one session TTL to return before
+//     the next holder starts, provided that the cluster is healthy. To shut down, a program may cancel its contexts,
+//     close the client, stop an embedded member and return, in any order. The recipes do not treat such a shutdown as a
+//     crash. So a lock with lock.WithDelay passes on without its delay, and an interrupted job or message does not use
+//     up one of its attempts.
+//   - Faulty functions: if a recipe runs your function and the function returns an error, the recipe returns or logs
+//     that error. If the function hangs, the recipe logs that. A recipe's Run method never calls your function in a
+//     tight loop.
 //
 // # Outcomes
 //
 // A failed call returns an [*Error]. A write has one of three outcomes:
 //
-//	no error          it was applied exactly once
-//	ErrUncertain      it may have been applied, may be applied later, or may never be
-//	any other error   it was not applied and will not be
+//	no error          the write was applied exactly once
+//	ErrUncertain      the write may have been applied, may be applied later, or may never be
+//	any other error   the write was not applied and will not be
 //
-// The client retries a request only if the previous attempt was certainly not applied, or if repeating it is harmless.
-// The first matching row classifies a failure:
+// Grant, Revoke, Compact, and Update with [ExactlyOnce] find out by themselves whether an uncertain write was applied.
+// They return [ErrUncertain] only if they run out of time. After any other write returns ErrUncertain, the caller must
+// find out what happened, for example by reading the key. Such a read is not final: if the write is still in flight, it
+// can be applied after the read.
+//
+// The client retries a request only if the previous attempt was certainly not applied, or if repeating the request is
+// harmless. The client classifies a failed attempt by the first row of this table that matches:
 //
 //	the request was never sent                              not applied; retried on another member
 //	"no leader", "not leader", "raft proposal dropped",
@@ -80,46 +139,52 @@
 //	Unavailable, Canceled, DeadlineExceeded, Internal,
 //	  Aborted, Unknown, DataLoss                            uncertain
 //
-// Where a write would be uncertain, a read is retried on another member, except after the code Unknown. Requests
-// require a leader, so a member without one rejects them at once instead of letting them time out.
+// If a read fails in a way that the table calls uncertain, the client retries the read on another member, unless the
+// gRPC code is Unknown. The client marks its requests as requiring a leader. A member that has no leader therefore
+// rejects them at once, instead of letting them time out.
 //
-// Grant, Revoke, Compact, and Update with [ExactlyOnce] resolve an uncertain outcome themselves, and return
-// [ErrUncertain] only if they run out of time. For other writes the caller must find out, for example by reading the
-// key. A request still in flight can be applied after such a read.
-//
-// An operation of a recipe has the same three outcomes, with these qualifications:
-//   - A run of the caller's function counts as an effect. So a lock's Do reports ErrUncertain if the function has run and
-//     the lock was then lost.
-//   - A lost session or a restore can undo an effect, even just before the call returns.
-//   - A batch's Start and AddAll consist of several operations. After an error, repeat the call to add the remaining jobs.
-//   - A rate limiter's call that fails grants no permit, but may have used one up.
+// An operation of a recipe has the same three outcomes as a write, with these qualifications:
+//   - Once a recipe has run the caller's function, the operation has had an effect. So a lock's Do returns ErrUncertain
+//     if the function has run and the lock was then lost.
+//   - The effect of a successful operation can be undone if the session is lost or the cluster is restored from a
+//     backup. That can happen even just before the call returns.
+//   - In package recipes/batch, Start and AddAll each consist of several operations, so a failed call may have added
+//     only some of the jobs. Repeat the call to add the remaining jobs.
+//   - If a call to a rate limiter fails, the caller gets no permit, but the call may still have used one up.
 //
 // # Requests and waits
 //
-// Each call that reaches the cluster, here and in the recipes, is one of two kinds, and its comment says which:
+// Each call that reaches the cluster, in this package and in the recipes, is either a request or a wait. The call's
+// comment says which:
 //
-//	a request   gets Config.RequestTimeout if its context has no deadline
-//	a wait      lasts until its context ends, also through an outage
+//	a request   times out after Config.RequestTimeout if its context has no deadline
+//	a wait      keeps waiting until its context ends, even during an outage
 //
-// Both return at once when their context ends, and clean up in the background. errors.Is then matches the context's
-// error and its cause, and after a request's deadline also [ErrUnavailable]. [IsTransient] reports whether starting over
-// can succeed. The reads of a [Tx] belong to its Update, or are requests with the context of Begin.
+// Both kinds of call return at once when their context ends, and clean up in the background. With errors.Is, the
+// returned error then matches the context's error and the context's cause. If a request has reached its deadline, the
+// error also matches [ErrUnavailable]. [IsTransient] reports whether starting over can succeed after an error.
 //
-// The client's next call on a recipe's name waits for the cleanup of a call that was given up, so a retry is never
-// refused by its own first attempt, or queued behind it.
+// If a call to a recipe returns because its context has ended, the client's next call on the same name (the same lock,
+// for example) waits until the first call's cleanup has finished. So a retry is never refused because of its own first
+// attempt, and is never queued behind that attempt.
 //
-// With a context that has ended, Release waits for up to a second, and not at all in a known outage. A delivery whose
-// own context has ended can no longer be completed: Ack says so, and its job runs again.
-//
-// [Client.HashKV], [Client.Defragment] and [Client.Compact] with [Physical] are long requests: their time grows with the
-// store. Unless the context has a deadline or Config.RequestTimeout is set, they last as long as the member works on them
-// and responds to health checks.
+// Some calls have rules of their own:
+//   - The reads of a [Tx] inside [Client.Update] are part of that Update request. In a Tx from [Client.Begin], each
+//     read is a separate request, and uses the context that was passed to Begin.
+//   - If you pass a context that has already ended to a handle's Release, Release still waits up to a second for the
+//     cluster. It does not wait at all if the client knows that there is an outage.
+//   - A delivery (the handle of a job that was taken from a queue) cannot be completed once the delivery's own context
+//     has ended. Its Ack then returns an error, and the job runs again.
+//   - [Client.HashKV], [Client.Defragment], and [Client.Compact] with [Physical] are long requests: the larger the
+//     store, the longer they take. They time out only if their context has a deadline or you have set
+//     Config.RequestTimeout. Otherwise they last as long as the member works on them and responds to health checks.
 //
 // # Sessions and trust
 //
-// A [Session] is a lease that the client renews. It tells the program whether the keys attached to the lease certainly
-// still exist. If a renewal sent at time t0 is acknowledged, the lease cannot expire before t0 + TTL, however late the
-// response arrives:
+// A [Session] is a lease that the client renews. The session tells the program whether it can be certain that the
+// lease, and so the keys attached to it, still exist. Suppose that the client sends a renewal at time t0, and the
+// cluster acknowledges it. The lease then cannot expire before t0 + TTL (its time to live), however late the response
+// arrives. If no later renewal is acknowledged, the session goes through these states:
 //
 //	t0                  t0 + TTL/2          trust deadline   t0 + TTL
 //	|------ Active ------|------ Suspect ------|---- Lost ------|---->
@@ -127,203 +192,274 @@
 //
 //	trust deadline = t0 + TTL - TTL/1000 - stop time
 //
-// TTL/1000 allows for clock drift, and the stop time is explained under "Stopping". With the default TTL of 10 s, the
-// deadline is 7.99 s after t0. At the deadline, or when the server reports that the lease is gone, the session is
-// [Lost] for good, and its context ends with a [*SessionError]. From t0 + TTL on, the client revokes the lease as soon
-// as it reaches the cluster and the session's functions have stopped, so that the keys do not block other clients.
+// The trust deadline is the time at which the client stops relying on the lease. In its formula, TTL/1000 allows for
+// clock drift, and the stop time is the time that the program gets to stop its work (see "Stopping"). With the default
+// TTL of 10 s, the trust deadline is 7.99 s after t0.
 //
-// The session is Suspect after TTL/2 or after three quarters of the time until the deadline, whichever is sooner. With
-// a TTL of 10 s and a stop time of 5 s, that is after 3.7 s.
+// A [Suspect] session is at risk, but can still recover. A session becomes Suspect after TTL/2, or after three quarters
+// of the time from t0 to the trust deadline, whichever is sooner. For example, with a TTL of 10 s and a stop time of
+// 5 s, the session becomes Suspect 3.7 s after t0.
 //
-// The expiry has no upper bound. A new leader restarts every lease's timer, so each change of leader can add a full TTL
-// to the lease of a dead process.
+// A session becomes [Lost] at the trust deadline, or when the server reports that the lease is gone. A lost session
+// never recovers, and its context ends with a [*SessionError]. If the lease may still exist, the client later revokes
+// it, so that the lease's keys do not block other clients. It does so as soon as t0 + TTL has passed, the cluster is
+// reachable, and the functions that recipes run in the session have stopped.
 //
-// Renewals are sent every TTL/6, or up to 10 % sooner. One that is not acknowledged within TTL/8 (200 ms to 1 s) is sent
-// to another member, so the failure of one member does not make a session [Suspect].
+// The client sends a renewal every TTL/6, or up to 10 % sooner. If a renewal is not acknowledged within TTL/8 (at least
+// 200 ms, at most 1 s), the client sends it to another member. So the failure of one member does not make a session
+// Suspect.
 //
-// The monotonic clock can stop while a machine is suspended. If the wall clock gets ahead of it by more than TTL/20
-// or 250 ms, the session becomes Suspect, [Session.Remaining] subtracts the difference, and a renewal is sent at once.
-// Only its acknowledgement makes the session [Active] again. If the difference carries it past the deadline, the
-// session is Lost within 250 ms of waking. A wall clock that is set forward has the same effect.
+// A lease can expire much later than t0 + TTL, and there is no upper bound. A new leader of the cluster restarts every
+// lease's timer, so each change of leader can add a full TTL to the lease of a dead process.
 //
-// A process can always be paused between a check and the write that relies on it. To be safe against that, write in a
-// guarded transaction ([Client.Guarded], [Tx.Require]), or have the external resource check a fencing token.
+// A process can always be paused after it has checked its session, and before it makes a write that relies on the
+// check. To be safe against such a pause, write in a guarded transaction ([Client.Guarded], [Tx.Require]), which
+// commits only if a condition such as "I still hold the lock" is true. For a resource outside the cluster, have that
+// resource check a fencing token.
 //
-// # Failover
-//
-// The client connects to every endpoint and uses one until it fails. Once it has made enough writes, it looks for the
-// leader and sends writes there. After 32 writes within a second to a Latchkey cluster, reads and watches go to the
-// leader too.
-//
-// The client moves to another endpoint when:
-//   - the connection breaks, or the member reports that it has no leader;
-//   - sent data is not acknowledged for 2 s, on systems with TCP_USER_TIMEOUT;
-//   - the member is silent for 1 s with a request in flight (2 s with only streams), and then does not respond to a
-//     health check within 1 s;
-//   - the leader does not respond to a write, and the other members have elected a new one.
-//
-// A lost connection is redialed after 20 ms, and then at least four times a second. If no member is reachable, a call
-// waits for one until its context ends, and the error gives the reason for each endpoint.
-//
-// Every 5 s, and after each failure, the client checks that a member serves linearizable requests (MemberList and
-// Status). If none has for about a second while calls or streams are failing, the client:
-//   - resolves and dials its endpoints again, because an address may be a load balancer with a healthy member behind
-//     it. It keeps a connection on which renewals work;
-//   - falls back to the client URLs that the voting members advertise, until a configured endpoint works again. It
-//     skips URLs without TLS if a configured endpoint has TLS, and loopback URLs unless a configured endpoint is one.
-//     It uses a URL only with proof of the same cluster: its identity, or else the lease of a live session.
-//     Config.DisableFallback turns this off.
-//
-// After two seconds the client logs "cluster lost" with the reason, [Client.Trouble] returns that reason, and watches
-// call [OnTrouble]. It logs "cluster regained" when the outage ends. [Client.SetEndpoints] replaces the endpoints of a
-// running client.
-//
-// Behind an HTTP proxy, which it recognizes by a Server, Via or Date response header, the client sends each request as
-// its own RPC instead of on a shared stream. See [Proxies].
-//
-// # One cluster
-//
-// A client uses the endpoints of one cluster only. It checks every connection before its first request, and then every
-// 30 s, or every 5 s while it is in use. An endpoint leads to another cluster if the cluster id or Latchkey's random
-// identity differs, if the revision or the raft index has gone back or jumped, or if its history does not match that of
-// the other endpoints. The client logs "not using an endpoint", names it in errors, and sends it no caller's request.
-//
-// At its start the client asks all endpoints, and waits up to a second for those that are still connecting, or 250 ms once a
-// majority is connected. If the endpoints belong to different clusters, calls fail with [ErrUnavailable] and the two
-// endpoints until that is corrected.
-//
-// A restore, a forced start and a rollback of the data each make a new cluster. The client moves to it only when a
-// majority of its endpoints, and all that respond, belong to it, or when [Client.SetEndpoints] has replaced them all.
-// Until then, calls that its own cluster cannot serve fail with ErrUnavailable and the reason for each endpoint. A
-// member that responds without a leader also keeps the client from moving.
-//
-// When it moves, sessions and watches end with [ErrClusterChanged] before any result from the new cluster is returned,
-// and [Client.Epoch] increases. The recipes reload their state. A program that keeps revisions uses [Txn.InEpoch].
-//
-// A client with one endpoint follows wherever that leads, unless Config.ClusterID pins it. A pin from Latchkey,
-// "<id>/<identity>", accepts only that cluster, and no endpoint that hides the identity. A pin from etcd, "<id>",
-// accepts any cluster with that id at the start, and afterwards only a history that continues the known one.
-//
-// # Clusters without an identity
-//
-// etcd has no identity, its gRPC proxy hides Latchkey's, and Latchkey has none below cluster version 3. Clusters with
-// the same flags also share their id, so give each its own initial cluster token.
-//
-// There the client compares revisions, raft indexes and member lists between endpoints, and looks for the lease of one
-// of its sessions. It needs no permission for that. These checks have limits:
-//   - A client without a session does not fall back to advertised URLs.
-//   - The client can mistake a cluster with the same id for its own. That takes three conditions: the cluster has
-//     passed the known revision and raft index, no other endpoint can be compared with it, and the client has no
-//     session or only one endpoint.
-//   - With several endpoints, it can report ErrClusterChanged if its lease was revoked while all were disconnected.
-//   - A pinned client refuses an etcd member that starts without its data, until the data is back. It can mistake that
-//     member for its own if other clients write to it until it passes the known revision and raft index.
-//
-// # Watches
-//
-// [Client.Watch] yields each event once and in order, and resumes from its last revision after a lost connection. If
-// the next events have been compacted, it ends with a [*CompactedError]. To read and then follow without a gap, call
-// Get and watch from the result's Revision + 1. Calling Watch, then Get, and then looping also misses nothing, but may
-// yield changes that the read has seen.
-//
-// A client's watches share one stream. The client requests progress on it every 30 s, so that a watch on an idle key
-// does not fall behind compaction and a silent member is detected. A slow loop buffers up to 4 MiB of events; then its
-// watch is paused until the loop catches up. Old versions of etcd and its gRPC proxy cannot report progress on request;
-// see [Client.ProgressErr].
+// The monotonic clock can stop while a machine is suspended, so the client also reads the wall clock. If the wall clock
+// gets ahead of the monotonic clock by more than TTL/20 or 250 ms, whichever is less, the client assumes that the
+// machine was suspended for that long. Setting the wall clock forward has the same effect. After such a suspension:
+//   - The session becomes Suspect, and [Session.Remaining] subtracts the time of the suspension.
+//   - The client sends a renewal at once. The session becomes [Active] again only when that renewal is acknowledged.
+//   - If the trust deadline has passed during the suspension, the session becomes Lost within 250 ms after the machine
+//     wakes.
 //
 // # Stopping
 //
-// The next holder of a lock, leadership, job or message starts only when the last one has finished, or has had the
-// session's stop time since its context ended. The stop time is a fifth of the TTL, at most 5 s: 2 s by default. A program
-// that needs longer sets Config.SessionStopTime or [SessionStopTime], and raises the TTL with it: a session survives an
-// outage of about five sixths of its TTL less the stop time.
+// When a holder must give up a lock, leadership, job or message, its context ends. The session's stop time is how long
+// the holder then has to stop its work. The next holder starts only when the previous holder has finished, or when the
+// stop time has passed since the previous holder's context ended.
 //
-// After the trust deadline, the client keeps trying to renew the lease until the session's holders have finished, at most
-// for a TTL. A holder is a function or handler that a recipe is running, or a handle that is not released: a lock, a
-// leadership, a barrier's party, a gate, a delivery. If the client reconnects before the lease expires, the next holder thus
-// waits for them. The session stays lost. A wait for a holder that runs out is logged.
+// A holder is a function or handler that a recipe is running, or a handle that has not been released. Such a handle can
+// be a lock, a leadership, a party or gate of package recipes/barrier, or the delivery of a job or message.
 //
-// The rule holds for every end that the process causes or can foresee: the trust deadline, a Close, a drain, a timeout, a
-// preemption or a failed health check. It cannot hold when an operator breaks a lock or revokes a lease, or while the
-// process is paused. Only a guarded transaction or a fencing token protects against those.
+// By default, the stop time is a fifth of the session's TTL, and at most 5 s. With the default TTL, it is 2 s. A
+// program that needs longer to stop sets Config.SessionStopTime or [SessionStopTime]. Raise the TTL too, because a
+// longer stop time shortens the outage that a session survives. With the default TTL and stop time, a session survives
+// an outage of 6 s; [docs/concepts.md] has the formula for other values.
+//
+// A holder gets the stop time whenever its own process causes or can foresee the end of its work. That covers the
+// session's trust deadline, a Close, the drain of a worker, a timeout, the preemption of a leader and a failed health
+// check. A holder gets no stop time if an operator breaks its lock or revokes its lease, or if its process is paused.
+// In those cases, only a guarded transaction or a fencing token keeps the old holder from doing damage.
+//
+// After the trust deadline, the client keeps trying to renew the lease until the session's holders have finished, for
+// at most one TTL. So if the client reconnects before the lease expires, the next holder waits for those holders. The
+// session stays lost even if such a renewal succeeds. If a holder has still not finished when the client stops waiting
+// for it, the client logs a warning.
 //
 // # After a lost session
 //
-// A loss counts as a crash, so it starts a lock delay. Release a handle when its work has stopped, even if it is lost: one
-// that is never released delays its successor until a TTL after the loss. [Client.Close] and [Session.Close] wait for a
-// handle only until one stop time after the loss.
+// The recipes treat a lost session like a crash of the process. For example, a lock with lock.WithDelay stays
+// unavailable for its delay.
 //
-// While it keeps a lease for one holder, after a loss or in Close, the client deletes the keys of the session's
-// finished holders and waiters. After a loss, a lock, a leadership, a party's slot or a gate still passes on no sooner than
-// its lease could have expired. A registration's key goes when it is closed, or after the stop time. A queue's worker is
-// one holder: its shards wait for its last handler or delivery. The key of a lock that starts its delay stays until the
-// revocation, as do a program's own keys.
+// Release a handle when its work has stopped, even if the handle's session is lost. If you never release the handle,
+// the next holder has to wait until one TTL after the loss. [Client.Close] and [Session.Close] do not wait that long
+// for an unreleased handle: they wait only until one stop time after the loss.
 //
-// On the default session, a waiter for a lock, permits or a leadership joins the end of the wait queue if the client
-// reconnects within a TTL of its last renewal. Otherwise it gets the recipe's ErrLost. It also gets that if a holder in
-// any lost session of the client needs more than a quarter of the stop time, because its caller may be that holder. A
-// waiter that joins again has a new session. If it relies on keys of its own on the old lease, pass that session with
-// the recipe's WithSession, so that the wait ends with it.
+// A call that is waiting for a lock, a semaphore's permits or a leadership can survive the loss of the client's default
+// session in an outage. The call gets a new session and joins the end of the wait queue, if both of these conditions
+// hold:
+//   - The client reconnects within one TTL of the lost session's last acknowledged renewal.
+//   - The holders in all of the client's lost sessions finish within a quarter of the stop time. The reason is that the
+//     waiting caller may itself be such a holder, for example of another lock, and needs the error to learn of that
+//     loss.
+//
+// If either condition fails, the waiting call returns the recipe's ErrLost. A caller may have attached keys of its own
+// to the old session's lease, and may not want to continue without them. In that case, pass the session to the recipe's
+// WithSession option, so that the wait ends when that session ends.
+//
+// After a loss, and during Close, one slow holder can make the client keep a lease that also has the keys of other
+// holders and waiters. So that those keys do not block other processes, the client deletes them separately once their
+// owners have finished. These rules apply:
+//   - After a loss, a lock, a leadership, a party's slot in a barrier, or a gate passes to the next holder no sooner
+//     than the lease could have expired.
+//   - The key of a service registration is deleted when the registration is closed, or after the stop time.
+//   - A queue's worker counts as one holder. It keeps all its shards of the queue until its last handler or delivery
+//     has finished.
+//   - If the loss starts a lock's delay (lock.WithDelay), the lock's key stays until the lease is revoked.
+//   - Keys that the program itself has attached to the lease also stay until the lease is revoked.
+//
+// # Watches
+//
+// [Client.Watch] yields each event once and in order. After a lost connection, the watch resumes from the last revision
+// that it has reached. If the cluster has already compacted (deleted) the next events, the watch ends with a
+// [*CompactedError].
+//
+// To read keys and then follow their changes without a gap, call Get, and watch from the result's Revision + 1. You can
+// also call Watch first, then call Get, and then loop over the watch. That order misses nothing either, but the watch
+// may yield changes that the result of Get already contains.
+//
+// A client's watches share one gRPC stream. Every 30 s, the client requests a progress notification on that stream,
+// which reports the revision that the watches have reached. These notifications keep a watch on an idle key from
+// falling behind compaction, and let the client detect a member that has stopped responding. Old versions of etcd, and
+// etcd's gRPC proxy, cannot report progress on request; see [Client.ProgressErr].
+//
+// If the loop over a watch is slow, the client buffers up to 4 MiB of events for it. The client then pauses that watch
+// until the loop catches up.
+//
+// # Failover
+//
+// The client connects to every endpoint, and uses one endpoint until that endpoint fails. A client that has made enough
+// writes looks for the cluster's leader, and then sends its writes directly to the leader. If a client makes 32 writes
+// to a Latchkey cluster within a second, it sends its reads and watches to the leader too.
+//
+// The client switches to another endpoint when:
+//   - the connection breaks, or the member reports that it has no leader;
+//   - TCP has not acknowledged sent data for 2 s, on systems that have TCP_USER_TIMEOUT;
+//   - the member sends nothing for 1 s while a request is in flight (or for 2 s while only streams are open), and then
+//     does not respond to a health check within 1 s;
+//   - the leader does not respond to a write, and the other members have elected a new leader.
+//
+// The client redials a lost connection after 20 ms, and then at least four times a second. If no member is reachable, a
+// call waits for a member until the call's context ends. The call's error then says why each endpoint failed.
+//
+// Every 5 s, and after each failure, the client checks that some member serves linearizable requests. The check uses
+// the RPCs MemberList and Status. If calls or streams are failing, and no member has passed the check for about a
+// second, the client takes two steps:
+//   - It resolves and dials its endpoints again, because an address may be a load balancer with a healthy member behind
+//     it. It does not replace a connection on which lease renewals still succeed.
+//   - It falls back to the client URLs that the voting members advertise, and uses them until a configured endpoint
+//     works again. Config.DisableFallback turns this step off.
+//
+// The client uses an advertised URL only with proof that the URL leads to the same cluster. The proof is the cluster's
+// identity (see "One cluster") or, if there is none, that the cluster has the lease of one of the client's live
+// sessions. If a configured endpoint uses TLS, the client skips advertised URLs without TLS. It also skips loopback
+// URLs, unless a configured endpoint is a loopback address.
+//
+// When no member has served the client for two seconds, the client reports an outage. It logs "cluster lost" with the
+// reason, [Client.Trouble] returns that reason, and each watch calls its [OnTrouble] function. When the outage ends,
+// the client logs "cluster regained". To replace the endpoints of a running client, call [Client.SetEndpoints].
+//
+// Behind an HTTP proxy, the client sends each request as a separate RPC, instead of sending many requests on one shared
+// stream. The client recognizes such a proxy by a Server, Via or Date header in the responses. See [Proxies].
+//
+// # One cluster
+//
+// A client uses the endpoints of one cluster only. It checks which cluster a connection leads to before it sends the
+// first request on that connection. It repeats the check every 30 s, or every 5 s while the connection is in use. The
+// client concludes that an endpoint leads to another cluster in any of these cases:
+//   - The cluster id differs from the one that the client knows.
+//   - The cluster's identity differs. The identity is a random value that a Latchkey cluster has in addition to its id.
+//   - The revision or the raft index is lower than one that the client has seen, or the revision has risen by more than
+//     the new raft entries can explain.
+//   - The endpoint's history does not match the history of the other endpoints.
+//
+// The client sends none of the program's requests to an endpoint that leads to another cluster. It logs "not using an
+// endpoint", and names that endpoint in its errors.
+//
+// A new client asks all its endpoints which cluster they belong to. It waits up to a second for endpoints that are
+// still connecting, or only 250 ms once a majority of the endpoints is connected. If the endpoints belong to different
+// clusters, calls fail with [ErrUnavailable] until that is corrected. The error names two endpoints that disagree.
+//
+// A cluster counts as a new cluster after it was restored from a backup, started with --force-new-cluster, or had its
+// data rolled back. The client switches to the new cluster only in these two cases:
+//   - A majority of the client's endpoints belong to the new cluster, and so do all endpoints that respond. A member
+//     that responds but has no leader also prevents the switch.
+//   - [Client.SetEndpoints] has replaced all of the client's endpoints.
+//
+// Until the client switches, any call that the old cluster cannot serve fails with ErrUnavailable, and the error says
+// why each endpoint cannot be used.
+//
+// When the client switches to a new cluster, its sessions and watches end with [ErrClusterChanged], and [Client.Epoch]
+// increases. The sessions and watches end before any call returns a result from the new cluster. The recipes then
+// reload their state. Revisions of the old cluster mean nothing in the new one, so a program that remembers revisions
+// should use [Txn.InEpoch] in the transactions that compare them.
+//
+// A client with only one endpoint switches to whichever cluster that endpoint leads to, unless Config.ClusterID pins
+// the client to one cluster. The value of ClusterID has two forms:
+//   - "<id>/<identity>" is the form for Latchkey. The client accepts only that cluster, and refuses any endpoint that
+//     hides the cluster's identity.
+//   - "<id>" is the form for etcd. At its start, the client accepts any cluster with that id. Afterwards it accepts a
+//     cluster only if that cluster's history continues the history that the client has seen.
 //
 // # Quotas and the reserve
 //
-// The store has a quota, and a prefix can have one ([Client.SetQuota]). A write that does not fit fails with
-// [ErrNoSpace] and changes nothing. A full store raises the NOSPACE alarm. A full prefix raises no alarm: only writes
-// that would grow the prefix are refused, and a transaction counts as a whole. Prefixes may nest, and a key counts for
-// each prefix that covers it.
+// The store has a quota, which limits its size. A key prefix can have a quota too ([Client.SetQuota]). A write that
+// would exceed a quota fails with [ErrNoSpace] and changes nothing. A full store raises the NOSPACE alarm.
 //
-// Above each quota, Latchkey has a reserve of a tenth of the quota, and at least 4 MiB. etcd has no reserve. Sessions,
-// locks, elections, registrations, memberships, partitioners, workers and consumer groups write from the reserve. These
-// writes do not, unless their context has [WithReserve]: a lock holder's own writes, even if they are fenced; plain
-// leases; persistent keys; and barriers. etcd's clients get no reserve, so a full store grants them no new lease.
+// A full prefix raises no alarm, and the cluster refuses only the writes that would make the prefix larger. For a
+// transaction, the combined effect of all its operations counts. Prefixes with quotas may be nested, and a key counts
+// toward the quota of every prefix that it begins with.
+//
+// Above each quota, Latchkey allows some extra space, called the reserve. The reserve is a tenth of the quota, and at
+// least 4 MiB. Sessions, locks, elections, service registrations, queue workers and consumer groups may use the
+// reserve, so they keep working when the quota is reached. So may the memberships and partitioners of package
+// recipes/membership. etcd has no reserve.
+//
+// The following writes use the reserve only if their context comes from [WithReserve]:
+//   - the writes that a program makes while it holds a lock, even in a transaction that the lock guards;
+//   - grants of plain leases, which do not belong to a session;
+//   - the writes of a Persistent, which is a key that package recipes/cache maintains;
+//   - the writes of barriers.
+//
+// etcd's clients cannot use the reserve, so a full store grants them no new lease.
 //
 // Without authentication, one program can use up the store's whole reserve. With authentication, all users share one
-// half of it, and each user has an equal part of the other half. On a full etcd, or once the reserve is used up, new
-// locks, campaigns and registrations fail with ErrNoSpace. A leader or a service instance then cannot record its
-// failure either, so the console may miss that failure.
+// half of the reserve, and each user has an equal part of the other half. Once the reserve is used up, or when an etcd
+// cluster is full, new locks, election campaigns and service registrations fail with ErrNoSpace. A leader or a service
+// instance that fails then cannot store a record of its failure, so Latchkey's web console may not show that failure.
 //
-// The reserve of a prefix is not divided among users. Its last quarter is only for keys with a lease, so locks,
-// elections, registrations and OncePer keep working after workers have stopped. A new semaphore is then refused,
-// because the key with its limit has no lease. If a prefix's quota is set below the present usage, the reserve begins
-// at that usage, so a queue can still drain.
+// The reserve of a prefix is not divided among users. The last quarter of a prefix's reserve is only for keys that have
+// a lease. So locks, elections, service registrations and a lock's OncePer keep working after workers have stopped for
+// lack of space. A new semaphore cannot use that last quarter and is refused, because the key that stores its limit has
+// no lease.
 //
-// # Old versions of etcd
-//
-// The client logs each of these limitations once to Config.Logger:
-//   - Before 3.4.31 and 3.5.13, progress that a client requests overtakes events, or stops. The client ignores that
-//     progress, so watches lose no event, and [Client.ProgressErr] names the version.
-//   - Before 3.4.36 and 3.5.18, a watch that starts exactly at the revision of a compaction can miss a delete at that
-//     revision.
-//   - Before 3.6, Status reports no quota, so queues and topics can fill the store.
-//
-// The first two are logged within 30 s of starting a watch, when the client first requests progress. The third is
-// logged at the first enqueue or publish.
-//
-// Where the client cannot request progress, which is also the case behind etcd grpc-proxy, an idle watch advances only
-// with etcd's periodic notification. That comes every 10 minutes by default, and only to a watch with [WithProgress].
-// The consequences are:
-//   - After a lost connection, a watch ends with [ErrCompacted] more often. The recipes then read again.
-//   - A cache's Sync and WaitRev read the whole prefix again when the latest writes were to other keys. That takes at
-//     least 150 ms, and the cache's Events yields Resynced.
-//   - A healthy cache's Stale grows up to the interval of the notifications.
-//
-// # Names for the recipes
-//
-// These names are exported only because the recipes are other packages. They stay compatible like all others, but a
-// program needs them only to write a recipe of its own:
-//   - Shutdown: [Session.Hold], [Session.Enter], [Session.LeaseContext], [Session.RenewalContext], [Session.LeaseRemaining],
-//     [Session.HoldersFinishWithin], [Session.HoldersDelayRevocation], [Client.Closing], [Client.Cleanup], [Client.Go].
-//   - State that calls share: [Local], [TxLocal].
-//   - Transactions shared with a caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In], [Compare.AsHold],
-//     [Tx.StageLate], [LateWrite], [Tx.Contends], [Tx.CheckReads], [Tx.Drains].
-//   - Recovery: [Session.Doubt], [WithReserve], [WithoutReserve].
-//   - Reports to hooks: [Client.Hooks], [OutcomeOf], [hooks.Set.Start], [hooks.Set.Report], [hooks.Set.Announce].
+// If you set a prefix's quota below the prefix's present usage, the reserve is counted from that usage instead of from
+// the quota. So the workers of a queue under that prefix can still finish its jobs.
 //
 // # Limits
 //
-// A client has at most 64 endpoints, 1,000 sessions and 250,000 watches. It starts no goroutine for a request, and
-// [Client.Close] waits for all of its background goroutines.
+// A client has at most 64 endpoints, 1,000 sessions and 250,000 watches. The client does not start a goroutine for each
+// request. [Client.Close] waits for all of the client's background goroutines.
+//
+// # Old versions of etcd
+//
+// Old versions of etcd have the following limitations. The client logs each of them once to Config.Logger.
+//   - Before etcd 3.4.31 and 3.5.13, a progress notification that a client has requested can arrive before earlier
+//     events, or the notifications can stop. The client ignores these notifications, so watches lose no event.
+//     [Client.ProgressErr] returns an error that names the etcd version.
+//   - Before etcd 3.4.36 and 3.5.18, a watch that starts exactly at the revision of a compaction can miss a delete at
+//     that revision.
+//   - Before etcd 3.6, the Status RPC does not report the quota. Queues and topics then cannot tell that the store is
+//     nearly full, and can fill it.
+//
+// The client logs the two limitations of watches when it first requests a progress notification, which is within 30 s
+// of starting a watch. It logs the missing quota when the program first enqueues a job or publishes a message.
+//
+// On etcd before 3.4.31 and 3.5.13, and behind etcd grpc-proxy, the client cannot request progress notifications. A
+// watch on idle keys then learns of newer revisions only from the notification that etcd sends periodically. etcd sends
+// that notification every 10 minutes by default, and only to a watch that has [WithProgress]. The consequences are:
+//   - After a lost connection, a watch is more likely to end with [ErrCompacted]. The recipes handle that error by
+//     reading their keys again.
+//   - In package recipes/cache, Sync and WaitRev read the cache's whole prefix again if the latest writes were to keys
+//     outside that prefix. Such a call takes at least 150 ms, and the cache's Events method yields Resynced.
+//   - The duration that a cache's Stale method returns can grow to the interval between the notifications, even if the
+//     cache is healthy.
+//
+// # Clusters without an identity
+//
+// The client normally recognizes its cluster by Latchkey's random identity (see "One cluster"). That identity is
+// missing in three cases: on etcd, behind etcd's gRPC proxy, and on a Latchkey cluster whose cluster version (its data
+// format) is below 3. The cluster id alone is not enough, because clusters that were started with the same flags have
+// the same id. So give each such cluster its own initial cluster token.
+//
+// Without an identity, the client compares the revisions, raft indexes and member lists that its endpoints report. It
+// also checks that the cluster has the lease of one of the client's sessions. These checks need no permission, but they
+// have limits:
+//   - A client that has no session does not fall back to the URLs that the members advertise.
+//   - The client can mistake another cluster with the same id for its own, but only if three conditions all hold.
+//     First, the other cluster's revision and raft index have passed those that the client has seen. Second, the client
+//     has no other endpoint that it can compare with that cluster. Third, the client has no session, or has only one
+//     endpoint.
+//   - A client with several endpoints can report ErrClusterChanged although the cluster is the same. That can happen if
+//     the client's lease was revoked while all its endpoints were disconnected.
+//   - If an etcd member starts without its data, a client with Config.ClusterID refuses that member until the data is
+//     back. However, other clients may write to the empty member until its revision and raft index pass those that the
+//     pinned client has seen. The pinned client can then mistake that member for its own cluster.
 //
 // [docs/guarantees.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/guarantees.md
+// [docs/concepts.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/concepts.md
 // [Proxies]: https://github.com/latchkey-go/latchkey/blob/main/docs/etcd.md#proxies
 package client
