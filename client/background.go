@@ -2,9 +2,11 @@ package client
 
 import "context"
 
-// Go runs f on a goroutine that [Client.Close] waits for. Recipes use it for work that outlives a call, such as deleting a
-// key after its deadline. The context of f ends with the cause [ErrClosed] when the client is closed; f must then return,
-// and must not call Close itself. If the client is closed already, Go returns ErrClosed and does not call f.
+// Go runs f on a goroutine that [Client.Close] waits for. It is for authors of recipes; most programs do not need it.
+//
+// A recipe uses it for work that outlives a call, such as deleting a key after the call's deadline. The context of f
+// ends with the cause [ErrClosed] when the client is closed; f must then return, and must not call Close itself. If the
+// client is closed already, Go returns ErrClosed and does not call f.
 func (c *Client) Go(f func(ctx context.Context)) error {
 	if !c.core.start(func() { f(c.core.ctx) }) {
 		return &Error{Op: "start background work", Kind: ErrClosed}

@@ -224,19 +224,26 @@ func (co *core) heldKeys(ctx context.Context, sessions []*Session) (keys []strin
 	return keys
 }
 
-// LeaseContext is for recipes, which use it to give up the session's keys. It ends with [Session.Context], except in
-// [Client.Close], where it lasts until the revocation or the trust deadline.
+// LeaseContext returns the context in which a recipe gives up the session's keys. It is for authors of recipes; most
+// programs do not need it.
+//
+// The context ends with [Session.Context], except in [Client.Close], where it lasts until the revocation or the trust
+// deadline.
 func (s *Session) LeaseContext() context.Context { return s.leaseCtx }
 
-// Cleanup is for recipes, which call it before they give up keys. [Client.Close] then waits for done, which must be called
-// once: for a second before it ends the sessions, and for another after their functions have returned.
+// Cleanup makes [Client.Close] wait until done is called. It is for authors of recipes; most programs do not need it.
+//
+// A recipe calls Cleanup before it gives up keys, and must call done once. Close waits for up to a second before it
+// ends the sessions, and for up to another second after their functions have returned.
 func (c *Client) Cleanup() (done func()) {
 	c.core.cleanups.add()
 	return c.core.cleanups.done
 }
 
-// Closing is for recipes, which use it with [Client.Cleanup] to write what they have buffered. The context ends when
-// [Client.Close] begins.
+// Closing returns a context that ends when [Client.Close] begins. It is for authors of recipes; most programs do not
+// need it.
+//
+// A recipe uses it with [Client.Cleanup] to write what it has buffered.
 func (c *Client) Closing() context.Context { return c.core.closingCtx }
 
 // pending counts work that Close waits for. Unlike a sync.WaitGroup, it allows additions during a wait, and a limit on it.

@@ -15,16 +15,20 @@ type Compare struct {
 	hold   bool    // see AsHold
 }
 
-// In returns the condition on keys in the namespace of client, whichever namespace the transaction has. The recipes' guards
-// are made with it.
+// In returns the condition on keys in the namespace of client, whichever namespace the transaction has. It is for
+// authors of recipes; most programs do not need it.
+//
+// The recipes' guards are made with it.
 func (c Compare) In(client *Client) Compare {
 	c.ns = &client.ns
 	return c
 }
 
-// AsHold marks the condition as proof of ownership. The guards of locks, leaderships, shares and barriers have the mark.
-// If a handler passes such a condition to [Tx.Require] and it is false, the handler's message is delivered again even if
-// it ignores the error: the work is still to be done, by the next holder.
+// AsHold marks the condition as proof of ownership. It is for authors of recipes; most programs do not need it.
+//
+// The guards of locks, leaderships, shares and barriers have the mark. If a handler passes such a condition to
+// [Tx.Require] and it is false, the handler's message is delivered again even if it ignores the error: the work is
+// still to be done, by the next holder.
 func (c Compare) AsHold() Compare {
 	c.hold = true
 	return c

@@ -18,14 +18,19 @@ const lateRoundsMax = 16
 // contendedPauses separate the rounds of a commit after [Tx.Contends]. Longer pauses would leave the key to newer callers.
 var contendedPauses = backoff.Policy{Min: 5 * time.Millisecond, Max: 40 * time.Millisecond}
 
-// LateWrite builds a write of [Tx.StageLate]. round counts the commits that late writes have caused to fail so far; what
-// was read in an earlier round is outdated. An error that matches [ErrConflict] is a conflict of the transaction.
+// LateWrite builds a write of [Tx.StageLate]. It is for authors of recipes; most programs do not need it.
+//
+// round counts the commits that late writes have caused to fail so far; what was read in an earlier round is outdated.
+// An error that matches [ErrConflict] is a conflict of the transaction.
 type LateWrite func(ctx context.Context, round int) (conditions []Compare, ops []Op, err error)
 
-// StageLate adds a write that is built when the transaction commits. It is for recipes, whose own conditions may go stale
-// while the caller works. If one of those conditions is false or a lease has ended, all late writes are built again and
-// the commit is repeated, without running the transaction again. They are executed last, in the order of the calls, and
-// the transaction's reads do not see them. ops is the number of operations that build returns, for [Tx.Len].
+// StageLate adds a write that is built when the transaction commits. It is for authors of recipes; most programs do not
+// need it.
+//
+// A recipe uses it when its own conditions may go stale while the caller works. If one of those conditions is false or
+// a lease has ended, all late writes are built again and the commit is repeated, without running the transaction again.
+// Late writes are executed last, in the order of the calls, and the transaction's reads do not see them. ops is the
+// number of operations that build returns, for [Tx.Len].
 func (tx *Tx) StageLate(ops int, build LateWrite) {
 	if tx.run.open("StageLate", "") != nil {
 		return
@@ -34,8 +39,11 @@ func (tx *Tx) StageLate(ops int, build LateWrite) {
 	tx.run.late.writes = append(tx.run.late.writes, lateWrite{build: build, ns: tx.ns})
 }
 
-// Contends is for a recipe whose late write may lose to other callers many times in a row. The commit then pauses between
-// its rounds, and repeats them until its context's deadline, or for [Config].RequestTimeout if there is none.
+// Contends declares that a write of [Tx.StageLate] may lose to other callers many times in a row. It is for authors of
+// recipes; most programs do not need it.
+//
+// The commit then pauses between its rounds, and repeats them until its context's deadline, or for
+// [Config].RequestTimeout if there is none.
 func (tx *Tx) Contends() { tx.run.late.contends = true }
 
 // lateWrites are the writes of StageLate, and what was last built of them.
@@ -181,9 +189,12 @@ func (r *txRun) evaluate(ctx context.Context, co *core, compares []*pb.Compare) 
 	return resp.Succeeded, explainOps(err, req)
 }
 
-// CheckReads returns [ErrConflict] if a key that the transaction has read has changed since. The transaction then cannot
-// commit, and [Client.Update] runs it again whatever its function returns. A recipe calls it before it reports what it
-// has read outside the transaction, which the caller could otherwise find to contradict its own reads.
+// CheckReads returns [ErrConflict] if a key that the transaction has read has changed since. It is for authors of
+// recipes; most programs do not need it.
+//
+// After such a change, the transaction cannot commit, and [Client.Update] runs it again whatever its function returns.
+// A recipe calls it before it reports what it has read outside the transaction, which the caller could otherwise find
+// to contradict its own reads.
 func (tx *Tx) CheckReads() error {
 	r := tx.run
 	compares := r.readCompares()

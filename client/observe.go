@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 )
 
-// Hooks returns Config.Hooks. Recipes report to them.
+// Hooks returns Config.Hooks, to which recipes report. It is for authors of recipes; most programs do not need it.
 func (c *Client) Hooks() hooks.Set { return c.core.cfg.Hooks }
 
 // outcomes classifies errors. The first match counts, so the more specific come first.
@@ -29,8 +29,9 @@ var outcomes = []struct {
 	{context.DeadlineExceeded, hooks.Timeout},
 }
 
-// OutcomeOf classifies a client or context error for hooks. It returns hooks.OK for nil, and hooks.Failed if no more
-// specific outcome applies.
+// OutcomeOf classifies a client or context error for hooks. It is for authors of recipes; most programs do not need it.
+//
+// It returns hooks.OK for nil, and hooks.Failed if no more specific outcome applies.
 func OutcomeOf(err error) hooks.Outcome {
 	if err == nil {
 		return hooks.OK

@@ -39,19 +39,25 @@ var (
 )
 
 // WithReserve returns a context whose writes and lease grants succeed on a full Latchkey store or prefix, as long as a
-// small reserve above the quota lasts. It is for locks, and for work that frees more space than it takes, such as claiming
-// a job in order to delete it. It costs nothing while the store has room, and has no effect on etcd.
+// small reserve above the quota lasts. It is for authors of recipes; most programs do not need it.
+//
+// Use it for locks, and for work that frees more space than it takes, such as claiming a job in order to delete it. It
+// costs nothing while the store has room, and has no effect on etcd.
 func WithReserve(ctx context.Context) context.Context {
 	return reserve.With(ctx, wholeReserve)
 }
 
-// WithoutReserve undoes [WithReserve], for a context that is passed on to code that may add data.
+// WithoutReserve undoes [WithReserve], for a context that is passed on to code that may add data. It is for authors of
+// recipes; most programs do not need it.
 func WithoutReserve(ctx context.Context) context.Context {
 	return reserve.With(ctx, nil)
 }
 
-// Drains is for a recipe that ends a job or a message in a handler's transaction. The commit may then use the reserve (see
-// [WithReserve]), whatever its context. Of a prefix's reserve it gets half, so that handlers leave room for workers and locks.
+// Drains declares that a handler's transaction ends a job or a message. It is for authors of recipes; most programs do
+// not need it.
+//
+// The commit may then use the reserve (see [WithReserve]), whatever its context. The commit may use only half of a
+// prefix's reserve, so that handlers leave room for workers and locks.
 func (tx *Tx) Drains() { tx.run.drains = true }
 
 // quotaTransport handles the response "database space exceeded".

@@ -78,8 +78,11 @@ func (tx *Tx) Context() context.Context { return tx.run.ctx }
 // Revision returns the revision that all reads of this run see; zero before the first read.
 func (tx *Tx) Revision() Revision { return tx.run.rev }
 
-// In returns the same transaction, using the namespace of c. Recipes use it because their namespace can differ from the
-// caller's. The transaction fails if c is not a view of the same client.
+// In returns the same transaction, using the namespace of c. It is for authors of recipes; most programs do not need
+// it.
+//
+// Recipes use it because their namespace can differ from the caller's. The transaction fails if c is not a view of the
+// same client.
 func (tx *Tx) In(c *Client) *Tx {
 	if own := tx.run.client.core; own != nil && c.core != own { // a NewMemoryTx has no client
 		tx.run.fail(errors.New("Tx.In called with a different client; pass the transaction's client or a Namespace view of it"))
