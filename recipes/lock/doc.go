@@ -1,164 +1,212 @@
-// Package lock provides distributed locks, read-write locks and semaphores. They are fair, are released when their
-// holder dies, and tell a holder why it lost them.
+// Package lock provides distributed locks, read-write locks and semaphores. They serve waiters in order, are released
+// when their holder dies, and tell a holder why it has lost them.
 //
 //	err := lock.New(c, "accounts/7").Do(ctx, func(ctx context.Context, h *lock.Held) error {
 //		return store.Write(ctx, data, h.Token()) // ctx ends, with a cause, if the lock is lost
 //	})
 //
-// [Lock.Acquire] waits for the lock and [Lock.TryAcquire] does not. Both return a [Held]: one acquisition, with a
-// fencing token, a context that ends with it, and a transaction that commits only while it lasts. [AcquireAll] takes
-// several locks at once, and [Lock.OncePer] admits one caller in each period. For operators, [Inspect], [Watch] and
-// [List] show holders and waiters, [RequestRelease] asks a holder to release, and [Break] takes a lock away. All but
-// List also work on read-write locks and semaphores.
+// [Lock.Acquire] waits for the lock, and [Lock.TryAcquire] does not wait. Both return a [Held], the handle of one
+// acquisition. The handle provides a fencing token, a context that ends when the lock is released or lost, and
+// transactions that commit only while the lock is held. [AcquireAll] takes several locks at once. [Lock.OncePer] lets
+// only one caller take the lock in each period, such as once a day.
 //
-// A lock belongs to a session, by default the client's. It is not reentrant: without [WithReentrant], a holder that
-// acquires it again with the lock's context gets [ErrWouldDeadlock]. With any other context it waits like any contender.
+// For operators, [Inspect], [Watch] and [List] show holders and waiters, [RequestRelease] asks a holder to release its
+// lock, and [Break] takes a lock away from its holder. All of these functions except List also work on read-write locks
+// and semaphores.
 //
-// Each contender creates a key attached to its session's lease. The keys form a queue, ordered by create revision:
+// A lock is held in a session, which is a lease that the client renews. By default, locks use the client's default
+// session. A lock is not reentrant unless it has the option [WithReentrant]. If a holder acquires the same lock again
+// and passes the held lock's context, the call returns [ErrWouldDeadlock]. If the holder passes any other context, the
+// call waits for the lock like any other caller.
+//
+// Each caller that wants the lock (a contender) creates a key that is attached to its session's lease. The keys form a
+// wait queue, ordered by the revision at which they were created:
 //
 //	accounts/7/694d   created at revision 7    holds the lock, with token 7
 //	accounts/7/1a2b   created at revision 9    watches the key of revision 7
 //	accounts/7/77c0   created at revision 12   watches the key of revision 9
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/lock.md.
-// Read-write locks have [docs/recipes/rwlock.md], and semaphores [docs/recipes/semaphore.md].
+// The guide to read-write locks is [docs/recipes/rwlock.md], and the guide to semaphores is
+// [docs/recipes/semaphore.md].
 //
-// This package is part of the core. Its extras are barging ([WithBarging]) and upgrades ([RWLock.ULock],
-// [RWLock.TryULock], [UpgradeableHeld]). See [Core and extras].
+// This package is part of Latchkey's core, which gets new features. Two of its features are extras, which stay
+// compatible but are not extended: taking a semaphore's permits without queuing ([WithBarging]), and upgrading a read
+// lock ([RWLock.ULock], [RWLock.TryULock], [UpgradeableHeld]). See [Core and extras].
 //
 // # Waits and requests
 //
-// A wait, such as Acquire, lasts until it succeeds, fails permanently, its session is lost, or its context ends. A request,
-// such as TryAcquire or Release, gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as
-// that context ends, and clean up in the background. The client's next call on the same name waits for that cleanup, so it
-// is safe to give up and call again at once. The new call starts at the end of the queue.
+// Each call that reaches the cluster is either a wait or a request. A wait, such as Acquire, lasts until it succeeds,
+// it fails permanently, its session is lost, or its context ends. A request, such as TryAcquire or Release, times out
+// after [client.Config].RequestTimeout if its context has no deadline.
+//
+// Both kinds of call return as soon as their context ends, and clean up in the background. The client's next call on
+// the same lock name waits for that cleanup, so it is safe to give up and call again at once. The new call starts at
+// the end of the wait queue.
 //
 // # Release
 //
-//  1. Release ends the handle's context, so the holder is told before the lock can pass on.
-//  2. One transaction deletes the holder's key, if it still has the holder's token. The next waiter watches that key, and
-//     now holds the lock.
-//  3. Without a response, the transaction is repeated in the background. If the session ends first, the key is deleted
-//     when the cluster responds again, or with its lease.
-//  4. Release returns nil when the deletion is confirmed, and [client.ErrUncertain] if it gives up first. The caller has
-//     nothing more to do in either case.
+//  1. Release ends the handle's context, so the holder is notified before another caller can get the lock.
+//  2. One transaction deletes the holder's key, provided that the key's create revision is still the holder's token.
+//     The next waiter is watching that key, and now holds the lock.
+//  3. If that transaction gets no response, the client repeats it in the background. If the session ends before a
+//     response arrives, the key is deleted when the cluster responds again, or when the session's lease ends.
+//  4. Release returns nil when the cluster has confirmed the deletion. It returns [client.ErrUncertain] if it stops
+//     waiting before that confirmation. In either case, the caller has nothing more to do.
 //
 // # Guarantees
 //
-//   - One holder: a lock has at most one holder at any revision. A contender holds it from the revision at which no
-//     older key is left, until its own key is deleted by Release, by an operator or with its lease.
+//   - One holder: a lock has at most one holder at any revision. A contender becomes the holder at the revision at
+//     which no older key is left in the wait queue. It remains the holder until its own key is deleted by Release, by
+//     an operator, or by the end of its lease.
 //   - Order: waiters are served in the order in which their requests reached the cluster. Goroutines that share a
 //     session share one position in the queue, and are served one at a time in the order of their calls. TryAcquire
 //     never waits in the queue.
-//   - Tokens: the fencing token is the key's create revision. It is larger than every earlier holder's and does not
-//     change during the hold.
-//   - Fencing: [Held.Txn] and [Held.Guard] fail once the key is gone, however late the request arrives. They can still
-//     succeed between the loss of the session and the expiry of its lease, when no other process holds the lock.
-//   - Stop time: the next holder starts only after the release, or the session's stop time after [Held.Context] has
-//     ended; see "Stopping" in package client. [Break] and a revoked lease give no such time.
-//   - Sets of locks: AcquireAll takes all locks or none, and creates all its keys at one revision. Of any two callers,
-//     one is ahead in every queue that they share, so they cannot deadlock.
-//   - Writers and permits: a read-write lock's writer is its only holder. A semaphore grants no permits beyond its
-//     limit.
-//   - No needless wait: with any set of options, no caller is refused or left waiting while what it asks for is free. A
-//     lock is not free during its delay, or while an earlier caller waits for it.
-//   - Periods: with [Lock.OncePer], each period has at most one run. A schedule that shifts within the tolerance that
-//     OncePer describes loses none.
-//   - Locks of etcd's clients: a Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and the v3lock
-//     service, so they exclude each other. The name must be exactly the same, with any slash at its end.
+//   - Tokens: the fencing token is the create revision of the holder's key. It is larger than the token of every
+//     earlier holder, and does not change while the lock is held.
+//   - Fencing: a transaction that uses [Held.Txn] or [Held.Guard] fails once the holder's key is gone, however late the
+//     transaction reaches the cluster. Such a transaction can still succeed after the session is lost and before its
+//     lease expires. During that time, no other process holds the lock.
+//   - Stop time: the next holder starts only after the previous holder has released the lock, or has had time to stop.
+//     That time is the session's stop time, counted from the end of [Held.Context]; see "Stopping" in package client. A
+//     holder gets no stop time if [Break] takes its lock away or its lease is revoked.
+//   - Sets of locks: AcquireAll takes all its locks or none, and creates all its keys at one revision. So if two
+//     callers of AcquireAll want some of the same locks, the same caller is ahead in the queue of each of those locks,
+//     and the two cannot deadlock.
+//   - Writers and permits: while a writer holds a read-write lock, the lock has no other holder. A semaphore grants no
+//     permits beyond its limit.
+//   - No needless wait: whichever options are used, no caller is refused or left waiting while the lock or the permits
+//     that it asks for are free. A lock does not count as free during the delay of [WithDelay], or while an earlier
+//     caller is waiting for it.
+//   - Periods: with [Lock.OncePer], at most one caller runs in each period. If the start times of a scheduled job vary
+//     within the tolerance that OncePer describes, no scheduled run is skipped.
+//   - Locks of etcd's clients: a Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and etcd's v3lock
+//     service, so all of these exclude each other. They must use exactly the same name, including any slash at its end.
 //
-// A lock alone is not mutual exclusion: a paused holder can resume after its lease has expired, and act before it
-// notices. [Held.Valid] narrows that window to the time between the check and the effect. Only a resource that rejects
-// old tokens closes it; see package [github.com/latchkey-go/latchkey/recipes/fence].
+// A lock alone does not guarantee mutual exclusion. A holder whose process is paused can resume after its lease has
+// expired, and can act before it notices the loss. Calling [Held.Valid] before each action reduces the risk to a pause
+// between that call and the action. The risk disappears only if the protected resource rejects old fencing tokens; see
+// package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
-// A lost lock ends the holder's context with a [*LostError], which matches [ErrLost] and its reason. A waiter returns
-// the same error. A lost handle never recovers; acquire again.
+// When a lock is lost, the holder's context ends with a [*LostError] as its cause. With errors.Is, that error matches
+// both [ErrLost] and the reason for the loss. A waiting call that loses its position in the queue returns the same type
+// of error. A lost handle never recovers, so acquire the lock again.
 //
-//   - The holder dies: the next waiter gets the lock when the lease expires (see "Sessions and trust" in package
-//     client) and any [WithDelay] has passed.
-//   - The key is deleted, taken away by [Break], or overwritten without its lease: the context ends at once with
-//     [ErrDeleted], [ErrBroken] or [ErrDetached], and the next waiter gets the lock.
-//   - A member of the cluster fails, or history is compacted: no effect.
-//   - The cluster is unreachable: the lock stays valid for [Held.Remaining], and [Held.States] warns after half a TTL.
-//     Waiters keep waiting. Once the session is lost, holders and waiters get [client.ErrSessionLost]. If the context
-//     ends first, the error says why the cluster is unreachable. A wait that has no session yet keeps trying to
-//     create one.
-//   - A response is lost: the create or release is repeated until its outcome is known or the session ends. For 30 s
-//     after a create without a response, a key that appears late is removed.
-//   - The caller's context ends: Acquire returns at once and leaves no key. A request in flight is undone in the
-//     background.
-//   - The store is full: if it has no reserve left (see [docs/capacity.md]), new calls get [client.ErrNoSpace] and hold
-//     nothing, even if etcd has applied the write that it refused. Holders, Release and Break are unaffected, and
-//     waiters keep their positions.
-//   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again. The new cluster
-//     can grant the lock before a holder has noticed, unless it starts at least a TTL after the old one has stopped.
-//   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
-//     passes on when the lease expires.
-//   - The client (at 250,000) or the server has no watches left: a holder polls its key every second instead, and further
-//     acquisitions of the session get [client.ErrLimit].
+//   - The holder dies: the next waiter gets the lock when the holder's lease has expired (see "Sessions and trust" in
+//     package client), and the delay of [WithDelay], if any, has passed.
+//   - The holder's key is removed or changed: the holder's context ends at once, and the next waiter gets the lock. The
+//     reason is [ErrDeleted] if the key was deleted, [ErrBroken] after [Break], and [ErrDetached] if the key was
+//     overwritten without its lease.
+//   - A member of the cluster fails, or history is compacted: holders and waiters are not affected.
+//   - The cluster is unreachable: the lock stays valid for the time that [Held.Remaining] returns, and [Held.States]
+//     yields [client.Suspect] after half a TTL. Waiters keep waiting, and a call that has no session yet keeps trying
+//     to create one. Once the session is lost, holders and waiters get [client.ErrSessionLost]. After a short outage, a
+//     waiter may join the queue again instead; see [Lock.Acquire]. If a waiter's context ends before its session is
+//     lost, the returned error says why the cluster is unreachable.
+//   - A response is lost: the client repeats the request that creates or deletes the key, until the outcome is known or
+//     the session ends. A create request that got no response can still be applied later. So for 30 s after such a
+//     request, the client deletes the key if it appears late.
+//   - The caller's context ends: Acquire returns at once and leaves no key behind. If a request to create the key is in
+//     flight, the client undoes that request in the background.
+//   - The store is full: locks keep working by using the reserve, which is extra space above the quota (see
+//     [docs/capacity.md]). If no reserve is left, new calls return [client.ErrNoSpace] and hold nothing. That is true
+//     even on etcd, which can apply a write and still report that it has no space. Holders, Release and Break are not
+//     affected, and waiters keep their positions.
+//   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads the lock's state again.
+//     The new cluster can grant the lock to another caller before the old holder has noticed the change. To prevent
+//     that, start the new cluster at least one TTL after the old cluster has stopped.
+//   - The password of the client's user changes: the holder's context ends with [client.ErrUnauthenticated] when the
+//     client next logs in. The next waiter gets the lock when the holder's lease expires.
+//   - The client has reached its limit of 250,000 watches, or the server allows no more watches: a holder polls its key
+//     every second instead of watching it. Further attempts to acquire a lock in that session return [client.ErrLimit].
 //
 // # Read-write locks
 //
-// A lock from [NewRW] admits many readers ([RWLock.RLock]) or one writer ([RWLock.Lock]). All wait in one queue: a
-// reader waits for the writers ahead of it, and a writer for everything ahead of it. Neither side starves, and
-// consecutive readers enter together.
+// A lock from [NewRW] admits many readers ([RWLock.RLock]) or one writer ([RWLock.Lock]). Readers and writers wait in
+// one queue. A reader waits for the writers ahead of it, and a writer waits for all readers and writers ahead of it. So
+// neither readers nor writers starve, and readers that are next to each other in the queue get the lock together.
 //
-// A reader cannot be upgraded, because two that tried would deadlock. [RWLock.ULock] reads alongside readers, excludes
-// other upgradeable holders, and can become a writer with [UpgradeableHeld.Upgrade], which waits only for the current
-// readers. [WriteHeld.Downgrade] turns a writer into a reader. No other writer gets in during either change.
+// An ordinary read lock cannot be upgraded to a write lock, because two readers that both tried would deadlock. To
+// upgrade later, take the lock with [RWLock.ULock]. Its holder shares the lock with ordinary readers, but not with
+// other callers of ULock. That holder can become the writer with [UpgradeableHeld.Upgrade], which waits only for the
+// current readers to release the lock. [WriteHeld.Downgrade] turns a writer into a reader. No other writer can get the
+// lock during an upgrade or a downgrade.
 //
-// Writers' tokens increase, including those of upgraded holders. A reader's token is no fencing token, and its
-// context does not carry it.
+// Each writer's token is larger than the tokens of all earlier writers, also if the writer got the lock by an upgrade.
+// A reader's token must not be used as a fencing token, and the reader's context does not carry it.
 //
-// The failures above apply, and also:
-//   - A call whose context derives from a live handle of the same lock returns [ErrWouldDeadlock] instead of waiting,
-//     unless it shares the lock by [WithReentrant].
-//   - If Downgrade returns [client.ErrUncertain], the write lock has ended. Call it again, or Release.
-//   - If Upgrade gives up, the lock is kept, and readers are readmitted in the background.
-//   - If history is compacted during an upgrade, a reader may queue again behind the upgrade.
-//   - On a full store without a reserve, Upgrade and Downgrade return [client.ErrNoSpace], and the lock is kept.
+// Everything under "Failure handling" also applies to read-write locks. In addition:
+//   - If a call's context derives from the context of a handle that still holds the same lock, the call returns
+//     [ErrWouldDeadlock] instead of waiting. The exception is a call that can share the held lock through
+//     [WithReentrant].
+//   - If Downgrade returns [client.ErrUncertain], the caller may no longer act as the writer. Call Downgrade again, or
+//     call Release.
+//   - If Upgrade stops waiting, for example because its context ends, the caller keeps its upgradeable lock. In the
+//     background, the client unblocks the readers that were waiting because of the upgrade.
+//   - If the cluster compacts its history during an upgrade, a reader that is acquiring the lock may have to queue
+//     again, behind the upgrade.
+//   - If the store is full and has no reserve left, Upgrade and Downgrade return [client.ErrNoSpace], and the caller
+//     keeps the lock.
 //
 // # Semaphores
 //
 // A semaphore from [NewSemaphore] grants permits up to a limit. [Semaphore.Acquire] gets all the permits that it asks
-// for or none, in order of arrival unless [WithBarging] is given. A request is granted at the first revision at which
-// it fits within the limit, together with all earlier requests and any permits still held from an earlier limit.
-// Permits have no fencing token. [Semaphore.TryAcquire] is refused only if the permits are held or waited for, however
-// many callers race for them.
+// for, or none. Callers are served in order of arrival, unless they use [WithBarging]. Permits have no fencing token.
 //
-// The limit is stored, so a program with a different one gets [ErrLimitConflict]. [Semaphore.SetLimit] changes it at
-// run time, and lowering it revokes nothing. Unless SetLimit set it, the stored limit is deleted with the last release;
-// if all holders died, the next program replaces it. A barging waiter with a limit of zero stores it again.
+// A caller gets its permits at the first revision at which they fit within the limit. The permits that all earlier
+// callers hold or wait for count against the limit. So do any permits that were granted before the limit was changed
+// and are still held. [Semaphore.TryAcquire] is refused only if other callers hold or wait for the permits that it
+// needs, however many callers try at the same time.
 //
-// The failures above apply, and also:
-//   - If the limit drops below a waiter's request, the waiter gets [ErrPermits], unless the limit is zero.
-//   - If the limit's key is deleted, the programs' own limit applies. If it holds other data, calls get
-//     ErrLimitConflict until SetLimit is called.
-//   - If [Permit.Shrink] returns [client.ErrUncertain], use only the remaining permits. Call it again, or Release.
-//   - On a full store without a reserve, Release works, waiters wait for space, and Shrink and new calls get
-//     [client.ErrNoSpace].
+// The limit is stored in the cluster, so a program that passes a different limit to NewSemaphore gets
+// [ErrLimitConflict]. [Semaphore.SetLimit] changes the limit at run time. Lowering the limit revokes no permits.
+//
+// A limit that SetLimit has set stays in the cluster. Any other stored limit is deleted when the last holder releases
+// its permits. If all holders have died instead, the next program that uses the semaphore replaces the stored limit
+// with its own.
+//
+// A waiter with WithBarging has no key, so the last holder's release can delete the stored limit while that waiter
+// still waits. If that waiter has passed a limit of zero to NewSemaphore, which means "use the stored limit", it stores
+// the deleted limit again.
+//
+// Everything under "Failure handling" also applies to semaphores. In addition:
+//   - If the limit drops below the number of permits that a waiter asks for, the waiter gets [ErrPermits]. The
+//     exception is a limit of zero, which pauses the semaphore and lets waiters keep waiting.
+//   - If the key that stores the limit is deleted, the limit that the programs have passed to NewSemaphore applies. If
+//     that key contains something other than a limit, calls return ErrLimitConflict until SetLimit is called.
+//   - If [Permit.Shrink] returns [client.ErrUncertain], use only the number of permits that you asked to keep. Call
+//     Shrink again, or call Release.
+//   - If the store is full and has no reserve left, Shrink and new calls return [client.ErrNoSpace]. Release still
+//     works, and callers that are already waiting keep waiting until there is space.
 //
 // # Names and keys
 //
-// A name may end in slashes, and "a/" is another lock than "a". It must not be empty, contain "//" before those slashes,
-// or have "read", "write", "g" or "d" as its last segment before them. Package recipes/names builds a valid name from any
-// text. [docs/internals/keys.md] describes the keys and values.
+// A name must not be empty. It may end in slashes, and "a/" is a different lock from "a". Apart from the slashes at its
+// end, a name must not contain "//", and its last segment must not be "read", "write", "g" or "d". Package
+// recipes/names builds a valid name from any text. [docs/internals/keys.md] describes the keys and values.
 //
-// Only keys directly under "<name>/" take part, so locks on "a" and "a/b" are independent. Deeper keys only make an
-// acquisition read more. A key of another recipe directly under the name gives [ErrConflict]. So does a key that is not
-// attached to the lease in its name, such as a counter "seats/4711" under the lock "seats"; that key is never changed.
+// A lock's wait queue consists only of the keys directly under "<name>/", so the locks "a" and "a/b" are independent.
+// The only effect of keys further down, such as those of "a/b", is that acquiring "a" has to read more keys.
 //
-// etcd's clients also wait for deeper keys, which is stricter but safe. An RWLock works with etcd's experimental
-// recipe.RWMutex, provided that no program upgrades or downgrades. Do not use "etcdctl lock a" beside a semaphore "a/b":
-// etcdctl also waits for the key that stores the semaphore's limit.
+// Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe. A contender's key ends in the
+// id of its lease, so calls also return ErrConflict if a key there is not attached to the lease that it names. An
+// example is a counter stored as "seats/4711" when the lock's name is "seats". The lock never changes such a key.
+//
+// etcd's clients wait for all keys under "<name>/", including those further down, so they may wait longer than
+// necessary but are still safe. Do not use "etcdctl lock a" if there is a semaphore named "a/b", because etcdctl would
+// also wait for the key that stores the semaphore's limit. An RWLock can share a lock with etcd's experimental
+// recipe.RWMutex, provided that no program upgrades or downgrades that lock.
 //
 // # Costs
 //
-// An uncontended lock costs one transaction to acquire and one to release, and so does a set of up to 40. A waiter adds
-// at most one read each time its predecessor leaves, and sends only the session's renewals in between. A holder starts
-// to watch its own key after 10 ms, and a waiter after 100 ms. Valid and Remaining are local and do not allocate.
+// An uncontended lock costs one transaction to acquire and one to release. A set of up to 40 locks from AcquireAll
+// costs the same. A waiter makes at most one more read each time the contender directly ahead of it leaves the queue.
+// Between those reads, it sends nothing but the renewals of its session.
+//
+// To notice if its own key is deleted, a contender watches that key. A holder starts that watch after 10 ms, and a
+// waiter after 100 ms. [Held.Valid] and [Held.Remaining] send no request and allocate no memory.
 //
 // [docs/recipes/rwlock.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/rwlock.md
 // [docs/recipes/semaphore.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/semaphore.md
