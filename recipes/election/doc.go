@@ -1,4 +1,4 @@
-// Package election elects one leader among processes, gives each term a fencing token, and tells observers who leads.
+// Package election elects one leader among processes, gives each leader a fencing token, and tells observers who leads.
 //
 // To run one instance of a service at a time:
 //
@@ -7,107 +7,146 @@
 //		return serve(ctx, l.Term()) // ctx ends, with a cause, when the leader must stop
 //	})
 //
-// [Election.Run] repeats this cycle, and [Election.Campaign] returns a [Leadership] for a single term:
+// [Election.Run] repeats the following cycle. To lead only once, call [Election.Campaign], which waits until the caller
+// leads and returns a [Leadership].
 //
 //	campaign ──► lead: call the function ──► it returns ──► resign
 //	   ▲                                                      │
 //	   └──────────────────────────────────────────────────────┘
 //
-// Other processes call [Election.Leader] or follow [Election.Observe]. A leader changes its value with
-// [Leadership.Proclaim], and leaves with [Leadership.Resign] or [Leadership.HandOver]. [Election.RequestStepDown],
-// [WithPriority] and [WithPreempt] influence who leads. [WithHealth] excludes unhealthy candidates, and [WithIdentity]
-// lets a restarted process lead again at once, at the risk of overlapping with a predecessor that still runs.
-// [Election.IsLeader] and [Election.ReadyHandler] tell a scheduler or a load balancer whether this process leads.
+// The other entry points are:
+//   - Find the leader: [Election.Leader] returns the current leader, and [Election.Observe] follows the changes.
+//   - Act as the leader: [Leadership.Proclaim] changes the value that the leader publishes, such as its address.
+//     [Leadership.Resign] ends the leadership, and [Leadership.HandOver] also names the next leader.
+//   - Influence who leads: [Election.RequestStepDown] asks the leader to resign. [WithPriority] ranks the candidates,
+//     and [WithPreempt] makes a candidate ask a leader with a lower priority to resign. [WithHealth] excludes unhealthy
+//     candidates.
+//   - Restart quickly: [WithIdentity] lets a restarted leader lead again at once. The risk is that two processes act as
+//     the leader if the old process is still running.
+//   - Check locally: [Election.IsLeader] and [Election.ReadyHandler] tell a scheduler or a load balancer whether this
+//     process leads.
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/election.md.
 //
-// This package is part of the core. Its extras are priorities ([WithPriority]), preemption ([WithPreempt]) and health
-// checks ([WithHealth]). See [Core and extras].
+// This package is part of Latchkey's core, which gets new features. Three of its features are extras, which stay
+// compatible but are not extended: priorities ([WithPriority]), preemption ([WithPreempt]) and health checks
+// ([WithHealth]). See [Core and extras].
+//
+// # Who leads
+//
+// Each candidate creates a key that is attached to the lease of its session. The keys form a queue, ordered by the
+// revision at which they were created. Normally, the first candidate in the queue leads.
+//
+// A candidate that reaches the front of the queue can yield instead of leading: it gives up its position, and joins the
+// end of the queue again. It yields if the previous leader has named another candidate as its successor. If no
+// successor is named, it yields if another candidate has a higher priority, so that the candidate with the highest
+// priority leads. The election has no leader while candidates are yielding.
 //
 // # Waits and requests
 //
-// A wait, such as Campaign, lasts until it succeeds, fails permanently, or its context ends. A request, such as Resign,
-// gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as that context ends, and clean up
-// in the background. The client's next Campaign in the same election waits for that cleanup, so it is safe to give up and
-// call again at once.
+// Each call that reaches the cluster is either a wait or a request. A wait, such as Campaign, lasts until it succeeds,
+// it fails permanently, or its context ends. A request, such as Resign, times out after [client.Config].RequestTimeout
+// if its context has no deadline.
+//
+// Both kinds of call return as soon as their context ends, and clean up in the background. The client's next Campaign
+// in the same election waits for that cleanup, so it is safe to give up and call again at once.
 //
 // # Guarantees
 //
-//   - One leader: there is at most one leader at any revision: the candidate whose key has the smallest create
-//     revision, unless it yields. It leads until its key is deleted by Resign, by an operator or with its lease. A new
-//     candidate can only ask it to step down.
-//   - Terms: the term is the create revision of the leader's key. It is larger than every earlier term and does not
-//     change.
-//   - Confirmed election: Campaign returns only after it has confirmed, in one step, that its key exists, has its lease
-//     and is first. A candidate whose session ended while it waited is never elected. [Leadership.Valid] is then true
-//     until the key is seen to be deleted or the session is lost.
-//   - Fencing: [Leadership.Txn] and [Leadership.Guard] fail once the key is gone, however late the request arrives.
-//     They can still succeed between the loss of the session and the expiry of its lease, when no other process leads.
-//   - Stop time: the next leader starts only after the resignation, or the session's stop time after
-//     [Leadership.Context] has ended; see "Stopping" in package client. There is no such time if an operator deletes
-//     the key or revokes the lease, or a candidate with the same [WithIdentity] replaces the leader. Check the term
-//     against those.
-//   - Cost of joining: joining reads a bounded number of keys, however many candidates wait. The first candidate reads
-//     all priorities.
-//   - Step-down requests: a step-down request is addressed to one term and cannot affect a later leader.
-//   - Confirmed handover: [Election.RequestHandOver] returns nil only once the named candidate has led. Leader,
-//     Candidates, Observe and the requests do not take a candidate that yields to a named successor for the leader.
-//     A candidate that has crashed or lost its session counts for as long as its key exists.
-//   - Local check of leadership: [Election.IsLeader] fails before another candidate leads, also in a process that was
-//     frozen. The exceptions are those of the stop time.
-//   - No needless wait: with any set of options, no healthy candidate is left waiting while the leadership is free, and
-//     priorities hold.
+//   - One leader: there is at most one leader at any revision. The leader is the candidate whose key has the smallest
+//     create revision, unless that candidate yields (see "Who leads"). It leads until its key is deleted by Resign, by
+//     an operator, or by the end of its lease. A new candidate cannot displace the leader, and can only ask it to step
+//     down.
+//   - Terms: a leader's term, which is its fencing token, is the create revision of the leader's key. The term is
+//     larger than the term of every earlier leader, and does not change during the leadership.
+//   - Confirmed election: Campaign succeeds only after it has confirmed, in one atomic step, that the candidate's key
+//     exists, is attached to its lease and is first in the queue. So a candidate whose session has ended while it
+//     waited is never elected. After Campaign succeeds, [Leadership.Valid] is true until the client sees that the key
+//     was deleted, or the session is lost.
+//   - Fencing: a transaction that uses [Leadership.Txn] or [Leadership.Guard] fails once the leader's key is gone,
+//     however late the transaction reaches the cluster. Such a transaction can still succeed after the session is lost
+//     and before its lease expires. During that time, no other process leads.
+//   - Stop time: the next leader starts only after the previous leader has resigned, or has had time to stop. That time
+//     is the session's stop time, counted from the end of [Leadership.Context]; see "Stopping" in package client. A
+//     leader gets no stop time if an operator deletes its key or revokes its lease, or if a candidate with the same
+//     [WithIdentity] replaces it. To be safe in those cases, have the protected resource check the term.
+//   - Cost of joining: a candidate that joins the election reads a bounded number of keys, however many candidates are
+//     waiting. Only the candidate at the front of the queue reads the priorities of all candidates.
+//   - Step-down requests: a request to step down is addressed to the leader of one term, and cannot affect a later
+//     leader.
+//   - Confirmed handover: [Election.RequestHandOver] returns nil only after the named candidate has become the leader.
+//     A candidate that is first in the queue but must yield to the named successor is never treated as the leader by
+//     Leader, Candidates, Observe, RequestStepDown or RequestHandOver. A candidate that has crashed or lost its session
+//     still counts as a candidate, or as the leader, for as long as its key exists.
+//   - Local check of leadership: in the old leader's process, [Election.IsLeader] starts to return an error before
+//     another candidate leads, even if that process was frozen. The exceptions are the cases in which a leader gets no
+//     stop time: an operator deletes the key or revokes the lease, or a candidate with the same WithIdentity replaces
+//     the leader.
+//   - No needless wait: whichever options are used, no healthy candidate is left waiting while the leadership is free.
+//     Priorities are respected with every combination of options.
 //
-// A candidate that becomes first yields, before it has led, to the successor that the last leader named, or else to the
-// candidate with the highest priority if that is above its own. It rejoins at the end of the queue. There is no leader
-// meanwhile, but the keys do not always show that:
-//
-//   - A fresh read can briefly report a candidate that yields to a higher priority. A running observer or RequestHandOver
-//     sees that only if the higher candidate joined after the other became first.
-//   - If the named successor leaves, the first candidate counts as the leader, even if it has just begun to yield.
-//
-// An election alone is not mutual exclusion: a paused leader can resume after its lease has expired, and act before it
-// notices. Valid narrows that window to the time between the check and the effect. Only a resource that rejects old
-// terms closes it; see package [github.com/latchkey-go/latchkey/recipes/fence].
+// An election alone does not guarantee mutual exclusion. A leader whose process is paused can resume after its lease
+// has expired, and can act before it notices the loss. Calling [Leadership.Valid] before each action reduces the risk
+// to a pause between that call and the action. The risk disappears only if the protected resource rejects old terms;
+// see package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
-// A lost leadership ends the leader's context with a [*LostError], which matches [ErrLost] and its reason. A waiting
-// Campaign returns the same error. A lost handle never recovers; Run campaigns again, with a new session if necessary.
+// When a leadership is lost, the leader's context ends with a [*LostError] as its cause. With errors.Is, that error
+// matches both [ErrLost] and the reason for the loss. A waiting Campaign that loses its position in the queue returns
+// the same type of error. A lost Leadership never recovers. After a loss, Run campaigns again, with a new session if
+// necessary.
 //
-//   - The leader dies: the next candidate leads when the lease expires; see "Sessions and trust" in package client.
-//     Observers see the new leader, or a vacancy.
-//   - The leader's key is deleted: its context ends at once with [ErrDeleted].
-//   - The cluster is unreachable: the leadership stays valid for [Leadership.Remaining]. Campaign waits until its
-//     context or session ends. Run and Observe outlast the outage.
-//   - A response is lost: the campaign or resignation is repeated until its outcome is known or the session ends.
-//   - The caller's context ends: Campaign returns at once. A request in flight is undone in the background.
-//     Run waits for its function.
-//   - History is compacted: candidates, leaders and observers read again and continue.
-//   - The store is full: if it has no reserve left (see [docs/capacity.md]), the leader continues and can resign, a new
-//     Campaign gets [client.ErrNoSpace], and Run retries.
-//   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the new
-//     state. Terms can repeat unless the restore raised the revision.
-//   - The password or a permission is revoked: Run and Observe return the error once the cluster rejects the client.
-//   - The health check fails, hangs or panics: a leader is asked to step down with [ErrUnhealthy], and a candidate
-//     withdraws until a check passes.
-//   - The named successor leaves: the next candidate leads, and RequestHandOver returns [ErrNoCandidate].
-//   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover that skips it waits for
-//     that, and a handover to it succeeds.
+//   - The leader dies: the next candidate leads when the old leader's lease expires; see "Sessions and trust" in
+//     package client. Observers see the new leader, or see that there is no leader.
+//   - The leader's key is deleted: the leader's context ends at once with [ErrDeleted].
+//   - The cluster is unreachable: the leadership stays valid for the time that [Leadership.Remaining] returns. Campaign
+//     keeps waiting until its context or its session ends. Run and Observe do not return, and continue after the
+//     outage.
+//   - A response is lost: the client repeats the request to campaign or to resign, until the outcome is known or the
+//     session ends.
+//   - The caller's context ends: Campaign returns at once. If a request to join the election is in flight, the client
+//     undoes that request in the background. Run returns only after the function that it is running has returned.
+//   - The cluster compacts its history: candidates, leaders and observers read the election's keys again, and continue.
+//   - The store is full: elections keep working by using the reserve, which is extra space above the quota (see
+//     [docs/capacity.md]). If no reserve is left, the leader keeps leading and can still resign. A new Campaign then
+//     returns [client.ErrNoSpace], and Run keeps retrying.
+//   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the state
+//     of the new cluster. The new cluster can issue terms that the old cluster has already issued, unless the restore
+//     has raised the revision.
+//   - The client's password or one of its permissions is revoked: Run and Observe return the error once the cluster
+//     rejects the client.
+//   - The check of [WithHealth] fails, hangs or panics: a leader is asked to step down with [ErrUnhealthy]. A waiting
+//     candidate leaves the queue until a check passes.
+//   - The successor that a handover has named leaves the election: the next candidate in the queue leads, and
+//     RequestHandOver returns [ErrNoCandidate].
+//   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover to a candidate behind
+//     the dead one has to wait for that expiry. Until the expiry, a handover to the dead candidate itself succeeds.
 //
 // # Names and keys
 //
-// A name may end in slashes, and "a/" is another election than "a". It must not be empty, contain "//" before those
-// slashes, or have "read", "write", "g" or "d" as its last segment before them. Package recipes/names builds a valid name
-// from any text. Do not use one name for both a lock and an election: they have the same keys. [docs/internals/keys.md]
-// describes the keys and values.
+// A name must not be empty. It may end in slashes, and "a/" is a different election from "a". Apart from the slashes at
+// its end, a name must not contain "//", and its last segment must not be "read", "write", "g" or "d". Package
+// recipes/names builds a valid name from any text. Do not use one name for both a lock and an election, because they
+// would use the same keys. [docs/internals/keys.md] describes the keys and values.
 //
-// Only keys directly under "<name>/" take part. One that belongs to another recipe, or is not attached to the lease in
-// its name, gives [ErrConflict], which also ends Run.
+// The queue of candidates consists only of the keys directly under "<name>/". Each candidate's key ends in the id of
+// its lease. Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe, or is not attached
+// to the lease that it names. Run does not retry after that error, but returns it.
 //
-// The candidates' keys are those of etcd's concurrency.Election, "etcdctl elect" and the v3election service, so those
-// clients can campaign in and observe the same election. They ignore priorities and handovers, and cannot be asked to
-// step down ([ErrUnheard]).
+// Candidates use the same keys as etcd's concurrency.Election, "etcdctl elect" and etcd's v3election service. So etcd's
+// clients can campaign in the same election, and can observe it. Those clients ignore priorities and handovers. If the
+// leader is such a client, a request to step down returns [ErrUnheard].
+//
+// # When a yielding candidate appears to lead
+//
+// A candidate that is first in the queue and yields (see "Who leads") does not lead. But other processes can tell who
+// leads only from the stored keys, and in two cases they briefly see the yielding candidate as the leader:
+//   - The candidate is yielding to one with a higher priority. A new read of the election, such as a call of Leader,
+//     can then report the yielding candidate as the leader. An Observe or RequestHandOver that is already running makes
+//     that mistake only if the candidate with the higher priority joined after the yielding candidate had become first.
+//   - The candidate has just begun to yield to a named successor, and that successor leaves the election. The yielding
+//     candidate then counts as the leader for as long as its key is still first.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md
