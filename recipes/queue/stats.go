@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// Worker is a member of the queue's fleet.
+// Worker describes one of the queue's workers.
 type Worker struct {
 	ID          string
 	Host        string
