@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
 
-// Batch is a sequence of messages from one partition that a group member handles together. Only the loop that received
+// Batch is a sequence of messages from one partition that a consumer handles together. Only the loop that received
 // it may use it.
 type Batch[T any] struct {
 	Messages  []*Msg[T]
@@ -29,7 +29,7 @@ type Batch[T any] struct {
 // next one, or when its Tx commits. If the loop breaks, its last batch is delivered again unless Done was called. It is a wait.
 //
 // After [Batch.Fail], or a Tx that the store has refused, the batch is retried in halves. A single message has Run's
-// backoff and attempts, so only those that fail alone become dead letters. Batches are also halved after a member has
+// backoff and attempts, so only those that fail alone become dead letters. Batches are also halved after a consumer has
 // died, and double again with each success.
 //
 // The loop ends with ctx's error or one of Run's. It then stores its progress and releases its partitions.
@@ -99,7 +99,7 @@ func (b *Batch[T]) lend(yield func(*Batch[T], error) bool) (more bool) {
 }
 
 // Context returns a context that ends with [ErrLost] when the partition is lost. It also ends after the drain timeout
-// once the member is stopping, and after [WithTimeout].
+// once the consumer is stopping, and after [WithTimeout].
 func (b *Batch[T]) Context() context.Context {
 	if b.ctx == nil {
 		return context.Background()

@@ -38,7 +38,7 @@ var (
 	ErrSlow = store.ErrSlow
 	// ErrTaken means that another subscription has taken over the durable name.
 	ErrTaken = store.ErrTaken
-	// ErrLost means that the member no longer owns the partition. It is the cause with which a handler's context ends.
+	// ErrLost means that the consumer no longer owns the partition. It is the cause with which a handler's context ends.
 	// It and queue.ErrClaimLost match each other.
 	ErrLost = store.ErrLost
 	// ErrHandled means that Tx was called for a message that has already had its commit. Its function was not run.

@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// Group is a topic's consumer group. Each message is handled by one member, and messages with the same key one at a
+// Group is a topic's consumer group. Each message is handled by one consumer, and messages with the same key one at a
 // time and in order. It is immutable.
 type Group[T any] struct {
 	topic *Topic[T]
@@ -131,7 +131,7 @@ func (t *Topic[T]) deliver(in *group.Message) (*Msg[T], error) {
 	return m, err
 }
 
-// Seek moves the group to a start position, and creates the group if necessary. Members follow shortly. Messages that
+// Seek moves the group to a start position, and creates the group if necessary. Consumers follow shortly. Messages that
 // they are handling at the time may be handled again. Errors include [ErrName] and [ErrNoTopic]. It is a request.
 //
 // A message that was redriven is delivered once: where it was published, or if that is trimmed or before the start
@@ -152,7 +152,7 @@ func (g Group[T]) Seek(ctx context.Context, to Start) error {
 	})
 }
 
-// Delete deletes the group with its cursors and dead letters. Running members lose their partitions, and create it
+// Delete deletes the group with its cursors and dead letters. Running consumers lose their partitions, and create it
 // again. It is a request.
 func (g Group[T]) Delete(ctx context.Context) error {
 	return g.do("delete ", func() error {

@@ -17,10 +17,10 @@ import (
 // On a full etcd, or when the reserve is used up, a trimming pass deletes messages although it cannot store their
 // count. It still logs the count and calls the Drop hook. The first pass that can write again finds the messages
 // missing and sets TrimmedUnknown, and readers then warn. It misses the loss in these cases:
-//   - The consumer has moved on before that pass.
+//   - The group or durable subscription has moved on before that pass.
 //   - No whole segment was deleted. A segment is usually what was published between two passes. A topic without a size
 //     limit may have to lose two.
-//   - The store accepted the topic's new beginning, and refused only the consumer's count.
+//   - The store accepted the topic's new beginning, and refused only the count of the group or durable subscription.
 //
 // So after you have freed space in such a store, run "latchkey topic trim" before you start the consumers.
 type Lag struct {
@@ -29,13 +29,14 @@ type Lag struct {
 	// A falling number does not prove progress, because trimming and dead letters lower it too.
 	Messages   int64
 	Partitions []PartitionLag
-	// Trimmed counts the messages that retention has deleted before they were handled, since the consumer was created.
-	// Neither catching up nor Seek resets it. It goes by the stored cursors, so a running consumer may still handle
-	// some of them, if it had begun to read them. A redriven message counts for every consumer, although only its group
-	// gets it.
+	// Trimmed counts the messages that retention has deleted before they were handled, since the group or durable
+	// subscription was created. Neither catching up nor Seek resets it. It goes by the stored cursors, so a running
+	// consumer may still handle some of them, if it had begun to read them. A redriven message counts for every group
+	// and durable subscription, although only its own group gets it.
 	Trimmed int64
 	// TrimmedUnknown means that Trimmed is only a lower bound: messages beyond the cursors were trimmed without a
-	// stored count, as on a full store. It can also be set for an idle consumer that has lost nothing.
+	// stored count, as on a full store. It can also be set for an idle group or durable subscription that has lost
+	// nothing.
 	TrimmedUnknown bool
 	// Failing counts the messages that have failed or are repeated, and are neither handled nor dead letters yet.
 	Failing int64
@@ -44,21 +45,22 @@ type Lag struct {
 	Errors map[string]int
 	// StalledSince is zero unless, for at least five minutes, a group has had unhandled messages and none has
 	// succeeded. It is when that began. There is no stall while the oldest message has a timeout above five minutes and
-	// runs within it. It goes by the clocks of the members and publishers.
+	// runs within it. It goes by the clocks of the consumers and publishers.
 	//
 	// A dead letter is no success. A group that has buried several messages over five minutes, with no success, is
 	// stalled even if none is unhandled. That ends with the next success, or 15 minutes after the last burial.
 	StalledSince time.Time
-	// Members are the running members of a group.
+	// Members are the running consumers of a group.
 	Members []Member
-	// Created is the revision at which the consumer was created. It changes if it or its topic is deleted and created again.
+	// Created is the revision at which the group or durable subscription was created. It changes if that or its topic
+	// is deleted and created again.
 	Created client.Revision
 }
 
 // PartitionLag is the part of one partition.
 type PartitionLag struct {
 	Partition int
-	Owner     string // the member that has it, or empty
+	Owner     string // the consumer that owns it, or empty
 	After     Offset // all messages up to it are handled
 	Messages  int64
 	// Blocked means that the messages of all keys wait, because postponed messages or unusually long calls keep the
@@ -199,7 +201,7 @@ func (g Group[T]) PreviewSeek(ctx context.Context, to Start) (skipped, added int
 	return skipped, added, err
 }
 
-// Member describes a running member of a group.
+// Member describes a running consumer of a group.
 type Member struct {
 	ID         string // as in PartitionLag.Owner
 	Process    string // "<host>/<pid>"

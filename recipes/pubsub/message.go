@@ -62,9 +62,9 @@ type Msg[T any] struct {
 	Value T
 	// Attempt counts the deliveries to a group's handler, from 1. It is zero in other subscriptions.
 	Attempt int
-	// Crashes is the number of a group's members that died while they handled the message.
+	// Crashes is the number of a group's consumers that died while they handled the message.
 	Crashes int
-	// LastError is the start of the error of the last failed attempt, if this member has made it.
+	// LastError is the start of the error of the last failed attempt, if this consumer has made it.
 	LastError string
 	// Missed is the number of messages that DropOldest skipped before this one.
 	Missed uint64

@@ -89,8 +89,8 @@ func (p publication) send(ctx context.Context, payload []byte, put sendFunc) (st
 	return put(ctx, d)
 }
 
-// Publish publishes a message and returns its offset once a majority of members has stored it. If a response is lost,
-// Publish retries until ctx ends, and the message is stored once. It is a request.
+// Publish publishes a message and returns its offset once a majority of the cluster's members has stored it. If a
+// response is lost, Publish retries until ctx ends, and the message is stored once. It is a request.
 //
 // Errors include [ErrDuplicate], [ErrTooLarge], [ErrNoTopic], and [client.ErrNoSpace] once 90 % of the store's quota is
 // in use, unless the topic holds little. The message was not published unless the error is [client.ErrUncertain].

@@ -58,11 +58,11 @@ func WithMaxAttempts(n int) RunOption {
 	return func(c *runConfig) { c.MaxAttempts = atLeast(c, "WithMaxAttempts", n, 1) }
 }
 
-// WithMaxCrashes sets how many members may die while they handle a message, after a first death in its partition,
-// before it becomes a dead letter with [ErrCrashed]. Default 3. A member that loses its session and joins again has not
-// died.
+// WithMaxCrashes sets how many consumers may die while they handle a message, before the message becomes a dead letter
+// with [ErrCrashed]. Default 3. The first death in a partition is not counted, so by default a message that always
+// crashes its process kills four consumers. A consumer that loses its session and joins again has not died.
 //
-// Before the last try of a message that is suspected of crashing members, the member holds it back for up to a minute.
+// Before the last try of a message that is suspected of crashing consumers, the consumer holds it back for up to a minute.
 // If the process crashes anyway, the message is not blamed. Otherwise the client's other handlers, also those of
 // queues, pause so that it runs alone. The pause lasts at most 90 s, so that a handler that hangs, or needs another
 // one, cannot stop the process. A crash later in that call still counts, whatever caused it, since a message may take
@@ -82,32 +82,33 @@ func WithBackoff(f func(attempt int) time.Duration) RunOption {
 	return func(c *runConfig) { c.Backoff = f }
 }
 
-// WithSession makes the member use s instead of the client's default session. Run ends when s does. Closing s while
-// handlers run counts as a crash of the member.
+// WithSession makes the consumer use s instead of the client's default session. Run ends when s does. Closing s while
+// handlers run counts as a crash of the consumer.
 func WithSession(s *client.Session) RunOption { return func(c *runConfig) { c.Session = s } }
 
-// WithLogger sets the logger for the member's reports, such as panics and dead letters. Default: the client's logger.
+// WithLogger sets the logger for the consumer's reports, such as panics and dead letters. Default: the client's logger.
 func WithLogger(l *slog.Logger) RunOption { return func(c *runConfig) { c.Log = l } }
 
 // WithDrainTimeout sets how long handlers may continue after ctx has ended. Then their contexts end. Default 10 s.
-// A member that joins interrupts no handler: a partition moves when its calls have ended.
+// A consumer that joins interrupts no handler: a partition moves when its calls have ended.
 func WithDrainTimeout(d time.Duration) RunOption {
 	return func(c *runConfig) { c.DrainTimeout = atLeast(c, "WithDrainTimeout", d, 0) }
 }
 
 // WithTimeout limits each call of the handler, or each batch of Batches. Its context then ends with [ErrTimeout] as the
 // cause, and an error counts as a failed attempt. A message's own [Timeout] takes precedence. Default: no limit.
-// The next attempt is made by a member in which the message has not timed out, if there is one.
+// The next attempt is made by a consumer in which the message has not timed out, if there is one.
 //
 // A handler that has not returned one stop time later is abandoned: the attempt has failed, its Tx is refused, and it keeps
-// its slot. The message goes to another member, or if there is none, is retried in the same slot. While two of its calls
-// hang, only a third member in which nothing hangs calls it; other attempts fail without a call.
+// its slot. The message goes to another consumer, or if there is none, is retried in the same slot. Once two calls for
+// the message are hanging, the handler is called for it again only in a third consumer that has no hanging calls. Other
+// attempts fail without a call.
 func WithTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.Timeout = d } }
 
-// WithDeadMaxAge makes the member delete dead letters that have been dead for longer than d. Default: no limit.
+// WithDeadMaxAge makes the consumer delete dead letters that have been dead for longer than d. Default: no limit.
 func WithDeadMaxAge(d time.Duration) RunOption { return func(c *runConfig) { c.DeadMaxAge = d } }
 
-// WithDeadMaxCount makes the member delete the oldest dead letters while there are more than n. Default: no limit.
+// WithDeadMaxCount makes the consumer delete the oldest dead letters while there are more than n. Default: no limit.
 func WithDeadMaxCount(n int) RunOption { return func(c *runConfig) { c.DeadMaxCount = n } }
 
 // RawHandler is a group's handler as middleware sees it: with the value as bytes.

@@ -62,8 +62,8 @@ type options struct {
 	err         error
 }
 
-// WithPartitions sets the number of partitions of a new topic, which is how many members of a group can work at once.
-// It is from 1 to 60, default 8, and cannot be changed later.
+// WithPartitions sets the number of partitions of a new topic, which is how many consumers of a group can work at
+// once. It is from 1 to 60, default 8, and cannot be changed later.
 func WithPartitions(n int) Option {
 	return func(o *options) {
 		if o.settings.Partitions = n; n < 1 || n > store.PartitionsMax {
