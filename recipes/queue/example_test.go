@@ -5,12 +5,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server"
 )
+
+// pkg.go.dev shows each example with the helpers that it uses, but only if they are in the same file.
 
 func ExampleQueue_Enqueue() {
 	ctx, c, stop := cluster()
@@ -176,4 +180,194 @@ func ExampleDelete() {
 	must(0, queue.Delete(ctx, c, "import"))
 	fmt.Println(must(queue.List(ctx, c)))
 	// Output: [mail]
+}
+
+// Enqueue jobs and run them. A queue with one shard is first in, first out.
+func ExampleQueue_Run() {
+	ctx, c, stop := cluster()
+	defer stop()
+	type Mail struct{ To string } // stored as JSON
+	q := must(queue.Open[Mail](ctx, c, "mail", queue.WithShards(1)))
+	must(q.Enqueue(ctx, Mail{To: "ada"}))
+	must(q.Enqueue(ctx, Mail{To: "bob"}))
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err := q.Run(ctx, func(_ context.Context, j *queue.Job[Mail]) error {
+		fmt.Println("sending to", j.Value.To)
+		if j.Value.To == "bob" {
+			cancel()
+		}
+		return nil // the job is done
+	}, queue.WithConcurrency(1))
+	fmt.Println(err)
+	// Output:
+	// sending to ada
+	// sending to bob
+	// <nil>
+}
+
+// Stop a worker. Run starts no more jobs once its context has ended, and returns when the running ones have finished.
+// Close the client only then.
+func ExampleQueue_Run_shutdown() {
+	ctx, c, stop := cluster()
+	defer stop()
+	q := must(queue.Open[string](ctx, c, "reports", queue.WithShards(1)))
+	must(q.Enqueue(ctx, "daily"))
+	must(q.Enqueue(ctx, "weekly"))
+
+	running, terminate := context.WithCancel(ctx) // in a program: signal.NotifyContext
+	defer terminate()
+	err := q.Run(running, func(ctx context.Context, j *queue.Job[string]) error {
+		terminate()
+		fmt.Println("finishing", j.Value, "with a live context:", ctx.Err() == nil)
+		return nil
+	}, queue.WithConcurrency(1), queue.WithDrainTimeout(20*time.Second))
+	fmt.Println("stopped:", err)
+	fmt.Println("left for other workers:", must(q.Stats(ctx)).Ready)
+	// Output:
+	// finishing daily with a live context: true
+	// stopped: <nil>
+	// left for other workers: 1
+}
+
+// An error retries a job. After its last attempt, or at once with Discard, it becomes a dead letter.
+func ExampleDiscard() {
+	ctx, c, stop := cluster()
+	defer stop()
+	q := must(queue.Open[string](ctx, c, "mail", queue.WithBackoff(func(int) time.Duration { return time.Millisecond })))
+	defer work(ctx, q, func(_ context.Context, j *queue.Job[string]) error {
+		fmt.Printf("attempt %d after %q\n", j.Attempt, j.LastError)
+		if j.Attempt == 1 {
+			return errors.New("server is busy")
+		}
+		return queue.Discard(errors.New("no such mailbox"))
+	})()
+
+	_, err := q.Wait(ctx, must(q.Enqueue(ctx, "ada", queue.KeepResult(time.Minute))))
+	fmt.Println("dead:", errors.Is(err, queue.ErrDead))
+	for letter, err := range q.Items(ctx, queue.Filter{State: queue.Dead}) {
+		fmt.Println(string(letter.Payload), letter.LastError, err)
+	}
+	// Output:
+	// attempt 1 after ""
+	// attempt 2 after "server is busy"
+	// dead: true
+	// "ada" no such mailbox <nil>
+}
+
+// The balance changes once, however often the handler runs, because it is written with the job's completion.
+func ExampleRawJob_Tx() {
+	ctx, c, stop := cluster()
+	defer stop()
+	balances := client.NewTyped[int](c, "balance/")
+	q := must(queue.Open[int](ctx, c, "deposits"))
+	defer work(ctx, q, func(_ context.Context, j *queue.Job[int]) error {
+		balance, err := balances.GetTx(j.Tx(), "ada")
+		if err != nil && !errors.Is(err, client.ErrNotFound) {
+			return err
+		}
+		if err := balances.PutTx(j.Tx(), "ada", balance+j.Value); err != nil {
+			return err
+		}
+		if j.Attempt == 1 {
+			return queue.Retry(errors.New("the receipt was not sent"), 0) // nothing is committed
+		}
+		return nil
+	})()
+
+	must(q.Wait(ctx, must(q.Enqueue(ctx, 30, queue.KeepResult(time.Minute)))))
+	fmt.Println(string(must(c.GetOne(ctx, "balance/ada")).Value))
+	// Output: 30
+}
+
+// A timeout ends the handler's context, and the attempt fails.
+func ExampleWithTimeout() {
+	ctx, c, stop := cluster()
+	defer stop()
+	q := must(queue.Open[string](ctx, c, "thumbnails", queue.WithTimeout(10*time.Millisecond), queue.WithMaxAttempts(1)))
+	defer work(ctx, q, func(ctx context.Context, _ *queue.Job[string]) error {
+		<-ctx.Done() // stands for a slow call that takes ctx
+		return context.Cause(ctx)
+	})()
+
+	res, err := q.Wait(ctx, must(q.Enqueue(ctx, "huge.png", queue.KeepResult(time.Minute))))
+	fmt.Println(errors.Is(err, queue.ErrDead), res.Error)
+	// Output: true job timed out after 10ms
+}
+
+// Pull jobs in a loop, and finish each one.
+func ExampleQueue_Jobs() {
+	ctx, c, stop := cluster()
+	defer stop()
+	q := must(queue.Open[string](ctx, c, "mail"))
+	must(q.Enqueue(ctx, "ada"))
+
+	for d, err := range q.Jobs(ctx) {
+		if err != nil {
+			fmt.Println(err)
+			return
+		}
+		if d.Attempt == 1 {
+			fmt.Println("retrying", d.Value, d.Finish(ctx, queue.Retry(errors.New("server is busy"), time.Millisecond)))
+			continue
+		}
+		fmt.Println("sent to", d.Value, d.Ack(ctx))
+		break
+	}
+	// Output:
+	// retrying ada <nil>
+	// sent to ada <nil>
+}
+
+// Test a handler without a server.
+func ExampleNewJob() {
+	ship := func(_ context.Context, j *queue.Job[string]) error {
+		order, err := j.Tx().Get("open/" + j.Value)
+		if err != nil {
+			return err
+		}
+		j.Tx().Delete(order.Key)
+		return j.SetResult("shipped " + string(order.Value))
+	}
+
+	j := queue.NewJob("17")
+	j.Tx().Put("open/17", []byte("a book"))
+	fmt.Println(ship(context.Background(), j), string(j.Result()))
+	_, err := j.Tx().Get("open/17")
+	fmt.Println("closed:", errors.Is(err, client.ErrNotFound))
+	// Output:
+	// <nil> "shipped a book"
+	// closed: true
+}
+
+// work runs a worker in the background until stop is called.
+func work[T any](ctx context.Context, q *queue.Queue[T], h queue.Handler[T]) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	go func() { done <- q.Run(ctx, h) }()
+	return func() {
+		cancel()
+		must(0, <-done)
+	}
+}
+
+// cluster starts a temporary cluster of one member. To use a running cluster, call client.New instead.
+func cluster() (ctx context.Context, c *client.Client, stop func()) {
+	ctx, dir := context.Background(), must(os.MkdirTemp("", "example-queue-"))
+	s := must(server.Start(ctx, server.Config{
+		DataDir: dir, ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
+	}))
+	return ctx, s.Client(), func() {
+		_ = s.Stop(ctx)
+		_ = os.RemoveAll(dir)
+	}
+}
+
+// must panics on an error, to keep the example short.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
 }
