@@ -8,6 +8,7 @@
 //     of their Config.
 //   - settings_test.go: the server reads each of its settings.
 //   - packagedocs_test.go: the front page, and the links and terms of the exported packages' documentation.
+//   - examples_test.go: each example of an exported package is a complete program, as pkg.go.dev shows it.
 //
 // Nothing imports it.
 package lint
