@@ -70,7 +70,7 @@
 //     leave part of the reserve for locks.
 //   - Failures near a quota: the records of failed attempts leave enough room for a backlog to drain once its handlers
 //     succeed again. Jobs that always fail do not block other jobs, within the limits that package queue gives under
-//     "Retries without room".
+//     "Near a quota".
 //
 // Users:
 //   - Permissions after a crash: a restarted member enforces the users and permissions that it enforced before, even

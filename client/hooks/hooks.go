@@ -297,8 +297,8 @@ func join(first, second Set) Set {
 	return both
 }
 
-// Start calls Begin if it is set, and never returns a nil function. It is for code that
-// reports activities.
+// Start calls Begin if it is set, and never returns a nil function. It is for authors of recipes; most programs do not
+// need it.
 func (s Set) Start(ctx context.Context, a Activity) (context.Context, func(Result)) {
 	var end func(Result)
 	if s.Begin != nil {
@@ -310,14 +310,14 @@ func (s Set) Start(ctx context.Context, a Activity) (context.Context, func(Resul
 	return ctx, end
 }
 
-// Report calls Drop if it is set.
+// Report calls Drop if it is set. It is for authors of recipes; most programs do not need it.
 func (s Set) Report(d Drop) {
 	if s.Drop != nil {
 		s.Drop(d)
 	}
 }
 
-// Announce calls Expect if it is set.
+// Announce calls Expect if it is set. It is for authors of recipes; most programs do not need it.
 func (s Set) Announce(a Activity) {
 	if s.Expect != nil {
 		s.Expect(a)

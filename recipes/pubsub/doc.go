@@ -91,7 +91,7 @@
 //     slots.
 //   - Hung messages: a message whose handler always hangs occupies one slot in each of at most three consumers. A
 //     consumer does not lose a partition because a handler is slow with one of that partition's messages.
-//   - Crashes of members: a message does not become a dead letter because a consumer loses its session, because the
+//   - Crashes of consumers: a message does not become a dead letter because a consumer loses its session, because the
 //     cluster is restored, or because another message crashes consumers. [WithMaxCrashes] states the limits of this
 //     guarantee.
 //   - Redrives: the copy that a redrive publishes does not make the topic trim a message that the group has not handled
