@@ -55,3 +55,23 @@ func TestNodeReportsNoRunningCallbackAfterAnAbort(t *testing.T) {
 	s.command("abort", clockStep{}).expect("finished").succeed()
 	require.NotContains(t, s.logged(), stillRunning)
 }
+
+func TestPythonWatchdogReportsALoss(t *testing.T) {
+	t.Parallel()
+	for _, scenario := range []string{"preempted", "failing_clock"} {
+		t.Run(scenario, func(t *testing.T) {
+			s := &stepper{programs: newPrograms(t.Context(), t, "python")}
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if asksForTime(r) || !strings.HasPrefix(r.URL.Path, "/v1/lock/") {
+					s.ServeHTTP(w, r)
+					return
+				}
+				fmt.Fprint(w, heldLine(time.Now(), steppedPromise, ""))
+				_ = http.NewResponseController(w).Flush()
+				<-r.Context().Done()
+			}))
+			t.Cleanup(server.Close)
+			s.startScript(server.URL, s.inClients("python/tests/watchdog.py"), scenario).succeed()
+		})
+	}
+}

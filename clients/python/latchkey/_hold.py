@@ -152,17 +152,22 @@ class Holding:
     def _lose(self, cause: str) -> bool:
         """Returns whether it was held until now."""
         with self._mutex:
-            held = not self._end
-            self._end = self._end or cause
-            _held.discard(self)
-            watchdog().discard(self._look)
-            self._set(self.lost)
+            return self._lose_under_mutex(cause)
+
+    def _lose_under_mutex(self, cause: str) -> bool:
+        held = not self._end
+        self._end = self._end or cause
+        _held.discard(self)
+        watchdog().discard(self._look)
+        self._set(self.lost)
         return held
 
     def _lose_with_warning(self, cause: str) -> str | None:
         """Is _lose, and returns what to log, because code that hangs never reaches the call that raises Lost."""
-        was_held = self._lose(cause)
-        if not was_held or not self._is_code_running:
+        with self._mutex:
+            was_code_running = self._is_code_running  # first, because the loss makes the code end
+            was_held = self._lose_under_mutex(cause)
+        if not was_held or not was_code_running:
             return None
         return f"{self._what} was lost while its code is still running: {cause}"
 
