@@ -30,9 +30,7 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 func (tx *Tx) Lend() *Tx { return &Tx{run: tx.run, ns: tx.ns, lent: true} }
 
 // Commit executes a transaction started by [Client.Begin] and returns its revision. It is for authors of recipes; most
-// programs do not need it.
-//
-// It is a request.
+// programs do not need it. It is a request.
 //
 // It returns [ErrConflict] if a key that was read has changed or an If condition is false, the error of a failed guard
 // (see [Tx.Require]), BeforeCommit hook or read, or [ErrClusterChanged]. In these cases nothing was applied and the

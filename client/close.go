@@ -231,7 +231,8 @@ func (co *core) heldKeys(ctx context.Context, sessions []*Session) (keys []strin
 // deadline.
 func (s *Session) LeaseContext() context.Context { return s.leaseCtx }
 
-// Cleanup makes [Client.Close] wait until done is called. It is for authors of recipes; most programs do not need it.
+// Cleanup makes [Client.Close] wait a limited time for done to be called. It is for authors of recipes; most programs
+// do not need it.
 //
 // A recipe calls Cleanup before it gives up keys, and must call done once. Close waits for up to a second before it
 // ends the sessions, and for up to another second after their functions have returned.

@@ -22,8 +22,9 @@ func (c *Client) Epoch() uint64 { return c.core.pool.Epoch() }
 // them together, as the recipes do when their context has no deadline.
 func (c *Client) RequestTimeout() time.Duration { return c.core.cfg.RequestTimeout }
 
-// Trouble returns nil while the cluster serves the client, and the reason once it has not for two seconds: no member can
-// be reached, none has a leader, or the endpoints lead to other clusters. It is a cheap, local call.
+// Trouble returns nil, unless the cluster has been unavailable to the client for two seconds. It then returns the
+// reason: no member can be reached, none has a leader, or the endpoints lead to other clusters. It is a cheap, local
+// call.
 func (c *Client) Trouble() error { return c.core.pool.Trouble() }
 
 // ClusterID returns the value for Config.ClusterID that pins a client to this client's cluster. On Latchkey it includes

@@ -26,7 +26,8 @@
 //   - Read and write keys: [Client.Get] reads a key or a range of keys, and [Client.GetOne] reads exactly one key.
 //     [Client.Put] writes a key, and [Client.Delete] deletes keys.
 //   - Change keys atomically: [Client.Update] runs your function, and commits the function's writes only if the keys
-//     that it has read are unchanged. With [Client.Txn], you write a transaction's conditions and operations yourself.
+//     that the function has read are unchanged. If one of those keys has changed, Update runs the function again. With
+//     [Client.Txn], you write a transaction's conditions and operations yourself.
 //   - Follow changes: [Client.Watch] yields the changes to a key or a range of keys.
 //   - Store Go values: [NewTyped] returns a [Typed], which stores values of one Go type under a prefix.
 //   - Keep a key while the process lives: [Client.Session] returns a session, which is a lease that the client renews.
@@ -70,39 +71,43 @@
 //
 //   - Unknown outcomes: if the client cannot tell whether a write was applied, the call returns [ErrUncertain].
 //   - One cluster: a client uses one cluster at a time. It switches to a new cluster by itself only if a majority of
-//     its endpoints belong to the new cluster, and so do all endpoints that respond.
-//   - Fallback and pinning: when its endpoints fail, a client can fall back to the URLs that the members advertise. It
-//     uses such a URL only with proof that the URL leads to the same cluster. A client that is pinned to a cluster with
-//     Config.ClusterID uses no other cluster.
+//     its endpoints belong to the new cluster, and every endpoint that responds belongs to the new cluster.
+//   - Fallback and pinning: when its endpoints fail, a client can fall back to the URLs that the cluster's members
+//     advertise. The client uses such a URL only with proof that the URL leads to the same cluster. A client that is
+//     pinned to a cluster with Config.ClusterID uses no other cluster.
 //   - Reads of earlier states: a read with [Serializable] or [AtRevision] shows the keys as they were at exactly one
 //     revision.
 //   - Resumed loops: if you leave the loop over a watch and later loop over the same watch again, the second loop skips
 //     no event without reporting an error.
-//   - Watches of etcd's clients: when a Latchkey member interrupts a watch of one of etcd's clients, that client also
-//     resumes the watch without losing an event. Its login and permissions must be valid when it resumes.
+//   - Watches of etcd's clients: if a program uses one of etcd's own client libraries, and a Latchkey member interrupts
+//     its watch, the library resumes the watch without losing an event. The program's login and permissions must be
+//     valid when the watch resumes.
 //   - Typed writes: if a write through [Typed] succeeds, reads through Typed return the value that was written.
 //   - Keys of recipes: locks and elections can have their keys under the prefix of a Typed or of a cache (package
 //     recipes/cache). The Typed or the cache does not show those keys, and does not damage them.
 //   - Slow members: as long as a lease is being renewed, neither a stalled disk nor a member that is slow to apply
 //     writes makes the lease expire.
 //   - Lease expiry: when a lease expires, all its keys are deleted in one revision.
-//   - Suspension: if a session's deadline passes while the machine is suspended, the session ends within 250 ms after
-//     the machine wakes. The contexts of the locks and other work in that session end within the same time.
+//   - Suspension: a session stops relying on its lease at a deadline (see "Sessions and trust"). If that deadline
+//     passes while the machine is suspended, the session ends within 250 ms after the machine wakes. The contexts of
+//     the locks and other work in that session end within the same time.
 //   - Failed grants: a [Client.Grant] or [Client.NewSession] that fails leaves no lease behind. If the failed call may
 //     have created a lease, the client revokes that lease in the background.
 //
 // The next guarantees apply to all recipes. A handle is the value that a recipe returns for something that you hold,
-// such as a lock or a job. A holder is the code that uses a handle, or a function that a recipe runs for you.
+// such as a lock or a job. A holder is a handle that has not been released, or a function that a recipe is running for
+// you.
 //
-//   - Notice of a loss: when a lock is lost, its holder's context ends, and context.Cause returns the reason.
+//   - Notice of a loss: when a lock is lost, the context of its handle or of the function that runs under the lock
+//     ends, and context.Cause returns the reason.
 //   - Giving up a handle: a call that gives up a handle, such as Release or Ack, accepts any context. That includes the
-//     handle's own context, and a context that has ended. If such a call is deferred directly, as in "defer
-//     d.Ack(ctx)", and runs during a panic, it does not report the work as finished.
-//   - Shutdown: after [Client.Close] is called, running functions and handlers have one session TTL to return before
-//     the next holder starts, provided that the cluster is healthy. To shut down, a program may cancel its contexts,
-//     close the client, stop an embedded member and return, in any order. The recipes do not treat such a shutdown as a
-//     crash. So a lock with lock.WithDelay passes on without its delay, and an interrupted job or message does not use
-//     up one of its attempts.
+//     handle's own context, and a context that has ended. During a panic, such a call does not report the work as
+//     finished, provided that the call was deferred directly, as in "defer d.Ack(ctx)".
+//   - Shutdown: after [Client.Close] is called, the functions and handlers that recipes are running have one session
+//     TTL (10 s by default) to return before another client takes over their work. That holds only if the cluster is
+//     healthy. To shut down, a program may cancel its contexts, close the client, stop an embedded member and return,
+//     in any order. The recipes do not treat such a shutdown as a crash. So the next holder of a lock does not have to
+//     wait for the delay of lock.WithDelay, and an interrupted job or message does not use up one of its attempts.
 //   - Faulty functions: if a recipe runs your function and the function returns an error, the recipe returns or logs
 //     that error. If the function hangs, the recipe logs that. A recipe's Run method never calls your function in a
 //     tight loop.
@@ -144,13 +149,13 @@
 // rejects them at once, instead of letting them time out.
 //
 // An operation of a recipe has the same three outcomes as a write, with these qualifications:
-//   - Once a recipe has run the caller's function, the operation has had an effect. So a lock's Do returns ErrUncertain
-//     if the function has run and the lock was then lost.
+//   - Running the caller's function counts as an effect of the operation. So if a lock's Do has run the function and
+//     the lock was then lost, Do returns ErrUncertain instead of an error that means "not applied".
 //   - The effect of a successful operation can be undone if the session is lost or the cluster is restored from a
-//     backup. That can happen even just before the call returns.
+//     backup. The effect may already be undone when the call returns.
 //   - In package recipes/batch, Start and AddAll each consist of several operations, so a failed call may have added
 //     only some of the jobs. Repeat the call to add the remaining jobs.
-//   - If a call to a rate limiter fails, the caller gets no permit, but the call may still have used one up.
+//   - If a call to a rate limiter fails, the caller gets no permit, but the limiter may still count one permit as used.
 //
 // # Requests and waits
 //
@@ -164,15 +169,15 @@
 // returned error then matches the context's error and the context's cause. If a request has reached its deadline, the
 // error also matches [ErrUnavailable]. [IsTransient] reports whether starting over can succeed after an error.
 //
-// If a call to a recipe returns because its context has ended, the client's next call on the same name (the same lock,
-// for example) waits until the first call's cleanup has finished. So a retry is never refused because of its own first
-// attempt, and is never queued behind that attempt.
+// If a call to a recipe returns because its context has ended, that call may still be cleaning up in the background.
+// The client's next call on the same name (the same lock, for example) waits until that cleanup has finished. So the
+// first call never causes a retry to be refused, and never stands ahead of the retry in a wait queue.
 //
 // Some calls have rules of their own:
-//   - The reads of a [Tx] inside [Client.Update] are part of that Update request. In a Tx from [Client.Begin], each
-//     read is a separate request, and uses the context that was passed to Begin.
+//   - The reads of a [Tx] inside [Client.Update] are part of that Update request, so by default they share its timeout.
+//     In a Tx from [Client.Begin], each read is a separate request, and uses the context that was passed to Begin.
 //   - If you pass a context that has already ended to a handle's Release, Release still waits up to a second for the
-//     cluster. It does not wait at all if the client knows that there is an outage.
+//     cluster. Release does not wait at all if the client knows that there is an outage.
 //   - A delivery (the handle of a job that was taken from a queue) cannot be completed once the delivery's own context
 //     has ended. Its Ack then returns an error, and the job runs again.
 //   - [Client.HashKV], [Client.Defragment], and [Client.Compact] with [Physical] are long requests: the larger the
@@ -181,10 +186,10 @@
 //
 // # Sessions and trust
 //
-// A [Session] is a lease that the client renews. The session tells the program whether it can be certain that the
-// lease, and so the keys attached to it, still exist. Suppose that the client sends a renewal at time t0, and the
-// cluster acknowledges it. The lease then cannot expire before t0 + TTL (its time to live), however late the response
-// arrives. If no later renewal is acknowledged, the session goes through these states:
+// A [Session] is a lease that the client renews. The session tells the program whether the lease and its attached keys
+// are certain to still exist. Suppose that the client sends a renewal at time t0, and the cluster acknowledges it. The
+// lease then cannot expire before t0 + TTL (its time to live), however late the response arrives. If no later renewal
+// is acknowledged, the session goes through these states:
 //
 //	t0                  t0 + TTL/2          trust deadline   t0 + TTL
 //	|------ Active ------|------ Suspect ------|---- Lost ------|---->
@@ -196,90 +201,99 @@
 // clock drift, and the stop time is the time that the program gets to stop its work (see "Stopping"). With the default
 // TTL of 10 s, the trust deadline is 7.99 s after t0.
 //
-// A [Suspect] session is at risk, but can still recover. A session becomes Suspect after TTL/2, or after three quarters
-// of the time from t0 to the trust deadline, whichever is sooner. For example, with a TTL of 10 s and a stop time of
-// 5 s, the session becomes Suspect 3.7 s after t0.
+// A [Suspect] session is at risk, but can still recover. A session becomes Suspect TTL/2 after t0, the time at which
+// the last acknowledged renewal was sent. If the session has by then used up three quarters of the time from t0 until
+// it would be lost, it becomes Suspect at that earlier point. For example, if the TTL is 10 s and the program gets 5 s
+// to stop its work, the session becomes Suspect 3.7 s after t0.
 //
-// A session becomes [Lost] at the trust deadline, or when the server reports that the lease is gone. A lost session
-// never recovers, and its context ends with a [*SessionError]. If the lease may still exist, the client later revokes
-// it, so that the lease's keys do not block other clients. It does so as soon as t0 + TTL has passed, the cluster is
+// A session becomes [Lost] when no renewal has been acknowledged by the trust deadline, or when the server reports that
+// the lease is gone. A lost session never recovers, and its context ends with a [*SessionError]. If the lease may still
+// exist, the client later revokes it, so that the lease's keys do not block other clients. The client revokes the lease
+// as soon as three conditions hold: one TTL has passed since the last acknowledged renewal was sent, the cluster is
 // reachable, and the functions that recipes run in the session have stopped.
 //
 // The client sends a renewal every TTL/6, or up to 10 % sooner. If a renewal is not acknowledged within TTL/8 (at least
 // 200 ms, at most 1 s), the client sends it to another member. So the failure of one member does not make a session
 // Suspect.
 //
-// A lease can expire much later than t0 + TTL, and there is no upper bound. A new leader of the cluster restarts every
-// lease's timer, so each change of leader can add a full TTL to the lease of a dead process.
+// A lease can expire much later than one TTL after its last renewal, and there is no upper bound. A new leader of the
+// cluster restarts every lease's timer, so each change of leader can add a full TTL to the lease of a dead process.
 //
 // A process can always be paused after it has checked its session, and before it makes a write that relies on the
 // check. To be safe against such a pause, write in a guarded transaction ([Client.Guarded], [Tx.Require]), which
 // commits only if a condition such as "I still hold the lock" is true. For a resource outside the cluster, have that
-// resource check a fencing token.
+// resource check a fencing token (see package recipes/fence).
 //
 // The monotonic clock can stop while a machine is suspended, so the client also reads the wall clock. If the wall clock
 // gets ahead of the monotonic clock by more than TTL/20 or 250 ms, whichever is less, the client assumes that the
 // machine was suspended for that long. Setting the wall clock forward has the same effect. After such a suspension:
 //   - The session becomes Suspect, and [Session.Remaining] subtracts the time of the suspension.
 //   - The client sends a renewal at once. The session becomes [Active] again only when that renewal is acknowledged.
-//   - If the trust deadline has passed during the suspension, the session becomes Lost within 250 ms after the machine
-//     wakes.
+//   - If the suspension has lasted past the trust deadline (the time at which the client stops relying on the lease),
+//     the session becomes Lost within 250 ms after the machine wakes.
 //
 // # Stopping
 //
-// When a holder must give up a lock, leadership, job or message, its context ends. The session's stop time is how long
-// the holder then has to stop its work. The next holder starts only when the previous holder has finished, or when the
-// stop time has passed since the previous holder's context ended.
+// When the holder of a lock, leadership, job or message must give it up, the holder's context ends. The session's stop
+// time is how long the holder then has to stop its work. The next holder starts only when the previous holder has
+// finished, or when the stop time has passed since the previous holder's context ended.
 //
-// A holder is a function or handler that a recipe is running, or a handle that has not been released. Such a handle can
-// be a lock, a leadership, a party or gate of package recipes/barrier, or the delivery of a job or message.
+// A holder is a handle that has not been released, or a function (such as a handler) that a recipe is running for you.
+// A handle is the value that a recipe returns for something that you hold: a lock, a leadership, a party or gate of
+// package recipes/barrier, or the delivery of a job.
 //
 // By default, the stop time is a fifth of the session's TTL, and at most 5 s. With the default TTL, it is 2 s. A
 // program that needs longer to stop sets Config.SessionStopTime or [SessionStopTime]. Raise the TTL too, because a
 // longer stop time shortens the outage that a session survives. With the default TTL and stop time, a session survives
 // an outage of 6 s; [docs/concepts.md] has the formula for other values.
 //
-// A holder gets the stop time whenever its own process causes or can foresee the end of its work. That covers the
-// session's trust deadline, a Close, the drain of a worker, a timeout, the preemption of a leader and a failed health
-// check. A holder gets no stop time if an operator breaks its lock or revokes its lease, or if its process is paused.
-// In those cases, only a guarded transaction or a fencing token keeps the old holder from doing damage.
+// A holder gets time to stop (the stop time) whenever its own process causes or can foresee the end of its work. That
+// is the case when the session is lost for lack of renewals, Close is called, a worker shuts down, a timeout expires, a
+// leader is preempted or a health check fails. A holder gets no stop time if an operator breaks its lock or revokes its
+// lease, or if its process is paused. In those cases, only a guarded transaction or a fencing token keeps the old
+// holder from doing damage.
 //
-// After the trust deadline, the client keeps trying to renew the lease until the session's holders have finished, for
-// at most one TTL. So if the client reconnects before the lease expires, the next holder waits for those holders. The
-// session stays lost even if such a renewal succeeds. If a holder has still not finished when the client stops waiting
-// for it, the client logs a warning.
+// When a session is lost for lack of renewals, its holders may still be working. The client keeps trying to renew the
+// lease until they have finished, for at most one TTL. So if the client reconnects before the lease expires, no other
+// process takes over the work of those holders while the client still waits for them. The session stays lost even if
+// such a renewal succeeds. If a holder has still not finished when the client stops waiting for it, the client logs a
+// warning.
 //
 // # After a lost session
 //
-// The recipes treat a lost session like a crash of the process. For example, a lock with lock.WithDelay stays
-// unavailable for its delay.
+// The recipes treat a lost session like a crash of the process. For example, if a lock with lock.WithDelay was held in
+// that session, the next holder has to wait for the delay.
 //
 // Release a handle when its work has stopped, even if the handle's session is lost. If you never release the handle,
 // the next holder has to wait until one TTL after the loss. [Client.Close] and [Session.Close] do not wait that long
-// for an unreleased handle: they wait only until one stop time after the loss.
+// for an unreleased handle: they wait only until the session's stop time ([Session.StopTime]) has passed since the
+// loss.
 //
 // A call that is waiting for a lock, a semaphore's permits or a leadership can survive the loss of the client's default
 // session in an outage. The call gets a new session and joins the end of the wait queue, if both of these conditions
 // hold:
-//   - The client reconnects within one TTL of the lost session's last acknowledged renewal.
-//   - The holders in all of the client's lost sessions finish within a quarter of the stop time. The reason is that the
-//     waiting caller may itself be such a holder, for example of another lock, and needs the error to learn of that
-//     loss.
+//   - First condition: the client reconnects within one TTL of the lost session's last acknowledged renewal.
+//   - Second condition: the program stops all its work in the client's lost sessions within a quarter of
+//     [Session.StopTime]. That is, it releases the handles of those sessions, and the functions that recipes run in
+//     them return. This condition protects a caller that holds one lock while it waits for a second lock. The wait then
+//     fails, and so the caller learns that it has lost the first lock.
 //
-// If either condition fails, the waiting call returns the recipe's ErrLost. A caller may have attached keys of its own
-// to the old session's lease, and may not want to continue without them. In that case, pass the session to the recipe's
-// WithSession option, so that the wait ends when that session ends.
+// If either condition fails, the waiting call returns the recipe's ErrLost. A wait that continues in a new session does
+// not keep the keys that you have attached to the old session's lease. If you rely on such keys, pass the session to
+// the recipe's WithSession option, so that the wait ends when that session ends.
 //
-// After a loss, and during Close, one slow holder can make the client keep a lease that also has the keys of other
-// holders and waiters. So that those keys do not block other processes, the client deletes them separately once their
-// owners have finished. These rules apply:
-//   - After a loss, a lock, a leadership, a party's slot in a barrier, or a gate passes to the next holder no sooner
-//     than the lease could have expired.
-//   - The key of a service registration is deleted when the registration is closed, or after the stop time.
-//   - A queue's worker counts as one holder. It keeps all its shards of the queue until its last handler or delivery
-//     has finished.
-//   - If the loss starts a lock's delay (lock.WithDelay), the lock's key stays until the lease is revoked.
-//   - Keys that the program itself has attached to the lease also stay until the lease is revoked.
+// After a session is lost, and during Close, the client keeps the session's lease while any holder is still working.
+// The keys of the session's other holders and waiters are attached to the same lease, and would block other processes.
+// So the client deletes each of those keys separately, once the key's owner has finished. These rules apply:
+//   - After a session is lost, its locks, leaderships, places in barriers and gates do not become free before the
+//     earliest time at which its lease could have expired.
+//   - The key of a service registration is deleted when the program closes the registration, or when [Session.StopTime]
+//     has passed since the session ended.
+//   - A queue's worker gives up its shards (the parts of the queue that it owns) all together, when its last running
+//     job has finished.
+//   - If the loss of the session starts a lock's delay (lock.WithDelay), the lock's key stays until the session's lease
+//     is revoked.
+//   - Keys that the program itself has attached to the session's lease stay until that lease is revoked.
 //
 // # Watches
 //
@@ -292,25 +306,28 @@
 // may yield changes that the result of Get already contains.
 //
 // A client's watches share one gRPC stream. Every 30 s, the client requests a progress notification on that stream,
-// which reports the revision that the watches have reached. These notifications keep a watch on an idle key from
-// falling behind compaction, and let the client detect a member that has stopped responding. Old versions of etcd, and
-// etcd's gRPC proxy, cannot report progress on request; see [Client.ProgressErr].
+// which reports the revision that the watches have reached. A watch on an idle key can thus resume from a recent
+// revision, instead of from an old one that may have been compacted. The notifications also let the client detect a
+// member that has stopped responding. Old versions of etcd, and etcd's gRPC proxy, cannot report progress on request;
+// see [Client.ProgressErr].
 //
 // If the loop over a watch is slow, the client buffers up to 4 MiB of events for it. The client then pauses that watch
 // until the loop catches up.
 //
 // # Failover
 //
-// The client connects to every endpoint, and uses one endpoint until that endpoint fails. A client that has made enough
-// writes looks for the cluster's leader, and then sends its writes directly to the leader. If a client makes 32 writes
-// to a Latchkey cluster within a second, it sends its reads and watches to the leader too.
+// The client connects to every endpoint, and uses one endpoint until that endpoint fails. After 16 writes to members
+// other than the leader, the client first looks for the cluster's leader among its endpoints. Once it has found the
+// leader, it sends its writes directly there. If a client makes 32 writes to a Latchkey cluster within a second, it
+// sends its reads and watches to the leader too.
 //
-// The client switches to another endpoint when:
-//   - the connection breaks, or the member reports that it has no leader;
-//   - TCP has not acknowledged sent data for 2 s, on systems that have TCP_USER_TIMEOUT;
-//   - the member sends nothing for 1 s while a request is in flight (or for 2 s while only streams are open), and then
-//     does not respond to a health check within 1 s;
-//   - the leader does not respond to a write, and the other members have elected a new leader.
+// The client switches to another endpoint in any of these cases:
+//   - The connection to the current endpoint breaks, or its member reports that it has no leader.
+//   - Data that the client has sent gets no TCP acknowledgement for 2 s. The client detects this case only on systems
+//     that have TCP_USER_TIMEOUT.
+//   - The member is silent, and then does not respond to a health check within 1 s. A member counts as silent if it
+//     sends nothing for 1 s while a request is in flight, or for 2 s while only streams are open.
+//   - The leader does not respond to a write, and the other members have elected a new leader.
 //
 // The client redials a lost connection after 20 ms, and then at least four times a second. If no member is reachable, a
 // call waits for a member until the call's context ends. The call's error then says why each endpoint failed.
@@ -318,22 +335,24 @@
 // Every 5 s, and after each failure, the client checks that some member serves linearizable requests. The check uses
 // the RPCs MemberList and Status. If calls or streams are failing, and no member has passed the check for about a
 // second, the client takes two steps:
-//   - It resolves and dials its endpoints again, because an address may be a load balancer with a healthy member behind
-//     it. It does not replace a connection on which lease renewals still succeed.
-//   - It falls back to the client URLs that the voting members advertise, and uses them until a configured endpoint
-//     works again. Config.DisableFallback turns this step off.
+//   - The client resolves and dials its endpoints again, because an endpoint may be a load balancer that sends the new
+//     connection to a healthy member. The client does not replace a connection on which lease renewals still succeed.
+//   - The client falls back to the client URLs that the voting members advertise, and uses them until a configured
+//     endpoint works again. Config.DisableFallback turns this step off.
 //
-// The client uses an advertised URL only with proof that the URL leads to the same cluster. The proof is the cluster's
-// identity (see "One cluster") or, if there is none, that the cluster has the lease of one of the client's live
-// sessions. If a configured endpoint uses TLS, the client skips advertised URLs without TLS. It also skips loopback
-// URLs, unless a configured endpoint is a loopback address.
+// The client uses an advertised URL only with proof that the URL leads to the same cluster. Normally the proof is the
+// cluster's identity, a random value that a Latchkey cluster has. If the cluster has no identity, the server at the URL
+// must know the lease of one of the client's live sessions. If a configured endpoint uses TLS, the client skips
+// advertised URLs without TLS. It also skips loopback URLs, unless a configured endpoint is a loopback address.
 //
-// When no member has served the client for two seconds, the client reports an outage. It logs "cluster lost" with the
-// reason, [Client.Trouble] returns that reason, and each watch calls its [OnTrouble] function. When the outage ends,
-// the client logs "cluster regained". To replace the endpoints of a running client, call [Client.SetEndpoints].
+// The client checks the cluster in the background, even while it is idle. If those checks keep failing at every
+// endpoint for two seconds, the client reports an outage. The client then logs "cluster lost" with the reason,
+// [Client.Trouble] returns that reason, and each watch calls its [OnTrouble] function. When the outage ends, the client
+// logs "cluster regained". To replace the endpoints of a running client, call [Client.SetEndpoints].
 //
-// Behind an HTTP proxy, the client sends each request as a separate RPC, instead of sending many requests on one shared
-// stream. The client recognizes such a proxy by a Server, Via or Date header in the responses. See [Proxies].
+// If the client connects through an HTTP proxy, it sends each request as a separate RPC, instead of sending many
+// requests on one shared stream. The client recognizes such a proxy by a Server, Via or Date header in the responses.
+// See [Proxies].
 //
 // # One cluster
 //
@@ -342,8 +361,8 @@
 // client concludes that an endpoint leads to another cluster in any of these cases:
 //   - The cluster id differs from the one that the client knows.
 //   - The cluster's identity differs. The identity is a random value that a Latchkey cluster has in addition to its id.
-//   - The revision or the raft index is lower than one that the client has seen, or the revision has risen by more than
-//     the new raft entries can explain.
+//   - The endpoint reports a lower revision or raft index than the client has already seen.
+//   - The endpoint's revision has risen by more than the rise of its raft index can explain.
 //   - The endpoint's history does not match the history of the other endpoints.
 //
 // The client sends none of the program's requests to an endpoint that leads to another cluster. It logs "not using an
@@ -355,12 +374,12 @@
 //
 // A cluster counts as a new cluster after it was restored from a backup, started with --force-new-cluster, or had its
 // data rolled back. The client switches to the new cluster only in these two cases:
-//   - A majority of the client's endpoints belong to the new cluster, and so do all endpoints that respond. A member
-//     that responds but has no leader also prevents the switch.
+//   - A majority of the client's endpoints belong to the new cluster, and every endpoint that responds belongs to the
+//     new cluster. The client does not switch while any endpoint responds that it has no leader.
 //   - [Client.SetEndpoints] has replaced all of the client's endpoints.
 //
-// Until the client switches, any call that the old cluster cannot serve fails with ErrUnavailable, and the error says
-// why each endpoint cannot be used.
+// Until the client switches to the new cluster, any call that the old cluster cannot serve fails with ErrUnavailable,
+// and the error says why each endpoint cannot be used.
 //
 // When the client switches to a new cluster, its sessions and watches end with [ErrClusterChanged], and [Client.Epoch]
 // increases. The sessions and watches end before any call returns a result from the new cluster. The recipes then
@@ -385,8 +404,8 @@
 //
 // Above each quota, Latchkey allows some extra space, called the reserve. The reserve is a tenth of the quota, and at
 // least 4 MiB. Sessions, locks, elections, service registrations, queue workers and consumer groups may use the
-// reserve, so they keep working when the quota is reached. So may the memberships and partitioners of package
-// recipes/membership. etcd has no reserve.
+// reserve, so they keep working when the quota is reached. Package recipes/membership may use the reserve too, for its
+// memberships and partitioners. etcd has no reserve.
 //
 // The following writes use the reserve only if their context comes from [WithReserve]:
 //   - the writes that a program makes while it holds a lock, even in a transaction that the lock guards;
@@ -394,20 +413,21 @@
 //   - the writes of a Persistent, which is a key that package recipes/cache maintains;
 //   - the writes of barriers.
 //
-// etcd's clients cannot use the reserve, so a full store grants them no new lease.
+// etcd's own client libraries cannot use the space above the quota, so a full store grants them no new lease.
 //
-// Without authentication, one program can use up the store's whole reserve. With authentication, all users share one
-// half of the reserve, and each user has an equal part of the other half. Once the reserve is used up, or when an etcd
-// cluster is full, new locks, election campaigns and service registrations fail with ErrNoSpace. A leader or a service
-// instance that fails then cannot store a record of its failure, so Latchkey's web console may not show that failure.
+// Without authentication, one program can use up the store's whole reserve (the extra space above its quota). With
+// authentication, all users share one half of the reserve, and each user has an equal part of the other half. Once the
+// reserve is used up, or when an etcd cluster is full, new locks, election campaigns and service registrations fail
+// with ErrNoSpace. Latchkey's web console may then also miss the failure of an elected leader or a service instance,
+// because there is no space to record that failure in the store.
 //
-// The reserve of a prefix is not divided among users. The last quarter of a prefix's reserve is only for keys that have
-// a lease. So locks, elections, service registrations and a lock's OncePer keep working after workers have stopped for
-// lack of space. A new semaphore cannot use that last quarter and is refused, because the key that stores its limit has
-// no lease.
+// The reserve of a prefix (the extra space above the prefix's quota) is not divided among users. The last quarter of a
+// prefix's reserve is only for keys that have a lease. So locks, elections, service registrations and a lock's OncePer
+// keep working after queue workers have stopped for lack of space. A new semaphore cannot use that last quarter and is
+// refused, because the key that stores its limit has no lease.
 //
-// If you set a prefix's quota below the prefix's present usage, the reserve is counted from that usage instead of from
-// the quota. So the workers of a queue under that prefix can still finish its jobs.
+// If you set a prefix's quota below the prefix's present usage, the prefix still has a whole reserve: the extra space
+// begins at that usage instead of at the quota. So the workers of a queue under that prefix can still finish its jobs.
 //
 // # Limits
 //
@@ -425,29 +445,30 @@
 //   - Before etcd 3.6, the Status RPC does not report the quota. Queues and topics then cannot tell that the store is
 //     nearly full, and can fill it.
 //
-// The client logs the two limitations of watches when it first requests a progress notification, which is within 30 s
-// of starting a watch. It logs the missing quota when the program first enqueues a job or publishes a message.
+// The client logs an old etcd's limitations of watches when it first requests a progress notification, which is within
+// 30 s of starting a watch. The client logs that etcd reports no quota when the program first enqueues a job or
+// publishes a message.
 //
-// On etcd before 3.4.31 and 3.5.13, and behind etcd grpc-proxy, the client cannot request progress notifications. A
+// On etcd before 3.4.31 and 3.5.13, and through etcd's gRPC proxy, the client cannot request progress notifications. A
 // watch on idle keys then learns of newer revisions only from the notification that etcd sends periodically. etcd sends
 // that notification every 10 minutes by default, and only to a watch that has [WithProgress]. The consequences are:
 //   - After a lost connection, a watch is more likely to end with [ErrCompacted]. The recipes handle that error by
 //     reading their keys again.
 //   - In package recipes/cache, Sync and WaitRev read the cache's whole prefix again if the latest writes were to keys
 //     outside that prefix. Such a call takes at least 150 ms, and the cache's Events method yields Resynced.
-//   - The duration that a cache's Stale method returns can grow to the interval between the notifications, even if the
-//     cache is healthy.
+//   - The duration that a cache's Stale method returns can grow to the interval between etcd's periodic notifications,
+//     even if the cache is healthy.
 //
 // # Clusters without an identity
 //
 // The client normally recognizes its cluster by Latchkey's random identity (see "One cluster"). That identity is
-// missing in three cases: on etcd, behind etcd's gRPC proxy, and on a Latchkey cluster whose cluster version (its data
+// missing in three cases: on etcd, through etcd's gRPC proxy, and on a Latchkey cluster whose cluster version (its data
 // format) is below 3. The cluster id alone is not enough, because clusters that were started with the same flags have
-// the same id. So give each such cluster its own initial cluster token.
+// the same id. So start each such cluster with its own --initial-cluster-token, which gives the cluster a different id.
 //
-// Without an identity, the client compares the revisions, raft indexes and member lists that its endpoints report. It
-// also checks that the cluster has the lease of one of the client's sessions. These checks need no permission, but they
-// have limits:
+// If the cluster has no identity, the client recognizes it in other ways. The client compares the revisions, raft
+// indexes and member lists that its endpoints report. It also checks that the cluster has the lease of one of the
+// client's sessions. These checks need no permission, but they have limits:
 //   - A client that has no session does not fall back to the URLs that the members advertise.
 //   - The client can mistake another cluster with the same id for its own, but only if three conditions all hold.
 //     First, the other cluster's revision and raft index have passed those that the client has seen. Second, the client
@@ -456,8 +477,8 @@
 //   - A client with several endpoints can report ErrClusterChanged although the cluster is the same. That can happen if
 //     the client's lease was revoked while all its endpoints were disconnected.
 //   - If an etcd member starts without its data, a client with Config.ClusterID refuses that member until the data is
-//     back. However, other clients may write to the empty member until its revision and raft index pass those that the
-//     pinned client has seen. The pinned client can then mistake that member for its own cluster.
+//     back. However, other clients may write to the empty member. If their writes raise the member's revision and raft
+//     index above those that the first client has seen, the first client can mistake that member for its own cluster.
 //
 // [docs/guarantees.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/guarantees.md
 // [docs/concepts.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/concepts.md
