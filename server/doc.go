@@ -13,7 +13,7 @@
 // watch [Server.Done] and report [Server.Err].
 //
 // [Config] has the settings. Its zero value is a cluster of one member. For several members, set Config.InitialCluster.
-// As an extra, the members of a new cluster can instead find each other through [DNS] or a [Discovery] service.
+// Alternatively, the members of a new cluster can find each other through [DNS] or a [Discovery] service.
 //
 // [Backup] and [Examine] read the data directory of a stopped member. [Restore] creates a data directory from a snapshot.
 //
@@ -30,72 +30,84 @@
 //
 // Members:
 //   - Former members: a member that was removed, or has lost data, does not take part in the cluster again.
-//   - Different histories: members with different histories never change each other's data.
-//   - Founding: a member without data does not found a new cluster if it can reach an existing one.
-//   - Early starts: a member may start before it is added or restored. See [ErrStartAgain].
-//   - Promotion: a learner that is down or behind is not promoted.
+//   - Different histories: members whose data has different histories, such as a restored member and a member of the
+//     original cluster, never change each other's data.
+//   - Founding: a member without data does not create a new cluster if it can reach an existing one.
+//   - Early starts: it is safe to start a member before you add it to the cluster, or before you restore its data from
+//     a snapshot. Such a member may have to be started a second time; see [ErrStartAgain].
+//   - Promotion: a learner (a member that does not vote) is not promoted to a voter while it is down, or has not caught
+//     up with the leader's log.
 //   - Acknowledged changes: once a membership change is acknowledged, the remaining voters have a quorum, even if they
 //     all crash and restart.
 //   - Upgrades: a member can open the data of every release, and a cluster of any release can be upgraded under load.
 //
 // Data and recovery (see [docs/operations.md]). The checkpoint is the file with a member's data, and the WAL is the
 // member's write-ahead log:
-//   - Forced starts: a start with Membership.ForceNewCluster is refused while the old cluster has a reachable quorum.
-//     The members that a forced start has replaced stay stopped. If the setting stays on, a later start removes no
-//     member that has joined since.
-//   - Revisions after a recovery: no revision repeats after a restore or a forced start, if the machines' clocks are set
-//     and RestoreConfig.BumpRevision is not lowered.
+//   - Forced starts: a forced start is a start with Membership.ForceNewCluster, which makes one member a new cluster.
+//     It is refused while the old cluster has a reachable quorum. After a forced start, the other members of the old
+//     cluster stay stopped. If you leave the setting on, a later start removes no member that has joined the new
+//     cluster.
+//   - Revisions after a recovery: after a restore or a start with Membership.ForceNewCluster, the cluster does not
+//     reuse a revision number. That holds if the machines' clocks are correct, and RestoreConfig.BumpRevision is not
+//     set below its default.
 //   - Disk errors: if a write or sync of the WAL or the checkpoint fails, the member ends at once and acknowledges
 //     nothing more. [Server.Done] and [Server.Err] report the failure.
-//   - Corrupt WAL: a member refuses a corrupt WAL, and names the file and the offset.
+//   - Corrupt WAL: a member refuses to start with a corrupt WAL. The error names the file and the offset.
 //   - Corrupt checkpoint: a corrupt checkpoint is never passed on to another member or to a backup.
 //   - Damaged pages: a damaged page of the checkpoint causes an error, and does not end the program that embeds the
 //     member. "Rare cases" below has the exceptions.
-//   - Slow transfers: a slow transfer of a snapshot to a member does not make a second snapshot necessary. The receiving
-//     member cannot make the leader's WAL grow without limit.
+//   - Slow transfers: a slow transfer of a snapshot to a member does not make a second snapshot necessary. However slow
+//     the receiving member is, the leader's WAL does not grow without limit.
 //   - Stalled snapshots: a client that stops reading a snapshot does not make the checkpoint grow, and does not block
 //     other snapshots.
-//   - Backups: a member deletes only its own backups, and only after newer ones are verified.
+//   - Backups: when a member deletes old backups, it deletes only those that it has made itself, and only after newer
+//     ones are verified.
 //
 // Memory, space and quotas (see [docs/capacity.md]). The reserve is extra space above a quota:
 //   - Memory and load: a member stays within the memory that the capacity guide advises. One user's load does not make
 //     another user lose a lock, and does not make that user's writes fail.
-//   - Prefix quotas: no write takes a prefix past its quota. The exception is a write that may use the reserve, which
-//     never takes the prefix past the reserve.
-//   - Producers: the producers of queues and topics stop before the store is full.
-//   - Small queues and topics: a queue or topic that has filled up leaves room for a small queue or topic.
-//   - Full store: sessions, locks, elections and registrations use the reserve, so they work on a full store. They do
-//     not give the program's own writes access to the reserve.
-//   - Full prefix: when a prefix is full, its queues still drain and its topics are still consumed. The handlers' writes
-//     leave part of the reserve for locks.
-//   - Failures near a quota: the records of failed attempts leave enough room for a backlog to drain once its handlers
-//     succeed again. Jobs that always fail do not block other jobs, within the limits that package queue gives under
-//     "Near a quota".
+//   - Prefix quotas: no write takes a prefix past its quota. The exception is a write that is allowed to use the
+//     reserve, the extra space above the quota. Such a write can exceed the quota, but not the quota plus the reserve.
+//   - Producers: queues and topics refuse new jobs and messages before the store is full.
+//   - Small queues and topics: when a large queue or topic has grown until its producers are refused, there is still
+//     room to add jobs or messages to a small one.
+//   - Full store: sessions, locks, elections and service registrations work on a full store, because they use the extra
+//     space above the quota. Holding one of them does not let the program's own writes use that space.
+//   - Full prefix: when a prefix has reached its quota, the jobs of its queues and the messages of its topics are still
+//     processed. The handlers' writes can use only part of the extra space above the quota, so that space remains for
+//     locks.
+//   - Failures near a quota: the records that are stored about failed attempts do not use up all the space. Enough
+//     remains to process the backlog once the handlers succeed again. Jobs that always fail do not block other jobs,
+//     within the limits that package queue gives under "Near a quota".
 //
 // Users:
 //   - Permissions after a crash: a restarted member enforces the users and permissions that it enforced before, even
 //     without a quorum.
-//   - Isolation of users: one user cannot take another user's share of a full store's reserve, and cannot block another
-//     user's login by sending wrong passwords.
-//   - Cleanup: when a member undoes a failed wait for a lock or leadership, it deletes the waiter's key. It deletes
-//     anything else only if the caller has permission to delete it.
+//   - Isolation of users: a full store has extra space above its quota for sessions and locks. Each user has a share of
+//     that space, which no other user can take. Also, one user cannot block another user's login by sending wrong
+//     passwords, unless both connect from the same address.
+//   - Cleanup: if a call to etcd's Lock or Campaign RPC fails while it waits, the member deletes the key that the call
+//     has created. The member deletes anything else, such as other keys on the same lease, only if the caller has
+//     permission to delete it.
 //   - Revoked tokens: changing a user's password, or deleting the user, revokes that user's tokens for every call and
 //     stream. The tokens of other users stay valid.
 //
 // Not guaranteed:
-//   - A successful renewal does not prove that the lease still exists. A leader that is more than 100 ms behind in
-//     applying writes may acknowledge the renewal of a lease that was just revoked, as etcd 3.7 does. If the leader does
-//     not know a lease yet, the renewal waits, and delays later renewals on the same stream.
+//   - A successful renewal does not prove that the lease still exists. If the leader is more than 100 ms late in
+//     applying committed writes, it may acknowledge the renewal of a lease that was just revoked, as etcd 3.7 does. If
+//     the leader has not yet applied a lease's grant, a renewal of that lease waits, and delays later renewals on the
+//     same stream.
 //   - If a lease's id is reused, the response to a renewal may describe the earlier lease with that id. That can happen
-//     when the leader is more than 100 ms behind. The leader then reports the earlier lease's TTL or, if that lease has
-//     expired, that there is no lease. The new lease still lasts the TTL of its own grant. Give each lease a new id, as
-//     Latchkey's clients do, or let the server choose the id.
+//     when the leader is more than 100 ms late in applying committed writes. The leader then reports the earlier
+//     lease's TTL or, if that lease has expired, that there is no lease. The new lease still lasts the TTL of its own
+//     grant. Give each lease a new id, as Latchkey's clients do, or let the server choose the id.
 //   - A cluster may have no quorum after concurrent membership changes, or after a crash during a change. See
 //     [Changes of members].
-//   - A member's loss of data may go undetected if the member reaches no other member at its start, or has never
-//     published its addresses to the cluster.
-//   - Zeroed sectors in the WAL's last batch are not detected as corruption. They look like a crash during the write, so
-//     the member logs a torn tail and drops the batch.
+//   - A member's loss of data may go undetected in two cases: the member reaches no other member at its start, or the
+//     member has never finished joining the cluster (by publishing its addresses).
+//   - If the disk zeroes sectors of the last batch of entries that was written to the WAL, the member does not detect
+//     that as corruption. The damage looks like a crash during the write, so the member logs it as an incomplete
+//     write, and drops those entries.
 //
 // # Memory
 //
@@ -104,9 +116,9 @@
 //
 // # Rare cases
 //
-// If the checkpoint of a running member is damaged, normally only the member ends, and your program goes on. In rare
-// cases the member hangs, exhausts the process's memory, or does not return from Stop. If that happens, end the process.
-// The member finds the damage at its next start. See [Corrupt data].
+// If the checkpoint (the data file) of a running member is damaged, normally only the member ends, and your program
+// goes on. In rare cases the member hangs, exhausts the process's memory, or does not return from Stop. If that
+// happens, end the process. The member finds the damage at its next start. See [Corrupt data].
 //
 // # Internal structure
 //
@@ -115,7 +127,8 @@
 //	listener -> rpc -> backend -> node -> wal, peer
 //	                               '----> state -> watch, lease, cluster, maintenance -> checkpoint
 //
-// Package datadir opens the files before any of those packages runs. Package node describes the commit pipeline.
+// Package datadir opens the member's files before any package in the diagram runs. Package node describes the commit
+// pipeline.
 //
 // [docs/server.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/server.md
 // [docs/guarantees.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/guarantees.md
