@@ -25,8 +25,8 @@
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/queue.md.
 //
-// This package is part of Latchkey's core. Within it, [Queue.Receive], [WithWeights] and [WithFleetRate] are extras:
-// they stay backward compatible, but get no new features. See [Core and extras].
+// This package is part of Latchkey's core. Only [Queue.Receive], [WithWeights] and [WithFleetRate] are extras: they
+// stay backward compatible, but get no new features. See [Core and extras].
 //
 // # States and terms
 //
@@ -49,9 +49,9 @@
 //   - A job's Tx is the transaction that [RawJob.Tx] returns. It commits when the handler returns nil.
 //   - A dead letter is a job that is no longer retried. To redrive a dead letter is to put it back into the queue.
 //   - A packed job is one that a [Producer] has stored in one key together with other jobs. That key is called a chunk.
-//   - The stop time is how long a handler has to return after its context has ended. It is a setting of the session,
-//     2 s by default. A handler that takes longer hangs, and the worker abandons it: the worker stops waiting, and
-//     ignores the handler's result.
+//   - The stop time is how long a handler has to return after its context has ended. It is 2 s by default; see
+//     [client.SessionStopTime]. If a handler has not returned by then, the worker treats it as hung and abandons it:
+//     the worker stops waiting for the handler, and ignores its result.
 //
 // # Guarantees
 //
@@ -65,80 +65,91 @@
 //     once.
 //   - Slow transactions: a job that [Queue.EnqueueTx] has staged can be committed no matter how long the caller works
 //     before the commit.
-//   - Shard order: within a shard, workers claim the jobs of one priority in the order in which the jobs were
-//     committed.
+//   - Shard order: within a shard (one of the parts into which a queue is divided), workers take the jobs of one
+//     priority in the order in which the jobs were committed.
 //   - Group order: the jobs of a [Group] run one at a time, in the order in which they were committed. Priorities,
 //     delays, retries and crashes do not change that order.
 //   - Resharding: after [Queue.Reshard] has changed the number of shards, the jobs of a group keep their order. They
 //     wait only for earlier jobs of the same group.
 //   - Ways to enqueue: group order, [Unique] keys and [WithMaxLength] apply to every way of adding a job, including
-//     Cron and Redrive. So does the check that a job's delay ends before its TTL.
-//   - Combined options: the limits on order, uniqueness, attempts, queue length, concurrency and rate hold with any
-//     combination of options.
+//     Cron and Redrive. Every way of adding a job also checks that the job's delay ends before its [TTL] does.
+//   - Combined options: no combination of options weakens the guarantees of order and uniqueness, or the limits on
+//     attempts, queue length, concurrency and rate.
 //   - Replaced jobs: [Replace] cancels the job that holds a unique key and adds the new job, or it does neither. A job
 //     that Replace or [Queue.CancelUnique] has canceled commits nothing afterwards, and is not retried.
 //   - Late requests: a Replace or CancelUnique request that is delayed in the network does not undo a later one for the
-//     same unique key. If no job held the key when the delayed request was made, this protection has two limits. It
-//     ends 30 s after the later request, and it is absent if the later request is a CancelUnique on a full store.
+//     same unique key. If no job held the key when the delayed request was made, the delayed request can still take
+//     effect in two cases: it arrives more than 30 s after the later request, or the later request was a CancelUnique
+//     on a full store.
 //   - Windows: a unique key with a [Window] stays taken for the given time, even if the cluster's leader changes
 //     meanwhile.
-//   - Free slots: a ready job starts within 2 s if a worker that may run it has a free slot. The exception is a burst
-//     of jobs in one shard that needs more than about 50 workers. A worker keeps its shards and claimed jobs only while
-//     it can start those jobs soon.
-//   - Faulty handlers: with Run, Jobs and Receive, these mistakes of a handler lose no job: changing or keeping the job
-//     that it was given, committing twice, ignoring a refused commit, panicking, and hanging in one process.
+//   - Free slots: a ready job starts within 2 s if a worker that may run it is below its limit of concurrent jobs. The
+//     start can take longer if so many jobs arrive at once in one shard (one part of the queue) that running them needs
+//     more than about 50 workers. A worker that cannot start its jobs soon releases those jobs and its shards to other
+//     workers.
+//   - Faulty handlers: with Run, Jobs and Receive, no job is lost if a handler changes or keeps the job that it was
+//     given, commits twice, ignores a refused commit, panics, or hangs in one process.
 //   - Timeouts: after a job has timed out, its next attempt is reserved for workers in which it has not timed out.
 //     [WithTimeout] says how long the reservation lasts. So a faulty worker in which every job times out causes no dead
-//     letters, as long as a healthy worker has free slots.
-//   - Hung jobs: a job whose handler always hangs occupies one slot in each of two workers, and its attempts count as
-//     failures. A handler that is only slow is not abandoned while its context has not ended.
-//   - Crashes of workers: a worker stores its claim before it calls the handler, so each job has a count of crashes,
-//     separate from its count of failures. A crash does not make a dead letter of a job that had not started; see
-//     [WithMaxCrashes].
-//   - Lost sessions of workers: a worker that loses its session and continues with a new one causes no dead letters.
+//     letters, as long as a healthy worker has capacity for more jobs.
+//   - Hung jobs: if a job's handler never returns, even after its context has ended, the job's attempts count as
+//     failures. Such a job reduces the concurrency of two workers by one each. A handler that is only slow is never
+//     treated as hung before its context has ended.
+//   - Crashes of workers: before a worker calls the handler, it records in the store that it has taken the job. So the
+//     queue can count how often a job's worker has crashed, separately from the job's failed attempts. A crash does not
+//     make a dead letter of a job that had not started; see [WithMaxCrashes].
+//   - Lost sessions of workers: if a worker's session (its lease in the cluster) expires and the worker continues with
+//     a new session, that does not make any job a dead letter.
 //   - Expired jobs: a job that expires by its TTL is counted once in [Stats]. Workers log expired jobs and dead
 //     letters, and report them to the hooks in [client.Config].
-//   - Packed jobs: canceling a packed job does not affect the other jobs of its chunk.
+//   - Packed jobs: a [Producer] can pack several jobs into one key. Canceling one of those jobs does not affect the
+//     others.
 //   - Repeated opens: a program can call [Open] for every request that it serves.
 //   - Re-created queues: a queue that is deleted and created again inherits no keys from the old queue, and no state
 //     that clients had cached.
 //
 // The queue does not guarantee the following:
-//   - There is no order between jobs of different shards, or between packed jobs and other jobs.
-//   - While a shard moves to another worker, a job can start before one of a higher priority.
+//   - Jobs in different shards (the parts into which a queue is divided) can start in any order. There is also no order
+//     between jobs that a [Producer] has packed into one key and other jobs.
+//   - While one worker takes over a part of the queue from another worker, a job can start before one of a higher
+//     priority.
 //   - A delayed job may not start exactly on time.
 //   - A canceled or replaced job can still start, because its worker may not have seen the change yet.
 //   - A job can run in two workers at once, because a worker that is cut off from the cluster continues until it
-//     notices. Only the job's Tx is protected against that: it commits at most once.
+//     notices. Even then, the writes in [RawJob.Tx] commit at most once. The handler's other effects can happen twice.
 //
 // # When a handler fails
 //
 //   - The handler returns an error, panics or exceeds [WithTimeout]: the attempt fails, and the job is retried after a
 //     backoff. By default, the backoff grows from 1 s to 10 minutes, and the job becomes a dead letter after 20 failed
-//     attempts. See [WithBackoff] and [WithMaxAttempts], and for other outcomes [Retry], [Snooze] and [Discard].
+//     attempts. [WithBackoff] and [WithMaxAttempts] change these defaults. A handler can choose another outcome by
+//     returning [Retry], [Snooze] or [Discard].
 //   - The store refuses the job's Tx: the attempt fails, unless the cause is a conflict with another write or a full
-//     store. In those two cases the worker tries again after a backoff, and counts no failure. It logs the repeat, and
-//     [Stats] shows it.
-//   - The handler hangs: the worker abandons the handler one stop time after its context has ended, but waits at least
-//     1 s. The worker logs that, counts it in [Stats], and reports it to the client's hooks. The abandoned handler
-//     keeps its slot, and its Tx is discarded. The job's next attempt goes to another worker if possible, and may run
-//     while the abandoned handler is still running; see [Handler].
-//   - All slots of a worker hold abandoned handlers: the worker leaves its shards to other workers until one of those
-//     handlers returns.
+//     store. In those two cases the worker tries again after a backoff, and counts no failure. The worker logs that it
+//     tries again, and [Stats] shows that too.
+//   - The handler hangs: after the handler's context has ended, the worker waits for the time set by
+//     [client.SessionStopTime], 2 s by default, and for at least 1 s. Then the worker abandons the handler, which means
+//     that it stops waiting. The worker logs the abandoned handler, counts it in [Stats], and reports it to the
+//     client's hooks. The handler still counts towards [WithConcurrency] until it returns, and the writes in its Tx are
+//     discarded. The job's next attempt goes to another worker if possible, and may run while the abandoned handler is
+//     still running; see [Handler].
+//   - So many handlers hang that a worker cannot start any job: the worker leaves its part of the queue to other
+//     workers until one of those handlers returns.
 //
 // # When a worker stops or crashes
 //
-//   - The context of Run ends: the worker at once returns the jobs that it has claimed but not started. Its running
-//     jobs have 20 s to finish, or the time set by [WithDrainTimeout].
+//   - The context of Run ends: the worker at once gives the jobs that it has taken but not started back to the queue.
+//     Its running jobs have 20 s to finish, or the time set by [WithDrainTimeout].
 //   - The worker's process dies: other workers take over its jobs when the lease of its session expires, after about
-//     10 s by default. Changes of the cluster's leader can delay that; see "Sessions and trust" in package client. The
-//     crash is counted for each job that the worker had claimed.
-//   - Workers die repeatedly with the same job: by default, the fifth crash makes the job a dead letter, even if it has
-//     attempts left. [WithMaxCrashes] sets that limit, and says which crashes count.
+//     10 s by default. Changes of the cluster's leader can delay that; see "Sessions and trust" in package client. Each
+//     job that the worker had taken, whether started or not, counts one crash towards [WithMaxCrashes].
+//   - Workers die repeatedly while they run the same job: by default, the fifth crash makes the job a dead letter, even
+//     if it has attempts left. [WithMaxCrashes] sets that limit, and says which crashes count.
 //   - The worker loses its session, for example in an outage: the contexts of its jobs end with [ErrClaimLost]. Those
-//     jobs can still commit, but only until another worker takes them over. The worker gives the handlers their stop
-//     time (see [Handler]), and continues with a new session. The loss then does not count as a crash. It does count as
-//     a crash if Run returns instead, as it does with [WithSession].
+//     jobs can still commit, but only until another worker takes them over. The worker waits a limited time for the
+//     handlers to return (see [Handler]), and continues with a new session. The lost session then does not count
+//     towards the jobs' [WithMaxCrashes]. It does count if Run returns instead of continuing, as Run does with
+//     [WithSession].
 //
 // # Other failures
 //
@@ -148,17 +159,18 @@
 //   - A [Producer] cannot enqueue a job: the error is logged, and the job's [Pending] returns it. The next Flush or
 //     Close reports it too.
 //   - The cluster is unreachable, or has compacted the history that a watch needs: Run, Jobs, Receive, Cron, Wait and a
-//     Producer wait, and continue when they can. Requests, such as Enqueue, time out while the cluster is unreachable.
-//   - The store is nearly full: enqueueing fails with [client.ErrNoSpace], and a job's Tx waits if it has no room. See
-//     "Near a quota".
+//     Producer do not fail. They continue as soon as they can. Requests, such as Enqueue, time out while the cluster is
+//     unreachable.
+//   - The store is nearly full: enqueueing fails with [client.ErrNoSpace], and a job's Tx waits until the store has
+//     room for its writes. See "Near a quota".
 //   - The queue is deleted: its workers, and calls such as Pause, return [ErrNoQueue]. The next enqueue creates the
-//     queue again. A call uses the settings of the queue that exists when the call starts, and never changes a queue of
-//     the same name that is created later.
+//     queue again. Each call uses the settings of the queue that exists when the call starts. If that queue is deleted
+//     and created again during the call, the call does not change the new queue.
 //   - The cluster is replaced by a new, empty one: the queue is created again, unless it was opened with [MustExist].
 //     Wait returns [ErrNotFound] for the jobs that were lost.
-//   - A host's clock is wrong: delays end and cron entries fire too early or too late, and jobs and dead letters expire
-//     too early or too late. A wrong clock also shifts the end of a [Window], but only if the cluster's leader has
-//     changed during the window.
+//   - A host's clock is wrong: delayed jobs, cron entries, and the expiry of jobs and dead letters can all be early or
+//     late. A wrong clock also shifts the end of a [Window], but only if the cluster's leader has changed during the
+//     window.
 //
 // # Waits and requests
 //
@@ -168,14 +180,15 @@
 // context ends.
 //
 // A request, such as [Queue.Enqueue], has a time limit. If its context has no deadline, the limit is
-// [client.Config].RequestTimeout. A request that works through many jobs, such as Purge, gets that time for each of its
-// steps.
+// [client.Config].RequestTimeout. A request that works through many jobs, such as Purge, makes several calls to the
+// server. The limit then applies to each of those calls, so the whole request can take longer.
 //
 // # Limits and keys
 //
-//   - A job has at most about 1 MiB, and so have all the jobs of one [Queue.EnqueueBatch] together. A result has at
-//     most 1 MiB.
-//   - In one EnqueueBatch, the number of jobs plus the number of unique keys is at most 90.
+//   - The size of a job is limited to about 1 MiB. The same limit applies to the total size of the jobs in one
+//     [Queue.EnqueueBatch]. A job's result is limited to 1 MiB.
+//   - One EnqueueBatch takes at most 90 jobs. Towards that limit, each [Unique] key counts as one more job. A job with
+//     [Replace] counts as five, including its key.
 //   - A queue has at most 1,024 shards and 8 priorities.
 //   - A duration above 100 years, such as math.MaxInt64, means forever.
 //
@@ -186,25 +199,30 @@
 //
 // # Long backlogs
 //
-// The number of keys that enqueueing, starting a worker and Stats read does not usually grow with the backlog. The
-// exceptions are described at [Queue.Stats], [WithMaxLength], [Group], [Queue.Get] and [Queue.Resolve]. They have two
-// causes: counting packed jobs means reading the key of each chunk, and finding a job's group means reading the job's
-// value.
+// A long backlog does not usually make an enqueue, the start of a worker, or Stats read more keys. The exceptions are
+// described at [Queue.Stats], [WithMaxLength], [Group], [Queue.Get] and [Queue.Resolve]. The exceptions have two
+// causes. To count the jobs that a [Producer] has packed together, the client must list every key that holds such jobs.
+// To learn a job's group, the client must read the job's value.
 //
-// [Replace] and [Queue.CancelUnique] find a job without a search if the job was never delayed. They also need no search
-// if the job was enqueued with Replace in the last 30 s, and has not been moved to another key since, as a retry does.
-// Otherwise the server scans the delayed jobs of one shard. If the job was retried, snoozed or rescheduled, the client
-// also lists the keys of the jobs that are due before it. With more shards, both the scan and the list are shorter.
+// [Replace] and [Queue.CancelUnique] can be slower in a queue with many delayed jobs, because they may have to search
+// for the job that they cancel. A job that was never delayed needs no search. Neither does a job that was enqueued with
+// Replace in the last 30 s, unless a retry or another change has since moved the job to a different key in the store.
+// For any other job, the server scans the delayed jobs of one shard (one of the parts into which the queue is divided).
+// If the job was retried, snoozed or rescheduled, the client also lists the keys of the jobs that are due before it.
+// With more shards, both the scan and the list are shorter.
 //
-// The response to every read of a key range includes the number of keys in the whole range. Latchkey finds that number
-// without visiting the keys. It does so even for a read at an older revision, as long as the changes since that
-// revision are among the 16 MiB of events that it keeps in memory.
+// The response to every read of a key range includes the number of keys in the whole range. A Latchkey server finds
+// that number without visiting the keys, so a long backlog does not make the count slow. That also holds for a read at
+// an older revision, as long as the changes since that revision are among the 16 MiB of recent changes that the server
+// keeps in memory.
 //
 // # Near a quota
 //
-// This section applies only when the store, or a key prefix that contains the queue, has used 90 % of its quota or
-// more. Producers and workers then limit their own writes, so that the queue can still drain. Each threshold is a share
-// of the quota:
+// A quota limits the size of the store, or of the keys under a prefix. Even a backlog that takes only a tenth of a
+// quota can fill the quota if its jobs fail; see "Retries without room".
+//
+// When a quota that covers the queue is nearly used up, producers and workers limit their own writes, so that the queue
+// can still drain. Each of these thresholds is the share of the quota that is in use:
 //
 //	90 %   Only a small queue accepts new jobs. A retried job is stored without its error and its list of failed attempts.
 //	92 %   Dead letters are stored without those details too. Retries are kept in the worker's memory instead of the store.
@@ -212,90 +230,103 @@
 //	95 %   No queue accepts new jobs from a producer.
 //
 // A refused enqueue returns [client.ErrNoSpace], or a [*client.QuotaError] if the quota is that of a prefix. Producers
-// notice a new quota of a prefix within 10 s. A producer that lacks permission to call Status cannot apply the
-// thresholds, and then only [WithMaxLength] protects the store.
+// notice a new quota of a prefix within 10 s. A producer that lacks permission to call Status cannot see how full the
+// store is. Only [WithMaxLength] then keeps that producer from filling the store.
 //
-// A queue counts as small if its size is at most a quarter of the space that remains until the usage reaches 95 %. With
-// the default quota, that is 27 MB at a usage of 90 %, and 5 MB at 94 %. Under the quota of a prefix, a small queue
-// must also be no larger than 256 KiB. A producer that lacks permission to read its queue treats the queue as large.
+// Between 90 % and 95 % of a quota, only a small queue accepts new jobs. A queue counts as small if its size is at most
+// a quarter of the space that remains until the usage reaches 95 %. With the default quota, that is 27 MB at a usage of
+// 90 %, and 5 MB at 94 %. Under the quota of a prefix, a small queue must also be no larger than 256 KiB. A producer
+// that lacks permission to read its queue treats the queue as large.
 //
-// A few retries and dead letters are stored at any usage. Every attempt also adds to the store's history of revisions,
-// even if its failure is not stored. When only a few MiB are free, that history can raise the store's NOSPACE alarm for
-// some seconds at a time. The file recipes/internal/space/rules.go has the exact limit for each kind of write.
+// However full the quota is, workers still store a few retries and dead letters. Every attempt also adds to the store's
+// history of revisions, even if its failure is not stored. When only a few MiB are free, that history can raise the
+// store's NOSPACE alarm for some seconds at a time. The file recipes/internal/space/rules.go has the exact limit for
+// each kind of write.
 //
 // When the store is completely full, Stats, Cancel, CancelUnique, Purge and Delete still work. On Latchkey with cluster
 // version 2 or later, workers continue to drain the queue. They write to the reserve, which is extra space above the
 // quota; see [client.WithReserve]. With an earlier cluster version, workers wait for space. Canceling a running job
 // then does not stop its handler, but the job's Tx does not commit.
 //
-// Transactions without room: if the quota has no room for a job's Tx, the worker waits for space. The wait is logged,
-// and does not count as an attempt. A worker that is shutting down waits until [WithDrainTimeout] has passed, and the
-// command "latchkey queue work" waits longer by the value of its --ttl flag. If the job's completion could not be
-// stored by then, the job runs again. A Tx can lack room for two reasons.
+// # Transactions without room
 //
-// The first reason is that handlers store more than their completed jobs free. When a prefix has reached its quota,
-// handlers' transactions may fill half of the prefix's reserve. The keys that they write, their results, and the jobs
-// that they add to their own queue all count towards that half. Once it is used, a transaction commits only if it frees
-// as much space as it adds. A handler's writes outside its Tx cannot use the reserve.
+// If a quota has no room for the writes in a job's Tx, the worker waits for space. The wait is logged, and does not
+// count as an attempt. A worker that is shutting down waits for space only until [WithDrainTimeout] has passed. The
+// command "latchkey queue work" waits for that time plus the value of its --ttl flag. If the job's completion could not
+// be stored by then, the job runs again.
 //
-// The second reason is that the Tx enqueues or publishes to a queue or topic that has a backlog. Above 94 % of a quota,
-// such a Tx waits, except in these cases:
-//   - The quota is that of the store, and the receiving queue or topic is small.
-//   - Completing the job frees at least as much space as the Tx adds, under the same quota. For example, a job of 1 kB
-//     can enqueue a job of 500 bytes, but not one of 2 kB. Under the quota of a prefix, this exception does not apply
-//     to a packed job, because the space of a packed job is freed later.
-//   - The quota is that of a prefix, and the receiving queue or topic is the job's own queue, is empty, or stays within
-//     256 KiB.
+// A Tx can lack room if handlers store more data than the completion of their jobs deletes. When a prefix has reached
+// its quota, handlers' transactions may still fill half of the prefix's reserve, which is extra space above the quota.
+// The keys that the handlers write, the jobs' results, and the jobs that handlers add to their own queue all count
+// towards that half. Once that half is full, a transaction commits only if it frees as much space as it adds. A
+// handler's writes outside its Tx cannot use the reserve.
+//
+// A Tx can also lack room if it enqueues or publishes to a queue or topic that has a backlog. When more than 94 % of a
+// quota is in use, such a Tx waits, with these exceptions:
+//   - Under the store's quota, the Tx does not wait if the receiving queue or topic is small, as defined in "Near a
+//     quota".
+//   - The Tx does not wait if the job that it completes is at least as large as what it adds, and both count towards
+//     the same quota. For example, the handler of a 1 kB job can enqueue a job of 500 bytes without waiting, but not
+//     one of 2 kB. Under the quota of a prefix, this exception does not apply to a job that a [Producer] has packed
+//     into one key with other jobs, because the space of such a job is freed later.
+//   - Under the quota of a prefix, the Tx does not wait if it enqueues into the job's own queue. It also does not wait
+//     if the receiving queue or topic is empty, or stays within 256 KiB.
 //
 // So near a quota, each stage of a pipeline of queues runs only as fast as the next stage. Two queues that enqueue into
 // each other can stop entirely. That happens if both have a backlog, and the new jobs are larger than the jobs that
 // enqueue them.
 //
-// Retries without room: a failed job takes more space than a new one, because its error and its counts are stored. A
-// failed job that is packed, or that is in a group, also needs an additional key. Small packed jobs can thus grow to
-// eleven times their size, so a backlog that took a tenth of the quota can fill it. [docs/capacity.md] helps to choose
-// the quota.
+// # Retries without room
+//
+// A failed job takes more space than a new one, because its error and its counts of attempts are stored. A failed job
+// also needs an additional key if it is in a [Group], or if a [Producer] has packed it into one key with other jobs.
+// Small packed jobs can thus grow to eleven times their size when they fail. So a backlog that took a tenth of the
+// quota can fill the whole quota. [docs/capacity.md] helps to choose the quota.
 //
 // Near a quota, workers store less about failures, so that the queue can drain when its handlers succeed again. First
 // they omit the errors. If space is still short, they log "no room to store retries", and leave a failed or snoozed job
-// unchanged in the store. The job frees its slot, and keeps its place in its group. The client keeps the job's attempts
-// and delay in memory, which takes about 700 bytes for each key and 24 bytes for each packed job. While retries are
-// kept only in memory, these rules apply:
-//   - Another process can run the job before its delay has passed, and with a lower value of Attempt. Each process
-//     counts its own attempts, so together the processes can exceed [WithMaxAttempts]. A handler that must not act
-//     early has to check the time itself.
-//   - A failed job is still offered to other workers first. If the queue has other workers, the job's first two
-//     timeouts do not count as attempts.
-//   - Stats and Get show the job as ready, so rescheduling it to the present time has no effect.
-//   - Each call of Receive has to read and skip all the jobs that are waiting for such a retry. Use Run or Jobs for a
+// unchanged in the store. That job keeps its place in its [Group], and the worker is free to run another job. The
+// client keeps the failed job's attempts and delay in memory. That takes about 700 bytes for each key that holds such
+// jobs, and 24 bytes for each job that a [Producer] has packed into a shared key. While retries are kept only in
+// memory, these rules apply:
+//   - Other processes do not know a failed job's delay and attempts. They can run the job before its delay has passed,
+//     and with a lower value of Attempt. Each process counts its own attempts, so together the processes can exceed
+//     [WithMaxAttempts]. A handler that must not act early has to check the time itself.
+//   - Other workers still get the first chance to retry a failed job. If the queue has other workers, the job's first
+//     two timeouts do not count towards [WithMaxAttempts].
+//   - A job whose retry is kept only in memory appears as ready in Stats and Get, although it is waiting for its delay.
+//     Calling [Queue.Reschedule] with the current time does not make that job run sooner.
+//   - Each call of Receive has to read and skip all the jobs whose retries are waiting in memory. Use Run or Jobs for a
 //     large backlog.
-//   - A packed job is retried only when the other jobs of its chunk have stopped running. Until then, those other jobs
-//     stay with their worker.
-//   - A dead letter needs an additional key if its job is packed or has [KeepResult]. If that key has no room, the job
-//     is retried after at least 10 s instead, despite WithMaxAttempts or [Discard]. Many such jobs can block the
-//     healthy jobs until space is freed.
+//   - If a [Producer] has packed a failed job into one key with other jobs, the failed job is retried only when those
+//     other jobs have stopped running. Until then, no other worker can take them.
+//   - A dead letter needs an additional key if its job has [KeepResult], or was packed with other jobs by a [Producer].
+//     If the quota has no room for that key, the job is retried after at least 10 s instead, despite WithMaxAttempts or
+//     [Discard]. Many such jobs can block the healthy jobs until space is freed.
 //
-// Even when retries are kept in memory, a worker needs an additional key in two cases. One is a chunk in which some
-// jobs succeed and many fail. The other is a job with a [TTL] that has started: the key records the start, after which
-// the job never expires. If such a key has no room, the worker logs that. Healthy jobs then wait behind the failing
-// jobs, and can expire by their own TTL meanwhile.
+// Failing jobs can delay healthy jobs near a quota, because a worker must store two kinds of progress record that it
+// cannot keep only in memory. If a [Producer] has packed jobs into one key, and some of them succeed while many fail,
+// the worker records which jobs have succeeded. If a job with a [TTL] has started, the worker records the start, after
+// which the job never expires. Each record takes an additional key. If the quota has no room for that key, the worker
+// logs that and keeps the failing jobs. Healthy jobs then have to wait, and can expire by their own TTL meanwhile.
 //
-// A worker that shuts down stores those additional keys even without room, one for each of its slots. If workers store
-// a thousand or more such keys while the handlers keep failing, too little of the reserve may remain to drain the
-// queue. In that case, raise the quota.
+// A worker that shuts down stores its records of succeeded and started jobs even if the quota is full: one key for each
+// job that it may run at once. Those keys use the reserve, the extra space above the quota that workers need to drain
+// the queue. If workers store a thousand or more such keys while the handlers keep failing, too little of the reserve
+// may remain. In that case, raise the quota.
 //
 // # On etcd
 //
 // A queue also works on etcd, with these differences:
 //   - etcd keeps all history unless --auto-compaction-retention is set. A queue's history takes about: jobs per second
-//     × changes per job × seconds of retention × (job size + 300 bytes). A job with its own key makes two to three
-//     changes, and a packed job about 0.1.
+//     × changes per job × seconds of retention × (job size + 300 bytes). For "changes per job", use 2 to 3, or about
+//     0.1 for jobs that a [Producer] packs together into one key.
 //   - etcd visits every key of a range to count the keys. So counting jobs, and reading each page of [Queue.Items],
 //     takes time in proportion to the backlog.
-//   - On etcd before 3.6, producers cannot apply the thresholds under "Near a quota". Only [WithMaxLength] protects the
-//     store there.
-//   - etcd's NOSPACE alarm stays until an operator clears it. Compact often, so that the history of attempts does not
-//     raise the alarm.
+//   - On etcd before 3.6, producers do not stop at the thresholds that "Near a quota" lists. Only [WithMaxLength] keeps
+//     them from filling the store.
+//   - etcd's NOSPACE alarm stays until an operator clears it. Compact often, so that the revisions which the jobs'
+//     attempts write do not fill the store and raise the alarm.
 //   - When etcd is full, workers wait for space. Canceling a running job then does not stop its handler, but the job's
 //     Tx does not commit.
 //
