@@ -24,8 +24,8 @@
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/pubsub.md.
 //
-// This package is part of Latchkey's core. Within it, [Merge], [Match] and the deprecated [Service] for request and
-// reply are extras: they stay backward compatible, but get no new features. See [Core and extras].
+// This package is part of Latchkey's core. Only [Merge], [Match] and the deprecated [Service] for request and reply are
+// extras: they stay backward compatible, but get no new features. See [Core and extras].
 //
 // # Terms
 //
@@ -43,13 +43,13 @@
 //   - An offset is a message's position in its topic.
 //   - A cursor records in the store which messages have been handled. A group has a cursor for each partition, and a
 //     durable subscription has one too.
-//   - To trim a topic is to delete its oldest messages, as its [Retention] requires. Clients do that in the background,
-//     in passes.
+//   - To trim a topic is to delete its oldest messages, as its [Retention] requires. Clients do that periodically in
+//     the background, and each run is called a pass.
 //   - A dead letter is a message that a group no longer retries. To redrive a dead letter is to publish a copy of it
 //     for that group only.
-//   - The stop time is how long a handler has to return after its context has ended. It is a setting of the session,
-//     2 s by default. A handler that takes longer hangs, and the consumer abandons it: the consumer stops waiting, and
-//     ignores the handler's result.
+//   - The stop time is how long a handler has to return after its context has ended. It is 2 s by default; see
+//     [client.SessionStopTime]. If a handler has not returned by then, the consumer treats it as hung and abandons it:
+//     the consumer stops waiting for the handler, and ignores its result.
 //
 // # Guarantees
 //
@@ -62,49 +62,52 @@
 //     meanwhile.
 //   - No gaps: a subscriber gets every retained message once, even across failovers and compactions of the store's
 //     history.
-//   - Reported gaps: if messages are trimmed before a subscriber has read them, [Msg.Gap] is true on the next message
-//     that the subscriber gets. The section "Gaps" lists the exceptions.
+//   - Reported gaps: if the topic's [Retention] deletes messages before a subscriber has read them, [Msg.Gap] is true
+//     on the next message that the subscriber gets. The section "Gaps" lists the exceptions.
 //   - Stalled subscribers: a subscriber uses bounded memory, no matter how far it falls behind.
 //   - At least once: a group, or a [Durable] subscription, handles each retained message at least once.
-//   - Transactions: the writes in [Msg.Tx] commit together with the cursor, exactly once. If the store refuses the
-//     commit, the message is delivered again, even if the handler returns nil. The exception is a commit that fails on
-//     a condition which the handler passed to [client.Tx.Require]: returning nil then acknowledges the message. That
-//     exception does not apply if the transaction requires a lock, a leadership or another hold that has been lost.
+//   - Transactions: the writes in [Msg.Tx] commit exactly once, together with the record that the message has been
+//     handled. If the store refuses the commit, the message is delivered again, even if the handler returns nil. The
+//     exception is a commit that fails on a condition which the handler passed to [client.Tx.Require]: if the handler
+//     then returns nil, the message counts as handled. But if the transaction requires something that the process no
+//     longer holds, such as a lock or a leadership, the message is still delivered again.
 //   - Slow transactions: a message that [Topic.PublishTx] has staged can be committed no matter how long the caller
 //     works before the commit.
 //   - Key order: a group handles the messages with the same key one at a time and in order, even when handlers fail and
 //     consumers join or leave. Once a message has become a dead letter, the later messages with its key continue
 //     without it.
-//   - Offset order: a consumer assigns a partition's messages to its free slots in the order of their offsets. With a
+//   - Offset order: a consumer passes a partition's messages to its handlers in the order of their offsets. With a
 //     [WithConcurrency] of 1 and no retries, the messages of a partition are handled in exactly that order.
-//   - Postponed messages: while a message waits for a retry or after [Snooze], messages with other keys continue.
-//     Snooze states how far they can get ahead. If a partition stays at that limit, all its keys wait, and
-//     [Lag.Blocked] reports the partition.
-//   - Failing keys: within the limits that Snooze states, a key whose messages fail delays no other key, however large
-//     its messages are. Dead letters keep the order of their key if they are redriven in the order in which
-//     [Group.Dead] lists them.
-//   - Faulty handlers: with Run, Batches and durable subscriptions, these mistakes of a handler lose no message:
-//     changing or keeping the message that it was given, committing twice, ignoring a refused commit, panicking, and
-//     hanging in one process.
+//   - Postponed messages: while a message waits for a retry or after [Snooze], messages with other keys continue. The
+//     comment of Snooze gives the limits on how far those messages can get ahead of the waiting one. If a partition
+//     stays at such a limit, all its messages wait, and [Lag.Blocked] reports the partition.
+//   - Failing keys: failing messages do not delay messages with other keys, however large the failing messages are. The
+//     limits in the comment of [Snooze] apply here too. Dead letters keep the order of their key if they are redriven
+//     in the order in which [Group.Dead] lists them.
+//   - Faulty handlers: with Run, Batches and durable subscriptions, no message is lost if a handler changes or keeps
+//     the message that it was given, commits twice, ignores a refused commit, panics, or hangs in one process.
 //   - Timeouts: after a message has timed out, its next attempt goes to a consumer in which it has not timed out. So a
-//     faulty consumer in which every message times out causes no dead letters, as long as a healthy consumer has free
-//     slots.
-//   - Hung messages: a message whose handler always hangs occupies one slot in each of at most three consumers. A
-//     consumer does not lose a partition because a handler is slow with one of that partition's messages.
+//     faulty consumer in which every message times out causes no dead letters, as long as a healthy consumer has
+//     capacity for more messages.
+//   - Hung messages: a message whose handler never returns, even after its context has ended, reduces the concurrency
+//     of at most three consumers by one each. A consumer does not lose a partition because a handler is slow with one
+//     of that partition's messages.
 //   - Crashes of consumers: a message does not become a dead letter because a consumer loses its session, because the
 //     cluster is restored, or because another message crashes consumers. [WithMaxCrashes] states the limits of this
 //     guarantee.
-//   - Redrives: the copy that a redrive publishes does not make the topic trim a message that the group has not handled
-//     yet. If the copy does not fit within the topic's retention, the dead letter is kept.
+//   - Redrives: [Group.Redrive] publishes a copy of a dead letter. That copy never makes the topic's [Retention] delete
+//     a message that the group has not handled yet. If the copy does not fit within the topic's retention, the dead
+//     letter is kept.
 //   - Replay: when [Group.Seek] moves a group back, a message that was redriven earlier is delivered once, not both as
 //     the original and as the copy. The comment of Seek lists the exceptions.
 //   - Retention and balance: messages are kept as long as the [Retention] requires, and the consumers of a group own
-//     equal shares of the partitions. A consumer that is shutting down, or has no slot left, keeps only the partitions
-//     in which a handler is running. A consumer that joins interrupts no handler.
-//   - Trimmed messages: if messages are trimmed before a group or a durable subscription has handled them, the process
-//     that trims logs the loss and calls its client's Drop hook. It does so even if that group or subscription is not
-//     running. [Lag] counts the lost messages too, except when a full store has no room for the count. A subscriber
-//     without a stored cursor has no count, and only logs a warning; see [After].
+//     equal shares of the partitions. A consumer that is shutting down, or cannot start any more handlers, keeps only
+//     the partitions in which a handler is running. A consumer that joins interrupts no handler.
+//   - Trimmed messages: if the topic's [Retention] deletes messages before a group or a durable subscription has
+//     handled them, the process that deletes them logs the loss and calls its client's Drop hook. It does so even if
+//     that group or subscription is not running. [Lag] counts the lost messages too, except when a full store has no
+//     room for the count. A subscriber that is not [Durable] only logs a warning, and its lost messages are not
+//     counted; see [After].
 //   - Wrong clocks: a host with a wrong clock does not delete fresh messages, within the limits that [MaxAge] states.
 //   - Repeated opens: a program can call [Open] for every request that it serves.
 //   - Re-created topics: a [Topic] value stays usable when its topic is deleted and created again. If a publish is
@@ -118,21 +121,24 @@
 //
 //   - The handler returns an error, panics or times out: the message is retried after a backoff. By default, the
 //     backoff grows from 100 ms to 30 s, and the message becomes a dead letter after 20 failed attempts; see
-//     [WithBackoff] and [WithMaxAttempts]. Each dead letter is logged. Until then, later messages with the same key
-//     wait, and the partition's other keys continue within the limits that [Snooze] states. With Batches, the whole
-//     partition waits.
+//     [WithBackoff] and [WithMaxAttempts]. Each dead letter is logged. Later messages with the same key wait until the
+//     failed message has succeeded or has become a dead letter. Messages with other keys continue, within the limits
+//     that [Snooze] states. With Batches, all later messages of the partition wait.
 //   - A message's value cannot be decoded: a group counts a failed attempt. A subscription yields a [*DecodeError] and
 //     continues.
-//   - The handler hangs: the consumer abandons the handler one stop time after its context has ended, but waits at
-//     least 1 s. The consumer logs that, and [Lag] counts it. The abandoned handler keeps its slot, and its Tx is
-//     refused. The consumer then gives up its partitions for a second, so that another consumer tries the message. If
-//     there is no other consumer, the message is retried in the same slot.
-//   - The handler hangs repeatedly on one message: once two calls for the message are hanging, the handler is called
-//     for it again only in a third consumer that has no hanging calls. Other attempts fail without a call of the
-//     handler.
-//   - All slots of a consumer stay occupied: the partitions in which no handler is running move to other consumers.
-//     They move at once if all the consumer's handlers are abandoned. Otherwise they move when no handler has returned
-//     for the longest of three times: 5 s, the handler's timeout, and four times the consumer's slowest recent call.
+//   - The handler hangs: after the handler's context has ended, the consumer waits for the time set by
+//     [client.SessionStopTime], 2 s by default, and for at least 1 s. Then the consumer abandons the handler, which
+//     means that it stops waiting. The abandoned handler is logged, and counted in [Lag]. It still counts towards
+//     [WithConcurrency] until it returns, and it can no longer commit with [Msg.Tx]. The consumer then gives up its
+//     partitions for a second, so that another consumer tries the message. If there is no other consumer, the same
+//     consumer retries the message, and the retry does not count towards WithConcurrency a second time.
+//   - The handler hangs repeatedly on one message: while two calls of the handler for that message are hanging, only a
+//     third consumer in which no call hangs runs the handler for the message again. In any other consumer, an attempt
+//     counts as failed, and the handler is not called.
+//   - A consumer stays at its limit of [WithConcurrency], because no handler returns: its partitions in which no
+//     handler is running move to other consumers. They move at once if the consumer has already stopped waiting for all
+//     its handlers, because they hang. Otherwise they move when no handler has returned for the longest of three times:
+//     5 s, the handler's timeout, and four times the consumer's slowest recent call.
 //
 // # When a consumer stops or crashes
 //
@@ -140,18 +146,20 @@
 //     time set by [WithDrainTimeout]. Each partition moves to another consumer when its handlers have returned, or when
 //     that time has passed.
 //   - The consumer's process dies: its partitions move when the lease of its session expires, after about 10 s by
-//     default. Changes of the cluster's leader can delay that; see "Sessions and trust" in package client. The new
-//     owner resumes at the stored cursor, so the messages of the last 50 ms, or the last 64 messages, may be handled
-//     again.
+//     default. Changes of the cluster's leader can delay that; see "Sessions and trust" in package client. The consumer
+//     that takes over a partition resumes at the last position that was stored. So the messages that were handled in
+//     the last 50 ms before the crash, or the last 64 messages, may be handled again.
 //   - Consumers die repeatedly on the same message: by default, the fourth crash makes the message a dead letter, even
 //     if it has attempts left. The first crash in a partition is not counted against any message, and [WithMaxCrashes]
-//     sets how many further crashes make a dead letter: 3 by default. The message's last call is delayed and runs
-//     alone, so that a crash which other work causes is not blamed on the message.
+//     sets how many further crashes make a dead letter: 3 by default. The consumer delays the message's last attempt,
+//     and pauses the client's other handlers for it, so that a crash which other work causes is not blamed on the
+//     message.
 //   - The consumer's process is paused, or cut off from the cluster: the contexts of its handlers end before its lease
 //     expires, and its later commits fail with [ErrLost].
-//   - The consumer loses its session, and joins the group again with a new one: that does not count as a crash,
-//     provided that the consumer is back in time. When a consumer takes over a message that has reached the limit of
-//     crashes, it waits 2 s for the earlier consumers to come back before it makes the dead letter.
+//   - The consumer loses its session, and joins the group again with a new one: the lost session does not count towards
+//     [WithMaxCrashes], provided that the consumer rejoins before the message becomes a dead letter. To leave time for
+//     that, a consumer that takes over a message which has reached the limit of crashes waits 2 s before it makes the
+//     message a dead letter.
 //
 // # Other failures
 //
@@ -162,21 +170,21 @@
 //   - A subscriber is slow: it reads the messages that it has not seen yet from the store. With [WithSlow], it can
 //     instead drop messages or end with [ErrSlow].
 //   - A subscription's context ends: the subscription yields the context's error. A durable subscription also stores
-//     its cursor.
+//     its position, so that it can resume there.
 //   - A second subscription uses the same durable name: the first subscription ends with [ErrTaken], even if it is
 //     idle.
 //   - The cluster is unreachable, or has compacted the history that a watch needs: Run, Batches, Serve and
 //     subscriptions wait, and continue when they can. They end only when their context ends, or on a permanent error.
-//   - The store is nearly full: publishing fails with [client.ErrNoSpace], and a handler's Tx waits if it has no room.
-//     See "Near a quota".
+//   - The store is nearly full: publishing fails with [client.ErrNoSpace], and a handler's Tx waits until the store has
+//     room for its writes. See "Near a quota".
 //   - The topic is deleted: publishers, consumers and subscribers get [ErrNoTopic]. If the topic is created again,
 //     later calls on the same [Topic] value use the new topic, with its partitions and retention.
 //   - The cluster is restored from a snapshot, or replaced by a new one: missing topics and groups are created again.
-//     Groups and durable subscriptions resume at their restored cursors. Any other subscription resumes at the time of
-//     the last message that it received.
-//   - A host's clock is wrong: dead letters expire too early or too late. A wrong clock also shifts the end of a dedup
-//     window, but only if the cluster's leader has changed during the window. [MaxAge] describes the effect on the
-//     trimming of messages.
+//     Groups and durable subscriptions resume at the positions that the restored cluster has stored for them. Any other
+//     subscription resumes at the time of the last message that it received.
+//   - A host's clock is wrong: dead letters expire too early or too late. A wrong clock also changes how long a
+//     [DedupID] is remembered, but only if the cluster's leader has changed during that time. [MaxAge] describes how a
+//     wrong clock affects the deletion of old messages.
 //
 // # Waits and requests
 //
@@ -186,7 +194,8 @@
 // context ends.
 //
 // A request, such as [Topic.Publish], has a time limit. If its context has no deadline, the limit is
-// [client.Config].RequestTimeout. A request that takes many steps may get that time for each step.
+// [client.Config].RequestTimeout. Some requests make several calls to the server and apply the limit to each call, so
+// they can take longer in total. For example, [Group.Dead] gets that time for each page of dead letters that it reads.
 //
 // # Names and keys
 //
@@ -214,128 +223,137 @@
 //     [WithMaxAttempts].
 //   - A job's LastError is stored with the job. A message's LastError is known only to the consumer that made the
 //     failed attempt.
-//   - Only a queue has options that control how quickly and which jobs start: WithRate, WithFleetRate, WithPrefetch,
-//     WithGroupLimit and WithWeights.
-//   - When a handler returns nil, a queue stores the completion at once. A group stores it within 50 ms or 64 messages.
-//   - A program pulls jobs with Jobs or Receive, and finishes each job with Delivery.Finish. It pulls messages with
-//     [Group.Batches], and finishes a batch by continuing the loop or by calling [Batch.Fail].
+//   - A queue has rate limits (WithRate and WithFleetRate), a limit on the jobs that a worker takes in advance
+//     (WithPrefetch), a limit on the running jobs of one job group (WithGroupLimit), and weights for priorities
+//     (WithWeights). A consumer group has none of these options.
+//   - When a handler returns nil, a queue stores the completion at once. A group stores the completion within 50 ms, or
+//     sooner if 64 messages have been handled.
+//   - A program pulls jobs with Jobs or Receive, and finishes each job with Delivery.Finish. A program pulls messages
+//     with [Group.Batches], and finishes a batch by continuing the loop or by calling [Batch.Fail].
 //   - A queue orders jobs with the option Group, and sets a header with the option Header. The corresponding options of
 //     a topic are [Key] and [WithHeader].
-//   - When a worker loses a job, the error is ErrClaimLost. When a consumer loses a partition, the error is [ErrLost].
-//     With errors.Is, each of the two errors matches the other.
-//   - A queue lists its dead letters with Dead().Newest, redrives them with Dead().Redrive, and deletes them with Purge
-//     and the state Dead. A group lists its dead letters with [Group.Dead], and its Redrive and Purge take one dead
-//     letter at a time.
+//   - When a queue's worker loses its ownership of a job, the error is ErrClaimLost. When a consumer loses a partition,
+//     the error is [ErrLost]. With errors.Is, each of the two errors matches the other.
+//   - A queue lists its dead letters with Dead().Newest, redrives them with Dead().Redrive, and deletes them by passing
+//     the state Dead to Purge. A group lists its dead letters with [Group.Dead], and its Redrive and Purge take one
+//     dead letter at a time.
 //   - A redriven job keeps its id. A redriven message gets a new offset.
-//   - If Open is given another number of shards than an existing queue has, the queue keeps its number. If Open is
-//     given another number of partitions than an existing topic has, Open fails with [ErrConfig].
+//   - If a queue already exists with a different number of shards than Open requests, Open uses the existing number. If
+//     a topic already exists with a different number of partitions than Open requests, Open fails with [ErrConfig].
 //
 // # The size of a topic
 //
-// A topic can temporarily exceed [MaxBytes], because it is trimmed in passes. Its size can reach MaxBytes, plus a tenth
-// of MaxBytes, plus the bytes that are published in 10 s. Each publishing client adds at most a quarter of MaxBytes to
-// that last term, because a client that has sent so much trims the topic early. For example, with a limit of 200 MB,
-// publishing 1 MB a second needs 200 + 20 + 10 = 230 MB. Four clients that publish at full speed need 200 + 20 + 4 × 50
-// = 420 MB.
+// A topic can temporarily exceed [MaxBytes], because clients delete its oldest messages only periodically. The topic's
+// size can reach MaxBytes, plus a tenth of MaxBytes, plus the bytes that are published in 10 s. For the bytes published
+// in 10 s, count at most a quarter of MaxBytes for each publishing client, because a client that has sent that much
+// deletes old messages early. For example, with a limit of 200 MB, publishing 1 MB a second needs 200 + 20 + 10 =
+// 230 MB. Four clients that publish at full speed need 200 + 20 + 4 × 50 = 420 MB.
 //
 // The largest size of the topic must stay below 90 % of the quota of the store, or of the topic's prefix; see
-// [docs/capacity.md]. Dead letters and history that is not compacted yet take additional space. So does each remembered
-// dedup id, with about 350 bytes.
+// [docs/capacity.md]. Dead letters and history that is not compacted yet take additional space. Each [DedupID] also
+// takes about 350 bytes for as long as it is remembered.
 //
 // # The size of a cursor
 //
-// One key can fall behind the other keys of its partition, because its message is postponed, it has many messages, or
-// its handler is slow. The partition's cursor then lists the offset of each later message that has already been
-// handled. At 12 bytes for each offset, that list takes up to 52 KB, and more when revision numbers have more digits.
-// Each [Msg.Tx] writes the whole cursor, and the cursor counts towards the size limit of the request. So if 4,096
-// messages are handled with Tx while one earlier message waits, they write about 100 MB of history, although the
-// partition is not blocked.
+// A group records its progress in each partition in a stored value, the cursor. The messages with one key can be
+// handled later than newer messages with other keys: for example, one of them is waiting for a retry, there are many of
+// them, or their handler is slow. The partition's cursor then lists the offset of each later message that has already
+// been handled. At 12 bytes for each offset, that list takes up to 52 KB, and more when revision numbers have more
+// digits. Each [Msg.Tx] writes the whole cursor, and the cursor counts towards the size limit of the request. For
+// example, if 4,096 messages are handled with Tx while one earlier message waits, their transactions add about 100 MB
+// to the store's history of revisions. That happens even though the partition is not blocked.
 //
-// Latchkey compacts the history that exceeds --history-bytes, so large cursors do not fill its default quota. They do
-// shorten the history from which watchers can resume. No option limits the cursor's list, but there are three ways to
-// write less:
-//   - If a message must wait, move it to a queue.
-//   - Create the topic with more partitions. Only the partition of the delayed key has the list, which then grows more
-//     slowly, although to the same limit.
+// Latchkey compacts the history that exceeds --history-bytes, so the repeated writes of a large cursor (a group's
+// record of its progress) do not fill the default quota. Those writes do shorten the history from which watchers can
+// resume. No option limits the size of a cursor, but there are three ways to write less:
+//   - If a message must wait for a long time, have the handler enqueue it as a job in a queue instead of postponing it.
+//   - Create the topic with more partitions. A waiting message enlarges only the cursor of its own partition. With
+//     fewer messages in each partition, that cursor grows more slowly, although it can reach the same size.
 //   - If the handler is idempotent, return nil without calling Tx. The messages that are handled within 50 ms then
 //     share one write of the cursor.
 //
 // # Gaps
 //
-// A subscriber misses the messages that are trimmed while it is disconnected, slow or stopped. [Msg.Gap] is then true
-// on the first message that the subscriber gets afterwards. The same holds when a subscription starts at an offset or
-// time that is already trimmed, and when a durable subscription resumes after unread messages were trimmed. [Earliest]
-// asks only for the messages that remain, so it starts without a gap. Messages that [DropOldest] or [WithFilter] skips
-// do not count as a gap.
+// A subscriber that is disconnected, slow or stopped misses messages if they are trimmed (deleted by the topic's
+// [Retention]) before it reads them. [Msg.Gap] is then true on the first message that the subscriber gets afterwards.
+// The same holds when a subscription starts at an offset or time that is already trimmed, and when a durable
+// subscription resumes after unread messages were trimmed. [Earliest] asks only for the messages that remain, so it
+// starts without a gap. Messages that [DropOldest] or [WithFilter] skips do not count as a gap.
 //
 // Gap is also true in these cases:
-//   - The cluster was restored or re-created since the previous message.
-//   - The subscription starts after an offset that is older than the topic, or newer than the cluster's current
-//     revision.
-//   - The first message after a gap cannot be decoded. Gap then stays true up to and including the first message that
-//     can be decoded.
-//   - A durable subscription delivers a message with Gap again, because the message's Tx was refused.
-//   - The subscriber has received some of the messages that a trimming pass was deleting. The first message beyond the
-//     deleted range then reports the gap a second time.
+//   - Gap is true if the cluster was restored or re-created since the subscriber's previous message.
+//   - Gap is true on the first message if the subscription starts after an offset that is older than the topic, or
+//     newer than the cluster's current revision.
+//   - If the first message after a gap cannot be decoded, Gap stays true up to and including the first message that can
+//     be decoded.
+//   - If the store refuses the Tx of a message on which Gap is true, a durable subscription delivers that message
+//     again. Gap is then true on the repeated delivery too.
+//   - One gap can be reported twice if the subscriber receives some of a range of old messages while that range is
+//     being deleted. Gap is then also true on the first message after the deleted range.
 //
-// On a quiet topic, trimming messages that a subscriber has already read causes no gap. However, a subscriber can find
-// that its own position has been trimmed. It then searches the store's history for messages that it has missed. If that
-// history is compacted, or the position is more than 10,000 revisions old, the subscriber cannot tell whether it has
-// missed any, and reports a gap.
+// On a topic without new messages, deleting the messages that a subscriber has already read normally causes no gap.
+// However, if the topic has been trimmed beyond the subscriber's position, the subscriber has to search the store's
+// history to learn whether it has missed messages. If that history is compacted, or the position is more than 10,000
+// revisions old, the subscriber cannot tell whether it has missed any, and reports a gap.
 //
-// Two kinds of subscriber need that search of the history. One is a subscriber that starts with [After]. The other is a
-// subscriber that was disconnected before the end of the trimming passes that follow the topic's last message. Those
-// passes take about 20 seconds. Merge and Match do not run those passes themselves, and depend on other processes to
-// run them.
+// Two kinds of subscriber depend on the store's history, and so can report a gap although they have missed nothing. One
+// is a subscriber that starts with [After]. The other is a subscriber that was disconnected soon after the topic's last
+// message, before clients had finished the background trimming that follows that message. That trimming takes about 20
+// seconds. Merge and Match do not trim topics, so they depend on other processes to do it.
 //
-// A durable subscription that resumes does not need the store's history. It reports a gap without a loss only if its
-// last message was trimmed before its cursor was stored.
+// A durable subscription that resumes does not need the store's history. It can still report a gap although it has
+// missed nothing. That can happen if the last message that it handled was deleted before the subscription had stored
+// its position. It can also happen if the subscription lacks permission to read its count of lost messages, or if a
+// full store had no room for that count.
 //
 // A gap is not reported in these cases:
-//   - A full store has refused the record of a trimming pass, and no later pass has stored that record yet.
-//   - A topic that Merge or Match reads is deleted while the subscriber is disconnected.
-//   - A durable subscription ends before it has yielded the message with Gap, and its filter has already skipped a
-//     message after the gap.
-//   - A durable subscription with a new name starts at a trimmed position, and ends before it has yielded the message
-//     with Gap.
+//   - If the store was too full to record that old messages were deleted, subscribers see no gap until a later trimming
+//     of the topic has stored that record.
+//   - Merge and Match report no gap if one of their topics is deleted while the subscriber is disconnected.
+//   - A durable subscription can end after its filter has skipped a message that follows a gap, but before it has
+//     yielded a message on which Gap is true. When the subscription resumes, it does not report that gap.
+//   - A durable subscription can have a gap, of any cause, at the very first start of its name. If the subscription
+//     ends before it has yielded a message on which Gap is true, it does not report that gap when it resumes.
 //
 // # Near a quota
 //
-// This section applies only when the store, or a key prefix that contains the topic, has used 90 % of its quota or
-// more.
+// A quota limits the size of the store, or of the keys under a prefix. When a quota that covers the topic is nearly
+// used up, publishers and consumers limit their own writes.
 //
-// Publishers stop at the same thresholds as the producers of a queue. From 90 % of the quota, only a small topic
-// accepts messages, and from 95 % no topic does. Package queue defines "small" under "Near a quota". A refused publish
-// returns [client.ErrNoSpace], or a [*client.QuotaError] if the quota is that of a prefix.
+// Publishers stop at the same thresholds as the producers of a queue. When 90 % of the quota is in use, only a small
+// topic accepts messages, and from 95 % no topic does. Package queue defines "small" under "Near a quota". A refused
+// publish returns [client.ErrNoSpace], or a [*client.QuotaError] if the quota is that of a prefix.
 //
-// From 92 % of the store's quota, a group stores only a few more dead letters. Under the quota of a prefix, the group
-// reaches that point later: when it has filled the quota and a quarter of the reserve, which is extra space above the
-// quota (see [client.WithReserve]). A dead letter may exceed these thresholds if the handler returned [Discard], or if
-// later messages of its partition succeed.
+// When 92 % of the store's quota is in use, a group stores only a few more dead letters. Under the quota of a prefix,
+// that restriction begins later: when the quota is full and a quarter of the reserve is in use. The reserve is extra
+// space above the quota; see [client.WithReserve]. A group may store a dead letter beyond these thresholds if the
+// handler returned [Discard], or if later messages of its partition succeed.
 //
-// If a dead letter has no room, its message is delivered again after at least 10 s, despite [WithMaxAttempts] or
-// Discard. The later messages with the same key wait meanwhile, and eventually the whole partition waits. So a series
-// of messages that always fail can stall a group.
+// If the quota has no room for a dead letter, the message is instead delivered again after at least 10 s, despite
+// [WithMaxAttempts] or Discard. The later messages with the same key wait meanwhile, and eventually the whole partition
+// waits. So a series of messages that always fail can stall a group.
 //
 // Dead letters keep their space after the failure that caused them is repaired. They can fill the quota of a prefix,
 // and publishing is then refused until they are redriven or purged. Limit them with [WithDeadMaxCount] or
 // [WithDeadMaxAge].
 //
-// If the quota has no room for a [Msg.Tx], the Tx waits, as package queue describes under "Near a quota". Unlike a
-// job's Tx, a message's Tx cannot reuse space that its own completion frees, because a handled message stays in the
-// topic until it is trimmed.
+// If the quota has no room for a [Msg.Tx], the Tx waits, as package queue describes under "Transactions without room".
+// A job's Tx can avoid that wait by using the space of the job that it completes. A message's Tx cannot, because a
+// handled message stays in the topic until the [Retention] deletes it.
 //
-// When the store is completely full, trimming continues. On Latchkey, consumers continue too. Once the reserve is used
-// up, [Lag] no longer counts the messages that are trimmed before they were handled.
+// When the store is completely full, the topic's [Retention] still deletes old messages. On Latchkey, consumers
+// continue too, because they can write to a reserve of space above the quota. Once that reserve is used up, [Lag] no
+// longer counts the messages that are deleted before they were handled.
 //
 // # On etcd
 //
 // Topics also work on etcd, with these differences:
-//   - etcd keeps all history, including that of large cursors, until it is compacted. Set
-//     --auto-compaction-retention=5m.
+//   - etcd keeps every old revision until its history is compacted, and a group can write many large revisions; see
+//     "The size of a cursor". Start etcd with --auto-compaction-retention=5m.
 //   - To publish more than a few thousand messages a second on etcd, use a [Publisher].
-//   - When etcd is full, consumers wait for space, and [Lag] does not count the messages that are trimmed before they
-//     were handled. SetRetention still trims the topic to the new limits, but cannot store them.
+//   - When etcd is full, consumers wait for space, and [Lag] does not count the messages that the [Retention] deletes
+//     before they were handled. SetRetention still deletes the messages that exceed the new limits, but cannot store
+//     those limits.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md
