@@ -15,9 +15,11 @@
 // and semaphores.
 //
 // A lock is held in a session, which is a lease that the client renews. By default, locks use the client's default
-// session. A lock is not reentrant unless it has the option [WithReentrant]. If a holder acquires the same lock again
-// and passes the held lock's context, the call returns [ErrWouldDeadlock]. If the holder passes any other context, the
-// call waits for the lock like any other caller.
+// session.
+//
+// A lock is not reentrant unless it has the option [WithReentrant]. Without that option, a holder that acquires the
+// same lock again gets [ErrWouldDeadlock] if it passes the held lock's context. If the holder passes an unrelated
+// context, the call waits for the lock like any other caller, with or without the option.
 //
 // Each caller that wants the lock (a contender) creates a key that is attached to its session's lease. The keys form a
 // wait queue, ordered by the revision at which they were created:
@@ -56,9 +58,9 @@
 //
 // # Guarantees
 //
-//   - One holder: a lock has at most one holder at any revision. A contender becomes the holder at the revision at
-//     which no older key is left in the wait queue. It remains the holder until its own key is deleted by Release, by
-//     an operator, or by the end of its lease.
+//   - One holder: a lock has at most one holder at any revision. A caller becomes the holder at the revision at which
+//     its key is the oldest one left in the lock's wait queue. It remains the holder until its key is deleted by
+//     Release, by an operator, or by the end of its lease.
 //   - Order: waiters are served in the order in which their requests reached the cluster. Goroutines that share a
 //     session share one position in the queue, and are served one at a time in the order of their calls. TryAcquire
 //     never waits in the queue.
@@ -67,9 +69,10 @@
 //   - Fencing: a transaction that uses [Held.Txn] or [Held.Guard] fails once the holder's key is gone, however late the
 //     transaction reaches the cluster. Such a transaction can still succeed after the session is lost and before its
 //     lease expires. During that time, no other process holds the lock.
-//   - Stop time: the next holder starts only after the previous holder has released the lock, or has had time to stop.
-//     That time is the session's stop time, counted from the end of [Held.Context]; see "Stopping" in package client. A
-//     holder gets no stop time if [Break] takes its lock away or its lease is revoked.
+//   - Stop time: the next holder starts only after the previous holder has released the lock, or has had time to stop
+//     its work. That time is [client.Session.StopTime], 2 s by default, counted from the end of [Held.Context]; see
+//     "Stopping" in package client. A holder gets no time to stop if [Break] takes its lock away or its lease is
+//     revoked.
 //   - Sets of locks: AcquireAll takes all its locks or none, and creates all its keys at one revision. So if two
 //     callers of AcquireAll want some of the same locks, the same caller is ahead in the queue of each of those locks,
 //     and the two cannot deadlock.
@@ -78,8 +81,8 @@
 //   - No needless wait: whichever options are used, no caller is refused or left waiting while the lock or the permits
 //     that it asks for are free. A lock does not count as free during the delay of [WithDelay], or while an earlier
 //     caller is waiting for it.
-//   - Periods: with [Lock.OncePer], at most one caller runs in each period. If the start times of a scheduled job vary
-//     within the tolerance that OncePer describes, no scheduled run is skipped.
+//   - Periods: with [Lock.OncePer], at most one caller gets the lock in each period. A job that is scheduled once in
+//     each period misses no run, provided that its start times vary only within the tolerance that OncePer describes.
 //   - Locks of etcd's clients: a Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and etcd's v3lock
 //     service, so all of these exclude each other. They must use exactly the same name, including any slash at its end.
 //
@@ -100,23 +103,24 @@
 //     reason is [ErrDeleted] if the key was deleted, [ErrBroken] after [Break], and [ErrDetached] if the key was
 //     overwritten without its lease.
 //   - A member of the cluster fails, or history is compacted: holders and waiters are not affected.
-//   - The cluster is unreachable: the lock stays valid for the time that [Held.Remaining] returns, and [Held.States]
-//     yields [client.Suspect] after half a TTL. Waiters keep waiting, and a call that has no session yet keeps trying
-//     to create one. Once the session is lost, holders and waiters get [client.ErrSessionLost]. After a short outage, a
-//     waiter may join the queue again instead; see [Lock.Acquire]. If a waiter's context ends before its session is
-//     lost, the returned error says why the cluster is unreachable.
-//   - A response is lost: the client repeats the request that creates or deletes the key, until the outcome is known or
-//     the session ends. A create request that got no response can still be applied later. So for 30 s after such a
-//     request, the client deletes the key if it appears late.
+//   - The cluster is unreachable: the lock stays valid for the time that [Held.Remaining] returns. After half of the
+//     session's TTL, [Held.States] yields [client.Suspect] as a warning that the lock may be lost. Waiters keep
+//     waiting, and a waiting call that has no session yet keeps trying to create one. Once the session is lost, holders
+//     and waiters get [client.ErrSessionLost]. If the outage was short, a waiter may join the queue again instead of
+//     returning that error; [Lock.Acquire] says when. If a waiter's context ends before its session is lost, the
+//     returned error says why the cluster is unreachable.
+//   - A response is lost: the client repeats the request that creates or deletes the caller's key, until the outcome is
+//     known or the session ends. A create request that got no response can still be applied later, when the caller no
+//     longer wants the key. The client deletes such a key if it appears within 30 s of the request.
 //   - The caller's context ends: Acquire returns at once and leaves no key behind. If a request to create the key is in
 //     flight, the client undoes that request in the background.
-//   - The store is full: locks keep working by using the reserve, which is extra space above the quota (see
-//     [docs/capacity.md]). If no reserve is left, new calls return [client.ErrNoSpace] and hold nothing. That is true
-//     even on etcd, which can apply a write and still report that it has no space. Holders, Release and Break are not
-//     affected, and waiters keep their positions.
+//   - The store is full: on Latchkey, locks keep working by using the reserve, which is extra space above the quota
+//     (see [docs/capacity.md]). If no reserve is left, or on etcd, which has no reserve, new calls return
+//     [client.ErrNoSpace] and hold nothing. A refused call holds nothing even if etcd has applied its write before
+//     reporting the error. Holders, Release and Break are not affected, and waiters keep their positions.
 //   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads the lock's state again.
 //     The new cluster can grant the lock to another caller before the old holder has noticed the change. To prevent
-//     that, start the new cluster at least one TTL after the old cluster has stopped.
+//     that, wait for at least one session TTL between stopping the old cluster and starting the new one.
 //   - The password of the client's user changes: the holder's context ends with [client.ErrUnauthenticated] when the
 //     client next logs in. The next waiter gets the lock when the holder's lease expires.
 //   - The client has reached its limit of 250,000 watches, or the server allows no more watches: a holder polls its key
@@ -135,41 +139,43 @@
 // lock during an upgrade or a downgrade.
 //
 // Each writer's token is larger than the tokens of all earlier writers, also if the writer got the lock by an upgrade.
-// A reader's token must not be used as a fencing token, and the reader's context does not carry it.
+// Do not use a reader's token as a fencing token. The context of a handle from RLock does not carry that token.
 //
 // Everything under "Failure handling" also applies to read-write locks. In addition:
 //   - If a call's context derives from the context of a handle that still holds the same lock, the call returns
 //     [ErrWouldDeadlock] instead of waiting. The exception is a call that can share the held lock through
 //     [WithReentrant].
-//   - If Downgrade returns [client.ErrUncertain], the caller may no longer act as the writer. Call Downgrade again, or
-//     call Release.
+//   - If Downgrade returns [client.ErrUncertain], the caller must stop acting as the writer, because the downgrade may
+//     have taken effect. Call Downgrade again, or call Release.
 //   - If Upgrade stops waiting, for example because its context ends, the caller keeps its upgradeable lock. In the
 //     background, the client unblocks the readers that were waiting because of the upgrade.
-//   - If the cluster compacts its history during an upgrade, a reader that is acquiring the lock may have to queue
-//     again, behind the upgrade.
-//   - If the store is full and has no reserve left, Upgrade and Downgrade return [client.ErrNoSpace], and the caller
-//     keeps the lock.
+//   - If the cluster compacts its history during an upgrade, a reader that is acquiring the lock can lose its position
+//     in the wait queue. That reader queues again, and then has to wait for the upgraded writer.
+//   - If the store is full, and the extra space above its quota (the reserve) is used up or does not exist, Upgrade and
+//     Downgrade return [client.ErrNoSpace]. The caller keeps the lock.
 //
 // # Semaphores
 //
 // A semaphore from [NewSemaphore] grants permits up to a limit. [Semaphore.Acquire] gets all the permits that it asks
 // for, or none. Callers are served in order of arrival, unless they use [WithBarging]. Permits have no fencing token.
 //
-// A caller gets its permits at the first revision at which they fit within the limit. The permits that all earlier
-// callers hold or wait for count against the limit. So do any permits that were granted before the limit was changed
-// and are still held. [Semaphore.TryAcquire] is refused only if other callers hold or wait for the permits that it
-// needs, however many callers try at the same time.
+// A caller gets its permits as soon as they fit within the limit, together with the permits that all earlier callers
+// hold or wait for. Permits that were granted before a change of the limit also count, for as long as they are held.
+// [Semaphore.TryAcquire] is refused only if other callers hold or wait for the permits that it needs, however many
+// callers try at the same time.
 //
-// The limit is stored in the cluster, so a program that passes a different limit to NewSemaphore gets
-// [ErrLimitConflict]. [Semaphore.SetLimit] changes the limit at run time. Lowering the limit revokes no permits.
+// The first caller stores its limit in the cluster. A program that passes a different limit to NewSemaphore then gets
+// [ErrLimitConflict], unless the stored limit comes from [Semaphore.SetLimit]. SetLimit changes the limit at run time.
+// Its limit overrides the argument of NewSemaphore, and a program that passes another nonzero limit logs a warning.
+// Lowering the limit revokes no permits.
 //
-// A limit that SetLimit has set stays in the cluster. Any other stored limit is deleted when the last holder releases
-// its permits. If all holders have died instead, the next program that uses the semaphore replaces the stored limit
-// with its own.
+// A limit that SetLimit has set stays in the cluster. A limit that was passed to NewSemaphore is deleted from the
+// cluster when the last holder releases its permits. If all holders have died instead, the next program that uses the
+// semaphore replaces the stored limit with its own.
 //
-// A waiter with WithBarging has no key, so the last holder's release can delete the stored limit while that waiter
-// still waits. If that waiter has passed a limit of zero to NewSemaphore, which means "use the stored limit", it stores
-// the deleted limit again.
+// A waiter with WithBarging has no key in the wait queue, so the last holder's release can delete the stored limit
+// while that waiter still waits. The waiter does not fail in that case, even if it has passed zero ("use the stored
+// limit") to NewSemaphore: it stores the deleted limit again.
 //
 // Everything under "Failure handling" also applies to semaphores. In addition:
 //   - If the limit drops below the number of permits that a waiter asks for, the waiter gets [ErrPermits]. The
@@ -178,8 +184,9 @@
 //     that key contains something other than a limit, calls return ErrLimitConflict until SetLimit is called.
 //   - If [Permit.Shrink] returns [client.ErrUncertain], use only the number of permits that you asked to keep. Call
 //     Shrink again, or call Release.
-//   - If the store is full and has no reserve left, Shrink and new calls return [client.ErrNoSpace]. Release still
-//     works, and callers that are already waiting keep waiting until there is space.
+//   - If the store is full, and the extra space above its quota (the reserve) is used up or does not exist, Shrink and
+//     new calls return [client.ErrNoSpace]. Release still works, and callers that are already waiting keep waiting
+//     until there is space.
 //
 // # Names and keys
 //
@@ -188,25 +195,26 @@
 // recipes/names builds a valid name from any text. [docs/internals/keys.md] describes the keys and values.
 //
 // A lock's wait queue consists only of the keys directly under "<name>/", so the locks "a" and "a/b" are independent.
-// The only effect of keys further down, such as those of "a/b", is that acquiring "a" has to read more keys.
+// Keys that are nested more deeply, such as those of the lock "a/b", only make a caller of "a" read more keys.
 //
-// Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe. A contender's key ends in the
-// id of its lease, so calls also return ErrConflict if a key there is not attached to the lease that it names. An
-// example is a counter stored as "seats/4711" when the lock's name is "seats". The lock never changes such a key.
+// Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe. They also return ErrConflict
+// if the last segment of such a key is a hexadecimal number, like the lease id in a lock's own keys, but the key is not
+// attached to the lease with that id. An example is a counter stored as "seats/4711" when the lock's name is "seats".
+// The lock never changes such a key.
 //
-// etcd's clients wait for all keys under "<name>/", including those further down, so they may wait longer than
-// necessary but are still safe. Do not use "etcdctl lock a" if there is a semaphore named "a/b", because etcdctl would
-// also wait for the key that stores the semaphore's limit. An RWLock can share a lock with etcd's experimental
-// recipe.RWMutex, provided that no program upgrades or downgrades that lock.
+// The locks of etcd's own clients wait for all keys under "<name>/", including the keys of nested names such as
+// "<name>/b". So those locks can wait longer than necessary, but are still safe. Do not use "etcdctl lock a" if there
+// is a semaphore named "a/b", because etcdctl would also wait for the key that stores the semaphore's limit. An RWLock
+// can share a lock with etcd's experimental recipe.RWMutex, provided that no program upgrades or downgrades that lock.
 //
 // # Costs
 //
 // An uncontended lock costs one transaction to acquire and one to release. A set of up to 40 locks from AcquireAll
-// costs the same. A waiter makes at most one more read each time the contender directly ahead of it leaves the queue.
-// Between those reads, it sends nothing but the renewals of its session.
+// costs the same. A waiter makes at most one more read each time the caller directly ahead of it leaves the wait queue.
+// Between those reads, the waiter sends nothing but the renewals of its session.
 //
-// To notice if its own key is deleted, a contender watches that key. A holder starts that watch after 10 ms, and a
-// waiter after 100 ms. [Held.Valid] and [Held.Remaining] send no request and allocate no memory.
+// Holders and waiters each watch their own key, to notice if it is deleted. A holder starts that watch after 10 ms, and
+// a waiter after 100 ms. [Held.Valid] and [Held.Remaining] send no request and allocate no memory.
 //
 // [docs/recipes/rwlock.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/rwlock.md
 // [docs/recipes/semaphore.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/semaphore.md
