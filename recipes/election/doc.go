@@ -54,9 +54,10 @@
 // # Guarantees
 //
 //   - One leader: there is at most one leader at any revision. The leader is the candidate whose key has the smallest
-//     create revision, unless that candidate yields (see "Who leads"). It leads until its key is deleted by Resign, by
-//     an operator, or by the end of its lease. A new candidate cannot displace the leader, and can only ask it to step
-//     down.
+//     create revision, unless that candidate gives way to a named successor or a higher priority (see "Who leads"). The
+//     leader leads until its key is deleted by Resign, by an operator, or by the end of its lease. A new candidate
+//     displaces the leader only if both have the same [WithIdentity]. Any other candidate can only ask the leader to
+//     step down.
 //   - Terms: a leader's term, which is its fencing token, is the create revision of the leader's key. The term is
 //     larger than the term of every earlier leader, and does not change during the leadership.
 //   - Confirmed election: Campaign succeeds only after it has confirmed, in one atomic step, that the candidate's key
@@ -66,29 +67,30 @@
 //   - Fencing: a transaction that uses [Leadership.Txn] or [Leadership.Guard] fails once the leader's key is gone,
 //     however late the transaction reaches the cluster. Such a transaction can still succeed after the session is lost
 //     and before its lease expires. During that time, no other process leads.
-//   - Stop time: the next leader starts only after the previous leader has resigned, or has had time to stop. That time
-//     is the session's stop time, counted from the end of [Leadership.Context]; see "Stopping" in package client. A
-//     leader gets no stop time if an operator deletes its key or revokes its lease, or if a candidate with the same
-//     [WithIdentity] replaces it. To be safe in those cases, have the protected resource check the term.
+//   - Stop time: the next leader starts only after the previous leader has resigned, or has had time to stop its work.
+//     That time is [client.Session.StopTime], 2 s by default, counted from the end of [Leadership.Context]; see
+//     "Stopping" in package client. A leader gets no time to stop if an operator deletes its key or revokes its lease,
+//     or if a candidate with the same [WithIdentity] replaces it. To be safe in those cases, have the resource that the
+//     leader writes to check the fencing token, [Leadership.Term].
 //   - Cost of joining: a candidate that joins the election reads a bounded number of keys, however many candidates are
 //     waiting. Only the candidate at the front of the queue reads the priorities of all candidates.
 //   - Step-down requests: a request to step down is addressed to the leader of one term, and cannot affect a later
 //     leader.
 //   - Confirmed handover: [Election.RequestHandOver] returns nil only after the named candidate has become the leader.
-//     A candidate that is first in the queue but must yield to the named successor is never treated as the leader by
-//     Leader, Candidates, Observe, RequestStepDown or RequestHandOver. A candidate that has crashed or lost its session
-//     still counts as a candidate, or as the leader, for as long as its key exists.
+//     During the handover, other candidates can be first in the queue before they give way to the named one. Leader,
+//     Candidates, Observe, RequestStepDown and RequestHandOver do not treat those other candidates as the leader. A
+//     candidate that has crashed or lost its session still counts as a candidate, or as the leader, for as long as its
+//     key exists.
 //   - Local check of leadership: in the old leader's process, [Election.IsLeader] starts to return an error before
-//     another candidate leads, even if that process was frozen. The exceptions are the cases in which a leader gets no
-//     stop time: an operator deletes the key or revokes the lease, or a candidate with the same WithIdentity replaces
-//     the leader.
+//     another candidate leads, even if that process was frozen. This guarantee does not hold if an operator deletes the
+//     leader's key or revokes its lease, or if a candidate with the same WithIdentity replaces the leader.
 //   - No needless wait: whichever options are used, no healthy candidate is left waiting while the leadership is free.
-//     Priorities are respected with every combination of options.
+//     No combination of options makes the election ignore the priorities of [WithPriority].
 //
 // An election alone does not guarantee mutual exclusion. A leader whose process is paused can resume after its lease
 // has expired, and can act before it notices the loss. Calling [Leadership.Valid] before each action reduces the risk
-// to a pause between that call and the action. The risk disappears only if the protected resource rejects old terms;
-// see package [github.com/latchkey-go/latchkey/recipes/fence].
+// to a pause between that call and the action. The risk disappears only if the protected resource rejects old fencing
+// tokens ([Leadership.Term]); see package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
@@ -108,20 +110,21 @@
 //   - The caller's context ends: Campaign returns at once. If a request to join the election is in flight, the client
 //     undoes that request in the background. Run returns only after the function that it is running has returned.
 //   - The cluster compacts its history: candidates, leaders and observers read the election's keys again, and continue.
-//   - The store is full: elections keep working by using the reserve, which is extra space above the quota (see
-//     [docs/capacity.md]). If no reserve is left, the leader keeps leading and can still resign. A new Campaign then
-//     returns [client.ErrNoSpace], and Run keeps retrying.
-//   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the state
-//     of the new cluster. The new cluster can issue terms that the old cluster has already issued, unless the restore
-//     has raised the revision.
+//   - The store is full: on Latchkey, elections keep working by using the reserve, which is extra space above the quota
+//     (see [docs/capacity.md]). If no reserve is left, or on etcd, which has no reserve, a new Campaign returns
+//     [client.ErrNoSpace], and Run keeps retrying. The current leader keeps leading and can still resign.
+//   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe reports the state
+//     of the new cluster. The new cluster can issue terms (fencing tokens) that the old cluster has already issued. A
+//     restore that raises the cluster's revision prevents that.
 //   - The client's password or one of its permissions is revoked: Run and Observe return the error once the cluster
 //     rejects the client.
 //   - The check of [WithHealth] fails, hangs or panics: a leader is asked to step down with [ErrUnhealthy]. A waiting
 //     candidate leaves the queue until a check passes.
 //   - The successor that a handover has named leaves the election: the next candidate in the queue leads, and
 //     RequestHandOver returns [ErrNoCandidate].
-//   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover to a candidate behind
-//     the dead one has to wait for that expiry. Until the expiry, a handover to the dead candidate itself succeeds.
+//   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover to a candidate that is
+//     later in the queue than the dead one has to wait for that expiry. Until the expiry, a handover to the dead
+//     candidate itself is reported as successful.
 //
 // # Names and keys
 //
@@ -131,8 +134,8 @@
 // would use the same keys. [docs/internals/keys.md] describes the keys and values.
 //
 // The queue of candidates consists only of the keys directly under "<name>/". Each candidate's key ends in the id of
-// its lease. Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe, or is not attached
-// to the lease that it names. Run does not retry after that error, but returns it.
+// its lease. Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe, or ends in the id
+// of a lease to which it is not attached. Run does not retry after that error, but returns it.
 //
 // Candidates use the same keys as etcd's concurrency.Election, "etcdctl elect" and etcd's v3election service. So etcd's
 // clients can campaign in the same election, and can observe it. Those clients ignore priorities and handovers. If the
@@ -140,13 +143,14 @@
 //
 // # When a yielding candidate appears to lead
 //
-// A candidate that is first in the queue and yields (see "Who leads") does not lead. But other processes can tell who
-// leads only from the stored keys, and in two cases they briefly see the yielding candidate as the leader:
-//   - The candidate is yielding to one with a higher priority. A new read of the election, such as a call of Leader,
-//     can then report the yielding candidate as the leader. An Observe or RequestHandOver that is already running makes
-//     that mistake only if the candidate with the higher priority joined after the yielding candidate had become first.
-//   - The candidate has just begun to yield to a named successor, and that successor leaves the election. The yielding
-//     candidate then counts as the leader for as long as its key is still first.
+// A candidate that is first in the queue does not lead if it yields, that is, if it gives up its position for a named
+// successor or a higher priority (see "Who leads"). But other processes can tell who leads only from the stored keys,
+// and in two cases they briefly see the yielding candidate as the leader:
+//   - While the first candidate gives way to one with a higher priority, a new read of the election, such as a call of
+//     Leader, can report the first candidate as the leader. An Observe or RequestHandOver that is already running makes
+//     that mistake only if the candidate with the higher priority joined after the other had become first.
+//   - If a named successor leaves the election just after the first candidate has begun to give way to it, the first
+//     candidate is reported as the leader for as long as its key is still first in the queue.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md
