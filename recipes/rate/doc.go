@@ -5,87 +5,104 @@
 //		return err
 //	}
 //
-// In the handler of a job or message, call [Limiter.Allow] instead, and return its error. That error postpones the job without
-// using an attempt, so the worker can run another job meanwhile.
+// In the handler of a job or message, call [Limiter.Allow] instead of Wait, and return its error. If Allow has refused the
+// call, the error is a [*LimitedError], which postpones the job without using one of its attempts. The worker can run
+// another job meanwhile. Any other error of Allow fails the attempt.
 //
 // The guide is https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/rate.md.
 //
-// This package is part of the core, and has no extras. See [Core and extras].
+// All of this package is part of Latchkey's core, which gets new features. See [Core and extras].
 //
 // # Waits and requests
 //
-// A wait, such as [Limiter.Wait], lasts until it succeeds, fails permanently, or its context ends, also through an outage.
-// A request, such as [Limiter.Allow], gets [client.Config.RequestTimeout] if its context has no deadline.
+// Each call that reaches the cluster is either a wait or a request. A wait, such as [Limiter.Wait], continues through an
+// outage. It lasts until it succeeds, it fails permanently, or its context ends. A request, such as [Limiter.Allow], times
+// out after [client.Config.RequestTimeout] if its context has no deadline.
 //
 // # Guarantees
 //
-//   - Bounded: the calls for one key that begin and end within a time t get at most burst + rate × t permits.
+//   - Bounded: in any interval of t seconds, the calls for one key get at most burst + rate × t permits in total. That bound
+//     counts the calls that both begin and end in the interval.
 //   - Stored first: a call has got its permits only if it returns nil. The cluster has then stored that they were taken.
-//   - Turns: clients that call Wait take turns, however many callers each client has. A client gets permits even if other clients
-//     are closer to the cluster; see "Distant clients".
-//   - Precedence: callers of Wait get permits before callers of Allow. A client logs a warning if, for that reason, its Allow
-//     gets no permit of a key for a minute.
-//   - Wrong clocks: a wrong clock blocks no client. Each time that a clock jumps forward, a key can grant extra permits: at
-//     most one burst, plus the permits that waiting callers have reserved.
-//   - Idle keys: an unused key is deleted once its burst has refilled, which takes burst ÷ rate seconds. The deletion follows a
-//     tenth of that time and a few seconds later, and later still if permits are reserved. If callers have used a key with
-//     different rates or bursts, the longest of their refill times applies.
+//   - Turns: clients that call Wait take turns, however many callers each client has. A client gets permits even if other
+//     clients are closer to the cluster; see "Distant clients".
+//   - Precedence: callers of Wait get permits before callers of Allow. If callers of Wait take all permits of a key, so that
+//     a client's calls of Allow are refused for a minute, that client logs a warning.
+//   - Wrong clocks: a wrong clock blocks no client. Each time that a client's clock jumps forward, a key can grant extra
+//     permits: at most one burst, plus the permits that callers of Wait have already taken in advance.
+//   - Idle keys: an unused key is deleted from the cluster about 1.1 × burst ÷ rate seconds, plus a few seconds, after it
+//     last granted permits. The deletion can be later if callers of Wait have taken permits in advance. If callers have used
+//     the key with different rates or bursts, the largest value of burst ÷ rate applies.
 //
 // # Failure handling
 //
-//   - A response is lost: the write is sent again. If another client has written the key meanwhile, the permits that the first
-//     write has taken go unused.
-//   - The cluster is unreachable: Allow returns [client.ErrUnavailable] when one request has timed out, even if its own deadline
-//     is later. Wait logs a warning and keeps waiting.
-//   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and keeps waiting. A call may use the store's
-//     reserve only if its context has [client.WithReserve]. Locks need that reserve too.
-//   - A Wait is canceled: no permits are lost unless the call has already reserved them. Wait reserves its permits shortly
-//     before they are due: one second earlier, plus a tenth of its waiting time. Reserved permits go to the next caller in the
-//     same client, or go unused.
-//   - A call is canceled while other clients take permits for it (see "Distant clients"): those permits may go unused.
+//   - A response is lost: the client repeats the write that takes the permits. If the first write was applied and another
+//     client has written the key since, the permits that the first write took go unused.
+//   - The cluster is unreachable: Allow returns [client.ErrUnavailable] as soon as one request has timed out, even if the
+//     deadline of Allow's context is later. Wait logs a warning and keeps waiting.
+//   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and keeps waiting. If a call's context has
+//     [client.WithReserve], the call may use the store's reserve, which is extra space above the quota. That leaves less of
+//     the reserve for locks, which need it to work on a full store.
+//   - A Wait is canceled: no permits are lost unless the call has already reserved them, that is, taken them in advance.
+//     Wait reserves its permits when they will be available within one second plus a tenth of the time that it has waited so
+//     far. The reserved permits of a canceled call go to the next caller in the same client, or go unused.
+//   - A call is canceled after its client has asked other clients to take permits for it (see "Distant clients"): the
+//     permits that those clients take may go unused.
 //   - A client dies or pauses: no other client has to wait for it. The permits that were taken for it go unused.
-//   - You change the rate or the burst: each caller applies its own settings at once. While a deploy runs both settings, the
-//     larger rate and the larger burst bound the total.
-//   - The cluster is restored, or a key is deleted: the key can grant one more burst.
+//   - You change the rate or the burst: each caller applies its own settings at once. While processes with the old and the
+//     new settings both run, as during a deploy, the larger rate and the larger burst limit their total.
+//   - The cluster is restored, or a limiter's key is deleted from the cluster: that key can grant one burst of extra
+//     permits.
 //
 // # Distant clients
 //
-// A client takes permits with a compare-and-swap of the key. So if two clients write at the same time, the one that is closer to
-// the cluster wins, and a distant client could lose every time. To prevent that, a client stores a claim, which asks the other
-// clients to take permits for it. It does so when it has lost two writes in a row, and has spent 50 ms on them.
+// A client takes permits with a compare-and-swap of the key. So if two clients write at the same time, the one that is
+// closer to the cluster wins, and a distant client could lose every time. To prevent that, the distant client stores a
+// claim: a request that other clients take permits for it. A client stores a claim when two or more of its writes in a row
+// have lost to other clients, and have taken 50 ms in total.
 //
-// A client that finds a key busy takes the claimed permits together with its own, and stores them for the distant client. No
-// client waits for another. The distant client then gets permits about once in two of its round trips to the cluster. Its
-// concurrent calls share one claim.
+// While a key is written frequently, the clients that write it look for claims, the requests for permits that distant
+// clients have stored. A client that finds a claim takes the requested permits together with its own, and stores them for
+// the distant client to fetch. No client waits for another. The distant client then gets permits about once for every two of
+// its round trips to the cluster. Concurrent calls of the distant client share one claim.
 //
-// A claim can help only a call whose deadline covers about five round trips, plus the time until its permits are due. The permits
-// of a Wait are due after each other waiting client has got one.
+// Give the calls of a distant client a long enough deadline. Other clients can take permits for such a call only if its
+// deadline allows for about five round trips to the cluster, plus the time until the permits are available. For a Wait, the
+// permits are available after each other waiting client has got one permit.
 //
-// A claim of Allow reserves no permits. It is fulfilled when the key has enough permits and no caller of Wait needs them. If
-// several clients have claims, the client that has gone without permits for longest comes first.
+// When a distant client asks other clients to take permits for an Allow, they take none in advance. They take the permits
+// only when the key has enough of them and no caller of Wait needs them. If several distant clients have asked, the one that
+// has gone without permits for longest comes first.
 //
-// An Allow with a claim may wait for permits that are due soon. It waits at most four times as long as its client has spent on
-// lost writes, and at most a second plus four round trips. So if a key's permits are more than a second apart, claims do not
-// help Allow: the first call to reach the cluster gets each permit. Use Wait for such rates. If two waiting calls were canceled,
-// or an AllowN has waited without success, the client waits at most four round trips during the next minute.
+// In a distant client, Allow does not always refuse at once: it can wait for permits that other clients will soon take for
+// it. It waits at most four times as long as its client has spent on writes that lost to other clients, and at most a second
+// plus four round trips. So if the rate is below one permit a second, that wait is too short to help, and the first Allow to
+// reach the cluster gets each permit. Use Wait for such rates. After two calls were canceled, or an AllowN has waited
+// without success, the client shortens the wait of Allow to at most four round trips for the next minute.
 //
-// If a client never fetches the permits that were stored for it, their key stays until its lease ends. That lease lasts as long
-// as the lease of the rate's key.
+// The permits that other clients take for a distant client are stored in a separate key. If the distant client never fetches
+// them, that separate key is deleted when its lease ends. The lease lasts as long as that of the rate-limited key.
 //
-// A client cannot use claims if its role permits only the rate's own key, and not the keys beside it. After you widen the role,
-// restart the client. A client that has spent three seconds on lost writes without getting a permit logs a warning.
+// If a client's role permits access only to the rate-limited key itself, and not to the keys that start with that key, the
+// client cannot ask other clients to take permits for it. Nor does it take permits for them. After you widen the role,
+// restart the client.
+//
+// A client logs a warning if it has spent three seconds on writes that lost to other clients, without getting a permit.
 //
 // # Limits and keys
 //
-// Taking permits needs a write, although the concurrent calls of one client for one key share that write. So use the limiter for
-// your outgoing calls, not for each incoming request. On etcd, turn on auto-compaction.
+// Taking permits needs a write to the cluster, although the concurrent calls of one client for one key share that write. So
+// use the limiter for your outgoing calls, not for each incoming request. On etcd, turn on auto-compaction, because each
+// write adds to etcd's history.
 //
-// Allow may refuse a call based on a copy of the key that is up to a second old. A refused call writes nothing, except that a
-// client that keeps losing writes stores its claim.
+// Allow can refuse a call based on a cached copy of the key that is up to a second old. A refused call normally writes
+// nothing. The exception is a client whose writes keep losing to those of other clients, which stores a request for permits;
+// see "Distant clients".
 //
-// If a process whose clock is ahead has written a key, a process that starts later cannot tell for how long that key has been
-// idle. It gets no permits for that idle time. So short-lived processes get too few permits until the key is deleted. A clock that is
-// a minute ahead is logged.
+// If a process whose clock is ahead has written a key, a process that starts later cannot tell for how long that key has
+// been idle. The later process does not get the permits that should have accumulated during that idle time. So short-lived
+// processes get too few permits until the key is deleted. A client logs a warning if the time stored in a key is more than a
+// minute ahead of the client's own clock.
 //
 // All keys are under "rate/<name>/"; [docs/internals/keys.md] describes them.
 //
