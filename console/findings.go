@@ -132,7 +132,7 @@ func (r *report) addGroup(in scope, topic string, g sampler.Group, dead errorSam
 	}
 	switch {
 	case g.Lag.Messages > 0 && g.Unowned() == len(g.Lag.Partitions):
-		r.add(critical, runbookNoWorker, s, "is %s behind and has no member", amount{g.Lag.Messages, g.Estimated}.of("message"))
+		r.add(critical, runbookNoWorker, s, "is %s behind and has no consumer", amount{g.Lag.Messages, g.Estimated}.of("message"))
 	case !g.Lag.StalledSince.IsZero():
 		r.addStall(s, "message", g.Lag.StalledSince)
 	default:

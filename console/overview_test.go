@@ -188,7 +188,7 @@ func TestFindingsOfRecipes(t *testing.T) {
 			"warning: Queue resting has failed jobs that wait for a retry [refused] -> ./queue?name=resting&state=retrying",
 			"not seen: Queue huge could not be checked for jobs that wait for a retry [context deadline exceeded] -> ./queue?name=huge&state=retrying",
 			"warning: Group slow of t is 500 messages behind and falls back by 120 a minute -> ./group?group=slow&name=t",
-			"critical: Group alone of t is 500 messages behind and has no member -> ./group?group=alone&name=t",
+			"critical: Group alone of t is 500 messages behind and has no consumer -> ./group?group=alone&name=t",
 			"warning: Group broken of t is failing: 5 messages waiting for a retry [b] -> ./group?group=broken&name=t",
 			"warning: Group broken of t has 2 abandoned handlers still running after the attempt was given up -> ./group?group=broken&name=t",
 			"warning: Group broken of t has 1 dead letter [fatal] -> ./group?group=broken&name=t",

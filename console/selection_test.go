@@ -293,7 +293,7 @@ func TestGroupPageShowsFailuresAndOwners(t *testing.T) {
 		r.run(func(*pubsub.Msg[string]) error { return errors.New("database is down") }, func(l pubsub.Lag) bool { return l.Failing == 3 })
 		page := r.page("group?name=t&group=g")
 		require.Contains(t, page, `database is down</td><td class="n">3<`)
-		require.Contains(t, submatches(`title="Member [^"]*">([^<]*)<`, page), r.lag().Members[0].Process)
+		require.Contains(t, submatches(`title="Consumer [^"]*">([^<]*)<`, page), r.lag().Members[0].Process)
 	})
 }
 

@@ -65,7 +65,7 @@ var (
 	groupLag        = desc("topic_group_lag_messages", "Messages that the consumer group has not handled.", "topic", "group")
 	groupEstimated  = desc("topic_group_estimated", "1 if the lag was extrapolated from a sample.", "topic", "group")
 	groupDead       = desc("topic_group_dead_letters", "Dead letters of the consumer group.", "topic", "group")
-	groupUnowned    = desc("topic_group_unowned_partitions", "Partitions that no member of the consumer group owns.", "topic", "group")
+	groupUnowned    = desc("topic_group_unowned_partitions", "Partitions that no consumer of the group owns.", "topic", "group")
 	groupFailing    = desc("topic_group_failing_messages", "Messages that have failed and wait for another attempt.", "topic", "group")
 	groupAbandoned  = desc("topic_group_abandoned_handlers", "Handlers that still run after their attempts were given up.", "topic", "group")
 	groupBlocked    = desc("topic_group_blocked_partitions", "Partitions in which all keys wait for snoozed, failing or slow messages.", "topic", "group")

@@ -130,9 +130,9 @@ func newTopicGroups(a *app) *cobra.Command {
 		Use:   "groups TOPIC",
 		Short: "print the consumer groups of a topic and their lag",
 		Long: `Print the consumer groups of a topic, and how many messages they have not handled. In the table and in JSON, also
-who has which partition. Messages that were trimmed before a group had handled them, and members with abandoned handlers
-or no free slot, are reported on standard error, and in JSON. So is a stall: for five minutes the group has had
-messages, and none has succeeded. "stalled" in JSON is its length in seconds.`,
+who has which partition. Messages that were trimmed before a group had handled them, and consumers with abandoned
+handlers or no free slot, are reported on standard error, and in JSON. So is a stall: for five minutes the group has
+had messages, and none has succeeded. "stalled" in JSON is its length in seconds.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -265,7 +265,7 @@ func newTopicSeek(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "seek TOPIC GROUP",
 		Short: "move a group to another position in its topic",
-		Long: `Move a consumer group: its members continue there within moments, and what they are handling may be handled once more. A
+		Long: `Move a consumer group: its consumers continue there within moments, and what they are handling may be handled once more. A
 group that does not exist is created.`,
 		Example: `  latchkey topic seek orders billing --earliest
   latchkey topic seek orders billing --latest

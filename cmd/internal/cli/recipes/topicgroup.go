@@ -34,7 +34,7 @@ func newTopicWork(a *app) *cobra.Command {
 	var flags workerFlags
 	c := &cobra.Command{
 		Use:   "work TOPIC GROUP [flags] (--url URL | -- COMMAND [ARGS])",
-		Short: "run a command or call a URL for each message, as a member of a group",
+		Short: "run a command or call a URL for each message, as a consumer in a group",
 		Long:  topicWorkLong,
 		Example: `  latchkey topic work orders billing --concurrency=4 -- ./bill.sh
   latchkey topic work orders billing --url=http://127.0.0.1:8080/orders`,
@@ -63,9 +63,9 @@ func newTopicWork(a *app) *cobra.Command {
 	f.IntVar(&flags.attempts, "attempts", 0, "how often a message may fail (default as in package pubsub)")
 	f.DurationVar(&flags.timeout, "handler-timeout", 0, "stop a command or request after this time, and count a failure (no limit)")
 	f.DurationVar(&flags.snooze, "snooze", time.Minute, "how long a message, and those behind it with its key, wait after exit code 75")
-	cmdutil.TTLVar(f, &flags.ttl, defaultLockTTL, "how long others wait for its partitions after this member was cut off")
+	cmdutil.TTLVar(f, &flags.ttl, defaultLockTTL, "how long others wait for its partitions after this consumer was cut off")
 	f.DurationVar(&flags.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when a command is stopped")
-	f.DurationVar(&flags.drain, "drain", 10*time.Second, "how long running messages may continue when this member stops")
+	f.DurationVar(&flags.drain, "drain", 10*time.Second, "how long running messages may continue when this consumer stops")
 	from.bind(f)
 	return a.AddGlobals(c)
 }
@@ -160,7 +160,7 @@ func newTopicDelete(a *app) *cobra.Command {
 		Use:   "delete TOPIC [GROUP]",
 		Short: "delete a topic, or one of its groups",
 		Long: `Delete a topic with all its messages and groups. With GROUP, delete only that group with its cursors and dead letters;
-members that are still running create it again.`,
+consumers that are still running create it again.`,
 		Example: "  latchkey topic delete orders billing\n  latchkey topic delete orders",
 		Args:    cmdutil.Between(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {

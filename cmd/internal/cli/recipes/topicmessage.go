@@ -209,7 +209,7 @@ With --durable or --group a message is acknowledged when it is printed. Use topi
 		Example: `  latchkey topic sub orders
   latchkey topic sub orders --earliest --count=10 --output=table
   latchkey topic sub orders --durable=audit --earliest      # goes on where it ended
-  latchkey topic sub orders --group=billing --earliest      # as one member of a group
+  latchkey topic sub orders --group=billing --earliest      # as one consumer in a group
   latchkey topic sub 'chat/*' --match --since=1h`,
 		Args: cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -237,7 +237,7 @@ With --durable or --group a message is acknowledged when it is printed. Use topi
 	flags.bind(c.Flags())
 	f := c.Flags()
 	f.StringVar(&flags.durable, "durable", "", "resume where the last subscription with this name ended")
-	f.StringVar(&flags.group, "group", "", "share the messages with the other members of this consumer group")
+	f.StringVar(&flags.group, "group", "", "share the messages with the other consumers of this group")
 	f.IntVar(&flags.count, "count", 0, "exit after this many messages")
 	f.BoolVar(&flags.match, "match", false, "TOPIC is a pattern")
 	return a.AddGlobals(c)
