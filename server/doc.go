@@ -13,7 +13,8 @@
 // watch [Server.Done] and report [Server.Err].
 //
 // [Config] has the settings. Its zero value is a cluster of one member. For several members, set Config.InitialCluster.
-// Alternatively, the members of a new cluster can find each other through [DNS] or a [Discovery] service.
+// Alternatively, the members of a new cluster can find each other through [DNS] or a [Discovery] service. Those two
+// ways are extras: they keep working, but get no new features.
 //
 // [Backup] and [Examine] read the data directory of a stopped member. [Restore] creates a data directory from a snapshot.
 //
@@ -78,7 +79,7 @@
 //     locks.
 //   - Failures near a quota: the records that are stored about failed attempts do not use up all the space. Enough
 //     remains to process the backlog once the handlers succeed again. Jobs that always fail do not block other jobs,
-//     within the limits that package queue gives under "Near a quota".
+//     within the limits that package queue gives under "Retries without room".
 //
 // Users:
 //   - Permissions after a crash: a restarted member enforces the users and permissions that it enforced before, even

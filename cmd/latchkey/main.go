@@ -155,7 +155,8 @@
 // process dies of a signal, these groups get SIGTERM once the command's own group is empty. They get SIGKILL together
 // with that group. The lock or job is released after they have ended. If the first process ends by itself, these groups
 // keep running. A group that begins after the first process has died, such as a cleanup under timeout(1), is waited for
-// and killed like the others, but gets no SIGTERM unless the command is stopped again.
+// and killed like the others. If latchkey has passed on a SIGTERM, such a group gets no SIGTERM of its own unless the
+// command is stopped again. After another signal, such as SIGINT, it gets SIGTERM when --grace has passed.
 //
 // Latchkey finds all such groups if the command has a Unix session to itself. That is the case for the commands of workers
 // and of render, and whenever latchkey leads a session that has no other process: as a systemd unit's command, as a
