@@ -50,6 +50,11 @@ func (c *call) canWaitUntil(due time.Time) bool {
 	return !limited || due.Before(deadline)
 }
 
+// mustStopRacing reports whether the call is an Allow that has no time for more swaps against waiters.
+func (c *call) mustStopRacing(now time.Time, roundTrip time.Duration) bool {
+	return !c.waits && (now.Sub(c.began) >= patienceMax || c.timeLeft(now) <= refusalRoundTrips*roundTrip)
+}
+
 // timeLeft returns the time until the call's deadline.
 func (c *call) timeLeft(now time.Time) time.Duration {
 	deadline, limited := c.ctx.Deadline()

@@ -333,7 +333,7 @@ func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
 		allows := r.load(100, 1, time.Second)
 		allows.addAllow(r.clientWith(away(near)))
 		allows.addAllow(distant)
-		waits := r.load(100, 1, 3*time.Second)
+		waits := r.load(100, 1, 5*time.Second)
 		time.Sleep(900 * time.Millisecond)
 		require.Positive(t, stored.Load())
 		waits.add(r.clientWith(away(near)), 1, 1)
@@ -341,14 +341,42 @@ func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
 
 		time.Sleep(2 * far)
 		stored.Store(0)
-		for range 20 {
-			began := time.Now()
-			require.ErrorIs(t, rate.New(distant, name, 100, 1).Allow(r.ctx, tenant), rate.ErrLimited)
-			require.LessOrEqual(t, time.Since(began), 2*far)
+		limiter := rate.New(distant, name, 100, 1)
+		began := time.Now()
+		require.ErrorIs(t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
+		require.LessOrEqual(t, time.Since(began), time.Second+2*far)
+		for range 10 {
+			require.ErrorIs(t, limiter.Allow(r.within(6*far), tenant), rate.ErrLimited, "a refusal precedes the deadline")
 			time.Sleep(far)
 		}
 		waits.finishWhole()
 		require.Zero(t, stored.Load())
+	})
+}
+
+// The two waiters take less than a third of the rate. They call at nearly the same time, so the second one reserves.
+func TestDistantAllowGetsWhatWaitersLeave(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		waits := r.load(100, 1, 4*time.Second)
+		for range 2 {
+			limiter := rate.New(r.clientWith(away(near)), name, 100, 1)
+			ticker := time.NewTicker(67 * time.Millisecond)
+			defer ticker.Stop()
+			waits.start(1, 1, func() error {
+				<-ticker.C
+				return limiter.Wait(waits.ctx, tenant)
+			})
+		}
+		distant := rate.New(r.clientWith(away(20*time.Millisecond)), name, 100, 1)
+		granted := 0
+		for range 20 {
+			time.Sleep(100 * time.Millisecond)
+			if distant.Allow(r.ctx, tenant) == nil {
+				granted++
+			}
+		}
+		waits.finishWhole()
+		require.GreaterOrEqual(t, granted, 10)
 	})
 }
 
