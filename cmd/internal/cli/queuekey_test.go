@@ -99,7 +99,7 @@ func TestJobByKeyIsMovedAndRemoved(t *testing.T) {
 		first := sh.queue("push q 1 --unique=k --replace --delay=1h")
 		sh.queue("push q 9 --unique=other --delay=1h")
 		refusal := sh.queueFails(cmdutil.ExitError, "push q 2 --unique=k")
-		require.Contains(t, refusal, "held by job "+strings.TrimSpace(first)+": pass --replace")
+		require.Regexp(t, "held by job "+strings.TrimSpace(first)+"\n$", refusal)
 
 		second := strings.TrimSpace(sh.must("2\n", "queue", "push", "q", "--lines", "--unique=k", "--replace", "--delay=2h"))
 		require.ElementsMatch(t, []string{"2", "9"}, sh.payloads())

@@ -46,15 +46,14 @@ func (f pushFlags) check(untilGiven bool) error {
 	return nil
 }
 
-// explain adds what to do about an error of Enqueue.
+// explain adds what to do about an error of Enqueue. Without --replace, a duplicate's error ends with the other job's ID,
+// which scripts read.
 func (f pushFlags) explain(err error) error {
 	switch {
 	case f.replace && errors.Is(err, client.ErrUncertain):
 		return cmdutil.Uncertain(err, "it is safe to repeat the command, although a job that has started meanwhile then runs again")
 	case f.replace && errors.Is(err, queue.ErrDuplicate):
 		return fmt.Errorf("%w: a program has enqueued that job with a window, and --replace cannot take its key before the window ends", err)
-	case errors.Is(err, queue.ErrDuplicate):
-		return fmt.Errorf("%w: pass --replace to replace that job", err)
 	}
 	return err
 }
