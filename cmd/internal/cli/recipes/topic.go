@@ -265,8 +265,8 @@ func newTopicSeek(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "seek TOPIC GROUP",
 		Short: "move a group to another position in its topic",
-		Long: `Move a consumer group: its consumers continue there within moments, and what they are handling may be handled once more. A
-group that does not exist is created.`,
+		Long: `Move a consumer group: its consumers continue there within moments, and what they are handling may be handled once
+more. A group that does not exist is created.`,
 		Example: `  latchkey topic seek orders billing --earliest
   latchkey topic seek orders billing --latest
   latchkey topic seek orders billing --since=30m
