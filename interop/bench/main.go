@@ -170,26 +170,8 @@ func parse(args []string) (*options, error) {
 	default:
 		return nil, fmt.Errorf("-only %q: want etcd or latchkey", *only)
 	}
-	for name := range strings.SplitSeq(*list, ",") {
-		found, scales := findScenarios(name), findScale(name)
-		o.scenarios = append(o.scenarios, found...)
-		o.scales = append(o.scales, scales...)
-		fault := slices.IndexFunc(faults, func(f fault) bool { return f.name == name })
-		switch {
-		case fault >= 0:
-			o.faults = append(o.faults, faults[fault])
-		case name == floorName:
-			o.floor = true
-			o.scenarios = append(o.scenarios, floorScenarios()...)
-		case name == largeName:
-			parsed, err := parseSizes(*sizes)
-			if err != nil {
-				return nil, err
-			}
-			o.sizes = parsed
-		case len(found)+len(scales) == 0:
-			return nil, fmt.Errorf("-scenario: no %q; there are %s", name, strings.Join(scenarioNames(), ", "))
-		}
+	if err := o.selectScenarios(*list, *sizes); err != nil {
+		return nil, err
 	}
 	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.rate < 0 || o.scale <= 0 {
 		return nil, errors.New("counts and durations must be positive")
@@ -201,6 +183,32 @@ func parse(args []string) (*options, error) {
 		return nil, errors.New("-scenario floor: the floor is that of one caller without pauses, so omit -clients and -rate")
 	}
 	return o, nil
+}
+
+// selectScenarios takes the values of -scenario and -size.
+func (o *options) selectScenarios(list, sizes string) error {
+	for name := range strings.SplitSeq(list, ",") {
+		found, scales := findScenarios(name), findScale(name)
+		o.scenarios = append(o.scenarios, found...)
+		o.scales = append(o.scales, scales...)
+		fault := slices.IndexFunc(faults, func(f fault) bool { return f.name == name })
+		switch {
+		case fault >= 0:
+			o.faults = append(o.faults, faults[fault])
+		case name == floorName:
+			o.floor = true
+			o.scenarios = append(o.scenarios, floorScenarios()...)
+		case name == largeName:
+			parsed, err := parseSizes(sizes)
+			if err != nil {
+				return err
+			}
+			o.sizes = parsed
+		case len(found)+len(scales) == 0:
+			return fmt.Errorf("-scenario: no %q; there are %s", name, strings.Join(scenarioNames(), ", "))
+		}
+	}
+	return nil
 }
 
 func measureAll(ctx context.Context, o *options, r *Report) error {
