@@ -15,7 +15,7 @@
 //   - Publish messages: [Topic.Publish] sends one message, [Topic.PublishTx] sends one in your own transaction, and a
 //     [Publisher] packs many messages into each commit.
 //   - Read every message: [Topic.Subscribe] yields all messages from a [Start] position. A [Durable] subscription
-//     resumes where the last one with the same name ended.
+//     resumes where the previous subscription with the same name ended.
 //   - Share the messages among processes: each process calls [Group.Run] or [Group.Batches] on the same [Group].
 //   - Commit a handler's writes exactly once: make them in [Msg.Tx].
 //   - Monitor and repair a group: use [Group.Lag], [Group.Dead], [Group.Redrive] and [Group.Seek].
@@ -55,90 +55,112 @@
 //
 //   - Durability: when Publish returns, the message is stored exactly once, on a majority of the cluster's members.
 //   - One order: all subscribers see a topic's messages in the order in which they were committed. The messages of one
-//     publisher are committed in the order of its calls, as long as it sends one commit at a time; see [InFlight].
-//   - Unique offsets: no two messages in the cluster have the same offset, and offsets also order the messages of
-//     different topics.
-//   - Windows: a [DedupID] is remembered for the time set by [WithDedupWindow], even if the cluster's leader changes
-//     meanwhile.
-//   - No gaps: a subscriber gets every retained message once, even across failovers and compactions of the store's
-//     history.
+//     [Publisher] are committed in the order in which they were passed to it, provided that it sends one commit at a
+//     time. That is the default; see [InFlight].
+//   - Unique offsets: no two messages in the cluster have the same offset, and the offsets of different topics can be
+//     compared to find which message was committed first.
+//   - Windows: after a message with a [DedupID] is published, the topic rejects other messages with that id for at
+//     least the time set by [WithDedupWindow]. Publish returns [ErrDuplicate] for them. A change of the cluster's
+//     leader neither ends nor restarts that time.
+//   - No gaps: a subscriber neither skips nor repeats a message that the topic still holds. That is true even if the
+//     cluster fails over, or compacts the store's history, while the subscriber reads.
 //   - Reported gaps: if the topic's [Retention] deletes messages before a subscriber has read them, [Msg.Gap] is true
 //     on the next message that the subscriber gets. The section "Gaps" lists the exceptions.
 //   - Stalled subscribers: a subscriber uses bounded memory, no matter how far it falls behind.
-//   - At least once: a group, or a [Durable] subscription, handles each retained message at least once.
+//   - At least once: a group, or a [Durable] subscription, handles each message at least once, unless the topic's
+//     [Retention] deletes the message first.
 //   - Transactions: the writes in [Msg.Tx] commit exactly once, together with the record that the message has been
-//     handled. If the store refuses the commit, the message is delivered again, even if the handler returns nil. The
-//     exception is a commit that fails on a condition which the handler passed to [client.Tx.Require]: if the handler
-//     then returns nil, the message counts as handled. But if the transaction requires something that the process no
-//     longer holds, such as a lock or a leadership, the message is still delivered again.
-//   - Slow transactions: a message that [Topic.PublishTx] has staged can be committed no matter how long the caller
-//     works before the commit.
+//     handled. If the store refuses the commit, Tx returns an error, and the message is delivered again even if the
+//     handler returns nil. Only one kind of refusal lets the handler skip the message instead: a condition that the
+//     handler passed to [client.Tx.Require] is false, while the process still holds every lock, leadership or similar
+//     ownership that the transaction requires. If the handler returns nil after such a refusal, the message counts as
+//     handled.
+//   - Slow transactions: a message that [Topic.PublishTx] has added to a transaction does not expire while the
+//     transaction is open. The caller may work for any length of time between PublishTx and the commit.
 //   - Key order: a group handles the messages with the same key one at a time and in order, even when handlers fail and
-//     consumers join or leave. Once a message has become a dead letter, the later messages with its key continue
-//     without it.
+//     consumers join or leave. Once a message has become a dead letter, the group goes on to handle the later messages
+//     with the same key.
 //   - Offset order: a consumer passes a partition's messages to its handlers in the order of their offsets. With a
 //     [WithConcurrency] of 1 and no retries, the messages of a partition are handled in exactly that order.
-//   - Postponed messages: while a message waits for a retry or after [Snooze], messages with other keys continue. The
-//     comment of Snooze gives the limits on how far those messages can get ahead of the waiting one. If a partition
-//     stays at such a limit, all its messages wait, and [Lag.Blocked] reports the partition.
-//   - Failing keys: failing messages do not delay messages with other keys, however large the failing messages are. The
-//     limits in the comment of [Snooze] apply here too. Dead letters keep the order of their key if they are redriven
-//     in the order in which [Group.Dead] lists them.
-//   - Faulty handlers: with Run, Batches and durable subscriptions, no message is lost if a handler changes or keeps
-//     the message that it was given, commits twice, ignores a refused commit, panics, or hangs in one process.
-//   - Timeouts: after a message has timed out, its next attempt goes to a consumer in which it has not timed out. So a
-//     faulty consumer in which every message times out causes no dead letters, as long as a healthy consumer has
-//     capacity for more messages.
-//   - Hung messages: a message whose handler never returns, even after its context has ended, reduces the concurrency
-//     of at most three consumers by one each. A consumer does not lose a partition because a handler is slow with one
-//     of that partition's messages.
-//   - Crashes of consumers: a message does not become a dead letter because a consumer loses its session, because the
-//     cluster is restored, or because another message crashes consumers. [WithMaxCrashes] states the limits of this
-//     guarantee.
-//   - Redrives: [Group.Redrive] publishes a copy of a dead letter. That copy never makes the topic's [Retention] delete
-//     a message that the group has not handled yet. If the copy does not fit within the topic's retention, the dead
-//     letter is kept.
-//   - Replay: when [Group.Seek] moves a group back, a message that was redriven earlier is delivered once, not both as
-//     the original and as the copy. The comment of Seek lists the exceptions.
-//   - Retention and balance: messages are kept as long as the [Retention] requires, and the consumers of a group own
-//     equal shares of the partitions. A consumer that is shutting down, or cannot start any more handlers, keeps only
-//     the partitions in which a handler is running. A consumer that joins interrupts no handler.
+//   - Postponed messages: while a message waits for a retry, or for the delay that its handler requested with [Snooze],
+//     Run continues to handle messages with other keys. A consumer reads only a limited number of messages beyond the
+//     waiting one; the comment of Snooze gives the limits. While a partition stays at one of those limits, the messages
+//     of all its keys wait, and [Lag.Blocked] counts the partition as blocked.
+//   - Failing keys: with Run, messages that keep failing do not delay messages with other keys, however large the
+//     failing messages are. Other keys wait only when the partition reaches one of the limits that [Snooze] describes,
+//     and those limits count messages, not bytes. If you redrive dead letters in the order in which [Group.Dead] lists
+//     them, the dead letters that share a key are delivered in the order in which they were first published.
+//   - Faulty handlers: Run, Batches and durable subscriptions do not lose a message if the handler modifies the
+//     message, or keeps a reference to it after returning. Nor do they lose the message if the handler calls Tx twice,
+//     ignores the error of a refused commit, or panics. If the handler hangs in one process but works in another, the
+//     message is not lost either.
+//   - Timeouts: if the handler exceeds its timeout for a message, the next attempt goes to a consumer in which that
+//     message has not timed out, if there is one. So if one consumer is faulty and times out on every message, those
+//     messages do not become dead letters, provided that a healthy consumer has capacity to handle them.
+//   - Hung messages: a handler that does not return after its context has ended keeps occupying one of its consumer's
+//     slots (see [WithConcurrency]). If the handler hangs on every attempt at one message, that message occupies slots
+//     in at most three consumers, and only one slot in each. A consumer does not lose a partition merely because its
+//     handler takes a long time for a message of that partition.
+//   - Crashes of consumers: a message that repeatedly crashes its consumers becomes a dead letter, but the other
+//     messages that those consumers were handling do not. Nor does a message become a dead letter because a consumer
+//     loses its session, or because the cluster is restored. [WithMaxCrashes] describes when a crash can still be
+//     blamed on the wrong message.
+//   - Redrives: [Group.Redrive] publishes a copy of a dead letter to the topic. The copy counts towards [MaxBytes] and
+//     [MaxMessages], and a topic that exceeds those limits deletes its oldest messages. Redrive therefore publishes the
+//     copy only when doing so cannot cause the deletion of a message that the group has not handled yet. Until then,
+//     Redrive waits for the group to catch up. If Redrive times out while it waits, it keeps the dead letter and
+//     returns an error that matches [context.DeadlineExceeded].
+//   - Replay: after a redrive, a topic can hold both the original message and its copy. If [Group.Seek] then moves the
+//     group back, the group receives the message only once, either as the original or as the copy. The comment of Seek
+//     lists the cases in which the group can receive it more than once.
+//   - Retention and balance: a topic keeps its messages for as long as its [Retention] requires. A group divides the
+//     partitions evenly among its consumers. However, if a consumer is shutting down or cannot start any more handlers,
+//     it keeps only the partitions in which one of its handlers is running. When a new consumer joins the group, no
+//     running handler is interrupted.
 //   - Trimmed messages: if the topic's [Retention] deletes messages before a group or a durable subscription has
-//     handled them, the process that deletes them logs the loss and calls its client's Drop hook. It does so even if
-//     that group or subscription is not running. [Lag] counts the lost messages too, except when a full store has no
-//     room for the count. A subscriber that is not [Durable] only logs a warning, and its lost messages are not
-//     counted; see [After].
-//   - Wrong clocks: a host with a wrong clock does not delete fresh messages, within the limits that [MaxAge] states.
-//   - Repeated opens: a program can call [Open] for every request that it serves.
-//   - Re-created topics: a [Topic] value stays usable when its topic is deleted and created again. If a publish is
-//     acknowledged after the new topic was created, the message is delivered to the readers of the new topic.
+//     handled them, the process that deletes them logs the loss and calls the Drop hook in its [client.Config]. That
+//     process reports the loss even if the group or subscription is not running. [Lag] also counts the lost messages,
+//     unless the store is too full to record their number. If a subscriber that is not [Durable] misses deleted
+//     messages, it logs a warning, but there is no count of those messages; see [After].
+//   - Wrong clocks: a host with a wrong clock can delete messages before they reach the topic's [MaxAge]. Normally,
+//     that shortens a message's life by at most a fifth of MaxAge plus 2 s. That bound is weaker, or absent, for the
+//     messages that exist when MaxAge is changed or first set; see MaxAge.
+//   - Repeated opens: a program may call [Open] as often as it likes, for example once in every HTTP request. Repeated
+//     calls for the same topic do not accumulate resources, and the returned [Topic] needs no closing.
+//   - Re-created topics: a [Topic] value stays usable when its topic is deleted and created again. If Publish succeeds
+//     after the new topic was created, the readers of the new topic receive the message.
 //
 // The package does not guarantee the following:
 //   - A handler's effects outside the store can happen more than once.
-//   - Messages of different publishers have no order other than the order of their commits.
+//   - Messages from different publishers are ordered only by when they were committed, which can differ from the order
+//     in which the publishers sent them.
 //
 // # When a handler fails
 //
 //   - The handler returns an error, panics or times out: the message is retried after a backoff. By default, the
 //     backoff grows from 100 ms to 30 s, and the message becomes a dead letter after 20 failed attempts; see
 //     [WithBackoff] and [WithMaxAttempts]. Each dead letter is logged. Later messages with the same key wait until the
-//     failed message has succeeded or has become a dead letter. Messages with other keys continue, within the limits
-//     that [Snooze] states. With Batches, all later messages of the partition wait.
+//     failed message has succeeded or has become a dead letter. Run continues to handle messages with other keys,
+//     within the limits that [Snooze] states. With Batches, all later messages of the partition wait, whatever their
+//     key.
 //   - A message's value cannot be decoded: a group counts a failed attempt. A subscription yields a [*DecodeError] and
 //     continues.
-//   - The handler hangs: after the handler's context has ended, the consumer waits for the time set by
-//     [client.SessionStopTime], 2 s by default, and for at least 1 s. Then the consumer abandons the handler, which
-//     means that it stops waiting. The abandoned handler is logged, and counted in [Lag]. It still counts towards
-//     [WithConcurrency] until it returns, and it can no longer commit with [Msg.Tx]. The consumer then gives up its
-//     partitions for a second, so that another consumer tries the message. If there is no other consumer, the same
-//     consumer retries the message, and the retry does not count towards WithConcurrency a second time.
-//   - The handler hangs repeatedly on one message: while two calls of the handler for that message are hanging, only a
-//     third consumer in which no call hangs runs the handler for the message again. In any other consumer, an attempt
-//     counts as failed, and the handler is not called.
-//   - A consumer stays at its limit of [WithConcurrency], because no handler returns: its partitions in which no
-//     handler is running move to other consumers. They move at once if the consumer has already stopped waiting for all
-//     its handlers, because they hang. Otherwise they move when no handler has returned for the longest of three times:
-//     5 s, the handler's timeout, and four times the consumer's slowest recent call.
+//   - The handler hangs: after the handler's context has ended, the consumer waits for the handler to return. It waits
+//     for [client.SessionStopTime] (2 s by default) or for 1 s, whichever is longer. Then the consumer abandons the
+//     handler, which means that it stops waiting. The abandoned handler is logged, and counted in [Lag]. It still
+//     counts towards [WithConcurrency] until it returns, and it can no longer commit with [Msg.Tx]. The consumer then
+//     releases its partitions for a second, so that another consumer tries the message. If there is no other consumer,
+//     the same consumer retries the message. The retry and the abandoned handler together count as one handler towards
+//     WithConcurrency.
+//   - The handler hangs repeatedly on one message: once two calls of the handler are hanging on the same message, the
+//     group limits further calls for that message. Only a third consumer may make another call, and only if none of
+//     that consumer's own handlers is hanging. Any other consumer does not call the handler for the message. It passes
+//     the message on to such a third consumer if it can, and otherwise counts a failed attempt.
+//   - A consumer stays at its limit of [WithConcurrency], because no handler returns: the consumer hands over
+//     partitions to other consumers, and keeps only those in which a handler is running. If all its handlers hang and
+//     have been abandoned, it hands the partitions over at once. Otherwise it does so after a period in which no
+//     handler has returned. That period is 5 s, the handler's timeout, or four times the duration of the consumer's
+//     slowest recent handler call, whichever is longest.
 //
 // # When a consumer stops or crashes
 //
@@ -147,28 +169,29 @@
 //     that time has passed.
 //   - The consumer's process dies: its partitions move when the lease of its session expires, after about 10 s by
 //     default. Changes of the cluster's leader can delay that; see "Sessions and trust" in package client. The consumer
-//     that takes over a partition resumes at the last position that was stored. So the messages that were handled in
-//     the last 50 ms before the crash, or the last 64 messages, may be handled again.
+//     that takes over a partition resumes at the last position that was stored. Messages that were handled after that
+//     position was stored may be handled again. A consumer stores its position within 50 ms of handling a message, or
+//     sooner if it has handled 64 messages.
 //   - Consumers die repeatedly on the same message: by default, the fourth crash makes the message a dead letter, even
 //     if it has attempts left. The first crash in a partition is not counted against any message, and [WithMaxCrashes]
-//     sets how many further crashes make a dead letter: 3 by default. The consumer delays the message's last attempt,
-//     and pauses the client's other handlers for it, so that a crash which other work causes is not blamed on the
-//     message.
+//     sets how many further crashes make a dead letter: 3 by default. To avoid blaming the message for a crash that
+//     other work causes, the consumer delays the message's last attempt. It then pauses the other handlers that use the
+//     same client, so that the attempt runs alone.
 //   - The consumer's process is paused, or cut off from the cluster: the contexts of its handlers end before its lease
 //     expires, and its later commits fail with [ErrLost].
-//   - The consumer loses its session, and joins the group again with a new one: the lost session does not count towards
-//     [WithMaxCrashes], provided that the consumer rejoins before the message becomes a dead letter. To leave time for
-//     that, a consumer that takes over a message which has reached the limit of crashes waits 2 s before it makes the
-//     message a dead letter.
+//   - The consumer loses its session, and joins the group again with a new one: to other consumers, the lost session
+//     looks like a crash, which can count towards a message's [WithMaxCrashes]. That crash is removed from the count
+//     when the consumer rejoins, unless the message has already become a dead letter. To leave time for rejoining, a
+//     message that has reached WithMaxCrashes becomes a dead letter only after its new consumer has waited 2 s.
 //
 // # Other failures
 //
 //   - The response to Publish is lost: the client sends the request again, and the message is stored once. If the
 //     context ends before a response arrives, the error is [client.ErrUncertain].
-//   - A [Publisher] cannot publish a message: the error is logged, and the message's [Pending] returns it. The next
-//     Flush or Close reports it too, and Flush repeats the error until a later commit succeeds.
-//   - A subscriber is slow: it reads the messages that it has not seen yet from the store. With [WithSlow], it can
-//     instead drop messages or end with [ErrSlow].
+//   - A [Publisher] cannot publish a message: the error is logged, and the message's [Pending] returns the error. So
+//     does the next call of Flush or Close. Further calls of Flush return the same error until a later commit succeeds.
+//   - A subscriber is slow: it reads the messages that it has not seen yet from the store. [WithSlow] can make a slow
+//     subscriber skip messages instead, or end its subscription with [ErrSlow].
 //   - A subscription's context ends: the subscription yields the context's error. A durable subscription also stores
 //     its position, so that it can resume there.
 //   - A second subscription uses the same durable name: the first subscription ends with [ErrTaken], even if it is
@@ -180,11 +203,12 @@
 //   - The topic is deleted: publishers, consumers and subscribers get [ErrNoTopic]. If the topic is created again,
 //     later calls on the same [Topic] value use the new topic, with its partitions and retention.
 //   - The cluster is restored from a snapshot, or replaced by a new one: missing topics and groups are created again.
-//     Groups and durable subscriptions resume at the positions that the restored cluster has stored for them. Any other
-//     subscription resumes at the time of the last message that it received.
-//   - A host's clock is wrong: dead letters expire too early or too late. A wrong clock also changes how long a
-//     [DedupID] is remembered, but only if the cluster's leader has changed during that time. [MaxAge] describes how a
-//     wrong clock affects the deletion of old messages.
+//     Groups and durable subscriptions resume at the positions that the restored cluster has stored for them. A
+//     subscription that is not durable resumes by time: it continues with the messages that were published since the
+//     last message that it received.
+//   - A host's clock is wrong: [WithDeadMaxAge] can delete dead letters too early or too late. A wrong clock also
+//     changes how long a [DedupID] is remembered, but only if the cluster's leader has changed during that time.
+//     [MaxAge] describes how a wrong clock affects the deletion of old messages.
 //
 // # Waits and requests
 //
@@ -211,12 +235,13 @@
 // A consumer group and the workers of package queue use the same names for the same options, but the defaults differ.
 // These are the other differences, with the most important first:
 //   - After its context has ended, a queue's Run returns nil. A group's Run returns the context's error.
-//   - A queue returns ErrOption for WithConcurrency(0), and for any other option value that is out of range. For a
-//     group, WithConcurrency(0) means 1. For its other options, a group's Run uses the nearest valid value, and logs
-//     that.
-//   - A queue takes WithMaxAttempts, WithMaxCrashes, WithBackoff, WithTimeout, WithSession, WithDeadMaxAge,
-//     WithDeadMaxCount and WithLogger in Open. A group takes them in [Group.Run] and [Group.Batches].
-//   - A job's Tx commits when the handler returns. [Msg.Tx] takes a function, and commits before Tx returns.
+//   - A queue returns ErrOption for WithConcurrency(0), and for any other option value that is out of range. A group's
+//     Run does not fail for such values. It uses the nearest valid value, such as 1 for WithConcurrency(0), and logs
+//     the replacement.
+//   - For a queue, you pass WithMaxAttempts, WithMaxCrashes, WithBackoff, WithTimeout, WithSession, WithDeadMaxAge,
+//     WithDeadMaxCount and WithLogger to Open. For a group, you pass them to [Group.Run] or [Group.Batches].
+//   - A job's Tx commits when the handler returns. A message's transaction commits earlier: the handler passes a
+//     function to [Msg.Tx], which runs the function and commits before it returns.
 //   - When a queue is deleted, Run returns ErrNoQueue, and the next enqueue creates the queue again unless it was
 //     opened with MustExist. When a topic is deleted, Run and publishing return [ErrNoTopic].
 //   - A job can have its own limit of attempts, set by the option Attempts. A message has only the group's
@@ -228,12 +253,13 @@
 //     (WithWeights). A consumer group has none of these options.
 //   - When a handler returns nil, a queue stores the completion at once. A group stores the completion within 50 ms, or
 //     sooner if 64 messages have been handled.
-//   - A program pulls jobs with Jobs or Receive, and finishes each job with Delivery.Finish. A program pulls messages
-//     with [Group.Batches], and finishes a batch by continuing the loop or by calling [Batch.Fail].
+//   - To consume without a handler, a program gets a queue's jobs from Jobs or Receive, and calls Delivery.Finish for
+//     each job. It gets a group's messages by looping over [Group.Batches]. Continuing the loop marks a batch as
+//     handled, and [Batch.Fail] marks it as failed.
 //   - A queue orders jobs with the option Group, and sets a header with the option Header. The corresponding options of
 //     a topic are [Key] and [WithHeader].
 //   - When a queue's worker loses its ownership of a job, the error is ErrClaimLost. When a consumer loses a partition,
-//     the error is [ErrLost]. With errors.Is, each of the two errors matches the other.
+//     the error is [ErrLost]. errors.Is treats the two errors as equal, so a check for either one detects both.
 //   - A queue lists its dead letters with Dead().Newest, redrives them with Dead().Redrive, and deletes them by passing
 //     the state Dead to Purge. A group lists its dead letters with [Group.Dead], and its Redrive and Purge take one
 //     dead letter at a time.
@@ -243,30 +269,38 @@
 //
 // # The size of a topic
 //
-// A topic can temporarily exceed [MaxBytes], because clients delete its oldest messages only periodically. The topic's
-// size can reach MaxBytes, plus a tenth of MaxBytes, plus the bytes that are published in 10 s. For the bytes published
-// in 10 s, count at most a quarter of MaxBytes for each publishing client, because a client that has sent that much
-// deletes old messages early. For example, with a limit of 200 MB, publishing 1 MB a second needs 200 + 20 + 10 =
-// 230 MB. Four clients that publish at full speed need 200 + 20 + 4 × 50 = 420 MB.
+// A topic can temporarily exceed [MaxBytes], because clients delete its oldest messages only periodically. To find the
+// topic's largest size, add three amounts: MaxBytes, a tenth of MaxBytes, and the bytes that each publishing client
+// adds between two deletions. A client adds what it publishes in 10 s, or a quarter of MaxBytes, whichever is less. It
+// adds no more than that quarter because it deletes old messages as soon as it has published that much. (If the quarter
+// is less than 64 KiB, count 64 KiB instead.) For example, with a limit of 200 MB, publishing 1 MB a second needs 200 +
+// 20 + 10 = 230 MB. Four clients that publish at full speed need 200 + 20 + 4 × 50 = 420 MB.
 //
 // The largest size of the topic must stay below 90 % of the quota of the store, or of the topic's prefix; see
-// [docs/capacity.md]. Dead letters and history that is not compacted yet take additional space. Each [DedupID] also
-// takes about 350 bytes for as long as it is remembered.
+// [docs/capacity.md]. Dead letters take additional space, and so does the store's history until it is compacted. Each
+// [DedupID] also takes about 350 bytes for as long as it is remembered.
 //
 // # The size of a cursor
 //
-// A group records its progress in each partition in a stored value, the cursor. The messages with one key can be
-// handled later than newer messages with other keys: for example, one of them is waiting for a retry, there are many of
-// them, or their handler is slow. The partition's cursor then lists the offset of each later message that has already
-// been handled. At 12 bytes for each offset, that list takes up to 52 KB, and more when revision numbers have more
-// digits. Each [Msg.Tx] writes the whole cursor, and the cursor counts towards the size limit of the request. For
-// example, if 4,096 messages are handled with Tx while one earlier message waits, their transactions add about 100 MB
-// to the store's history of revisions. That happens even though the partition is not blocked.
+// A group records its progress in each partition in a stored value, the cursor. The cursor grows when the messages with
+// one key fall behind newer messages with other keys. That happens, for example, if one of the key's messages is
+// waiting for a retry, if the key has many messages, or if their handler is slow. The cursor must then list the offset
+// of every newer message that has already been handled. The list holds at most 4,352 offsets, and the size of each
+// depends on the number of digits in the store's revision. At a typical 12 bytes for each offset, a full list takes
+// 52 KB.
+//
+// Each [Msg.Tx] writes the whole cursor of its partition, so a large cursor leaves less room for the handler's own
+// writes within the size limit of a request. The store also keeps each version of the cursor in its history of
+// revisions. For example, if 4,096 messages are handled with Tx while one earlier message waits, their transactions add
+// about 100 MB to that history. The group keeps handling messages meanwhile, so [Lag] does not report the partition as
+// blocked.
 //
 // Latchkey compacts the history that exceeds --history-bytes, so the repeated writes of a large cursor (a group's
-// record of its progress) do not fill the default quota. Those writes do shorten the history from which watchers can
-// resume. No option limits the size of a cursor, but there are three ways to write less:
-//   - If a message must wait for a long time, have the handler enqueue it as a job in a queue instead of postponing it.
+// record of its progress) do not fill the default quota. However, those writes make the server compact sooner, so a
+// disconnected watcher has less time to resume before the revisions that it needs are gone. No option limits the size
+// of a cursor, but there are three ways to write less:
+//   - If a message must wait for a long time, do not retry or snooze it. Have the handler enqueue the work as a delayed
+//     job in a queue, and return nil.
 //   - Create the topic with more partitions. A waiting message enlarges only the cursor of its own partition. With
 //     fewer messages in each partition, that cursor grows more slowly, although it can reach the same size.
 //   - If the handler is idempotent, return nil without calling Tx. The messages that are handled within 50 ms then
@@ -282,38 +316,44 @@
 //
 // Gap is also true in these cases:
 //   - Gap is true if the cluster was restored or re-created since the subscriber's previous message.
-//   - Gap is true on the first message if the subscription starts after an offset that is older than the topic, or
-//     newer than the cluster's current revision.
+//   - Gap is true on the first message if the offset that was passed to [After] cannot belong to this topic. That is so
+//     if the offset is from before the topic was created, or is beyond the cluster's current revision.
 //   - If the first message after a gap cannot be decoded, Gap stays true up to and including the first message that can
 //     be decoded.
 //   - If the store refuses the Tx of a message on which Gap is true, a durable subscription delivers that message
 //     again. Gap is then true on the repeated delivery too.
-//   - One gap can be reported twice if the subscriber receives some of a range of old messages while that range is
-//     being deleted. Gap is then also true on the first message after the deleted range.
+//   - One gap can be reported twice. While a range of old messages is being deleted, a subscriber may still receive
+//     some of the messages in that range. Gap is then true on the first message that the subscriber receives from the
+//     range, and again on the first message after the range.
 //
-// On a topic without new messages, deleting the messages that a subscriber has already read normally causes no gap.
-// However, if the topic has been trimmed beyond the subscriber's position, the subscriber has to search the store's
-// history to learn whether it has missed messages. If that history is compacted, or the position is more than 10,000
-// revisions old, the subscriber cannot tell whether it has missed any, and reports a gap.
+// If a subscriber has read all the messages of an idle topic, deleting those messages normally causes no gap. But
+// trimming is recorded by revision, so the recorded revision can be later than the subscriber's position although no
+// message was published in between. To learn whether it has missed a message, the subscriber then searches the store's
+// history. The search is impossible if that history has been compacted, or if the subscriber's position is more than
+// 10,000 revisions old. In both cases the subscriber reports a gap, because it cannot tell.
 //
-// Two kinds of subscriber depend on the store's history, and so can report a gap although they have missed nothing. One
-// is a subscriber that starts with [After]. The other is a subscriber that was disconnected soon after the topic's last
-// message, before clients had finished the background trimming that follows that message. That trimming takes about 20
-// seconds. Merge and Match do not trim topics, so they depend on other processes to do it.
+// Two kinds of subscriber may need to search the store's history, and so can report a gap although they have missed
+// nothing. One is a subscriber that starts with [After]. The other is a subscriber that was disconnected soon after the
+// topic's last message was published. Here, "soon" means before clients had finished their background trimming of the
+// topic, which continues for about 20 seconds after the last message. Merge and Match do not trim topics, so for their
+// subscribers another process has to do that trimming.
 //
 // A durable subscription that resumes does not need the store's history. It can still report a gap although it has
 // missed nothing. That can happen if the last message that it handled was deleted before the subscription had stored
-// its position. It can also happen if the subscription lacks permission to read its count of lost messages, or if a
-// full store had no room for that count.
+// its position. It can also happen if the subscription cannot learn how many of its messages were deleted unread. The
+// store normally has that count, but the subscription may lack permission to read it, or the store may have been too
+// full to record it.
 //
 // A gap is not reported in these cases:
 //   - If the store was too full to record that old messages were deleted, subscribers see no gap until a later trimming
 //     of the topic has stored that record.
 //   - Merge and Match report no gap if one of their topics is deleted while the subscriber is disconnected.
-//   - A durable subscription can end after its filter has skipped a message that follows a gap, but before it has
-//     yielded a message on which Gap is true. When the subscription resumes, it does not report that gap.
-//   - A durable subscription can have a gap, of any cause, at the very first start of its name. If the subscription
-//     ends before it has yielded a message on which Gap is true, it does not report that gap when it resumes.
+//   - If [WithFilter] skips the first message after a gap, the gap is normally reported on the next message that passes
+//     the filter. If a durable subscription ends before it yields such a message, the gap is not reported when the
+//     subscription resumes.
+//   - The first subscription with a new durable name can begin with a gap, for example because its start position is
+//     already trimmed. If that subscription ends before it yields a message, the gap is not reported when the
+//     subscription resumes. This applies whatever caused the gap.
 //
 // # Near a quota
 //
@@ -324,22 +364,24 @@
 // topic accepts messages, and from 95 % no topic does. Package queue defines "small" under "Near a quota". A refused
 // publish returns [client.ErrNoSpace], or a [*client.QuotaError] if the quota is that of a prefix.
 //
-// When 92 % of the store's quota is in use, a group stores only a few more dead letters. Under the quota of a prefix,
-// that restriction begins later: when the quota is full and a quarter of the reserve is in use. The reserve is extra
-// space above the quota; see [client.WithReserve]. A group may store a dead letter beyond these thresholds if the
-// handler returned [Discard], or if later messages of its partition succeed.
+// A group also limits how many dead letters it stores. Once 92 % of the store's quota is in use, the group stores a new
+// dead letter only while its dead letters take little space. Under the quota of a prefix, that restriction begins
+// later: when the quota is full and a quarter of the reserve is in use. The reserve is extra space above the quota; see
+// [client.WithReserve]. Two kinds of dead letter have a higher threshold, so the group may still store them: a message
+// for which the handler returned [Discard], and a failing message whose partition has later messages that succeed.
 //
-// If the quota has no room for a dead letter, the message is instead delivered again after at least 10 s, despite
-// [WithMaxAttempts] or Discard. The later messages with the same key wait meanwhile, and eventually the whole partition
-// waits. So a series of messages that always fail can stall a group.
+// If the quota has no room for a dead letter, the failed message does not become a dead letter. It is delivered again
+// after at least 10 s, even if it has reached [WithMaxAttempts] or its handler returned Discard. The later messages
+// with the same key wait meanwhile, and eventually the whole partition waits. So a series of messages that always fail
+// can stall a group.
 //
-// Dead letters keep their space after the failure that caused them is repaired. They can fill the quota of a prefix,
-// and publishing is then refused until they are redriven or purged. Limit them with [WithDeadMaxCount] or
-// [WithDeadMaxAge].
+// Repairing the cause of a failure does not delete the dead letters that the failure has produced. Those dead letters
+// can fill the quota of a prefix, and publishing is then refused until they are redriven or purged. Limit them with
+// [WithDeadMaxCount] or [WithDeadMaxAge].
 //
 // If the quota has no room for a [Msg.Tx], the Tx waits, as package queue describes under "Transactions without room".
-// A job's Tx can avoid that wait by using the space of the job that it completes. A message's Tx cannot, because a
-// handled message stays in the topic until the [Retention] deletes it.
+// A queue's job is deleted when its Tx commits, so that Tx can often use the freed space instead of waiting. A
+// message's Tx frees no space, because a handled message stays in the topic until the [Retention] deletes it.
 //
 // When the store is completely full, the topic's [Retention] still deletes old messages. On Latchkey, consumers
 // continue too, because they can write to a reserve of space above the quota. Once that reserve is used up, [Lag] no
@@ -352,8 +394,8 @@
 //     "The size of a cursor". Start etcd with --auto-compaction-retention=5m.
 //   - To publish more than a few thousand messages a second on etcd, use a [Publisher].
 //   - When etcd is full, consumers wait for space, and [Lag] does not count the messages that the [Retention] deletes
-//     before they were handled. SetRetention still deletes the messages that exceed the new limits, but cannot store
-//     those limits.
+//     before they were handled. On a full etcd, SetRetention first deletes the messages that exceed the new limits. If
+//     there is still no room to store those limits, it returns [client.ErrNoSpace].
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md
