@@ -70,29 +70,32 @@
 // guarantees; see [docs/guarantees.md].
 //
 //   - Unknown outcomes: if the client cannot tell whether a write was applied, the call returns [ErrUncertain].
-//   - One cluster: a client uses one cluster at a time. It switches to a new cluster by itself only if a majority of
-//     its endpoints belong to the new cluster, and every endpoint that responds belongs to the new cluster.
+//   - One cluster: a client uses one cluster at a time. It switches by itself to a new cluster, such as one that was
+//     restored from a backup, only if two conditions hold. A majority of its endpoints must belong to the new cluster,
+//     and so must every endpoint that responds.
 //   - Fallback and pinning: when its endpoints fail, a client can fall back to the URLs that the cluster's members
 //     advertise. The client uses such a URL only with proof that the URL leads to the same cluster. A client that is
 //     pinned to a cluster with Config.ClusterID uses no other cluster.
 //   - Reads of earlier states: a read with [Serializable] or [AtRevision] shows the keys as they were at exactly one
 //     revision.
-//   - Resumed loops: if you leave the loop over a watch and later loop over the same watch again, the second loop skips
-//     no event without reporting an error.
+//   - Resumed loops: you can break out of a range loop over a watch, and later loop over the same watch again. No event
+//     is silently lost between the two loops: if the watch has to skip events, it reports an error.
 //   - Watches of etcd's clients: if a program uses one of etcd's own client libraries, and a Latchkey member interrupts
 //     its watch, the library resumes the watch without losing an event. The program's login and permissions must be
 //     valid when the watch resumes.
-//   - Typed writes: if a write through [Typed] succeeds, reads through Typed return the value that was written.
-//   - Keys of recipes: locks and elections can have their keys under the prefix of a Typed or of a cache (package
-//     recipes/cache). The Typed or the cache does not show those keys, and does not damage them.
-//   - Slow members: as long as a lease is being renewed, neither a stalled disk nor a member that is slow to apply
-//     writes makes the lease expire.
+//   - Typed writes: if a write through [Typed] succeeds, reads through Typed return the value that was written. If
+//     those reads would mistake the written key for the key of a lock or an election, the write fails with
+//     [ErrInvalid].
+//   - Keys of recipes: you may give a lock or an election a name under the prefix of a [Typed] or of a cache (package
+//     recipes/cache). The Typed or the cache does not show the keys of that lock or election, and does not damage them.
+//   - Slow members: a lease that the client keeps renewing does not expire just because a member's disk stalls, or
+//     because a member is slow to apply writes.
 //   - Lease expiry: when a lease expires, all its keys are deleted in one revision.
 //   - Suspension: a session stops relying on its lease at a deadline (see "Sessions and trust"). If that deadline
 //     passes while the machine is suspended, the session ends within 250 ms after the machine wakes. The contexts of
 //     the locks and other work in that session end within the same time.
-//   - Failed grants: a [Client.Grant] or [Client.NewSession] that fails leaves no lease behind. If the failed call may
-//     have created a lease, the client revokes that lease in the background.
+//   - Failed grants: if [Client.Grant] or [Client.NewSession] fails, you have no lease to clean up. If the failed call
+//     may have created a lease, the client revokes that lease in the background.
 //
 // The next guarantees apply to all recipes. A handle is the value that a recipe returns for something that you hold,
 // such as a lock or a job. A holder is a handle that has not been released, or a function that a recipe is running for
@@ -101,16 +104,17 @@
 //   - Notice of a loss: when a lock is lost, the context of its handle or of the function that runs under the lock
 //     ends, and context.Cause returns the reason.
 //   - Giving up a handle: a call that gives up a handle, such as Release or Ack, accepts any context. That includes the
-//     handle's own context, and a context that has ended. During a panic, such a call does not report the work as
-//     finished, provided that the call was deferred directly, as in "defer d.Ack(ctx)".
-//   - Shutdown: after [Client.Close] is called, the functions and handlers that recipes are running have one session
-//     TTL (10 s by default) to return before another client takes over their work. That holds only if the cluster is
-//     healthy. To shut down, a program may cancel its contexts, close the client, stop an embedded member and return,
-//     in any order. The recipes do not treat such a shutdown as a crash. So the next holder of a lock does not have to
-//     wait for the delay of lock.WithDelay, and an interrupted job or message does not use up one of its attempts.
+//     handle's own context, and a context that has ended. If you defer such a call directly, as in "defer d.Ack(ctx)",
+//     and your code then panics, the call detects the panic and does not report the work as finished.
+//   - Shutdown: if the cluster is healthy, [Client.Close] gives the functions and handlers that recipes are running one
+//     session TTL (10 s by default) to return. Until they return or that time has passed, no other client takes over
+//     their work. A program may cancel its contexts, call Close and stop its embedded member (if it has one) in any
+//     order. The running functions may return before, between or after those steps. Whatever the order, the recipes do
+//     not treat the shutdown as a crash. So the next holder of a lock does not have to wait for the delay of
+//     lock.WithDelay, and an interrupted job or message does not use up one of its attempts.
 //   - Faulty functions: if a recipe runs your function and the function returns an error, the recipe returns or logs
-//     that error. If the function hangs, the recipe logs that. A recipe's Run method never calls your function in a
-//     tight loop.
+//     that error. If the function hangs, the recipe logs that. Even if your function always fails at once, a recipe's
+//     Run method does not call it in a tight loop.
 //
 // # Outcomes
 //
@@ -121,9 +125,9 @@
 //	any other error   the write was not applied and will not be
 //
 // Grant, Revoke, Compact, and Update with [ExactlyOnce] find out by themselves whether an uncertain write was applied.
-// They return [ErrUncertain] only if they run out of time. After any other write returns ErrUncertain, the caller must
-// find out what happened, for example by reading the key. Such a read is not final: if the write is still in flight, it
-// can be applied after the read.
+// These four calls return [ErrUncertain] only if they run out of time before they know. After any other write returns
+// ErrUncertain, the caller must find out what happened, for example by reading the key. Such a read is not final: if
+// the write is still in flight, it can be applied after the read.
 //
 // The client retries a request only if the previous attempt was certainly not applied, or if repeating the request is
 // harmless. The client classifies a failed attempt by the first row of this table that matches:
@@ -145,14 +149,14 @@
 //	  Aborted, Unknown, DataLoss                            uncertain
 //
 // If a read fails in a way that the table calls uncertain, the client retries the read on another member, unless the
-// gRPC code is Unknown. The client marks its requests as requiring a leader. A member that has no leader therefore
-// rejects them at once, instead of letting them time out.
+// gRPC code is Unknown. The client marks its requests as requiring a raft leader. So a member that currently knows of
+// no leader rejects those requests at once, instead of letting them time out.
 //
 // An operation of a recipe has the same three outcomes as a write, with these qualifications:
-//   - Running the caller's function counts as an effect of the operation. So if a lock's Do has run the function and
-//     the lock was then lost, Do returns ErrUncertain instead of an error that means "not applied".
-//   - The effect of a successful operation can be undone if the session is lost or the cluster is restored from a
-//     backup. The effect may already be undone when the call returns.
+//   - Once a recipe has run your function, the operation no longer counts as "not applied". For example, if a lock's Do
+//     has started your function and the lock is then lost, Do returns an error that matches ErrUncertain.
+//   - A lost session, or a restore of the cluster from a backup, can undo the effect of a successful operation. That
+//     can happen even before the call returns: for example, a lock may already be lost when Acquire returns it.
 //   - In package recipes/batch, Start and AddAll each consist of several operations, so a failed call may have added
 //     only some of the jobs. Repeat the call to add the remaining jobs.
 //   - If a call to a rate limiter fails, the caller gets no permit, but the limiter may still count one permit as used.
@@ -167,19 +171,21 @@
 //
 // Both kinds of call return at once when their context ends, and clean up in the background. With errors.Is, the
 // returned error then matches the context's error and the context's cause. If a request has reached its deadline, the
-// error also matches [ErrUnavailable]. [IsTransient] reports whether starting over can succeed after an error.
+// error also matches [ErrUnavailable]. [IsTransient] reports whether an error is temporary, so that a later attempt can
+// succeed without a change to the program or its configuration.
 //
 // If a call to a recipe returns because its context has ended, that call may still be cleaning up in the background.
-// The client's next call on the same name (the same lock, for example) waits until that cleanup has finished. So the
-// first call never causes a retry to be refused, and never stands ahead of the retry in a wait queue.
+// The client's next call on the same name (the same lock, for example) waits until that cleanup has finished. So you
+// can repeat the call at once: the abandoned call cannot make the new call fail, and is never ahead of the new call in
+// a wait queue.
 //
 // Some calls have rules of their own:
 //   - The reads of a [Tx] inside [Client.Update] are part of that Update request, so by default they share its timeout.
 //     In a Tx from [Client.Begin], each read is a separate request, and uses the context that was passed to Begin.
 //   - If you pass a context that has already ended to a handle's Release, Release still waits up to a second for the
-//     cluster. Release does not wait at all if the client knows that there is an outage.
-//   - A delivery (the handle of a job that was taken from a queue) cannot be completed once the delivery's own context
-//     has ended. Its Ack then returns an error, and the job runs again.
+//     cluster. With such a context, Release does not wait at all if the client knows that there is an outage.
+//   - A delivery is the handle of a job that was taken from a queue, and has a context of its own. Once that context
+//     has ended, the delivery's Ack returns an error, and the job runs again.
 //   - [Client.HashKV], [Client.Defragment], and [Client.Compact] with [Physical] are long requests: the larger the
 //     store, the longer they take. They time out only if their context has a deadline or you have set
 //     Config.RequestTimeout. Otherwise they last as long as the member works on them and responds to health checks.
@@ -201,10 +207,11 @@
 // clock drift, and the stop time is the time that the program gets to stop its work (see "Stopping"). With the default
 // TTL of 10 s, the trust deadline is 7.99 s after t0.
 //
-// A [Suspect] session is at risk, but can still recover. A session becomes Suspect TTL/2 after t0, the time at which
-// the last acknowledged renewal was sent. If the session has by then used up three quarters of the time from t0 until
-// it would be lost, it becomes Suspect at that earlier point. For example, if the TTL is 10 s and the program gets 5 s
-// to stop its work, the session becomes Suspect 3.7 s after t0.
+// A [Suspect] session is at risk, but can still recover. Normally, a session becomes Suspect half a TTL after the
+// client sent the last renewal that was acknowledged. A long stop time (more than about a third of the TTL) makes the
+// session Suspect sooner: after three quarters of the time from that renewal to the trust deadline. For example, with a
+// TTL of 10 s and a stop time of 5 s, the session would be lost 4.99 s after the renewal, and becomes Suspect after
+// 3.7 s.
 //
 // A session becomes [Lost] when no renewal has been acknowledged by the trust deadline, or when the server reports that
 // the lease is gone. A lost session never recovers, and its context ends with a [*SessionError]. If the lease may still
@@ -212,17 +219,17 @@
 // as soon as three conditions hold: one TTL has passed since the last acknowledged renewal was sent, the cluster is
 // reachable, and the functions that recipes run in the session have stopped.
 //
-// The client sends a renewal every TTL/6, or up to 10 % sooner. If a renewal is not acknowledged within TTL/8 (at least
-// 200 ms, at most 1 s), the client sends it to another member. So the failure of one member does not make a session
-// Suspect.
+// The client sends a renewal every TTL/6, or up to 10 % sooner. It waits TTL/8 for the acknowledgement, but at least
+// 200 ms and at most 1 s. If none arrives, the client sends the renewal to another member. So the failure of one member
+// does not make a session Suspect.
 //
 // A lease can expire much later than one TTL after its last renewal, and there is no upper bound. A new leader of the
 // cluster restarts every lease's timer, so each change of leader can add a full TTL to the lease of a dead process.
 //
-// A process can always be paused after it has checked its session, and before it makes a write that relies on the
-// check. To be safe against such a pause, write in a guarded transaction ([Client.Guarded], [Tx.Require]), which
-// commits only if a condition such as "I still hold the lock" is true. For a resource outside the cluster, have that
-// resource check a fencing token (see package recipes/fence).
+// Checking the session before a write is not enough: the process can be paused between the check and the write, and its
+// lease can expire during that pause. To be safe against such a pause, write in a guarded transaction
+// ([Client.Guarded], [Tx.Require]), which commits only if a condition such as "I still hold the lock" is true. For a
+// resource outside the cluster, have that resource check a fencing token (see package recipes/fence).
 //
 // The monotonic clock can stop while a machine is suspended, so the client also reads the wall clock. If the wall clock
 // gets ahead of the monotonic clock by more than TTL/20 or 250 ms, whichever is less, the client assumes that the
@@ -247,11 +254,11 @@
 // longer stop time shortens the outage that a session survives. With the default TTL and stop time, a session survives
 // an outage of 6 s; [docs/concepts.md] has the formula for other values.
 //
-// A holder gets time to stop (the stop time) whenever its own process causes or can foresee the end of its work. That
-// is the case when the session is lost for lack of renewals, Close is called, a worker shuts down, a timeout expires, a
-// leader is preempted or a health check fails. A holder gets no stop time if an operator breaks its lock or revokes its
-// lease, or if its process is paused. In those cases, only a guarded transaction or a fencing token keeps the old
-// holder from doing damage.
+// A holder gets time to stop its work (the stop time) before the next holder starts, whenever the holder's own process
+// ends that work or knows in advance that it must end. That is the case when the session is lost for lack of renewals,
+// Close is called, a worker shuts down, a timeout expires, a leader is preempted or a health check fails. A holder gets
+// no stop time if an operator breaks its lock or revokes its lease, or if its process is paused. In those cases, only a
+// guarded transaction or a fencing token keeps the old holder from doing damage.
 //
 // When a session is lost for lack of renewals, its holders may still be working. The client keeps trying to renew the
 // lease until they have finished, for at most one TTL. So if the client reconnects before the lease expires, no other
@@ -264,35 +271,37 @@
 // The recipes treat a lost session like a crash of the process. For example, if a lock with lock.WithDelay was held in
 // that session, the next holder has to wait for the delay.
 //
-// Release a handle when its work has stopped, even if the handle's session is lost. If you never release the handle,
-// the next holder has to wait until one TTL after the loss. [Client.Close] and [Session.Close] do not wait that long
-// for an unreleased handle: they wait only until the session's stop time ([Session.StopTime]) has passed since the
-// loss.
+// Release a handle when its work has stopped, even if the handle's session is lost. Until you release the handle, the
+// client assumes that the work continues, and keeps the lease for up to one TTL after the session was lost. The next
+// holder has to wait during that time. If you call [Client.Close] or [Session.Close], that call waits for an unreleased
+// handle only until [Session.StopTime] has passed since the session was lost.
 //
-// A call that is waiting for a lock, a semaphore's permits or a leadership can survive the loss of the client's default
-// session in an outage. The call gets a new session and joins the end of the wait queue, if both of these conditions
-// hold:
+// An outage can end the client's default session while a call is waiting for a lock, a semaphore's permits or a
+// leadership. Instead of failing, the call gets a new session and joins the end of the wait queue, if both of these
+// conditions hold:
 //   - First condition: the client reconnects within one TTL of the lost session's last acknowledged renewal.
-//   - Second condition: the program stops all its work in the client's lost sessions within a quarter of
-//     [Session.StopTime]. That is, it releases the handles of those sessions, and the functions that recipes run in
-//     them return. This condition protects a caller that holds one lock while it waits for a second lock. The wait then
-//     fails, and so the caller learns that it has lost the first lock.
+//   - Second condition: within a quarter of [Session.StopTime], the program releases all handles of the client's lost
+//     sessions, and all functions that recipes run in those sessions return. A caller that holds one lock while it
+//     waits for a second lock does not meet this condition. That is intended: its wait fails, and so the caller learns
+//     that it has lost the first lock.
 //
-// If either condition fails, the waiting call returns the recipe's ErrLost. A wait that continues in a new session does
-// not keep the keys that you have attached to the old session's lease. If you rely on such keys, pass the session to
-// the recipe's WithSession option, so that the wait ends when that session ends.
+// A waiting call that has lost its session and cannot continue in a new one returns the recipe's ErrLost. If the call
+// does continue in a new session, any keys that you have attached to the old session's lease are still deleted with
+// that lease. If you rely on such keys, pass the session to the recipe's WithSession option, so that the wait ends when
+// that session ends.
 //
 // After a session is lost, and during Close, the client keeps the session's lease while any holder is still working.
-// The keys of the session's other holders and waiters are attached to the same lease, and would block other processes.
-// So the client deletes each of those keys separately, once the key's owner has finished. These rules apply:
-//   - After a session is lost, its locks, leaderships, places in barriers and gates do not become free before the
-//     earliest time at which its lease could have expired.
+// The keys of holders and waiters that have already finished are attached to the same lease, and would block other
+// processes during that time. So the client does not wait for the lease to end, but deletes each such key once its
+// holder or waiter has finished. These rules apply:
+//   - After a session is lost, the client does not delete the keys of its locks, leaderships, barrier parties and gates
+//     before the earliest time at which the session's lease could have expired.
 //   - The key of a service registration is deleted when the program closes the registration, or when [Session.StopTime]
 //     has passed since the session ended.
-//   - A queue's worker gives up its shards (the parts of the queue that it owns) all together, when its last running
-//     job has finished.
-//   - If the loss of the session starts a lock's delay (lock.WithDelay), the lock's key stays until the session's lease
-//     is revoked.
+//   - A queue's worker keeps all its shards (the parts of the queue that it owns) until its last running job has
+//     finished, and then releases them together.
+//   - If the next holder of a lock has to wait for the delay of lock.WithDelay because the session was lost, the old
+//     holder's key stays until the session's lease is revoked.
 //   - Keys that the program itself has attached to the session's lease stay until that lease is revoked.
 //
 // # Watches
@@ -302,8 +311,8 @@
 // [*CompactedError].
 //
 // To read keys and then follow their changes without a gap, call Get, and watch from the result's Revision + 1. You can
-// also call Watch first, then call Get, and then loop over the watch. That order misses nothing either, but the watch
-// may yield changes that the result of Get already contains.
+// also call Watch first, then call Get, and then loop over the watch. You miss no change in that order either, but the
+// watch may yield changes that the result of Get already contains.
 //
 // A client's watches share one gRPC stream. Every 30 s, the client requests a progress notification on that stream,
 // which reports the revision that the watches have reached. A watch on an idle key can thus resume from a recent
@@ -316,10 +325,10 @@
 //
 // # Failover
 //
-// The client connects to every endpoint, and uses one endpoint until that endpoint fails. After 16 writes to members
-// other than the leader, the client first looks for the cluster's leader among its endpoints. Once it has found the
-// leader, it sends its writes directly there. If a client makes 32 writes to a Latchkey cluster within a second, it
-// sends its reads and watches to the leader too.
+// The client connects to every endpoint, and uses one endpoint until that endpoint fails. When the client has sent 16
+// writes to members that it does not know to be the leader, it searches its endpoints for the cluster's leader. Once it
+// has found the leader, it sends its writes directly there. If a client makes 32 writes to a Latchkey cluster within a
+// second, it sends its reads and watches to the leader too.
 //
 // The client switches to another endpoint in any of these cases:
 //   - The connection to the current endpoint breaks, or its member reports that it has no leader.
@@ -340,10 +349,11 @@
 //   - The client falls back to the client URLs that the voting members advertise, and uses them until a configured
 //     endpoint works again. Config.DisableFallback turns this step off.
 //
-// The client uses an advertised URL only with proof that the URL leads to the same cluster. Normally the proof is the
-// cluster's identity, a random value that a Latchkey cluster has. If the cluster has no identity, the server at the URL
-// must know the lease of one of the client's live sessions. If a configured endpoint uses TLS, the client skips
-// advertised URLs without TLS. It also skips loopback URLs, unless a configured endpoint is a loopback address.
+// The client uses an advertised URL only with proof that the URL leads to the same cluster. Normally the proof is that
+// the server at the URL reports the same identity, a random value that distinguishes one Latchkey cluster from another.
+// If the cluster has no identity, the server at the URL must know the lease of one of the client's live sessions. If a
+// configured endpoint uses TLS, the client skips advertised URLs without TLS. It also skips loopback URLs, unless a
+// configured endpoint is a loopback address.
 //
 // The client checks the cluster in the background, even while it is idle. If those checks keep failing at every
 // endpoint for two seconds, the client reports an outage. The client then logs "cluster lost" with the reason,
@@ -362,7 +372,7 @@
 //   - The cluster id differs from the one that the client knows.
 //   - The cluster's identity differs. The identity is a random value that a Latchkey cluster has in addition to its id.
 //   - The endpoint reports a lower revision or raft index than the client has already seen.
-//   - The endpoint's revision has risen by more than the rise of its raft index can explain.
+//   - The endpoint's revision has risen more than is possible with the number of new entries in its raft log.
 //   - The endpoint's history does not match the history of the other endpoints.
 //
 // The client sends none of the program's requests to an endpoint that leads to another cluster. It logs "not using an
@@ -375,7 +385,7 @@
 // A cluster counts as a new cluster after it was restored from a backup, started with --force-new-cluster, or had its
 // data rolled back. The client switches to the new cluster only in these two cases:
 //   - A majority of the client's endpoints belong to the new cluster, and every endpoint that responds belongs to the
-//     new cluster. The client does not switch while any endpoint responds that it has no leader.
+//     new cluster. An endpoint whose member reports "no leader" also prevents the switch.
 //   - [Client.SetEndpoints] has replaced all of the client's endpoints.
 //
 // Until the client switches to the new cluster, any call that the old cluster cannot serve fails with ErrUnavailable,
@@ -383,13 +393,14 @@
 //
 // When the client switches to a new cluster, its sessions and watches end with [ErrClusterChanged], and [Client.Epoch]
 // increases. The sessions and watches end before any call returns a result from the new cluster. The recipes then
-// reload their state. Revisions of the old cluster mean nothing in the new one, so a program that remembers revisions
-// should use [Txn.InEpoch] in the transactions that compare them.
+// reload their state. Revisions of the old cluster mean nothing in the new one. So if a transaction compares a revision
+// that you have read earlier, use [Txn.InEpoch], which makes the transaction fail if the cluster has changed since that
+// read.
 //
 // A client with only one endpoint switches to whichever cluster that endpoint leads to, unless Config.ClusterID pins
 // the client to one cluster. The value of ClusterID has two forms:
 //   - "<id>/<identity>" is the form for Latchkey. The client accepts only that cluster, and refuses any endpoint that
-//     hides the cluster's identity.
+//     does not report the cluster's identity.
 //   - "<id>" is the form for etcd. At its start, the client accepts any cluster with that id. Afterwards it accepts a
 //     cluster only if that cluster's history continues the history that the client has seen.
 //
@@ -398,14 +409,14 @@
 // The store has a quota, which limits its size. A key prefix can have a quota too ([Client.SetQuota]). A write that
 // would exceed a quota fails with [ErrNoSpace] and changes nothing. A full store raises the NOSPACE alarm.
 //
-// A full prefix raises no alarm, and the cluster refuses only the writes that would make the prefix larger. For a
-// transaction, the combined effect of all its operations counts. Prefixes with quotas may be nested, and a key counts
-// toward the quota of every prefix that it begins with.
+// A full prefix raises no alarm, and the cluster refuses only the writes that would make the prefix larger. A
+// transaction counts as making the prefix larger only if that is the combined effect of all its operations. Prefixes
+// with quotas may be nested, and a key counts toward the quota of every prefix that it begins with.
 //
 // Above each quota, Latchkey allows some extra space, called the reserve. The reserve is a tenth of the quota, and at
 // least 4 MiB. Sessions, locks, elections, service registrations, queue workers and consumer groups may use the
-// reserve, so they keep working when the quota is reached. Package recipes/membership may use the reserve too, for its
-// memberships and partitioners. etcd has no reserve.
+// reserve, so they keep working when the quota is reached. So may the memberships and partitioners of package
+// recipes/membership. etcd has no reserve.
 //
 // The following writes use the reserve only if their context comes from [WithReserve]:
 //   - the writes that a program makes while it holds a lock, even in a transaction that the lock guards;
@@ -413,21 +424,23 @@
 //   - the writes of a Persistent, which is a key that package recipes/cache maintains;
 //   - the writes of barriers.
 //
-// etcd's own client libraries cannot use the space above the quota, so a full store grants them no new lease.
+// Programs that use one of etcd's own client libraries cannot use the reserve, so they cannot create a lease while the
+// store is full.
 //
 // Without authentication, one program can use up the store's whole reserve (the extra space above its quota). With
-// authentication, all users share one half of the reserve, and each user has an equal part of the other half. Once the
-// reserve is used up, or when an etcd cluster is full, new locks, election campaigns and service registrations fail
-// with ErrNoSpace. Latchkey's web console may then also miss the failure of an elected leader or a service instance,
-// because there is no space to record that failure in the store.
+// authentication, any user may use one half of the reserve. The other half is divided equally among the users, and each
+// part is only for its user. Once the reserve is used up, or when an etcd cluster is full, new locks, election
+// campaigns and service registrations fail with ErrNoSpace. Latchkey's web console may then also miss the failure of an
+// elected leader or a service instance, because there is no space to record that failure in the store.
 //
-// The reserve of a prefix (the extra space above the prefix's quota) is not divided among users. The last quarter of a
-// prefix's reserve is only for keys that have a lease. So locks, elections, service registrations and a lock's OncePer
-// keep working after queue workers have stopped for lack of space. A new semaphore cannot use that last quarter and is
-// refused, because the key that stores its limit has no lease.
+// The reserve of a prefix (the extra space above the prefix's quota) is not divided among users. Once three quarters of
+// a prefix's reserve are used, only keys that have a lease can use the rest. Locks, elections, service registrations
+// and a lock's OncePer write such keys, so they keep working even after queue workers have stopped for lack of space. A
+// new semaphore is refused at that point, because the key that stores its limit has no lease.
 //
-// If you set a prefix's quota below the prefix's present usage, the prefix still has a whole reserve: the extra space
-// begins at that usage instead of at the quota. So the workers of a queue under that prefix can still finish its jobs.
+// If you set a prefix's quota to less than the prefix already uses, the reserve is added to the present usage instead
+// of to the quota, so the whole reserve is still available. So the workers of a queue under that prefix can still
+// finish its jobs.
 //
 // # Limits
 //
@@ -437,17 +450,18 @@
 // # Old versions of etcd
 //
 // Old versions of etcd have the following limitations. The client logs each of them once to Config.Logger.
-//   - Before etcd 3.4.31 and 3.5.13, a progress notification that a client has requested can arrive before earlier
-//     events, or the notifications can stop. The client ignores these notifications, so watches lose no event.
+//   - Before etcd 3.4.31 and 3.5.13, etcd mishandles requests for a progress notification, the message that tells a
+//     watch which revision it has reached. A notification can overtake events of earlier revisions, or the
+//     notifications can stop. The client ignores such notifications from these versions, so watches lose no event.
 //     [Client.ProgressErr] returns an error that names the etcd version.
 //   - Before etcd 3.4.36 and 3.5.18, a watch that starts exactly at the revision of a compaction can miss a delete at
 //     that revision.
 //   - Before etcd 3.6, the Status RPC does not report the quota. Queues and topics then cannot tell that the store is
 //     nearly full, and can fill it.
 //
-// The client logs an old etcd's limitations of watches when it first requests a progress notification, which is within
-// 30 s of starting a watch. The client logs that etcd reports no quota when the program first enqueues a job or
-// publishes a message.
+// If an old version of etcd has limitations that affect watches, the client logs them within 30 s of starting a watch,
+// when it first requests a progress notification. If etcd does not report its quota, the client logs that at the
+// program's first enqueue of a job or publication of a message.
 //
 // On etcd before 3.4.31 and 3.5.13, and through etcd's gRPC proxy, the client cannot request progress notifications. A
 // watch on idle keys then learns of newer revisions only from the notification that etcd sends periodically. etcd sends
@@ -476,9 +490,9 @@
 //     endpoint.
 //   - A client with several endpoints can report ErrClusterChanged although the cluster is the same. That can happen if
 //     the client's lease was revoked while all its endpoints were disconnected.
-//   - If an etcd member starts without its data, a client with Config.ClusterID refuses that member until the data is
-//     back. However, other clients may write to the empty member. If their writes raise the member's revision and raft
-//     index above those that the first client has seen, the first client can mistake that member for its own cluster.
+//   - If an etcd member starts without its data, a client that is pinned with Config.ClusterID normally refuses that
+//     member until the data is back. But writes of other clients can raise the empty member's revision and raft index
+//     above those that the pinned client has seen. The pinned client can then mistake that member for its own cluster.
 //
 // [docs/guarantees.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/guarantees.md
 // [docs/concepts.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/concepts.md
