@@ -12,9 +12,9 @@
 // The member runs until you call [Server.Stop], or until it fails. Your program keeps running after such a failure, so
 // watch [Server.Done] and report [Server.Err].
 //
-// [Config] has the settings. Its zero value is a cluster of one member. For several members, set Config.InitialCluster.
-// Alternatively, the members of a new cluster can find each other through [DNS] or a [Discovery] service. Those two
-// ways are extras: they keep working, but get no new features.
+// [Config] has the settings. With the default settings, the member forms a cluster by itself. For several members, set
+// Config.InitialCluster. Alternatively, the members of a new cluster can find each other through [DNS] or a [Discovery]
+// service. DNS and discovery are extras: features that stay supported, but are not extended.
 //
 // [Backup] and [Examine] read the data directory of a stopped member. [Restore] creates a data directory from a snapshot.
 //
@@ -30,24 +30,27 @@
 // These add to the guarantees of the store, and rest on the same assumptions: see [docs/guarantees.md].
 //
 // Members:
-//   - Former members: a member that was removed, or has lost data, does not take part in the cluster again.
+//   - Former members: a member that was removed from the cluster, or has lost data, cannot rejoin the cluster as the
+//     same member.
 //   - Different histories: members whose data has different histories, such as a restored member and a member of the
 //     original cluster, never change each other's data.
 //   - Founding: a member without data does not create a new cluster if it can reach an existing one.
 //   - Early starts: it is safe to start a member before you add it to the cluster, or before you restore its data from
 //     a snapshot. Such a member may have to be started a second time; see [ErrStartAgain].
-//   - Promotion: a learner (a member that does not vote) is not promoted to a voter while it is down, or has not caught
-//     up with the leader's log.
-//   - Acknowledged changes: once a membership change is acknowledged, the remaining voters have a quorum, even if they
-//     all crash and restart.
-//   - Upgrades: a member can open the data of every release, and a cluster of any release can be upgraded under load.
+//   - Promotion: a learner (a member that does not vote) is promoted to a voter only if it is running and has caught up
+//     with the leader's log.
+//   - Acknowledged changes: once the cluster has acknowledged a change of its members, the voters that remain after the
+//     change can form a quorum, even if they all crash and restart.
+//   - Upgrades: a member can open a data directory that any earlier release has written. A cluster of any earlier
+//     release can be upgraded while it serves clients.
 //
 // Data and recovery (see [docs/operations.md]). The checkpoint is the file with a member's data, and the WAL is the
 // member's write-ahead log:
-//   - Forced starts: a forced start is a start with Membership.ForceNewCluster, which makes one member a new cluster.
-//     It is refused while the old cluster has a reachable quorum. After a forced start, the other members of the old
-//     cluster stay stopped. If you leave the setting on, a later start removes no member that has joined the new
-//     cluster.
+//   - Forced starts: a forced start is a start with Membership.ForceNewCluster, which creates a new cluster that
+//     consists of this member alone. Start refuses a forced start with [ErrClusterAlive] if it can reach a quorum of
+//     the old cluster. If another member of the old cluster starts afterwards and contacts the new cluster, that member
+//     ends with [ErrRemoved]. If ForceNewCluster is still set at the next start, that start does not remove the members
+//     that have joined the new cluster in the meantime.
 //   - Revisions after a recovery: after a restore or a start with Membership.ForceNewCluster, the cluster does not
 //     reuse a revision number. That holds if the machines' clocks are correct, and RestoreConfig.BumpRevision is not
 //     set below its default.
@@ -57,58 +60,63 @@
 //   - Corrupt checkpoint: a corrupt checkpoint is never passed on to another member or to a backup.
 //   - Damaged pages: a damaged page of the checkpoint causes an error, and does not end the program that embeds the
 //     member. "Rare cases" below has the exceptions.
-//   - Slow transfers: a slow transfer of a snapshot to a member does not make a second snapshot necessary. However slow
-//     the receiving member is, the leader's WAL does not grow without limit.
-//   - Stalled snapshots: a client that stops reading a snapshot does not make the checkpoint grow, and does not block
-//     other snapshots.
+//   - Slow transfers: if the leader sends a snapshot to a member and the transfer is slow, that member can still catch
+//     up without a second snapshot. The leader keeps its WAL for that purpose, but limits the WAL's growth, however
+//     slow the member is.
+//   - Stalled snapshots: if a client stalls while it downloads a snapshot, the stalled download does not make the
+//     checkpoint file grow, and does not block other downloads of snapshots.
 //   - Backups: when a member deletes old backups, it deletes only those that it has made itself, and only after newer
 //     ones are verified.
 //
 // Memory, space and quotas (see [docs/capacity.md]). The reserve is extra space above a quota:
-//   - Memory and load: a member stays within the memory that the capacity guide advises. One user's load does not make
-//     another user lose a lock, and does not make that user's writes fail.
-//   - Prefix quotas: no write takes a prefix past its quota. The exception is a write that is allowed to use the
-//     reserve, the extra space above the quota. Such a write can exceed the quota, but not the quota plus the reserve.
+//   - Memory and load: a member stays within the memory that the capacity guide advises. The load that one user causes
+//     does not make other users lose their locks, and does not make their writes fail.
+//   - Prefix quotas: an ordinary write cannot make a prefix larger than its quota. A write that is allowed to use the
+//     reserve, the extra space above the quota, cannot make the prefix larger than the quota plus the reserve.
 //   - Producers: queues and topics refuse new jobs and messages before the store is full.
-//   - Small queues and topics: when a large queue or topic has grown until its producers are refused, there is still
-//     room to add jobs or messages to a small one.
+//   - Small queues and topics: when a large queue or topic refuses new jobs or messages for lack of space, a small
+//     queue or topic still accepts them.
 //   - Full store: sessions, locks, elections and service registrations work on a full store, because they use the extra
-//     space above the quota. Holding one of them does not let the program's own writes use that space.
+//     space above the quota. A program's own writes do not get that space just because the program holds a lock, or has
+//     a session, a leadership or a registration.
 //   - Full prefix: when a prefix has reached its quota, the jobs of its queues and the messages of its topics are still
-//     processed. The handlers' writes can use only part of the extra space above the quota, so that space remains for
+//     processed. The handlers' writes can use only part of the extra space above the quota, so the rest remains for
 //     locks.
-//   - Failures near a quota: the records that are stored about failed attempts do not use up all the space. Enough
-//     remains to process the backlog once the handlers succeed again. Jobs that always fail do not block other jobs,
-//     within the limits that package queue gives under "Retries without room".
+//   - Failures near a quota: when handlers keep failing, the stored records of their failed attempts do not use up all
+//     the space. Enough space remains to process the waiting jobs and messages once the handlers succeed again. Jobs
+//     that always fail do not block other jobs, within the limits that package queue gives under "Retries without
+//     room".
 //
 // Users:
-//   - Permissions after a crash: a restarted member enforces the users and permissions that it enforced before, even
-//     without a quorum.
+//   - Permissions after a crash: after a restart, a member knows the same users and enforces the same permissions as
+//     before, even if the cluster has no quorum.
 //   - Isolation of users: a full store has extra space above its quota for sessions and locks. Each user has a share of
 //     that space, which no other user can take. Also, one user cannot block another user's login by sending wrong
 //     passwords, unless both connect from the same address.
 //   - Cleanup: if a call to etcd's Lock or Campaign RPC fails while it waits, the member deletes the key that the call
-//     has created. The member deletes anything else, such as other keys on the same lease, only if the caller has
-//     permission to delete it.
-//   - Revoked tokens: changing a user's password, or deleting the user, revokes that user's tokens for every call and
-//     stream. The tokens of other users stay valid.
+//     has created. This cleanup deletes other keys, such as those attached to the same lease, only if the caller has
+//     permission to delete them.
+//   - Revoked tokens: changing a user's password, or deleting the user, revokes that user's authentication tokens. The
+//     cluster then accepts them for no call and no stream. The tokens of other users stay valid.
 //
 // Not guaranteed:
 //   - A successful renewal does not prove that the lease still exists. If the leader is more than 100 ms late in
-//     applying committed writes, it may acknowledge the renewal of a lease that was just revoked, as etcd 3.7 does. If
-//     the leader has not yet applied a lease's grant, a renewal of that lease waits, and delays later renewals on the
-//     same stream.
-//   - If a lease's id is reused, the response to a renewal may describe the earlier lease with that id. That can happen
-//     when the leader is more than 100 ms late in applying committed writes. The leader then reports the earlier
-//     lease's TTL or, if that lease has expired, that there is no lease. The new lease still lasts the TTL of its own
-//     grant. Give each lease a new id, as Latchkey's clients do, or let the server choose the id.
+//     applying committed writes, it may acknowledge the renewal of a lease that was just revoked, as etcd 3.7 does.
+//   - A renewal can have to wait. If the leader has not yet applied the write that granted a lease, the response to a
+//     renewal of that lease waits for that write. Later renewals on the same stream wait too.
+//   - If you grant a new lease with the id of an earlier lease, the response to a renewal of the new lease may describe
+//     the earlier lease. That can happen when the leader is more than 100 ms late in applying committed writes. The
+//     leader then reports the earlier lease's TTL or, if that lease has expired, that there is no lease. The new lease
+//     still lasts the TTL of its own grant. Give each lease a new id, as Latchkey's clients do, or let the server
+//     choose the id.
 //   - A cluster may have no quorum after concurrent membership changes, or after a crash during a change. See
 //     [Changes of members].
-//   - A member's loss of data may go undetected in two cases: the member reaches no other member at its start, or the
-//     member has never finished joining the cluster (by publishing its addresses).
-//   - If the disk zeroes sectors of the last batch of entries that was written to the WAL, the member does not detect
-//     that as corruption. The damage looks like a crash during the write, so the member logs it as an incomplete
-//     write, and drops those entries.
+//   - A member that has lost data may start without detecting the loss, in two cases. Either the member reaches no
+//     other member at its start, or it has never completed the last step of joining the cluster, which is to publish
+//     its addresses.
+//   - If a disk fault overwrites sectors of the WAL's most recent write with zeros, the member does not detect that as
+//     corruption. The damage looks like a crash during the write, so the member logs it as an incomplete write, and
+//     drops the entries of that write.
 //
 // # Memory
 //
