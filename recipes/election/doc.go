@@ -21,8 +21,8 @@
 //   - Influence who leads: [Election.RequestStepDown] asks the leader to resign. [WithPriority] ranks the candidates,
 //     and [WithPreempt] makes a candidate ask a leader with a lower priority to resign. [WithHealth] excludes unhealthy
 //     candidates.
-//   - Restart quickly: [WithIdentity] lets a restarted leader lead again at once. The risk is that two processes act as
-//     the leader if the old process is still running.
+//   - Restart quickly: [WithIdentity] lets a restarted leader lead again at once. But if the old process is in fact
+//     still running, both processes can act as the leader.
 //   - Check locally: [Election.IsLeader] and [Election.ReadyHandler] tell a scheduler or a load balancer whether this
 //     process leads.
 //
@@ -53,11 +53,11 @@
 //
 // # Guarantees
 //
-//   - One leader: there is at most one leader at any revision. The leader is the candidate whose key has the smallest
-//     create revision, unless that candidate gives way to a named successor or a higher priority (see "Who leads"). The
-//     leader leads until its key is deleted by Resign, by an operator, or by the end of its lease. A new candidate
-//     displaces the leader only if both have the same [WithIdentity]. Any other candidate can only ask the leader to
-//     step down.
+//   - One leader: there is at most one leader at any revision. The candidate whose key has the smallest create revision
+//     becomes the leader, unless it first gives up its position to a named successor or to a candidate with a higher
+//     priority (see "Who leads"). The leader leads until its key is deleted by Resign, by an operator, or by the end of
+//     its lease. A new candidate displaces the leader only if both have the same [WithIdentity]. Any other candidate
+//     can only ask the leader to step down.
 //   - Terms: a leader's term, which is its fencing token, is the create revision of the leader's key. The term is
 //     larger than the term of every earlier leader, and does not change during the leadership.
 //   - Confirmed election: Campaign succeeds only after it has confirmed, in one atomic step, that the candidate's key
@@ -65,32 +65,33 @@
 //     waited is never elected. After Campaign succeeds, [Leadership.Valid] is true until the client sees that the key
 //     was deleted, or the session is lost.
 //   - Fencing: a transaction that uses [Leadership.Txn] or [Leadership.Guard] fails once the leader's key is gone,
-//     however late the transaction reaches the cluster. Such a transaction can still succeed after the session is lost
-//     and before its lease expires. During that time, no other process leads.
+//     however late the transaction reaches the cluster. After the leader's session is lost, the key can remain until
+//     the lease expires, so such a transaction can still succeed. That is safe, because no other process leads while
+//     the key exists.
 //   - Stop time: the next leader starts only after the previous leader has resigned, or has had time to stop its work.
 //     That time is [client.Session.StopTime], 2 s by default, counted from the end of [Leadership.Context]; see
 //     "Stopping" in package client. A leader gets no time to stop if an operator deletes its key or revokes its lease,
-//     or if a candidate with the same [WithIdentity] replaces it. To be safe in those cases, have the resource that the
-//     leader writes to check the fencing token, [Leadership.Term].
+//     or if a candidate with the same [WithIdentity] replaces it. To be safe in those cases, send the fencing token
+//     ([Leadership.Term]) with each write, and make the receiving resource reject old tokens.
 //   - Cost of joining: a candidate that joins the election reads a bounded number of keys, however many candidates are
 //     waiting. Only the candidate at the front of the queue reads the priorities of all candidates.
-//   - Step-down requests: a request to step down is addressed to the leader of one term, and cannot affect a later
-//     leader.
+//   - Step-down requests: a request to step down applies only to the leader for which it was made. If another leader
+//     has taken over in the meantime, the request does not affect that leader.
 //   - Confirmed handover: [Election.RequestHandOver] returns nil only after the named candidate has become the leader.
-//     During the handover, other candidates can be first in the queue before they give way to the named one. Leader,
-//     Candidates, Observe, RequestStepDown and RequestHandOver do not treat those other candidates as the leader. A
-//     candidate that has crashed or lost its session still counts as a candidate, or as the leader, for as long as its
-//     key exists.
+//     During the handover, each candidate that is ahead of the named one reaches the front of the queue, and then gives
+//     up its position. The methods Leader, Candidates, Observe, RequestStepDown and RequestHandOver do not treat such a
+//     candidate as the leader. A candidate that has crashed or lost its session still counts as a candidate, or as the
+//     leader, for as long as its key exists.
 //   - Local check of leadership: in the old leader's process, [Election.IsLeader] starts to return an error before
 //     another candidate leads, even if that process was frozen. This guarantee does not hold if an operator deletes the
 //     leader's key or revokes its lease, or if a candidate with the same WithIdentity replaces the leader.
-//   - No needless wait: whichever options are used, no healthy candidate is left waiting while the leadership is free.
-//     No combination of options makes the election ignore the priorities of [WithPriority].
+//   - No needless wait: if the election has no leader and healthy candidates are waiting, one of them becomes the
+//     leader, whichever options are used. The priorities of [WithPriority] apply with every combination of options.
 //
 // An election alone does not guarantee mutual exclusion. A leader whose process is paused can resume after its lease
-// has expired, and can act before it notices the loss. Calling [Leadership.Valid] before each action reduces the risk
-// to a pause between that call and the action. The risk disappears only if the protected resource rejects old fencing
-// tokens ([Leadership.Term]); see package [github.com/latchkey-go/latchkey/recipes/fence].
+// has expired, and can act before it notices the loss. Calling [Leadership.Valid] before each action reduces that risk,
+// but the process can still be paused between the call and the action. The risk disappears only if the protected
+// resource rejects old fencing tokens ([Leadership.Term]); see package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
@@ -114,17 +115,19 @@
 //     (see [docs/capacity.md]). If no reserve is left, or on etcd, which has no reserve, a new Campaign returns
 //     [client.ErrNoSpace], and Run keeps retrying. The current leader keeps leading and can still resign.
 //   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe reports the state
-//     of the new cluster. The new cluster can issue terms (fencing tokens) that the old cluster has already issued. A
-//     restore that raises the cluster's revision prevents that.
-//   - The client's password or one of its permissions is revoked: Run and Observe return the error once the cluster
-//     rejects the client.
-//   - The check of [WithHealth] fails, hangs or panics: a leader is asked to step down with [ErrUnhealthy]. A waiting
-//     candidate leaves the queue until a check passes.
+//     of the new cluster. The new cluster can issue terms (fencing tokens) that the old cluster has already issued.
+//     Terms are revisions, so they do not repeat if the restore raises the revision above those of the old cluster,
+//     which Latchkey's restore normally does.
+//   - The client's password is no longer valid, or its user loses a permission: once the cluster rejects a request for
+//     that reason, Run and Observe return the cluster's error.
+//   - The check of [WithHealth] fails, hangs or panics: if the candidate is the leader, it gets a request to step down
+//     (a [*StepDown]) that matches [ErrUnhealthy]. If the candidate is waiting, it leaves the queue, and joins again
+//     when a check passes.
 //   - The successor that a handover has named leaves the election: the next candidate in the queue leads, and
 //     RequestHandOver returns [ErrNoCandidate].
 //   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover to a candidate that is
-//     later in the queue than the dead one has to wait for that expiry. Until the expiry, a handover to the dead
-//     candidate itself is reported as successful.
+//     later in the queue than the dead one has to wait for that expiry. If a handover names the dead candidate itself
+//     before the expiry, RequestHandOver returns nil although that candidate cannot act as the leader.
 //
 // # Names and keys
 //
@@ -138,19 +141,20 @@
 // of a lease to which it is not attached. Run does not retry after that error, but returns it.
 //
 // Candidates use the same keys as etcd's concurrency.Election, "etcdctl elect" and etcd's v3election service. So etcd's
-// clients can campaign in the same election, and can observe it. Those clients ignore priorities and handovers. If the
-// leader is such a client, a request to step down returns [ErrUnheard].
+// clients can campaign in the same election, and can observe it. Those clients ignore priorities and handovers. If one
+// of etcd's clients is the leader, RequestStepDown returns [ErrUnheard].
 //
 // # When a yielding candidate appears to lead
 //
-// A candidate that is first in the queue does not lead if it yields, that is, if it gives up its position for a named
-// successor or a higher priority (see "Who leads"). But other processes can tell who leads only from the stored keys,
-// and in two cases they briefly see the yielding candidate as the leader:
+// The first candidate in the queue can yield instead of leading: it gives up its position to a named successor, or to a
+// candidate with a higher priority (see "Who leads"). Other processes can tell who leads only from the stored keys. In
+// two cases, they briefly mistake the yielding candidate for the leader:
 //   - While the first candidate gives way to one with a higher priority, a new read of the election, such as a call of
-//     Leader, can report the first candidate as the leader. An Observe or RequestHandOver that is already running makes
-//     that mistake only if the candidate with the higher priority joined after the other had become first.
-//   - If a named successor leaves the election just after the first candidate has begun to give way to it, the first
-//     candidate is reported as the leader for as long as its key is still first in the queue.
+//     Leader, can report the first candidate as the leader. A call of Observe or RequestHandOver that was already
+//     running makes that mistake only if the higher-priority candidate joined after the yielding candidate had reached
+//     the front of the queue.
+//   - A named successor can leave the election just after the first candidate has decided to yield to it. The first
+//     candidate is then reported as the leader until its key has left the front of the queue.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/capacity.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/capacity.md

@@ -1,5 +1,5 @@
-// Package lock provides distributed locks, read-write locks and semaphores. They serve waiters in order, are released
-// when their holder dies, and tell a holder why it has lost them.
+// Package lock provides distributed locks, read-write locks and semaphores. Waiters are served in order. A lock is
+// released when its holder dies, and a holder that loses its lock learns why.
 //
 //	err := lock.New(c, "accounts/7").Do(ctx, func(ctx context.Context, h *lock.Held) error {
 //		return store.Write(ctx, data, h.Token()) // ctx ends, with a cause, if the lock is lost
@@ -18,8 +18,9 @@
 // session.
 //
 // A lock is not reentrant unless it has the option [WithReentrant]. Without that option, a holder that acquires the
-// same lock again gets [ErrWouldDeadlock] if it passes the held lock's context. If the holder passes an unrelated
-// context, the call waits for the lock like any other caller, with or without the option.
+// same lock again and passes [Held.Context] gets [ErrWouldDeadlock]. The lock recognizes its holder only by the
+// context. So if the holder passes an unrelated context, the call waits for the lock like any other caller, even with
+// WithReentrant.
 //
 // Each caller that wants the lock (a contender) creates a key that is attached to its session's lease. The keys form a
 // wait queue, ordered by the revision at which they were created:
@@ -61,14 +62,15 @@
 //   - One holder: a lock has at most one holder at any revision. A caller becomes the holder at the revision at which
 //     its key is the oldest one left in the lock's wait queue. It remains the holder until its key is deleted by
 //     Release, by an operator, or by the end of its lease.
-//   - Order: waiters are served in the order in which their requests reached the cluster. Goroutines that share a
-//     session share one position in the queue, and are served one at a time in the order of their calls. TryAcquire
-//     never waits in the queue.
+//   - Order: waiters are served in the order in which their requests reached the cluster. Goroutines that use the same
+//     session have only one key in the wait queue at a time, and get the lock one after another in the order of their
+//     calls. TryAcquire never waits in the queue.
 //   - Tokens: the fencing token is the create revision of the holder's key. It is larger than the token of every
 //     earlier holder, and does not change while the lock is held.
 //   - Fencing: a transaction that uses [Held.Txn] or [Held.Guard] fails once the holder's key is gone, however late the
-//     transaction reaches the cluster. Such a transaction can still succeed after the session is lost and before its
-//     lease expires. During that time, no other process holds the lock.
+//     transaction reaches the cluster. After the holder's session is lost, the key can remain until the lease expires,
+//     so such a transaction can still succeed. That is safe, because no other process holds the lock while the key
+//     exists.
 //   - Stop time: the next holder starts only after the previous holder has released the lock, or has had time to stop
 //     its work. That time is [client.Session.StopTime], 2 s by default, counted from the end of [Held.Context]; see
 //     "Stopping" in package client. A holder gets no time to stop if [Break] takes its lock away or its lease is
@@ -78,18 +80,19 @@
 //     and the two cannot deadlock.
 //   - Writers and permits: while a writer holds a read-write lock, the lock has no other holder. A semaphore grants no
 //     permits beyond its limit.
-//   - No needless wait: whichever options are used, no caller is refused or left waiting while the lock or the permits
-//     that it asks for are free. A lock does not count as free during the delay of [WithDelay], or while an earlier
-//     caller is waiting for it.
-//   - Periods: with [Lock.OncePer], at most one caller gets the lock in each period. A job that is scheduled once in
-//     each period misses no run, provided that its start times vary only within the tolerance that OncePer describes.
+//   - No needless wait: a caller that asks for a free lock or for free permits gets them, whichever options are used. A
+//     lock is free if it has no holder, no earlier caller is waiting for it, and no delay of [WithDelay] is in
+//     progress.
+//   - Periods: with [Lock.OncePer], at most one caller gets the lock in each period. If a scheduler starts a job once
+//     in each period, OncePer skips none of those runs, provided that the start times vary only within OncePer's
+//     tolerance (up to a tenth of the period).
 //   - Locks of etcd's clients: a Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and etcd's v3lock
 //     service, so all of these exclude each other. They must use exactly the same name, including any slash at its end.
 //
 // A lock alone does not guarantee mutual exclusion. A holder whose process is paused can resume after its lease has
-// expired, and can act before it notices the loss. Calling [Held.Valid] before each action reduces the risk to a pause
-// between that call and the action. The risk disappears only if the protected resource rejects old fencing tokens; see
-// package [github.com/latchkey-go/latchkey/recipes/fence].
+// expired, and can act before it notices the loss. Calling [Held.Valid] before each action reduces that risk, but the
+// process can still be paused between the call and the action. The risk disappears only if the protected resource
+// rejects old fencing tokens; see package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
@@ -102,22 +105,24 @@
 //   - The holder's key is removed or changed: the holder's context ends at once, and the next waiter gets the lock. The
 //     reason is [ErrDeleted] if the key was deleted, [ErrBroken] after [Break], and [ErrDetached] if the key was
 //     overwritten without its lease.
-//   - A member of the cluster fails, or history is compacted: holders and waiters are not affected.
-//   - The cluster is unreachable: the lock stays valid for the time that [Held.Remaining] returns. After half of the
-//     session's TTL, [Held.States] yields [client.Suspect] as a warning that the lock may be lost. Waiters keep
-//     waiting, and a waiting call that has no session yet keeps trying to create one. Once the session is lost, holders
-//     and waiters get [client.ErrSessionLost]. If the outage was short, a waiter may join the queue again instead of
-//     returning that error; [Lock.Acquire] says when. If a waiter's context ends before its session is lost, the
-//     returned error says why the cluster is unreachable.
+//   - One member of the cluster fails, or the cluster compacts its history: holders and waiters are not affected.
+//   - The cluster is unreachable: the lock stays valid for the time that [Held.Remaining] returns. When half of the
+//     session's TTL has passed without a renewal, [Held.States] yields [client.Suspect] as a warning that the lock may
+//     be lost. Waiters keep waiting, and a waiting call that has no session yet keeps trying to create one. Once the
+//     session is lost, a holder's context ends with [client.ErrSessionLost], and a waiting call returns that error.
+//     After a short outage, a waiting call may instead join the queue again with a new session; [Lock.Acquire] gives
+//     the conditions. If a waiter's context ends before its session is lost, the returned error says why the cluster is
+//     unreachable.
 //   - A response is lost: the client repeats the request that creates or deletes the caller's key, until the outcome is
 //     known or the session ends. A create request that got no response can still be applied later, when the caller no
 //     longer wants the key. The client deletes such a key if it appears within 30 s of the request.
-//   - The caller's context ends: Acquire returns at once and leaves no key behind. If a request to create the key is in
-//     flight, the client undoes that request in the background.
+//   - The caller's context ends: Acquire returns at once, and the client deletes the caller's key. If a request to
+//     create the key is in flight, the client undoes that request in the background.
 //   - The store is full: on Latchkey, locks keep working by using the reserve, which is extra space above the quota
 //     (see [docs/capacity.md]). If no reserve is left, or on etcd, which has no reserve, new calls return
-//     [client.ErrNoSpace] and hold nothing. A refused call holds nothing even if etcd has applied its write before
-//     reporting the error. Holders, Release and Break are not affected, and waiters keep their positions.
+//     [client.ErrNoSpace] and hold nothing. etcd can apply a write and still report that it has no space, but even then
+//     the refused call does not hold the lock. Holders, Release and Break are not affected, and waiters keep their
+//     positions.
 //   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads the lock's state again.
 //     The new cluster can grant the lock to another caller before the old holder has noticed the change. To prevent
 //     that, wait for at least one session TTL between stopping the old cluster and starting the new one.
@@ -136,15 +141,15 @@
 // upgrade later, take the lock with [RWLock.ULock]. Its holder shares the lock with ordinary readers, but not with
 // other callers of ULock. That holder can become the writer with [UpgradeableHeld.Upgrade], which waits only for the
 // current readers to release the lock. [WriteHeld.Downgrade] turns a writer into a reader. No other writer can get the
-// lock during an upgrade or a downgrade.
+// lock in the middle of an upgrade or a downgrade.
 //
-// Each writer's token is larger than the tokens of all earlier writers, also if the writer got the lock by an upgrade.
-// Do not use a reader's token as a fencing token. The context of a handle from RLock does not carry that token.
+// Each writer's fencing token is larger than the tokens of all earlier writers, even if the writer got the lock by an
+// upgrade. A reader's handle has a token too, but do not use it for fencing. Unlike a writer's context, the context of
+// a handle from RLock carries no token for package recipes/fence to read.
 //
 // Everything under "Failure handling" also applies to read-write locks. In addition:
-//   - If a call's context derives from the context of a handle that still holds the same lock, the call returns
-//     [ErrWouldDeadlock] instead of waiting. The exception is a call that can share the held lock through
-//     [WithReentrant].
+//   - If a holder asks for the same lock again and passes its handle's context (or one derived from it), the call does
+//     not wait. The call shares the held lock if [WithReentrant] allows that, and otherwise returns [ErrWouldDeadlock].
 //   - If Downgrade returns [client.ErrUncertain], the caller must stop acting as the writer, because the downgrade may
 //     have taken effect. Call Downgrade again, or call Release.
 //   - If Upgrade stops waiting, for example because its context ends, the caller keeps its upgradeable lock. In the
@@ -159,27 +164,30 @@
 // A semaphore from [NewSemaphore] grants permits up to a limit. [Semaphore.Acquire] gets all the permits that it asks
 // for, or none. Callers are served in order of arrival, unless they use [WithBarging]. Permits have no fencing token.
 //
-// A caller gets its permits as soon as they fit within the limit, together with the permits that all earlier callers
-// hold or wait for. Permits that were granted before a change of the limit also count, for as long as they are held.
-// [Semaphore.TryAcquire] is refused only if other callers hold or wait for the permits that it needs, however many
-// callers try at the same time.
+// To decide whether a caller must wait, the semaphore adds up the permits that the caller asks for and the permits that
+// all earlier callers hold or wait for. The caller gets its permits as soon as that sum is within the limit. After a
+// change of the limit, the sum also includes all permits that were granted under the old limit and are still held.
+// [Semaphore.TryAcquire] is refused only if other callers hold or wait for the permits that it needs. It is not refused
+// just because many callers try at the same time.
 //
-// The first caller stores its limit in the cluster. A program that passes a different limit to NewSemaphore then gets
-// [ErrLimitConflict], unless the stored limit comes from [Semaphore.SetLimit]. SetLimit changes the limit at run time.
-// Its limit overrides the argument of NewSemaphore, and a program that passes another nonzero limit logs a warning.
-// Lowering the limit revokes no permits.
+// The first program that acquires permits stores the limit that it has passed to NewSemaphore in the cluster. If
+// another program has passed a different limit, its calls to acquire permits then return [ErrLimitConflict].
+//
+// [Semaphore.SetLimit] changes the limit at run time, and overrides the argument of NewSemaphore in all programs. A
+// program that has passed a different nonzero limit to NewSemaphore then gets no error, but logs a warning. Lowering
+// the limit revokes no permits.
 //
 // A limit that SetLimit has set stays in the cluster. A limit that was passed to NewSemaphore is deleted from the
 // cluster when the last holder releases its permits. If all holders have died instead, the next program that uses the
 // semaphore replaces the stored limit with its own.
 //
 // A waiter with WithBarging has no key in the wait queue, so the last holder's release can delete the stored limit
-// while that waiter still waits. The waiter does not fail in that case, even if it has passed zero ("use the stored
-// limit") to NewSemaphore: it stores the deleted limit again.
+// while that waiter still waits. The waiter then stores the deleted limit again, and does not fail. That also works if
+// the waiter has passed zero ("use the stored limit") to NewSemaphore.
 //
 // Everything under "Failure handling" also applies to semaphores. In addition:
-//   - If the limit drops below the number of permits that a waiter asks for, the waiter gets [ErrPermits]. The
-//     exception is a limit of zero, which pauses the semaphore and lets waiters keep waiting.
+//   - A limit of zero pauses the semaphore, and waiters keep waiting. If the limit drops to any other value below the
+//     number of permits that a waiter asks for, the waiter gets [ErrPermits].
 //   - If the key that stores the limit is deleted, the limit that the programs have passed to NewSemaphore applies. If
 //     that key contains something other than a limit, calls return ErrLimitConflict until SetLimit is called.
 //   - If [Permit.Shrink] returns [client.ErrUncertain], use only the number of permits that you asked to keep. Call
@@ -195,12 +203,12 @@
 // recipes/names builds a valid name from any text. [docs/internals/keys.md] describes the keys and values.
 //
 // A lock's wait queue consists only of the keys directly under "<name>/", so the locks "a" and "a/b" are independent.
-// Keys that are nested more deeply, such as those of the lock "a/b", only make a caller of "a" read more keys.
+// The keys of "a/b" never block a caller of "a", but that caller may have to read them, which takes longer.
 //
-// Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe. They also return ErrConflict
-// if the last segment of such a key is a hexadecimal number, like the lease id in a lock's own keys, but the key is not
-// attached to the lease with that id. An example is a counter stored as "seats/4711" when the lock's name is "seats".
-// The lock never changes such a key.
+// Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe. A lock's own keys end in the
+// hexadecimal id of the lease to which they are attached. So calls also return ErrConflict if a key directly under
+// "<name>/" ends in a hexadecimal number, but is not attached to the lease with that id. An example is a counter stored
+// as "seats/4711" when the lock's name is "seats". The lock never changes such a key.
 //
 // The locks of etcd's own clients wait for all keys under "<name>/", including the keys of nested names such as
 // "<name>/b". So those locks can wait longer than necessary, but are still safe. Do not use "etcdctl lock a" if there

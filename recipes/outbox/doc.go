@@ -22,8 +22,9 @@
 //   - Relayed once: each committed row becomes one job or message, and a row that was rolled back becomes none. That holds
 //     for any number of relays (calls of Run), however long one of them is paused.
 //   - Order: two rows for the same queue or topic keep their order if they belong to one transaction, or if the first was
-//     committed before the second was inserted. So if one transaction waits for another at a statement, such as an UPDATE of
-//     the same row, call Enqueue after that statement to get the jobs in the order of the transactions.
+//     committed before the second was inserted. For example, if two transactions UPDATE the same row of your own table, the
+//     second waits at its UPDATE until the first has committed. If each calls Enqueue after its UPDATE, the jobs are
+//     enqueued in the order of the commits.
 //   - Several databases: any number of databases may feed one queue or topic.
 //
 // # Failure handling
@@ -31,22 +32,24 @@
 //   - A relay (a call of Run) crashes or loses a response: any running relay continues the work, without waiting for a
 //     timeout.
 //   - The rows cannot be moved to their queue or topic for now: they wait in the table, and Run logs why. The cause can be
-//     an outage of the cluster or the database, a full store, or a deleted topic. It can also be a queue that has reached
-//     the [queue.WithMaxLength] of the process that calls Run. A deleted queue does not make rows wait: Run creates it
-//     again, as [queue.Queue.Enqueue] would.
-//   - A row is a duplicate by its [queue.Unique] key or its [pubsub.DedupID], or its [queue.TTL] has passed: Run logs the
-//     row and deletes it. If the cluster's response was lost, Run cannot tell whether the row was accepted, and logs "outbox
-//     row may have been dropped" instead.
-//   - Rows with a [queue.Window] or a DedupID wait in the table: the window for duplicates is measured between the times at
-//     which Run moves the rows to the cluster, not between their commits. So if two rows with the same key were committed
-//     far apart but are moved together, the second is deleted as a duplicate. If they were committed close together but are
-//     moved far apart, both are accepted. To get one job for each period, such as a day, put the period into the key. Then
-//     make the window longer than the period plus your longest outage.
+//     an outage of the cluster or the database, a full store, or a deleted topic. Rows also wait while their queue is at
+//     its maximum length, as set with [queue.WithMaxLength] in the process that calls Run. A deleted queue does not make
+//     rows wait: Run creates it again, as [queue.Queue.Enqueue] would.
+//   - A row's [queue.Unique] key or [pubsub.DedupID] marks it as a duplicate, or its [queue.TTL] has passed: the row
+//     becomes no job or message. Run deletes the row, and logs "outbox row was dropped". If a lost response from the
+//     cluster leaves Run unsure of the outcome, Run logs "outbox row may have been dropped" instead.
+//   - Rows with a [queue.Window] or a DedupID are delayed in the table: the delay can change which rows count as
+//     duplicates. The window for duplicates starts when Run moves a row to the cluster, not when the row is committed. So
+//     if two rows with the same key were committed far apart but are moved together, the second is deleted as a duplicate.
+//     If they were committed close together but are moved far apart, both are accepted. To get one job for each period,
+//     such as a day, put the period (the date, for example) into the unique key. Also make the window longer than the
+//     period plus the longest outage that you expect.
 //   - A row is damaged, or the queue or topic refuses its size or its options: Run writes the reason into the row's column
 //     "refused", and continues with later rows. To try that row again, set the column to NULL.
-//   - A row has the format of a later release: that row and all later rows for its queue or topic wait until a process of
-//     that release calls Run. The first byte of the column "data" gives the format, so damage to that byte can block later
-//     rows in the same way.
+//   - A newer release of Latchkey has written a row in a format that this release cannot read: that row and all later rows
+//     for its queue or topic wait until a process with the newer release calls Run. The first byte of the column "data"
+//     gives the format. So a row in which that byte is damaged can look like a row in a newer format, and then blocks the
+//     later rows too.
 //   - No process calls Run: each process that has added rows logs a warning once the oldest row has waited for 30 seconds.
 //   - The database is restored, or fails over to a replica that lags: rows that Run had already moved to the cluster and
 //     deleted can reappear. Their jobs or messages are then enqueued or published again.
@@ -58,23 +61,24 @@
 // sends reads to a replica. Do not turn off durable commits.
 //
 // All processes that call Run on one database, for the same namespace and the same queue or topic name, must use the same
-// cluster. If they use two clusters, each row goes to either cluster or to both, and nothing reports that. Give each cluster
-// its own database, its own namespace, or its own queue and topic names.
+// cluster. If they use two different clusters, each row goes unpredictably to one of the clusters or to both, without any
+// error or warning. Give each cluster its own database, its own namespace, or its own queue and topic names.
 //
 // If you copy a database, as for testing, empty both outbox tables in the copy before any process calls Run on the copy.
 // Otherwise the rows that were waiting when you made the copy are delivered from both databases. If both databases feed the
-// same cluster, later rows can be delivered twice too, because the cluster cannot tell the two databases apart.
+// same cluster, rows that are added after the copy can be delivered twice too, because the cluster cannot tell the two
+// databases apart.
 //
-// While Run is idle, it queries the database at least every 250 ms. It queries sooner after a row was added through the same
-// client. Run keeps no SQL transaction open. Processes that call Run or add rows also run a query every five seconds to
-// count the waiting rows. They count less often if that query is slow.
+// While Run is idle, it queries the database at least every 250 ms. Run queries sooner if its own process has added a row,
+// using the same [client.Client]. Run keeps no SQL transaction open. Processes that call Run or add rows also run a query
+// every five seconds to count the waiting rows. They run that query less often if it is slow.
 //
 // If PostgreSQL's default isolation level is SERIALIZABLE, the statements of Run can cause serialization failures in your
 // transactions. Your program must retry those transactions.
 //
-// On PostgreSQL, a sudden backlog of rows drains slowly in two cases: if the outbox table is partitioned or is accessed
-// through a view, or if a vacuum has left only a few rows in a large outbox table. Run ANALYZE on the table to restore the
-// speed. By default, autovacuum runs ANALYZE within a minute.
+// On PostgreSQL, Run can be slow to move a sudden backlog of rows. That happens if the outbox table is partitioned, if it
+// is accessed through a view, or if a vacuum has left only a few rows in a large outbox table. Run ANALYZE on the table to
+// restore the speed. By default, autovacuum runs ANALYZE within a minute.
 //
 // For each row with a [queue.Unique] key or a [pubsub.DedupID], Run makes one more read of the cluster.
 //
