@@ -71,10 +71,9 @@
 //     [Retention] deletes the message first.
 //   - Transactions: the writes in [Msg.Tx] commit exactly once, together with the record that the message has been
 //     handled. If the store refuses the commit, Tx returns an error, and the message is delivered again even if the
-//     handler returns nil. Only one kind of refusal lets the handler skip the message instead: a condition that the
-//     handler passed to [client.Tx.Require] is false, while the process still holds every lock, leadership or similar
-//     ownership that the transaction requires. If the handler returns nil after such a refusal, the message counts as
-//     handled.
+//     handler returns nil. One kind of refusal is an exception: a condition that the handler passed to
+//     [client.Tx.Require] is false, while the process still holds every lock, leadership or similar ownership that the
+//     transaction requires. If the handler returns nil after such a refusal, the message counts as handled.
 //   - Slow transactions: a message that [Topic.PublishTx] has added to a transaction does not expire while the
 //     transaction is open. The caller may work for any length of time between PublishTx and the commit.
 //   - Key order: a group handles the messages with the same key one at a time and in order, even when handlers fail and
@@ -152,10 +151,12 @@
 //     releases its partitions for a second, so that another consumer tries the message. If there is no other consumer,
 //     the same consumer retries the message. The retry and the abandoned handler together count as one handler towards
 //     WithConcurrency.
-//   - The handler hangs repeatedly on one message: once two calls of the handler are hanging on the same message, the
-//     group limits further calls for that message. Only a third consumer may make another call, and only if none of
-//     that consumer's own handlers is hanging. Any other consumer does not call the handler for the message. It passes
-//     the message on to such a third consumer if it can, and otherwise counts a failed attempt.
+//   - The handler hangs repeatedly on one message: the group limits further calls for that message. A consumer in which
+//     two calls for the message are hanging makes no further call. Once the message hangs in two consumers, only a
+//     third consumer may make another call, and only if none of that consumer's own handlers is hanging. A consumer
+//     that may not call the handler passes the message on to one that may. If there is none, and the message has a
+//     timeout ([WithTimeout] or [Timeout]), the attempt fails without a call. A message without a timeout waits
+//     instead, until a consumer may call the handler again.
 //   - A consumer stays at its limit of [WithConcurrency], because no handler returns: the consumer hands over
 //     partitions to other consumers, and keeps only those in which a handler is running. If all its handlers hang and
 //     have been abandoned, it hands the partitions over at once. Otherwise it does so after a period in which no

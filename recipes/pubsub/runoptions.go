@@ -99,10 +99,12 @@ func WithDrainTimeout(d time.Duration) RunOption {
 // cause, and an error counts as a failed attempt. A message's own [Timeout] takes precedence. Default: no limit.
 // The next attempt is made by a consumer in which the message has not timed out, if there is one.
 //
-// A handler that has not returned one stop time later is abandoned: the attempt has failed, its Tx is refused, and it keeps
-// its slot. The message goes to another consumer, or if there is none, is retried in the same slot. Once two calls for
-// the message are hanging, the handler is called for it again only in a third consumer that has no hanging calls. Other
-// attempts fail without a call.
+// A handler that has not returned one stop time later is abandoned: the attempt has failed, its Tx is refused, and it
+// keeps its slot. The message goes to another consumer, or if there is none, is retried in the same slot. A consumer in
+// which two calls for the message are hanging makes no further call. Once the message hangs in two consumers, only a
+// third consumer that has no hanging calls may call the handler for it. If no consumer may make a call, the attempt
+// fails without one. That requires a timeout, from this option or from [Timeout]. A message without a timeout, whose
+// calls were abandoned after a lost session or a drain, waits instead.
 func WithTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.Timeout = d } }
 
 // WithDeadMaxAge makes the consumer delete dead letters that have been dead for longer than d. Default: no limit.
