@@ -97,10 +97,10 @@
 //   - Timeouts: if the handler exceeds its timeout for a job, the next attempt is reserved for workers in which that
 //     job has not timed out. [WithTimeout] says how long the reservation lasts. So if one worker is faulty and times
 //     out on every job, those jobs do not become dead letters, provided that a healthy worker has capacity to run them.
-//   - Hung jobs: a handler is hung if it does not return after its context has ended. Its attempt counts as failed, and
-//     it keeps occupying one of its worker's slots (see [WithConcurrency]). If the handler hangs on every attempt at
-//     one job, that job occupies slots in two workers, and only one slot in each. A handler whose context has not ended
-//     is never treated as hung, however long it runs.
+//   - Hung jobs: a handler is hung if it does not return after its context has ended. It keeps occupying one of its
+//     worker's slots (see [WithConcurrency]). If a timeout ended the context, the attempt counts as failed. If the
+//     handler hangs on every attempt at one job, that job occupies slots in two workers, and only one slot in each. A
+//     handler whose context has not ended is never treated as hung, however long it runs.
 //   - Crashes of workers: before a worker calls the handler, it records in the store that it has taken the job. So the
 //     queue can count how often a job's worker has crashed, separately from the job's failed attempts. If a worker
 //     crashes after it has taken a job but before it has started the job, that crash never turns the job into a dead
@@ -134,9 +134,10 @@
 //     backoff. By default, the backoff grows from 1 s to 10 minutes, and the job becomes a dead letter after 20 failed
 //     attempts. [WithBackoff] and [WithMaxAttempts] change these defaults. A handler can choose another outcome by
 //     returning [Retry], [Snooze] or [Discard].
-//   - The store refuses the job's Tx: the outcome depends on the cause. If the Tx conflicts with another write, or the
-//     store is full, the worker tries again after a backoff and counts no failed attempt. It logs each such repetition,
-//     and [Stats] shows the repetitions too. For any other cause, the attempt counts as failed.
+//   - The store refuses the job's Tx: the outcome depends on the cause. If the Tx conflicts with another write, the
+//     store is full, or the cluster is temporarily unavailable, the worker tries again after a backoff and counts no
+//     failed attempt. The worker logs that it tries again, and [Stats] shows that too. For any other cause, the attempt
+//     counts as failed.
 //   - The handler hangs: after the handler's context has ended, the worker waits for the handler to return. It waits
 //     for [client.SessionStopTime] (2 s by default) or for 1 s, whichever is longer. Then the worker abandons the
 //     handler, which means that it stops waiting. The worker logs the abandoned handler, counts it in [Stats], and
@@ -152,15 +153,16 @@
 //     queue immediately. Its running jobs have 20 s to finish, or the time set by [WithDrainTimeout].
 //   - The worker's process dies: other workers take over its jobs when the lease of its session expires, after about
 //     10 s by default. Changes of the cluster's leader can delay that; see "Sessions and trust" in package client. The
-//     queue records one crash for each job that the worker had taken, even if the job had not started. [WithMaxCrashes]
-//     limits the number of crashes for a job.
+//     queue records one crash for each job that the worker had taken, even if the job had not started. If a job already
+//     has a crash, a further crash counts only if the job was running. [WithMaxCrashes] limits the number of crashes
+//     for a job.
 //   - Workers die repeatedly while they run the same job: by default, the fifth crash makes the job a dead letter, even
 //     if it has attempts left. [WithMaxCrashes] sets that limit, and says which crashes count.
 //   - The worker loses its session, for example in an outage: the contexts of its jobs end with [ErrClaimLost]. Those
 //     jobs can still commit, but only until another worker takes them over. The worker waits a limited time for the
 //     handlers to return (see [Handler]), and continues with a new session. Once the worker has continued, the lost
-//     session does not count as a crash towards the jobs' [WithMaxCrashes]. A worker whose session was set by
-//     [WithSession] does not continue: its Run returns an error, and the lost session counts as a crash.
+//     session does not count as a crash towards the jobs' [WithMaxCrashes]. If Run returns instead of continuing, the
+//     lost session counts as a crash. Run always returns, with an error, if the lost session was set by [WithSession].
 //
 // # Other failures
 //
