@@ -171,8 +171,9 @@
 //
 // Both kinds of call return at once when their context ends, and clean up in the background. With errors.Is, the
 // returned error then matches the context's error and the context's cause. If a request has reached its deadline, the
-// error also matches [ErrUnavailable]. [IsTransient] reports whether an error is temporary, so that a later attempt can
-// succeed without a change to the program or its configuration.
+// error also matches [ErrUnavailable]. [IsTransient] reports whether starting over can succeed after an error, without
+// a change to the program or its configuration. A transient error does not mean that a write is safe to repeat: check
+// for [ErrUncertain].
 //
 // If a call to a recipe returns because its context has ended, that call may still be cleaning up in the background.
 // The client's next call on the same name (the same lock, for example) waits until that cleanup has finished. So you
@@ -394,8 +395,8 @@
 // When the client switches to a new cluster, its sessions and watches end with [ErrClusterChanged], and [Client.Epoch]
 // increases. The sessions and watches end before any call returns a result from the new cluster. The recipes then
 // reload their state. Revisions of the old cluster mean nothing in the new one. So if a transaction compares a revision
-// that you have read earlier, use [Txn.InEpoch], which makes the transaction fail if the cluster has changed since that
-// read.
+// that you have read earlier, call Epoch before that read, and pass the result to [Txn.InEpoch]. The transaction then
+// fails if the client has switched to a new cluster in the meantime.
 //
 // A client with only one endpoint switches to whichever cluster that endpoint leads to, unless Config.ClusterID pins
 // the client to one cluster. The value of ClusterID has two forms:
@@ -428,8 +429,8 @@
 // store is full.
 //
 // Without authentication, one program can use up the store's whole reserve (the extra space above its quota). With
-// authentication, any user may use one half of the reserve. The other half is divided equally among the users, and each
-// part is only for its user. Once the reserve is used up, or when an etcd cluster is full, new locks, election
+// authentication, one half of the reserve is shared by all users. The other half is divided equally among the users,
+// and each part is only for its user. Once the reserve is used up, or when an etcd cluster is full, new locks, election
 // campaigns and service registrations fail with ErrNoSpace. Latchkey's web console may then also miss the failure of an
 // elected leader or a service instance, because there is no space to record that failure in the store.
 //
