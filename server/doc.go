@@ -61,8 +61,8 @@
 //   - Damaged pages: a damaged page of the checkpoint causes an error, and does not end the program that embeds the
 //     member. "Rare cases" below has the exceptions.
 //   - Slow transfers: if the leader sends a snapshot to a member and the transfer is slow, that member can still catch
-//     up without a second snapshot. The leader keeps its WAL for that purpose, but limits the WAL's growth, however
-//     slow the member is.
+//     up without a second snapshot. The leader keeps its WAL for that purpose, but only up to a size limit, however
+//     slow the member is. A member that falls behind by more than that limit needs another snapshot.
 //   - Stalled snapshots: if a client stalls while it downloads a snapshot, the stalled download does not make the
 //     checkpoint file grow, and does not block other downloads of snapshots.
 //   - Backups: when a member deletes old backups, it deletes only those that it has made itself, and only after newer
@@ -74,8 +74,8 @@
 //   - Prefix quotas: an ordinary write cannot make a prefix larger than its quota. A write that is allowed to use the
 //     reserve, the extra space above the quota, cannot make the prefix larger than the quota plus the reserve.
 //   - Producers: queues and topics refuse new jobs and messages before the store is full.
-//   - Small queues and topics: when a large queue or topic refuses new jobs or messages for lack of space, a small
-//     queue or topic still accepts them.
+//   - Small queues and topics: when a large queue or topic has grown until it refuses new jobs or messages, a small
+//     queue or topic still has room for them.
 //   - Full store: sessions, locks, elections and service registrations work on a full store, because they use the extra
 //     space above the quota. A program's own writes do not get that space just because the program holds a lock, or has
 //     a session, a leadership or a registration.
