@@ -126,8 +126,8 @@
 //   - The successor that a handover has named leaves the election: the next candidate in the queue leads, and
 //     RequestHandOver returns [ErrNoCandidate].
 //   - A candidate dies while it waits: it stays in the queue until its lease expires. A handover to a candidate that is
-//     later in the queue than the dead one has to wait for that expiry. If a handover names the dead candidate itself
-//     before the expiry, RequestHandOver returns nil although that candidate cannot act as the leader.
+//     later in the queue than the dead one has to wait for that expiry. If a handover to the dead candidate itself
+//     completes before the expiry, RequestHandOver returns nil although that candidate cannot act as the leader.
 //
 // # Names and keys
 //
@@ -142,7 +142,7 @@
 //
 // Candidates use the same keys as etcd's concurrency.Election, "etcdctl elect" and etcd's v3election service. So etcd's
 // clients can campaign in the same election, and can observe it. Those clients ignore priorities and handovers. If one
-// of etcd's clients is the leader, RequestStepDown returns [ErrUnheard].
+// of etcd's clients is the leader, RequestStepDown and RequestHandOver return [ErrUnheard].
 //
 // # When a yielding candidate appears to lead
 //

@@ -149,7 +149,9 @@
 //
 // Everything under "Failure handling" also applies to read-write locks. In addition:
 //   - If a holder asks for the same lock again and passes its handle's context (or one derived from it), the call does
-//     not wait. The call shares the held lock if [WithReentrant] allows that, and otherwise returns [ErrWouldDeadlock].
+//     not wait. The call shares the held lock if [WithReentrant] allows that. Otherwise the call returns
+//     [ErrWouldDeadlock] if it would have to wait. For example, a reader's second RLock succeeds unless a writer is
+//     waiting.
 //   - If Downgrade returns [client.ErrUncertain], the caller must stop acting as the writer, because the downgrade may
 //     have taken effect. Call Downgrade again, or call Release.
 //   - If Upgrade stops waiting, for example because its context ends, the caller keeps its upgradeable lock. In the
@@ -171,7 +173,7 @@
 // just because many callers try at the same time.
 //
 // The first program that acquires permits stores the limit that it has passed to NewSemaphore in the cluster. If
-// another program has passed a different limit, its calls to acquire permits then return [ErrLimitConflict].
+// another program has passed a different nonzero limit, its calls to acquire permits then return [ErrLimitConflict].
 //
 // [Semaphore.SetLimit] changes the limit at run time, and overrides the argument of NewSemaphore in all programs. A
 // program that has passed a different nonzero limit to NewSemaphore then gets no error, but logs a warning. Lowering
@@ -206,9 +208,9 @@
 // The keys of "a/b" never block a caller of "a", but that caller may have to read them, which takes longer.
 //
 // Calls return [ErrConflict] if a key directly under "<name>/" belongs to another recipe. A lock's own keys end in the
-// hexadecimal id of the lease to which they are attached. So calls also return ErrConflict if a key directly under
-// "<name>/" ends in a hexadecimal number, but is not attached to the lease with that id. An example is a counter stored
-// as "seats/4711" when the lock's name is "seats". The lock never changes such a key.
+// hexadecimal id of the lease to which they are attached. So calls also return ErrConflict if the whole last segment of
+// a key directly under "<name>/" is a hexadecimal number, but the key is not attached to the lease with that id. An
+// example is a counter stored as "seats/4711" when the lock's name is "seats". The lock never changes such a key.
 //
 // The locks of etcd's own clients wait for all keys under "<name>/", including the keys of nested names such as
 // "<name>/b". So those locks can wait longer than necessary, but are still safe. Do not use "etcdctl lock a" if there

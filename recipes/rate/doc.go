@@ -49,8 +49,8 @@
 //   - The store is full: Allow returns [client.ErrNoSpace]. Wait logs a warning and keeps waiting. To keep the limiter
 //     working on a full store, pass a context from [client.WithReserve]. The call may then use the store's reserve, which
 //     is extra space above the quota. That leaves less of the reserve for locks, which need it to work on a full store.
-//   - A Wait is canceled: permits are wasted only if the call has already reserved them. Wait reserves its permits about
-//     one second before they become available. A call that has waited long reserves them earlier, by a tenth of the time
+//   - A Wait is canceled: permits are wasted only if the call has already reserved them. Wait reserves its permits once
+//     they will be available within one second. A call that has waited long reserves them earlier, by a tenth of the time
 //     that it has waited. The reserved permits of a canceled call go to the next caller in the same client, or are wasted.
 //   - A call is canceled after its client has asked other clients to take permits for it (see "Distant clients"): the
 //     permits that those clients take for the canceled call may count as used, although no caller gets them.
@@ -90,8 +90,12 @@
 // permit then goes to whichever call of Allow reaches the cluster first, so use Wait for such rates.
 //
 // A distant client makes Allow wait less if waiting has proved useless: if two calls were canceled, or if an AllowN for
-// several permits has waited and was still refused. For the next minute, Allow then waits for at most four round trips to
-// the cluster.
+// several permits has waited and was still refused. For the next minute, Allow then waits at most four round trips for
+// other clients to take its permits.
+//
+// If the write of an Allow fails because a caller of Wait wrote first, Allow tries again, provided that the key has
+// regained enough permits. So a distant Allow can get the permits that callers of Wait leave unused. If it keeps losing to
+// them, Allow is refused after about a second. It is refused sooner if its deadline is at most three round trips away.
 //
 // The permits that other clients take for a distant client are stored in a separate key. If the distant client never
 // fetches them, that separate key is deleted when its lease ends. That lease lasts as long as the lease of the key that
