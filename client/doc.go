@@ -261,6 +261,8 @@
 // no stop time if an operator breaks its lock or revokes its lease, or if its process is paused. In those cases, only a
 // guarded transaction or a fencing token keeps the old holder from doing damage.
 //
+// [Client.Close] can wait longer than the stop time: it gives running functions up to one session TTL to return.
+//
 // When a session is lost for lack of renewals, its holders may still be working. The client keeps trying to renew the
 // lease until they have finished, for at most one TTL. So if the client reconnects before the lease expires, no other
 // process takes over the work of those holders while the client still waits for them. The session stays lost even if

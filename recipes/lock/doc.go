@@ -167,8 +167,8 @@
 // for, or none. Callers are served in order of arrival, unless they use [WithBarging]. Permits have no fencing token.
 //
 // To decide whether a caller must wait, the semaphore adds up the permits that the caller asks for and the permits that
-// all earlier callers hold or wait for. The caller gets its permits as soon as that sum is within the limit. After a
-// change of the limit, the sum also includes all permits that were granted under the old limit and are still held.
+// all earlier callers hold or wait for. The caller gets its permits as soon as that sum is within the limit. A change
+// of the limit takes no permits away: those that were already granted count in that sum until they are released.
 // [Semaphore.TryAcquire] is refused only if other callers hold or wait for the permits that it needs. It is not refused
 // just because many callers try at the same time.
 //

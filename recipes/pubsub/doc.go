@@ -178,8 +178,10 @@
 //     sets how many further crashes make a dead letter: 3 by default. To avoid blaming the message for a crash that
 //     other work causes, the consumer delays the message's last attempt. It then pauses the other handlers that use the
 //     same client, so that the attempt runs alone.
-//   - The consumer's process is paused, or cut off from the cluster: the contexts of its handlers end before its lease
-//     expires, and its later commits fail with [ErrLost].
+//   - The consumer is cut off from the cluster: the contexts of its handlers end before its lease expires. Their
+//     commits then fail with [ErrLost].
+//   - The consumer's process is paused until its lease expires: another consumer takes over. When the process
+//     resumes, the contexts of its handlers end, and their commits fail with [ErrLost].
 //   - The consumer loses its session, and joins the group again with a new one: to other consumers, the lost session
 //     looks like a crash, which can count towards a message's [WithMaxCrashes]. That crash is removed from the count
 //     when the consumer rejoins, unless the message has already become a dead letter. To leave time for rejoining, a

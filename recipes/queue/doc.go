@@ -166,9 +166,10 @@
 //
 // # Other failures
 //
-//   - The response to an enqueue is lost: the client sends the request again, and the job is added once. Enqueue
-//     returns [client.ErrUncertain] only if its context or session ends before a response arrives, or if the queue or
-//     the cluster is re-created meanwhile.
+//   - The response to an enqueue is lost: the client sends the request again, and the job is added once. To
+//     recognize the repeated request, Enqueue uses the client's session, or the one set by [WithSession]. Enqueue
+//     returns [client.ErrUncertain] only if one of three things happens before a response arrives: the call's context
+//     ends, that session ends, or the queue or the cluster is re-created.
 //   - A [Producer] cannot enqueue a job: the error is logged, and the job's [Pending] returns the error. So does the
 //     next call of Flush or Close.
 //   - The cluster is unreachable, or has compacted the history that a watch needs: Run, Jobs, Receive, Cron, Wait and a

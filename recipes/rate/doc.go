@@ -97,9 +97,9 @@
 // regained enough permits. So a distant Allow can get the permits that callers of Wait leave unused. If it keeps losing to
 // them, Allow is refused after about a second. It is refused sooner if its deadline is at most three round trips away.
 //
-// The permits that other clients take for a distant client are stored in a separate key. If the distant client never
-// fetches them, that separate key is deleted when its lease ends. That lease lasts as long as the lease of the key that
-// stores the limiter's remaining permits.
+// The permits that other clients take for a distant client are stored in a separate key, which has a lease. If the
+// distant client never fetches the permits, the separate key is deleted when that lease ends. That lease lasts as long as
+// the lease of the key that stores the limiter's remaining permits.
 //
 // To take permits for each other, clients use extra keys, whose names start with the name of the stored key that holds the
 // permits. So a client's role must cover that key as a prefix. If the role covers only the exact key, other clients cannot
