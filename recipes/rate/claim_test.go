@@ -380,6 +380,22 @@ func TestDistantAllowGetsWhatWaitersLeave(t *testing.T) {
 	})
 }
 
+func TestDistantAllowLeavesItsClientsClaimToWait(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		const waiter, allower = 1, 2
+		l := r.load(100, 20, 10*time.Second)
+		l.add(r.clientWith(away(near)), 1, 1)
+		distant := r.clientWith(away(80 * time.Millisecond))
+		l.add(distant, 1, 1)
+		l.start(4, 1, func() error {
+			time.Sleep(100 * time.Millisecond)
+			return rate.New(distant, name, l.limit, l.burst).Allow(l.ctx, tenant)
+		})
+		l.finishWhole()
+		require.Greater(t, l.shares[waiter], l.shares[allower])
+	})
+}
+
 func TestClaimsEndWithTheContention(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var stored atomic.Int64

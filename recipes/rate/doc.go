@@ -84,7 +84,8 @@
 //
 // In a distant client, Allow does not always refuse at once: it can wait for permits that other clients will soon take for
 // it. That wait lasts at most one second plus four round trips to the cluster. It is also limited to about four times the
-// time that the client has spent on writes that failed because another client wrote first.
+// time that the client has spent on writes that failed because another client wrote first. In each client, only one Allow
+// for each key waits in this way at a time.
 //
 // If the rate is below one permit a second, a distant client's Allow cannot wait long enough for the next permit. Each
 // permit then goes to whichever call of Allow reaches the cluster first, so use Wait for such rates.
@@ -95,7 +96,8 @@
 //
 // If the write of an Allow fails because a caller of Wait wrote first, Allow tries again, provided that the key has
 // regained enough permits. So a distant Allow can get the permits that callers of Wait leave unused. If it keeps losing to
-// them, Allow is refused after about a second. It is refused sooner if its deadline is at most three round trips away.
+// them, Allow is refused after about a second. It is refused sooner if its deadline is at most three round trips away. While
+// a Wait of the same client waits for the same key, Allow does not try again.
 //
 // The permits that other clients take for a distant client are stored in a separate key, which has a lease. If the
 // distant client never fetches the permits, the separate key is deleted when that lease ends. That lease lasts as long as
