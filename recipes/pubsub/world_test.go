@@ -26,6 +26,7 @@ type world struct {
 	plan
 	tasks   *pubsub.Topic[task]
 	reopens bool // each call has a Topic of its own
+	revoked bool // a member has lost its session
 
 	mu      sync.Mutex // protects what follows
 	states  map[task]*taskState
@@ -104,6 +105,7 @@ func (w *world) check(c optiontest.Case) {
 			members = members[:len(members)-1]
 		case last.session.Err() == nil:
 			last.revoked.Store(true)
+			w.revoked = true
 			require.NoError(w, w.client.Revoke(w.Context(), last.session.ID()))
 			if w.own {
 				<-last.done
@@ -329,6 +331,12 @@ func (w *world) mayDie(v task) bool {
 	return v.Does != succeeds && v.Does != commits && (v.Does != failsOnce || w.attempts == 1)
 }
 
+// isLastAttempt reports whether a message that always fails may be buried after so many attempts. A call that a lost
+// session has interrupted is no failure, but it counts as an attempt until its member joins again.
+func (w *world) isLastAttempt(attempt int) bool {
+	return attempt == w.attempts || w.revoked && attempt == w.attempts+1
+}
+
 // settle waits until the group has no lag, and then until dead letters are trimmed and the subscriber has caught up.
 func (w *world) settle() {
 	for began := time.Now(); ; w.cluster.Elapse(time.Second) {
@@ -363,7 +371,7 @@ func (w *world) checkGroup() {
 	for l, err := range w.tasks.Group("g").Dead(w.Context()) {
 		require.NoError(w, errors.Join(err, l.Err))
 		require.True(w, w.mayDie(l.Msg.Value), "%v was buried: %s", l.Msg.Value, l.Error)
-		require.True(w, l.Msg.Value.Does == discards || l.Msg.Attempt == w.attempts, "%v was buried after %d attempts", l.Msg.Value, l.Msg.Attempt)
+		require.True(w, l.Msg.Value.Does == discards || w.isLastAttempt(l.Msg.Attempt), "%v was buried after %d attempts", l.Msg.Value, l.Msg.Attempt)
 		w.checkMessage(l.Msg)
 		letters++
 	}
