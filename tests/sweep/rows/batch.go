@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -251,7 +252,8 @@ func awaitBatch(t batchTrial, op *sweep.Op) {
 	op.Interfere = t.end
 }
 
-// awaitFollowUp waits for a batch whose follow-up the other client runs.
+// awaitFollowUp waits for a batch whose follow-up the other client runs. The wait also ends if the follow-up is deleted
+// before it has run, but not if the follow-up was lost with its cluster.
 func awaitFollowUp(t batchTrial, op *sweep.Op) {
 	t.start()
 	t.end()
@@ -268,7 +270,13 @@ func awaitFollowUp(t batchTrial, op *sweep.Op) {
 		}
 		return nil
 	}
-	op.Effects = t.jobs.commits
+	var deleted atomic.Bool
+	recreate := op.Recreate
+	op.Recreate = func() {
+		deleted.Store(true)
+		recreate()
+	}
+	op.Effects = func() int { return max(t.jobs.commits(), sweep.Count(deleted.Load())) }
 }
 
 func commitFollowUp(_ context.Context, j *queue.Job[batch.Ended[string]]) error {
