@@ -26,7 +26,7 @@ type world struct {
 	plan
 	tasks   *pubsub.Topic[task]
 	reopens bool // each call has a Topic of its own
-	revoked bool // a member has lost its session
+	revoked int  // sessions that members have lost
 
 	mu      sync.Mutex // protects what follows
 	states  map[task]*taskState
@@ -105,7 +105,7 @@ func (w *world) check(c optiontest.Case) {
 			members = members[:len(members)-1]
 		case last.session.Err() == nil:
 			last.revoked.Store(true)
-			w.revoked = true
+			w.revoked++
 			require.NoError(w, w.client.Revoke(w.Context(), last.session.ID()))
 			if w.own {
 				<-last.done
@@ -331,10 +331,10 @@ func (w *world) mayDie(v task) bool {
 	return v.Does != succeeds && v.Does != commits && (v.Does != failsOnce || w.attempts == 1)
 }
 
-// isLastAttempt reports whether a message that always fails may be buried after so many attempts. A call that a lost
-// session has interrupted is no failure, but it counts as an attempt until its member joins again.
+// isLastAttempt reports whether a message that always fails may be buried after so many attempts. A marked call that a
+// lost session has interrupted is no failure, but it counts as an attempt until its member joins again (rule crash-mark).
 func (w *world) isLastAttempt(attempt int) bool {
-	return attempt == w.attempts || w.revoked && attempt == w.attempts+1
+	return attempt >= w.attempts && attempt <= w.attempts+w.revoked
 }
 
 // settle waits until the group has no lag, and then until dead letters are trimmed and the subscriber has caught up.

@@ -43,7 +43,8 @@ type Op struct {
 	// Call makes the operation through Trial.Client. It must succeed if there is no fault.
 	Call func(ctx context.Context) error
 	// Effects counts how often the operation has taken effect: in the store, or as runs of a user's callback. It must
-	// not count what Setup, Interfere or Recreate did, and it must work on an empty cluster.
+	// not count what Setup, Interfere or Recreate did, unless that completes the operation. It must work on an empty
+	// cluster.
 	Effects func() int
 	// Works uses the same object again after the verdict, whatever that was, and then releases everything that the
 	// trial holds. It is repeated after a transient error.
