@@ -31,14 +31,24 @@ func (c *cluster) oldSection(r release.Release, heading string) *manual.Section 
 	return manual.Parse(pages).Find(c.t, heading)
 }
 
-// installOld follows a release's deployment up to the start, and returns the remaining commands.
-func (c *cluster) installOld(r release.Release) (start string) {
+// oldInstallCommands returns a release's commands for an installation by hand. If its manual installs a package, they
+// are in the first lines of its unit.
+func (c *cluster) oldInstallCommands(r release.Release) string {
 	heading := deployHeading
 	if r.Version == "0.1.0" {
 		heading = "One member"
 	}
 	commands := strings.Join(c.oldSection(r, heading).Blocks("sh"), "")
-	commands = c.adapt(editorLine.ReplaceAllString(commands, ""))
+	if !strings.Contains(commands, "dpkg --install") {
+		return commands
+	}
+	lines := onHost(c.t, checkout, "git", "grep", "-h", "--no-line-number", "^#   ", r.Commit, "--", "deploy/systemd/latchkey.service")
+	return strings.ReplaceAll("\n"+lines, "\n#   ", "\n")
+}
+
+// installOld installs a release by hand, up to the start, and returns the remaining commands.
+func (c *cluster) installOld(r release.Release) (start string) {
+	commands := c.adapt(editorLine.ReplaceAllString(c.oldInstallCommands(r), ""))
 	install, rest, found := strings.Cut(commands, "systemctl")
 	require.True(c.t, found, commands)
 	c.onAll(inSource(r, install))
