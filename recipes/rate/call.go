@@ -50,9 +50,9 @@ func (c *call) canWaitUntil(due time.Time) bool {
 	return !limited || due.Before(deadline)
 }
 
-// mustStopRacing reports whether the call is an Allow that has no time for more swaps against waiters.
+// mustStopRacing reports whether the call is an Allow that has no time for another swap against waiters.
 func (c *call) mustStopRacing(now time.Time, roundTrip time.Duration) bool {
-	return !c.waits && (now.Sub(c.began) >= patienceMax || c.timeLeft(now) <= refusalRoundTrips*roundTrip)
+	return !c.waits && (now.Sub(c.began) >= patienceMax || c.timeLeft(now) <= roundTrip)
 }
 
 // timeLeft returns the time until the call's deadline.

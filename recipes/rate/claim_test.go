@@ -326,10 +326,19 @@ func countClaims(stored *atomic.Int64) grpc.UnaryClientInterceptor {
 	})
 }
 
+func countLeaseRequests(sent *atomic.Int64) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if _, ok := req.(*pb.LeaseGrantRequest); ok {
+			sent.Add(1)
+		}
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+}
+
 func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var stored atomic.Int64
-		distant := r.clientWith(away(far), countClaims(&stored))
+		var stored, leaseRequests atomic.Int64
+		distant := r.clientWith(countLeaseRequests(&leaseRequests), away(far), countClaims(&stored))
 		allows := r.load(100, 1, time.Second)
 		allows.addAllow(r.clientWith(away(near)))
 		allows.addAllow(distant)
@@ -345,10 +354,19 @@ func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
 		began := time.Now()
 		require.ErrorIs(t, limiter.Allow(r.ctx, tenant), rate.ErrLimited)
 		require.LessOrEqual(t, time.Since(began), time.Second+2*far)
+		refused := 0
 		for range 10 {
-			require.ErrorIs(t, limiter.Allow(r.within(6*far), tenant), rate.ErrLimited, "a refusal precedes the deadline")
+			leaseRequests.Store(0)
+			err := limiter.Allow(r.within(6*far), tenant)
+			if errors.Is(err, rate.ErrLimited) {
+				refused++
+			} else {
+				require.ErrorIs(t, err, context.DeadlineExceeded)
+				require.Positive(t, leaseRequests.Load(), "a refusal precedes the deadline, unless a swap needs a new lease")
+			}
 			time.Sleep(far)
 		}
+		require.GreaterOrEqual(t, refused, 7, "a lease is used for a second")
 		waits.finishWhole()
 		require.Zero(t, stored.Load())
 	})
@@ -356,28 +374,33 @@ func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
 
 // The two waiters take less than a third of the rate. They call at nearly the same time, so the second one reserves.
 func TestDistantAllowGetsWhatWaitersLeave(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		waits := r.load(100, 1, 4*time.Second)
-		for range 2 {
-			limiter := rate.New(r.clientWith(away(near)), name, 100, 1)
-			ticker := time.NewTicker(67 * time.Millisecond)
-			defer ticker.Stop()
-			waits.start(1, 1, func() error {
-				<-ticker.C
-				return limiter.Wait(waits.ctx, tenant)
+	const roundTrip = 20 * time.Millisecond
+	for _, timeout := range []time.Duration{time.Minute, roundTrip * 7 / 2} {
+		t.Run(timeout.String(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				waits := r.load(100, 1, 4*time.Second)
+				for range 2 {
+					limiter := rate.New(r.clientWith(away(near)), name, 100, 1)
+					ticker := time.NewTicker(67 * time.Millisecond)
+					defer ticker.Stop()
+					waits.start(1, 1, func() error {
+						<-ticker.C
+						return limiter.Wait(waits.ctx, tenant)
+					})
+				}
+				distant := rate.New(r.clientWith(away(roundTrip)), name, 100, 1)
+				granted := 0
+				for range 20 {
+					time.Sleep(100 * time.Millisecond)
+					if distant.Allow(r.within(timeout), tenant) == nil {
+						granted++
+					}
+				}
+				waits.finishWhole()
+				require.GreaterOrEqual(t, granted, 10)
 			})
-		}
-		distant := rate.New(r.clientWith(away(20*time.Millisecond)), name, 100, 1)
-		granted := 0
-		for range 20 {
-			time.Sleep(100 * time.Millisecond)
-			if distant.Allow(r.ctx, tenant) == nil {
-				granted++
-			}
-		}
-		waits.finishWhole()
-		require.GreaterOrEqual(t, granted, 10)
-	})
+		})
+	}
 }
 
 func TestDistantAllowLeavesItsClientsClaimToWait(t *testing.T) {
