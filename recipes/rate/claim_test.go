@@ -372,23 +372,29 @@ func TestWaiterEndsTheClaimsOfAllow(t *testing.T) {
 	})
 }
 
-// The two waiters take less than a third of the rate. They call at nearly the same time, so the second one reserves.
+// lightWaiters starts two waiters that take less than a third of the rate. They call at nearly the same time, so the second
+// one reserves.
+func (r *rig) lightWaiters(d time.Duration) *load {
+	waits := r.load(100, 1, d)
+	for range 2 {
+		limiter := rate.New(r.clientWith(away(near)), name, waits.limit, waits.burst)
+		ticker := time.NewTicker(67 * time.Millisecond)
+		r.t.Cleanup(ticker.Stop)
+		waits.start(1, 1, func() error {
+			<-ticker.C
+			return limiter.Wait(waits.ctx, tenant)
+		})
+	}
+	return waits
+}
+
 func TestDistantAllowGetsWhatWaitersLeave(t *testing.T) {
 	const roundTrip = 20 * time.Millisecond
 	for _, timeout := range []time.Duration{time.Minute, roundTrip * 7 / 2} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				waits := r.load(100, 1, 4*time.Second)
-				for range 2 {
-					limiter := rate.New(r.clientWith(away(near)), name, 100, 1)
-					ticker := time.NewTicker(67 * time.Millisecond)
-					defer ticker.Stop()
-					waits.start(1, 1, func() error {
-						<-ticker.C
-						return limiter.Wait(waits.ctx, tenant)
-					})
-				}
-				distant := rate.New(r.clientWith(away(roundTrip)), name, 100, 1)
+				waits := r.lightWaiters(4 * time.Second)
+				distant := rate.New(r.clientWith(away(roundTrip)), name, waits.limit, waits.burst)
 				granted := 0
 				for range 20 {
 					time.Sleep(100 * time.Millisecond)
@@ -401,6 +407,29 @@ func TestDistantAllowGetsWhatWaitersLeave(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first swap loses to the closer client's reservation. The second one wins before the Wait needs a claim.
+func TestDistantAllowTriesAgainBesideItsClientsWait(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		closer := rate.New(r.c, name, 100, 1)
+		distant := rate.New(r.clientWith(away(far)), name, 100, 1)
+
+		// Both calls begin during an earlier one, so that one swap is sent for both.
+		allowed := make(chan error, 1)
+		waited := make(chan error, 1)
+		require.NoError(t, distant.Allow(r.ctx, tenant))
+		time.Sleep(100 * time.Millisecond)
+		time.AfterFunc(near, func() { allowed <- distant.Allow(r.ctx, tenant) })
+		time.AfterFunc(2*near, func() { waited <- distant.Wait(r.ctx, tenant) })
+		require.NoError(t, distant.Allow(r.ctx, tenant))
+
+		require.NoError(t, closer.Wait(r.ctx, tenant))
+		require.NoError(t, closer.Wait(r.ctx, tenant))
+
+		require.NoError(t, <-allowed)
+		require.NoError(t, <-waited)
+	})
 }
 
 func TestDistantAllowLeavesItsClientsClaimToWait(t *testing.T) {

@@ -96,9 +96,9 @@
 //
 // If the write of an Allow fails because a caller of Wait wrote first, Allow tries again, provided that the key has
 // regained enough permits. So a distant Allow can get the permits that callers of Wait leave unused. If it keeps losing to
-// them, Allow is refused after about a second. It is refused sooner if its deadline is at most one round trip away. An
-// attempt that takes longer than the earlier ones can still time out. While a Wait of the same client waits for the same
-// key, Allow does not try again.
+// them, Allow is refused after about a second. The client stops trying sooner if one of its calls of Allow for the key has
+// at most one round trip left until its deadline, or if one of its calls of Wait for the key needs a claim. Allow can still
+// time out if a write takes longer than the earlier ones, for example because the write first needs a new lease.
 //
 // The permits that other clients take for a distant client are stored in a separate key, which has a lease. If the
 // distant client never fetches the permits, the separate key is deleted when that lease ends. That lease lasts as long as

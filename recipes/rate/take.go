@@ -125,8 +125,8 @@ func (b *bucket) mayRefuse(c *call, permits float64) bool {
 
 // yieldToWaiter refuses the calls of Allow if a swap was lost to a waiter. The swap began at the clock's time at and the local
 // time began. The calls may race for tokens that the bucket has gained since, because the waiters need not take all of them.
-// If the waiters do, the race ends with a refusal when a call has no time for another swap. The calls do not race beside a
-// Wait of their own client, because they would get the permits that the Wait has claimed.
+// If the waiters do, the race ends with a refusal when a call has no time for another swap. The race also ends when a
+// Wait of the same client needs a claim, because the calls would get the permits that the Wait has claimed.
 func (b *bucket) yieldToWaiter(at int64, began time.Time) {
 	found := b.stored.record
 	if !b.settings.hasWaiter(found) {
@@ -138,7 +138,8 @@ func (b *bucket) yieldToWaiter(at int64, began time.Time) {
 	b.refuse(tokensNow, 0, now) // first, because this gives the exact RetryAfter
 	roundTrip := b.stored.losses.roundTrip()
 	outOfTime := slices.ContainsFunc(b.calls, func(c *call) bool { return c.mustStopRacing(now, roundTrip) })
-	if outOfTime || b.hasWaits() {
+	waitNeedsClaim := b.hasWaits() && b.stored.needsClaim()
+	if outOfTime || waitNeedsClaim {
 		b.refuse(tokensThen, 0, now)
 	}
 	if !b.hasWaits() {
