@@ -47,6 +47,9 @@ func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
 		cluster := servertest.One(t)
 		sh := &shell{t, cluster.Endpoints()[0]}
 		sh.must("", "quota", "set", "a/", "1MiB")
+		// A stopping worker can release its shards in the write that stores the dead letter. With one shard and a long error,
+		// that write still needs space.
+		sh.must("", "queue", "create", "mail", "--shards=1", "--namespace=a/")
 		sh.must("", "queue", "push", "mail", "job", "--namespace=a/")
 		running, started := context.WithCancel(t.Context())
 		full := make(chan struct{})
@@ -54,7 +57,7 @@ func TestQueueWorkStopsWaitingForSpaceAfterItsDrain(t *testing.T) {
 		handler := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			started()
 			<-full
-			w.WriteHeader(http.StatusUnprocessableEntity) // its dead letter needs space
+			http.Error(w, strings.Repeat("x", 500), http.StatusUnprocessableEntity) // makes a dead letter
 		})}
 		go func() { _ = handler.Serve(l) }() // it ends with Close
 		defer handler.Close()
