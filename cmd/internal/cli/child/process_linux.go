@@ -3,6 +3,7 @@ package child
 import (
 	"bytes"
 	"errors"
+	"iter"
 	"os"
 	"os/exec"
 	"runtime"
@@ -20,6 +21,9 @@ import (
 
 // cldExited is the si_code of a child that has ended without a signal.
 const cldExited = 1
+
+// listingsMax limits how often one search lists the processes. On a busy machine every listing has new ones.
+const listingsMax = 4
 
 // process is a command's process group.
 type process struct {
@@ -183,14 +187,40 @@ func groupRuns(id int) bool { return groupHas(id, runs) }
 
 // groupHas reports whether a group has a process that matches.
 func groupHas(id int, matches func(pid int) bool) bool {
-	return slices.ContainsFunc(allProcesses(), func(pid int) bool {
-		its, err := unix.Getpgid(pid)
-		return err == nil && its == id && matches(pid)
-	})
+	if errors.Is(unix.Kill(-id, 0), unix.ESRCH) { // a search for each group that has ended would delay a stop
+		return false
+	}
+	for pid := range allProcesses() {
+		if its, err := unix.Getpgid(pid); err == nil && its == id && matches(pid) {
+			return true
+		}
+	}
+	return false
 }
 
-// allProcesses returns the ids of the machine's processes.
-func allProcesses() (pids []int) {
+// allProcesses yields the id of each of the machine's processes. It then lists them again, up to listingsMax times in
+// all, and yields the new ones. A process can fork and exit before the loop visits it, so with a single listing the loop
+// would miss both the parent and the child.
+func allProcesses() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		seen := make(map[int]bool)
+		for range listingsMax {
+			started := slices.DeleteFunc(listProcesses(), func(pid int) bool { return seen[pid] })
+			if len(started) == 0 {
+				return
+			}
+			for _, pid := range started {
+				seen[pid] = true
+				if !yield(pid) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// listProcesses returns the ids of the machine's processes.
+func listProcesses() (pids []int) {
 	entries, _ := os.ReadDir("/proc") // without it the others are killed, not waited for
 	for _, e := range entries {
 		if pid, err := strconv.Atoi(e.Name()); err == nil {

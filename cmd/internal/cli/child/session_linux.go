@@ -45,7 +45,7 @@ type member struct {
 // members returns the session's processes that have not ended, each after its parent. A container may have thousands of zombies.
 func (s *session) members() (members []member) {
 	const parent, group, started = 1, 2, 19
-	for _, pid := range allProcesses() {
+	for pid := range allProcesses() {
 		if its, err := unix.Getsid(pid); err != nil || its != s.ID {
 			continue
 		}

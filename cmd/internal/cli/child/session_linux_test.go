@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -163,6 +164,27 @@ func TestKillFindsAnUnknownGroupInASharedSession(t *testing.T) {
 	commandGroups{Own: first.Process.Pid, Session: shared}.kill()
 	awaitExit()
 	require.EqualError(t, first.Wait(), "signal: killed")
+}
+
+func TestSearchFindsTheChildOfAProcessThatEndsMeanwhile(t *testing.T) {
+	t.Parallel()
+	parent := exec.CommandContext(t.Context(), "/bin/sh", "-c", `read searching; sleep 60 &`)
+	parent.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	in, err := parent.StdinPipe()
+	require.NoError(t, err)
+	require.NoError(t, parent.Start())
+	id := parent.Process.Pid
+	forkAndExit := sync.OnceFunc(func() {
+		require.NoError(t, in.Close())
+		clitest.AwaitExit(t, id)
+	})
+	found := groupHas(id, func(pid int) bool {
+		forkAndExit()
+		return runs(pid)
+	})
+	require.NoError(t, unix.Kill(-id, unix.SIGKILL))
+	require.NoError(t, parent.Wait())
+	require.True(t, found)
 }
 
 func TestGroupsOfZombiesAreIgnored(t *testing.T) {
