@@ -206,7 +206,15 @@ func (s *subgroups) terminate() {
 
 // run reports whether one of the groups has a process that has not ended.
 func (s *subgroups) run() bool {
-	return slices.ContainsFunc(s.groups, func(g group) bool { return groupRuns(int(g.Key.ID)) })
+	if len(s.groups) == 0 {
+		return false
+	}
+	for pid := range allProcesses() {
+		if id, err := unix.Getpgid(pid); err == nil && s.has(id) && runs(pid) {
+			return true
+		}
+	}
+	return false
 }
 
 // release leaves the groups running.
