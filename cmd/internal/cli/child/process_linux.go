@@ -187,7 +187,7 @@ func groupRuns(id int) bool { return groupHas(id, runs) }
 
 // groupHas reports whether a group has a process that matches.
 func groupHas(id int, matches func(pid int) bool) bool {
-	if errors.Is(unix.Kill(-id, 0), unix.ESRCH) { // a search for each group that has ended would delay a stop
+	if errors.Is(unix.Kill(-id, 0), unix.ESRCH) { // a search for each empty group would delay a stop
 		return false
 	}
 	for pid := range allProcesses() {

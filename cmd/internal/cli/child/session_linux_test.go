@@ -187,6 +187,24 @@ func TestSearchFindsTheChildOfAProcessThatEndsMeanwhile(t *testing.T) {
 	require.True(t, found)
 }
 
+func TestSubgroupsRunUntilAllAreZombies(t *testing.T) {
+	t.Parallel()
+	var s subgroups
+	for range 2 {
+		leader := exec.CommandContext(t.Context(), "sleep", "60")
+		leader.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		require.NoError(t, leader.Start())
+		t.Cleanup(func() { _ = leader.Wait() })
+		s.groups = append(s.groups, group{Key: groupKey{ID: int64(leader.Process.Pid)}})
+	}
+	for _, g := range s.groups {
+		require.True(t, s.run())
+		require.NoError(t, unix.Kill(int(g.Key.ID), unix.SIGKILL))
+		clitest.AwaitExit(t, int(g.Key.ID))
+	}
+	require.False(t, s.run())
+}
+
 func TestGroupsOfZombiesAreIgnored(t *testing.T) {
 	t.Parallel()
 	g, lines := script(t, `timeout 60 true & echo $$; echo $!; exec sleep 60`) // sleep reaps no child
