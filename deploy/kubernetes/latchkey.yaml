@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/component: member
     app.kubernetes.io/instance: latchkey
     app.kubernetes.io/name: latchkey
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   maxUnavailable: 1
   selector:
@@ -34,7 +34,7 @@ metadata:
     app.kubernetes.io/component: member
     app.kubernetes.io/instance: latchkey
     app.kubernetes.io/name: latchkey
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # members have to find each other before any of them is ready
@@ -53,7 +53,7 @@ metadata:
     app.kubernetes.io/component: member
     app.kubernetes.io/instance: latchkey
     app.kubernetes.io/name: latchkey
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   selector: {app: latchkey}
   ports:
@@ -68,7 +68,7 @@ metadata:
     app.kubernetes.io/component: member
     app.kubernetes.io/instance: latchkey
     app.kubernetes.io/name: latchkey
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   serviceName: latchkey-peers
   replicas: 3
@@ -102,7 +102,7 @@ spec:
                 matchLabels: {app: latchkey}
       containers:
         - name: latchkey
-          image: latchkey:0.8.0
+          image: latchkey:0.9.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -94,6 +94,14 @@ var releasedLinks = map[string][]string{
 	"docs/security.md":          {"roles-for-one-name"},
 	"docs/signals.md":           nil,
 	"docs/tutorial-go.md":       nil,
+	// The documentation of packages in 0.8.0.
+	"docs/concepts.md":             nil,
+	"docs/internals/benchmarks.md": nil,
+	"docs/internals/decisions.md":  nil,
+	"docs/internals/proofs.md":     nil,
+	"docs/performance.md":          nil,
+	"docs/porting.md":              nil,
+	"docs/server.md":               {"admission-control", "changes-of-members", "corrupt-data", "tokens"},
 }
 
 func TestReleasedLinksResolve(t *testing.T) {
