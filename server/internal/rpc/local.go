@@ -116,6 +116,7 @@ type localStream struct {
 	down       chan mem.BufferSlice
 	halfClose  sync.Once
 	halfClosed chan struct{} // closed when the caller has sent all
+	sendErr    error         // what the handler receives then; set before halfClosed
 	done       chan struct{} // closed when the handler has returned
 	err        error         // of the handler; set before done
 
@@ -140,8 +141,16 @@ func (s *localStream) Trailer() metadata.MD         { return nil }
 func (s *localStream) Context() context.Context     { return s.ctx }
 
 func (s *localStream) CloseSend() error {
-	s.halfClose.Do(func() { close(s.halfClosed) })
+	s.AbortSend(io.EOF)
 	return nil
+}
+
+// AbortSend implements web.AbortableStream.
+func (s *localStream) AbortSend(err error) {
+	s.halfClose.Do(func() {
+		s.sendErr = err
+		close(s.halfClosed)
+	})
 }
 
 func (s *localStream) SendMsg(m any) error {
@@ -205,7 +214,7 @@ func (s *localServerStream) RecvMsg(m any) error {
 	case b := <-s.caller.up:
 		return decode(b, m)
 	case <-s.caller.halfClosed: // up has no buffer, so everything sent before has been received
-		return io.EOF
+		return s.caller.sendErr
 	case <-s.ctx.Done():
 		return statusOf(s.ctx.Err()).Err()
 	}

@@ -31,11 +31,7 @@ func TestEveryPath(t *testing.T) {
 				for name := range strings.FieldsSeq(names) {
 					path := strings.ReplaceAll(prefix+"/"+folder+"/"+name, "//", "/")
 					status, answer, _ := a.do("POST", path, `[]`, "Grpc-Timeout", "20m")
-					want := 400
-					if name == "watch" || path == prefix+"/lease/keepalive" { // the reader of a stream has no status to give
-						want = map[bool]int{true: 504, false: 200}[name == "watch"]
-					}
-					require.Equal(t, want, status, "%s: %s", path, answer)
+					require.Equal(t, 400, status, "%s: %s", path, answer)
 					status, _, _ = a.do("POST", path+"x", `[]`)
 					require.Equal(t, 404, status, "%sx", path)
 				}

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -37,11 +36,13 @@ const (
 	requestBytes = 32 << 10
 	// drainMax is how much is read of a body that is too large before it is refused.
 	drainMax = 16 << 20
+	// drainTimeout bounds the time for which the rest of a refused stream is read.
+	drainTimeout = time.Second
 )
 
 // Gateway configures the JSON gateway. Conn, MaxRequestBytes and Memory are required.
 type Gateway struct {
-	// Conn calls the services, within the process.
+	// Conn calls the services, within the process. Its streams implement [AbortableStream].
 	Conn grpc.ClientConnInterface
 	// MaxRequestBytes is the bound of one request. Its JSON may take twice as much.
 	MaxRequestBytes int
@@ -50,6 +51,12 @@ type Gateway struct {
 	Memory func(ctx context.Context, token string) (context.Context, Memory)
 	// NeedsUsers reports whether requests need a user now; nil: never.
 	NeedsUsers func() bool
+}
+
+// AbortableStream is a stream whose caller can end its requests with an error.
+type AbortableStream interface {
+	// AbortSend is CloseSend, but after the requests so far the service receives err in place of io.EOF.
+	AbortSend(err error)
 }
 
 // Memory is what one request holds.
@@ -155,7 +162,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	if streaming[r.URL.Path] {
-		r.Body = newDocuments(r.Body, g.limit, nil)
+		r, _ = withDocuments(r, g.limit, nil)
 	}
 	g.mux.ServeHTTP(w, r)
 }
@@ -228,9 +235,14 @@ func (g *gateway) stream(w http.ResponseWriter, r *http.Request, memory Memory) 
 	}
 	rc := http.NewResponseController(w)
 	_ = rc.EnableFullDuplex()
-	body := newDocuments(r.Body, g.limit, memory)
-	r.Body = body
+	r, body := withDocuments(r, g.limit, memory)
 	g.mux.ServeHTTP(w, r)
+	if r.ProtoMajor == 1 && body.failed.Load() {
+		// A client that reads only after it has sent everything would see a broken connection in place of the error.
+		_ = rc.Flush()
+		_ = rc.SetReadDeadline(time.Now().Add(drainTimeout))
+		_, _ = io.CopyN(io.Discard, body.r, drainMax)
+	}
 	if !body.ended.Load() { // whoever still reads it is not waited for
 		_ = rc.SetReadDeadline(time.Unix(1, 0))
 	}
@@ -259,44 +271,6 @@ func (m *lockedMemory) close() {
 	_ = m.Memory.Resize(0, 0) // less is never refused
 }
 
-// documents is a body of several JSON documents. One goroutine reads it, with a decoder that calls next.
-type documents struct {
-	r           io.ReadCloser
-	left, limit int64
-	ended       atomic.Bool
-
-	memory Memory // nil if the whole body is paid for
-	// The decoder keeps its buffer, so the largest document is charged until the end.
-	parts, mostBytes, mostParts int64
-}
-
-func newDocuments(r io.ReadCloser, limit int64, memory Memory) *documents {
-	return &documents{r: r, left: limit, limit: limit, memory: memory}
-}
-
-func (d *documents) Close() error { return d.r.Close() }
-
-func (d *documents) Read(p []byte) (int, error) {
-	if d.left <= 0 {
-		return 0, rpctypes.ErrGRPCRequestTooLarge
-	}
-	n, err := d.r.Read(p[:min(int64(len(p)), d.left)])
-	d.left -= int64(n)
-	if err != nil {
-		d.ended.Store(true)
-	}
-	if d.parts += countParts(p[:n]); d.memory != nil && (d.limit-d.left > d.mostBytes || d.parts > d.mostParts) {
-		d.mostBytes, d.mostParts = max(d.mostBytes, d.limit-d.left), max(d.mostParts, d.parts)
-		if err := d.memory.Resize(textWeight*d.mostBytes, d.mostParts); err != nil {
-			return 0, err
-		}
-	}
-	return n, err
-}
-
-// next notes that a document was complete.
-func (d *documents) next() { d.left, d.parts = d.limit, 0 }
-
 // address is a client's as net/http tells it.
 type address string
 
@@ -311,7 +285,7 @@ func (c quietConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method str
 	if err != nil {
 		return nil, err
 	}
-	return quietStream{s}, nil
+	return quietStream{ClientStream: s, body: documentsOf(ctx)}, nil
 }
 
 // quietWriter never fails: a request whose client takes no answer is cancelled instead. The runtime would write each such
@@ -338,7 +312,28 @@ func (w *quietWriter) FlushError() error {
 	return nil
 }
 
-type quietStream struct{ grpc.ClientStream }
+// quietStream reports the errors of a stream to its client, if that is still there, and none to the process's log.
+type quietStream struct {
+	grpc.ClientStream
+	body *documents // nil if the body is a single request
+}
+
+func (s quietStream) SendMsg(m any) error {
+	err := s.ClientStream.SendMsg(m)
+	if s.body != nil && status.Code(err) == codes.ResourceExhausted {
+		s.body.fail(s.body.invalid("it is larger than --max-request-bytes allows: %s", status.Convert(err).Message()))
+		return nil
+	}
+	return err
+}
+
+func (s quietStream) CloseSend() error {
+	if s.body == nil || s.body.err == nil || s.Context().Err() != nil {
+		return s.ClientStream.CloseSend()
+	}
+	s.ClientStream.(AbortableStream).AbortSend(s.body.err)
+	return nil
+}
 
 func (s quietStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)

@@ -282,7 +282,8 @@ func TestBounds(t *testing.T) {
 		require.Equal(t, 10_000, strings.Count(answer, "\n"))
 		status, answer, _ = a.do("POST", "/v3/lease/keepalive", `{"ID":7}`+strings.Repeat(" ", 30_000)+`{"ID":7}`)
 		require.Equal(t, 200, status)
-		require.Equal(t, 1, strings.Count(answer, "\n"))
+		require.Equal(t, 1, strings.Count(answer, `{"result":`))
+		require.Contains(t, answer, "request 2 of the stream is invalid")
 	})
 }
 
@@ -344,9 +345,12 @@ func TestShortStreamKeepsConnection(t *testing.T) {
 			dials.Add(1)
 			return memnet.DialContext(ctx, network, addr)
 		}
-		for _, body := range []string{`{"ID":"7"}`, "nope" + strings.Repeat("x", 20_000), `{"ID":"7"}`} {
-			status, answer, _ := a.do("POST", "/v3/lease/keepalive", body)
-			require.Equal(t, http.StatusOK, status, answer)
+		for _, c := range []struct {
+			body   string
+			status int
+		}{{`{"ID":"7"}`, 200}, {"nope" + strings.Repeat("x", 20_000), 400}, {`{"ID":"7"}`, 200}} {
+			status, answer, _ := a.do("POST", "/v3/lease/keepalive", c.body)
+			require.Equal(t, c.status, status, answer)
 		}
 		require.EqualValues(t, 1, dials.Load())
 	})

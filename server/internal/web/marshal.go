@@ -100,21 +100,14 @@ func plain[T errorBody | map[string]streamError | Versions](v T) []byte {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }
 
-// NewDecoder implements runtime.Marshaler. It tells a body of several documents where one ends. The first that can not be
-// read is the end of them: the runtime would only write the reason, with parts of the document, to the process's log.
+// NewDecoder implements runtime.Marshaler. The body of a stream keeps the errors to itself: see [documents].
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	d := m.JSONPb.NewDecoder(r)
 	body, ok := r.(*documents)
 	if !ok {
 		return d
 	}
-	return runtime.DecoderFunc(func(v any) error {
-		if d.Decode(v) != nil {
-			return io.EOF
-		}
-		body.next()
-		return nil
-	})
+	return runtime.DecoderFunc(func(v any) error { return body.decode(d, v) })
 }
 
 // writeError answers a request with an error.
