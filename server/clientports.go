@@ -122,7 +122,9 @@ func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 			Server: rpcresult.EtcdVersion, Cluster: rpcresult.EtcdClusterVersion, Storage: rpcresult.EtcdStorageVersion,
 		},
 		Loaded: s.loaded, Ready: s.ready,
-		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
+		// Until the member has joined, it may not have applied the entry that enables users.
+		IsRoot: func(ctx context.Context) bool { return isClosed(s.ready) && s.api.guard.IsRoot(ctx) },
+		Hosts:  s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {
 		cfg.Gateway = &web.Gateway{

@@ -161,7 +161,8 @@ type Audit struct {
 // Web configures what the member serves over plain HTTP besides gRPC: the JSON
 // gateway, health, version and metrics.
 type Web struct {
-	// ListenMetricsURLs are more addresses for metrics and health alone.
+	// ListenMetricsURLs are more addresses for metrics and health alone. They
+	// need no login, and their metrics name users and prefixes.
 	ListenMetricsURLs []string
 	// ListenClientHTTPURLs, if not empty, take all plain HTTP off the
 	// ListenClientURLs, which then serve gRPC only.
@@ -172,7 +173,9 @@ type Web struct {
 	// Default: none but the page's own.
 	CORS []string
 	// HostWhitelist lists the host names that HTTP requests may use on a
-	// listener without TLS; "*" for all. Default "*".
+	// listener without TLS, besides localhost and IP addresses; "*" for all.
+	// By default, browsers may use no other name, and other clients any.
+	// On ListenMetricsURLs, the list restricts only browsers.
 	HostWhitelist []string
 	// ExtensiveMetrics adds histograms for each gRPC method.
 	ExtensiveMetrics bool

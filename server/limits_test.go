@@ -475,7 +475,7 @@ func TestOneUserLeavesWatchesAndLeasesForAnother(t *testing.T) {
 		require.Equal(t, client.AccountUsage{User: "u", MemoryBytes: largest.MemoryBytes, Watches: 16, Leases: 8, Refusals: 3}, largest)
 		require.Positive(t, largest.MemoryBytes)
 		require.Empty(t, accounts("u", userPassword))
-		require.Contains(t, scrape(s.ctx, t, endpoint), `latchkey_account_leases{user="u"} 8`)
+		require.Contains(t, scrape(s.root, t, endpoint), `latchkey_account_leases{user="u"} 8`)
 		require.Equal(t, 4, takeWatches(s.root, t, conn))
 
 		cluster.Stop(0)
@@ -488,9 +488,12 @@ func TestOneUserLeavesWatchesAndLeasesForAnother(t *testing.T) {
 	})
 }
 
+// scrape returns /metrics, with the login that ctx has for gRPC.
 func scrape(ctx context.Context, t *testing.T, endpoint string) string {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+endpoint+"/metrics", nil)
 	require.NoError(t, err)
+	md, _ := metadata.FromOutgoingContext(ctx)
+	r.Header["Authorization"] = md.Get("token")
 	resp, err := server.HTTPClient().Do(r)
 	require.NoError(t, err)
 	defer resp.Body.Close()

@@ -1,15 +1,19 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -45,6 +49,33 @@ func TestLatencyHistogramsOfEtcd(t *testing.T) {
 			require.Contains(t, metrics, "\n"+line+"\n")
 		}
 		require.Contains(t, metrics, "\netcd_server_slow_read_indexes_total ")
+	})
+}
+
+func TestClientPortNamesTenantsOnlyToRoot(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		ctx := testContext(t)
+		endpoint := cluster.Endpoints()[0]
+		require.NoError(t, server.AwaitClusterVersion(ctx, cluster.Member(0), release.Current.ClusterVersion))
+		require.NoError(t, cluster.Client().SetQuota(ctx, "tenant/", 1000))
+		require.Contains(t, scrape(ctx, t, endpoint), `{prefix="tenant/"}`, "without users")
+
+		s := secure(t, cluster)
+		_, err := pb.NewLeaseClient(server.Connect(t, endpoint)).LeaseGrant(s.user, &pb.LeaseGrantRequest{TTL: 600})
+		require.NoError(t, err)
+		for name, caller := range map[string]context.Context{
+			"no login": ctx, "a user": s.user, "an invalid token": metadata.AppendToOutgoingContext(ctx, "token", "guess"),
+		} {
+			metrics := scrape(caller, t, endpoint)
+			require.NotRegexp(t, `tenant/|[{,](user|prefix)=`, metrics, name)
+			require.Contains(t, metrics, "\netcd_server_has_leader 1\n", name)
+			require.Contains(t, metrics, "\nlatchkey_prefix_quota_refusals_total 0\n", name)
+		}
+		metrics := scrape(s.root, t, endpoint)
+		require.Contains(t, metrics, `latchkey_prefix_quota_limit_bytes{prefix="tenant/"} 1000`)
+		require.Contains(t, metrics, `latchkey_account_leases{user="u"} 1`)
 	})
 }
 

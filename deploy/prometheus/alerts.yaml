@@ -1,5 +1,6 @@
 # Alerts on the metrics of members, which have etcd's names: rules for etcd work as well. The job is called latchkey; each
 # of its targets is a member's /metrics. alerts_test.yaml has the unit tests.
+# If the cluster has authentication, scrape --listen-metrics-urls: LatchkeyPrefixNearQuota needs series that the client port hides.
 #
 # Conditions that have the same remedy are one alert. Each gets its own value of the label "symptom", because "or" keeps
 # only the first of two series with the same labels. "for" is that of the most urgent one; the others look further back.

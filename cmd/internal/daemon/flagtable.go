@@ -108,7 +108,7 @@ var operationFlags = []flagGroup{
 			into(parseInverted, func(c *server.Config) *bool { return &c.Web.DisableGateway })},
 		{"cors", "ORIGIN,...", "none", "origins whose pages may call the gateway; * for all",
 			into(parseList, func(c *server.Config) *[]string { return &c.Web.CORS })},
-		{"host-whitelist", "HOST,...", "*", "host names that plain HTTP requests may use without TLS",
+		{"host-whitelist", "HOST,...", "", "host names for HTTP without TLS; * for all; if unset, only browsers are checked",
 			into(parseList, func(c *server.Config) *[]string { return &c.Web.HostWhitelist })},
 		{"metrics", "basic|extensive", "basic", "extensive adds histograms for each gRPC method",
 			into(parseMetrics, func(c *server.Config) *bool { return &c.Web.ExtensiveMetrics })},

@@ -54,7 +54,7 @@ type Metrics struct {
 // New returns the metrics of a member that has not loaded its data yet.
 func New(cfg Config) *Metrics {
 	m := &Metrics{cfg: cfg}
-	m.Web = web.NewMetrics(m.collect)
+	m.Web = web.NewMetrics(m.collect, m.collectTenants)
 	m.Latencies = newLatencies(m.Web)
 	diskBuckets := web.Doubling(0.001, 14) // as in etcd: 1 ms to 8 s
 	m.WALSync = m.Web.Histograms("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.",
@@ -100,7 +100,14 @@ func (m *Metrics) CountLeases(events []state.LeaseEvent) {
 	}
 }
 
-// collect reports the values of one scrape.
+// collectTenants reports the values of one scrape that name a user or a prefix.
+func (m *Metrics) collectTenants(e web.Emitter) {
+	if p := m.parts.Load(); p != nil {
+		p.collectTenants(e)
+	}
+}
+
+// collect reports the other values, which need no login.
 func (m *Metrics) collect(e web.Emitter) {
 	e.Gauge("latchkey_build_info", "The version of Latchkey that the member runs.", 1, "version", release.Version)
 	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.",
@@ -120,7 +127,6 @@ func (m *Metrics) collect(e web.Emitter) {
 	e.Counter("etcd_debugging_lease_revoked_total", "Leases that have ended.", float64(m.leasesRevoked.Load()))
 	p.collectRaft(e, m.slowApplies.Load())
 	p.collectStore(e)
-	p.collectQuotas(e)
 	p.collectWatches(e)
 	p.collectPeers(e)
 	p.collectClients(e)

@@ -120,6 +120,7 @@ func (p *Parts) collectStore(e web.Emitter) {
 	e.Gauge("latchkey_live_bytes", "What counts against the quota.", float64(size.Live))
 	e.Gauge("latchkey_history_bytes", "Versions that are not current.", float64(size.History))
 	e.Gauge("latchkey_leases", "Leases.", float64(leases))
+	e.Counter("latchkey_prefix_quota_refusals_total", "Writes in the cluster that the quota of a prefix refused.", float64(counts.QuotaRefusals))
 	for _, kind := range []string{"NOSPACE", "CORRUPT"} {
 		raised := 0.0
 		for _, a := range p.Alarms.List() {
@@ -182,12 +183,6 @@ func (p *Parts) collectClients(e web.Emitter) {
 	e.Gauge("latchkey_response_memory_bytes", "Memory that calls hold, from the request until the response is sent.", float64(budget.CallBytes))
 	e.Gauge("latchkey_stream_memory_bytes", "Memory that open streams, watches and waiting calls hold.", float64(budget.StreamBytes))
 	e.Counter("latchkey_responses_refused_total", "Calls, streams, watches and leases that admission control refused.", float64(budget.Refusals))
-	for _, a := range p.Budget.Largest() {
-		e.Gauge("latchkey_account_memory_bytes", "Memory that each of the largest accounts holds.", float64(a.MemoryBytes), "user", a.User)
-		e.Gauge("latchkey_account_watches", "Watches of each of the largest accounts.", float64(a.Watches), "user", a.User)
-		e.Gauge("latchkey_account_leases", "Leases of each of the largest accounts, in the cluster.", float64(a.Leases), "user", a.User)
-		e.Counter("latchkey_account_refusals_total", "Refusals of each of the largest accounts.", float64(a.Refusals), "user", a.User)
-	}
 	e.Counter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.", float64(c.BytesReceived))
 	e.Counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.", float64(c.BytesSent))
 	e.Gauge("latchkey_client_connections", "Connections of clients.", float64(c.Connections))
@@ -204,14 +199,19 @@ func (p *Parts) collectClients(e web.Emitter) {
 	}
 }
 
-func (p *Parts) collectQuotas(e web.Emitter) {
+// collectTenants reports every series that names a user or a prefix.
+func (p *Parts) collectTenants(e web.Emitter) {
+	for _, a := range p.Budget.Largest() {
+		e.Gauge("latchkey_account_memory_bytes", "Memory that each of the largest accounts holds.", float64(a.MemoryBytes), "user", a.User)
+		e.Gauge("latchkey_account_watches", "Watches of each of the largest accounts.", float64(a.Watches), "user", a.User)
+		e.Gauge("latchkey_account_leases", "Leases of each of the largest accounts, in the cluster.", float64(a.Leases), "user", a.User)
+		e.Counter("latchkey_account_refusals_total", "Refusals of each of the largest accounts.", float64(a.Refusals), "user", a.User)
+	}
 	for _, q := range p.Store.Quotas() {
 		label := prefixLabel(q.Prefix)
 		e.Gauge("latchkey_prefix_quota_used_bytes", "What counts against the quota of a prefix.", float64(q.Used), "prefix", label)
 		e.Gauge("latchkey_prefix_quota_limit_bytes", "Quota of a prefix.", float64(q.Limit), "prefix", label)
 	}
-	refusals := p.Store.Totals().Counts.QuotaRefusals
-	e.Counter("latchkey_prefix_quota_refusals_total", "Writes in the cluster that the quota of a prefix refused.", float64(refusals))
 }
 
 // prefixLabel returns a label value of its own for each prefix. One that is not UTF-8, or two that are equal, would fail the scrape.

@@ -2,7 +2,6 @@ package web
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,9 +12,8 @@ const gatewayPrefix = "/v3/"
 
 var oldPrefixes = []string{"/v3beta/", "/v3alpha/"}
 
-// access decides who may ask, before anything is served.
+// access refuses pages of other origins, and certificates in place of a login.
 type access struct {
-	hosts   []string
 	origins []string
 	foreign *http.CrossOriginProtection // nil if all origins are allowed
 	users   func() bool                 // whether requests need a user; nil: no
@@ -23,7 +21,7 @@ type access struct {
 }
 
 func newAccess(cfg Config, users func() bool, next http.Handler) (*access, error) {
-	a := &access{hosts: cfg.Hosts, origins: cfg.Origins, users: users, next: next}
+	a := &access{origins: cfg.Origins, users: users, next: next}
 	if slices.Contains(a.origins, "*") {
 		return a, nil
 	}
@@ -45,13 +43,7 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			r.URL.Path, r.URL.RawPath = gatewayPrefix+rest, ""
 		}
 	}
-	if r.TLS == nil {
-		if host := hostname(r.Host); !a.knows(host) {
-			http.Error(w, fmt.Sprintf("The host name %q is not allowed without TLS. Use TLS, or list the name with --host-whitelist.", host),
-				http.StatusMisdirectedRequest)
-			return
-		}
-	} else if strings.HasPrefix(r.URL.Path, gatewayPrefix) && a.users != nil && named(r) && a.users() {
+	if r.TLS != nil && strings.HasPrefix(r.URL.Path, gatewayPrefix) && a.users != nil && named(r) && a.users() {
 		http.Error(w, certificateText, http.StatusBadRequest)
 		return
 	}
@@ -80,18 +72,6 @@ func (a *access) allowOrigin(w http.ResponseWriter, r *http.Request) {
 	h.Set("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE")
 	h.Set("Access-Control-Allow-Origin", origin)
 	h.Set("Access-Control-Allow-Headers", "accept, content-type, authorization")
-}
-
-func (a *access) knows(host string) bool {
-	return len(a.hosts) == 0 || slices.Contains(a.hosts, "*") || slices.Contains(a.hosts, host)
-}
-
-func hostname(hostport string) string {
-	host, _, err := net.SplitHostPort(hostport)
-	if err != nil {
-		return hostport
-	}
-	return host
 }
 
 // named reports whether the client has shown a verified certificate with a common name.

@@ -26,13 +26,13 @@ func TestCertificateIsNoUser(t *testing.T) {
 		{"/health", "alice", true, 204},
 	} {
 		served := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
-		// Over TLS every host name will do.
-		a, err := newAccess(Config{Hosts: []string{"other.example"}}, func() bool { return c.users }, served)
+		a, err := newAccess(Config{}, func() bool { return c.users }, served)
 		require.NoError(t, err)
 		r := httptest.NewRequest(http.MethodPost, c.path, nil)
 		r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: c.name}}}}}
 		w := httptest.NewRecorder()
-		a.ServeHTTP(w, r)
+		// Over TLS every host name will do.
+		hostCheck{listed: []string{"other.example"}, allClients: true, next: a}.ServeHTTP(w, r)
 		require.Equal(t, c.want, w.Code, c)
 		if c.want == 400 {
 			require.Equal(t, certificateText+"\n", w.Body.String())

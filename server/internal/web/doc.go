@@ -10,11 +10,16 @@
 // kind look for their field. An error on a stream has the fields of both as well. A stream is one JSON document a line,
 // and each is flushed when it is there.
 //
-// # Who may ask
+// A request of a stream that cannot be read ends that stream with InvalidArgument, after the responses to the requests
+// before it. If there are none, the HTTP status is 400.
 //
-// A listener without TLS can be told by which host names it may be asked, so that a web page can not reach it under a
-// name of its own (DNS rebinding). A page of another origin gets no answer, and changes nothing, unless the origin is
-// listed. A certificate's common name is not a user here: whoever shows one while users are needed is told so.
+// # Access
+//
+// Without TLS, a browser's request under a foreign host name is refused, on every route: see hostCheck. A page of another
+// origin gets no response, and changes nothing, unless the origin is listed. A certificate's common name is not a user
+// here: while users are needed, the gateway refuses a client that presents one.
+//
+// The series that name users and prefixes are on a metrics listener. A client port serves them only to root.
 //
 // # Bounds
 //

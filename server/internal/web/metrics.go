@@ -1,17 +1,20 @@
 package web
 
 import (
+	"context"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"google.golang.org/grpc/metadata"
 )
 
 // Metrics are what one member tells a monitoring system. They are in a registry of their own: a process may run several
 // members.
 type Metrics struct {
 	registry *prometheus.Registry
+	tenants  *prometheus.Registry // the series that name a user or a prefix
 	checks   *prometheus.CounterVec
 	state    *prometheus.GaugeVec
 	success  prometheus.Counter
@@ -21,11 +24,12 @@ type Metrics struct {
 // Histogram counts durations, in seconds.
 type Histogram interface{ Observe(seconds float64) }
 
-// NewMetrics returns metrics of which collect tells all that it can tell when it is asked. It is called for each scrape,
-// by several goroutines at once if need be.
-func NewMetrics(collect func(Emitter)) *Metrics {
+// NewMetrics returns metrics that call two functions for the values of a scrape, possibly from several goroutines at once.
+// collectTenants reports the series that name a user or a prefix, and collect all others.
+func NewMetrics(collect, collectTenants func(Emitter)) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
+		tenants:  prometheus.NewRegistry(),
 		checks: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "etcd_server_healthchecks_total", Help: "Health checks, by result.",
 		}, []string{"type", "name", "status"}),
@@ -37,6 +41,7 @@ func NewMetrics(collect func(Emitter)) *Metrics {
 	}
 	m.registry.MustRegister(m.checks, m.state, m.success, m.failures, scraped(collect),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.tenants.MustRegister(scraped(collectTenants))
 	return m
 }
 
@@ -53,13 +58,32 @@ func (m *Metrics) Histograms(name, help string, bounds []float64, labels ...stri
 	return func(values ...string) Histogram { return v.WithLabelValues(values...) }
 }
 
-func (m *Metrics) handler() http.Handler {
-	return promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
+// completeHandler serves all series.
+func (m *Metrics) completeHandler() http.Handler {
+	return m.handler(prometheus.Gatherers{m.registry, m.tenants})
+}
+
+// clientHandler serves all series to root. Other callers, also those with an invalid token, get none that names a tenant.
+func (m *Metrics) clientHandler(isRoot func(context.Context) bool) http.Handler {
+	complete := m.completeHandler()
+	public := m.handler(m.registry)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx := r.Context()
+		if isRoot(metadata.NewIncomingContext(ctx, token(ctx, r))) {
+			complete.ServeHTTP(w, r)
+			return
+		}
+		public.ServeHTTP(w, r)
+	})
+}
+
+func (m *Metrics) handler(series prometheus.Gatherer) http.Handler {
+	return promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(series, promhttp.HandlerOpts{
 		MaxRequestsInFlight: scrapesMax,
 	}))
 }
 
-// scrapesMax bounds the scrapes of a member that are under way; more are answered with 503.
+// scrapesMax bounds the scrapes that one handler serves at once; more get 503.
 const scrapesMax = 16
 
 func (m *Metrics) countHealth(ok bool) {

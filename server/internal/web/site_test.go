@@ -34,6 +34,26 @@ func TestHosts(t *testing.T) {
 	})
 }
 
+func TestPageUnderAForeignHostNameIsRefused(t *testing.T) {
+	eachProtocol(t, func(t *testing.T, http2 bool) {
+		a := newAsker(t, http2, func(c *server.Config) { c.Web.Pprof = true })
+		const host = "page.example:2379"
+		for _, path := range []string{"/v3/kv/put", "/v3beta/kv/put", "/v3/watch"} {
+			status, response, _ := a.do("POST", path, `{"key":"YQ=="}`, "Host", host, "Origin", "http://"+host)
+			require.Equal(t, 421, status, path)
+			require.Contains(t, response, `"page.example"`)
+			require.Contains(t, response, "--host-whitelist")
+		}
+		for _, path := range []string{"/metrics", "/version", "/health", "/debug/vars", "/debug/pprof/heap"} {
+			status, _, _ := a.do("GET", path, "", "Host", host, "User-Agent", "Mozilla/5.0 (X11) Gecko/20100101 Firefox/140.0")
+			require.Equal(t, 421, status, path)
+		}
+		status, response, _ := a.do("POST", "/v3/kv/range", `{"key":"YQ=="}`, "Host", host)
+		require.Equal(t, 200, status, "a client that is no browser")
+		require.NotContains(t, response, "kvs")
+	})
+}
+
 // TestOrigins has requests as browsers make them for pages of other origins.
 func TestOrigins(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

@@ -22,7 +22,7 @@ type Node interface {
 	Commits(ctx context.Context) error
 }
 
-// Config configures the site. Node, Metrics, Logger, Loaded and Ready are required.
+// Config configures the site. Node, Metrics, IsRoot, Logger, Loaded and Ready are required.
 type Config struct {
 	Node    Node
 	Metrics *Metrics
@@ -32,10 +32,13 @@ type Config struct {
 	Ready    <-chan struct{}
 	// Gateway configures the JSON gateway; nil switches it off.
 	Gateway *Gateway
-	// Hosts are the host names by which the site may be asked without TLS; empty or "*": all.
+	// Hosts are the host names that requests without TLS may use, besides localhost and addresses; "*": all.
+	// If it is empty, and always on a metrics listener, only browsers are checked.
 	Hosts []string
 	// Origins are those whose pages may use the gateway; "*": all. Empty: none but a page's own.
 	Origins []string
+	// IsRoot reports whether the token in the incoming metadata of ctx may see the series that name users and prefixes.
+	IsRoot func(ctx context.Context) bool
 	// Pprof serves Go's profiles under /debug/pprof.
 	Pprof bool
 	// Handlers are further routes, by http.ServeMux pattern. They are served once Loaded is closed.
@@ -46,10 +49,10 @@ type Config struct {
 // New returns the site, which a client port serves, and its part for a metrics listener: metrics and health.
 func New(cfg Config) (site, monitoring http.Handler, _ error) {
 	full, small := http.NewServeMux(), http.NewServeMux()
-	for _, mux := range []*http.ServeMux{full, small} {
-		mux.Handle("/metrics", cfg.Metrics.handler())
-		handleHealth(mux, cfg)
-	}
+	full.Handle("/metrics", cfg.Metrics.clientHandler(cfg.IsRoot))
+	small.Handle("/metrics", cfg.Metrics.completeHandler())
+	handleHealth(full, cfg)
+	handleHealth(small, cfg)
 	full.HandleFunc("/version", get(func(w http.ResponseWriter, _ *http.Request) { serveVersion(w, cfg) }))
 	full.HandleFunc("/debug/vars", get(serveVars))
 	if cfg.Pprof {
@@ -70,7 +73,12 @@ func New(cfg Config) (site, monitoring http.Handler, _ error) {
 		}
 	}
 	a, err := newAccess(cfg, users, full)
-	return a, small, err
+	if err != nil {
+		return nil, nil, err
+	}
+	site = hostCheck{listed: cfg.Hosts, origins: cfg.Origins, allClients: len(cfg.Hosts) > 0, next: a}
+	monitoring = hostCheck{listed: cfg.Hosts, origins: cfg.Origins, next: small}
+	return site, monitoring, nil
 }
 
 // handle is mux.Handle with an error in place of its panic, and with 503 until loaded is closed.
