@@ -70,7 +70,7 @@ func (v *visitor) cluster(ctx context.Context, _ request) (clusterPage, error) {
 func (vs *visitors) outage(ctx context.Context, r request, err error) view {
 	known, _ := vs.members.Get(ctx, checkEvery, func() (sampler.Cluster, error) { return sampler.ReadCluster(vs.ctx, vs.base) })
 	vs.mu.Lock()
-	if vs.authEnabled {
+	if vs.authEnabled || vs.conf.RequireLogin {
 		known.Members = nil
 	}
 	vs.mu.Unlock()

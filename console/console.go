@@ -109,13 +109,16 @@
 //
 //   - The Host header must be localhost, a loopback address, or one of [Config.Hosts]. With a public --listen,
 //     `latchkey console` also allows the machine's own name and addresses.
+//   - While the cluster has authentication disabled, visitors need no login. [Config.RequireLogin] refuses them instead.
+//     With a public --listen, `latchkey console` sets it, unless it has --allow-anonymous.
 //   - A forwarded request is refused while Config.Hosts is empty. A request counts as forwarded if it has a header such
 //     as Forwarded, Via, X-Real-IP or X-Forwarded-For, or uses HTTP/1.0, as nginx does by default. A proxy on the same
 //     machine cannot be told from a local browser if it shows none of these signs and sends a loopback address as Host.
 //   - A login session ends after 30 minutes without an open page, or when the password changes. There are at most 64
 //     sessions. The console's own credentials serve a visitor only to show the members during an outage.
 //   - Without a quorum no user can log in, so a visitor without a session sees which endpoints respond. Until the console
-//     has learned that authentication is on, that visitor also sees the members' names and URLs.
+//     has learned that authentication is on, that visitor also sees the members' names and URLs, unless
+//     Config.RequireLogin is set.
 //   - Changes are POSTs, and are refused if they come from another site. Destructive changes ask first. The content
 //     security policy allows no inline script or style, and nothing from another origin.
 //   - Each change is logged as "console action", with the user, address, namespace, parameters (the first 50 ticked
@@ -234,6 +237,9 @@ type Config struct {
 	// client has none, and closes the client. Without Login, the console refuses all
 	// visitors while the cluster has authentication enabled.
 	Login func(user, password string) (*client.Client, error)
+	// RequireLogin refuses all visitors while the cluster has authentication disabled.
+	// Set it if other machines can reach the console, and nothing else checks who they are.
+	RequireLogin bool
 	// LockMetrics are prefixes of the lock names that get their own series at /metrics.
 	LockMetrics []string
 }

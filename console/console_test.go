@@ -127,6 +127,38 @@ func TestHostsAndRemoteAddresses(t *testing.T) {
 	})
 }
 
+func TestRequireLogin(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := servertest.One(t)
+		connect := func(user, password string) (*client.Client, error) {
+			return client.New(client.Config{Endpoints: cluster.Endpoints(), Dialer: memnet.Dial, Username: user, Password: password})
+		}
+		root, err := connect("root", "secret")
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = root.Close() })
+		b := open(t, root, Config{RequireLogin: true, Login: connect})
+		refusesEveryone := func() {
+			b.await("keys", 403)
+			for name := range pages {
+				require.Equal(t, 403, b.status(name), name)
+			}
+			require.Contains(t, b.send(http.MethodGet, "metrics", "").Body.String(), "latchkey auth enable")
+			require.Equal(t, 403, b.post("do?action=key-put&key=new&revision=0", ""))
+			require.False(t, exists(t, root, "new"))
+		}
+		refusesEveryone()
+
+		require.NoError(t, errors.Join(root.AddUser(ctx, "root", "secret"), root.GrantRole(ctx, "root", "root"), root.EnableAuth(ctx)))
+		b.await("keys", 401)
+		require.Equal(t, 303, b.post("login", "user=root&password=secret"))
+		require.Equal(t, 200, b.status("keys"))
+
+		require.NoError(t, root.DisableAuth(ctx))
+		refusesEveryone()
+	})
+}
+
 func TestChangesNeedAConfirmedSameOriginPost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := servertest.One(t).Client()

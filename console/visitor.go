@@ -35,7 +35,9 @@ const (
 var (
 	errLoginNeeded = errors.New("log in first")
 	errNoLogin     = fmt.Errorf("%w: the cluster has authentication enabled, and this console has no Config.Login", client.ErrPermissionDenied)
-	errStopped     = fmt.Errorf("%w: the console is shutting down", client.ErrUnavailable)
+	errNoUsers     = fmt.Errorf("%w: this console requires a login, and the cluster has authentication disabled: "+
+		"run latchkey auth enable, or start the console with --allow-anonymous or without Config.RequireLogin", client.ErrPermissionDenied)
+	errStopped = fmt.Errorf("%w: the console is shutting down", client.ErrUnavailable)
 )
 
 // visitor is one identity in one namespace, with everything that was read on its behalf.
@@ -146,7 +148,7 @@ type visitors struct {
 	logins  chan struct{}               // one password check at a time: each costs the cluster a bcrypt
 
 	mu          sync.Mutex
-	anonymous   *account // nil until authentication is known to be off, and while it is on
+	anonymous   *account // nil until authentication is known to be off, while it is on, and with RequireLogin
 	authEnabled bool     // as last known
 	authAsked   time.Time
 	sessions    map[string]*account
@@ -178,8 +180,9 @@ func (c *Console) visitorOf(ctx context.Context, r *http.Request) (*visitor, err
 func (vs *visitors) find(ctx context.Context, id string) (*visitor, error) {
 	err := vs.check(ctx)
 	vs.mu.Lock()
+	authEnabled := vs.authEnabled
 	a := vs.anonymous
-	if vs.authEnabled {
+	if authEnabled {
 		a = vs.sessions[id]
 	}
 	var v *visitor
@@ -192,6 +195,8 @@ func (vs *visitors) find(ctx context.Context, id string) (*visitor, error) {
 		return nil, errStopped
 	case err != nil:
 		return v, err
+	case v == nil && !authEnabled:
+		return nil, errNoUsers
 	case v == nil && vs.conf.Login == nil:
 		return nil, errNoLogin
 	case v == nil:
@@ -232,7 +237,9 @@ func (vs *visitors) checkAuth() (bool, error) {
 	case enabled && vs.anonymous != nil:
 		vs.ended, vs.anonymous = append(vs.ended, vs.anonymous), nil
 	case !enabled && vs.anonymous == nil:
-		vs.anonymous = newAccount(vs.ctx, vs.base, "", vs.conf)
+		if !vs.conf.RequireLogin {
+			vs.anonymous = newAccount(vs.ctx, vs.base, "", vs.conf)
+		}
 		for id := range vs.sessions {
 			vs.endLocked(id)
 		}

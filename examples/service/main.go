@@ -84,7 +84,7 @@ func configure(args []string, getenv func(string) string, log *slog.Logger) (con
 	admin := f.String("admin-listen", "127.0.0.1:8081", "address of metrics, health checks and the console")
 	cert := f.String("tls-cert", "", "PEM certificate for both addresses")
 	key := f.String("tls-key", "", "its key")
-	hosts := f.String("console-hosts", "", "names under which other machines may open the console, separated by commas")
+	hosts := f.String("console-hosts", "", "names under which other machines may log in to the console, separated by commas")
 	f.DurationVar(&conf.keep, "keep", 24*time.Hour, "how long a shipped order is kept")
 	f.DurationVar(&conf.cleanEvery, "clean-every", time.Minute, "how often the leader deletes old orders")
 	err := f.Parse(args)

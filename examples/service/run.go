@@ -48,11 +48,15 @@ func run(ctx context.Context, conf config, traces trace.TracerProvider) (err err
 	leader := election.New[string](c, "leader")
 
 	// Operators log in to the console as themselves, with their own permissions.
-	ui := console.New(c, console.Config{Hosts: conf.consoleHosts, Login: func(user, password string) (*client.Client, error) {
-		visitor := conf.cluster
-		visitor.Username, visitor.Password = user, password
-		return client.New(visitor)
-	}})
+	ui := console.New(c, console.Config{
+		Hosts:        conf.consoleHosts,
+		RequireLogin: len(conf.consoleHosts) > 0,
+		Login: func(user, password string) (*client.Client, error) {
+			visitor := conf.cluster
+			visitor.Username, visitor.Password = user, password
+			return client.New(visitor)
+		},
+	})
 	defer ui.Close()
 	admin := http.NewServeMux()
 	admin.Handle("/console/", ui)

@@ -42,6 +42,44 @@ func TestConsoleCommand(t *testing.T) {
 	require.Contains(t, errOut, "HOST:PORT")
 }
 
+// No machine has this address, so a console that accepts it fails to listen.
+const unassignedAddress = "--listen=192.0.2.1:2390"
+
+func TestConsoleRefusesAPublicAddressWithoutALogin(t *testing.T) {
+	s := newShell(t)
+	expect := func(want string, args ...string) {
+		t.Helper()
+		code, _, errOut := s.run("", args...)
+		require.NotZero(t, code, args)
+		require.Contains(t, errOut, want, args)
+	}
+	const refused, accepted = "pass --allow-anonymous", "--listen chooses another address"
+	for _, command := range []string{"console", "demo"} {
+		t.Setenv("LATCHKEY_CONSOLE_ALLOW_ANONYMOUS", "")
+		for _, listen := range []string{"--listen=:0", "--listen=0.0.0.0:0", "--listen=[::]:0", unassignedAddress} {
+			expect(refused, command, listen)
+		}
+		expect(accepted, command, unassignedAddress, "--allow-anonymous")
+		t.Setenv("LATCHKEY_CONSOLE_ALLOW_ANONYMOUS", "true")
+		expect(accepted, command, unassignedAddress)
+		expect(refused, command, unassignedAddress, "--allow-anonymous=false")
+		t.Setenv("LATCHKEY_CONSOLE_ALLOW_ANONYMOUS", "maybe")
+		expect(`"maybe" must be true or false`, command, unassignedAddress)
+	}
+
+	t.Setenv("LATCHKEY_CONSOLE_ALLOW_ANONYMOUS", "")
+	expect(refused, "console", unassignedAddress, "--read-only")
+	expect(refused, "console", unassignedAddress, "--user=root:secret")
+	lines, stop := s.begin("console", "--listen=localhost:0")
+	require.Contains(t, consolePage(t, lines, "metrics"), "latchkey_sample_success")
+	require.Zero(t, stop())
+
+	s.must("", "user", "add", "root:secret")
+	s.must("", "user", "grant-role", "root", "root")
+	s.must("", "auth", "enable")
+	expect(accepted, "console", unassignedAddress)
+}
+
 func TestDemoCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	s := newShell(t)

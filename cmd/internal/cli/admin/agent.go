@@ -169,9 +169,9 @@ func listenAgent(ctx context.Context, address string, hasToken bool) (net.Listen
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
 		network, scheme, address = "unix", "unix://", strings.TrimPrefix(path, "//")
 		removeStaleSocket(address)
-	} else if tcp, err := net.ResolveTCPAddr(network, address); err != nil || address == "" {
+	} else if tcp, ok := resolveListen(address); !ok {
 		return nil, "", cmdutil.UsageErrorf("--listen %q must be HOST:PORT or unix://PATH", address)
-	} else if !tcp.IP.IsLoopback() && !hasToken {
+	} else if tcp.public() && !hasToken {
 		return nil, "", cmdutil.UsageErrorf("--listen %q is open to other machines, so it needs --token-file or %s", address, agentTokenVariable)
 	} else {
 		address, conf.Control = tcp.String(), limitUnacknowledged

@@ -13,7 +13,7 @@ import (
 )
 
 func newDemoCommand(a *app) *cobra.Command {
-	var address string
+	var flags consoleFlags
 	c := &cobra.Command{
 		Use:   "demo",
 		Short: "run a cluster, a small fleet and the console, to look around",
@@ -23,7 +23,14 @@ its URL. Break locks and purge queues as you like: the fleet recovers. Ctrl-C st
   latchkey demo --listen=127.0.0.1:8080`,
 		Args: cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			socket, err := listenConsole(address)
+			address, requireLogin, err := a.resolveConsole(flags, c.Flags())
+			if err != nil {
+				return err
+			}
+			if requireLogin {
+				return flags.noLoginError("listen on 127.0.0.1")
+			}
+			socket, err := listenConsole(address.String())
 			if err != nil && !c.Flags().Changed("listen") {
 				socket, err = listenConsole("127.0.0.1:0")
 			}
@@ -39,6 +46,6 @@ its URL. Break locks and purge queues as you like: the fleet recovers. Ctrl-C st
 			return errors.Join(a.serveConsole(c.Context(), socket, console.Config{}), d.Stop())
 		},
 	}
-	c.Flags().StringVar(&address, "listen", defaultConsoleAddress, "where to serve the console, `HOST:PORT`; a free port if the default is taken")
+	flags.addTo(c.Flags(), "where to serve the console, `HOST:PORT`; a free port if the default is taken")
 	return c
 }
