@@ -46,7 +46,10 @@ func TestChartUpgradesLastRelease(t *testing.T) {
 					require.Equal(t, released.at(t, path), current.at(t, path), path)
 				}
 				for _, path := range []string{key, key + ".spec.template"} {
-					require.Subset(t, current.labelsOf(t, path), released.labelsOf(t, path), path)
+					kept := released.labelsOf(t, path)
+					delete(kept, "app.kubernetes.io/version")
+					delete(kept, "helm.sh/chart")
+					require.Subset(t, current.labelsOf(t, path), kept, path)
 				}
 			}
 		})
