@@ -50,6 +50,13 @@ tls:
   # install again.
   existingSecret: ""
 
+# Policies for incoming connections. They have no effect unless the cluster's network plugin enforces them.
+# The peer port admits only the members. The ports for clients and metrics, and the console, admit the release's namespace.
+networkPolicy:
+  enabled: true
+  # Further namespaces that are admitted, such as those of your clients, of Prometheus and of an Ingress controller.
+  namespaces: []
+
 backups:
   # A PersistentVolumeClaim turns on backups. The members share it, so more than one need ReadWriteMany.
   existingClaim: ""
@@ -63,6 +70,9 @@ console:
   enabled: false
   # Also a console that allows changes, on port 2391 of the pod's loopback address, for kubectl port-forward.
   allowChanges: false
+  # Whether the read-only console serves a cluster without users. If not, it exits until you enable authentication.
+  # The default is networkPolicy.enabled.
+  # allowAnonymous: false
   # Names that browsers use besides the Service's, such as that of your Ingress.
   hosts: []
   resources:

@@ -6,10 +6,40 @@
 # volumes. The number of replicas is the number of members in ETCD_INITIAL_CLUSTER. docs/containers.md says how to use TLS,
 # back up, upgrade, replace a member, grow, shrink and restore.
 #
+# The NetworkPolicy admits only pods of the same namespace, if the network plugin enforces policies.
+#
 # Apply a change only while all members are healthy: a rollout restarts a pod even if another is down, and does not consult
 # the PodDisruptionBudget.
 #
 # tests/chart renders this file from deploy/helm with the default values.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: latchkey
+  labels:
+    app: latchkey
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: latchkey
+    app.kubernetes.io/name: latchkey
+    app.kubernetes.io/version: 0.9.0
+spec:
+  podSelector:
+    matchLabels: {app: latchkey}
+  policyTypes: [Ingress]
+  ingress:
+    # The peer port admits only the members.
+    - ports:
+        - {protocol: TCP, port: 2380}
+      from:
+        - podSelector:
+            matchLabels: {app: latchkey}
+    # The ports for clients and metrics admit the pods of this namespace, and of those that are listed.
+    - ports:
+        - {protocol: TCP, port: 2379}
+        - {protocol: TCP, port: 2381}
+      from:
+        - podSelector: {}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -53,10 +53,12 @@ func (n namespace) serve(t *testing.T) string {
 		"/api":     `{"versions": ["v1"]}`,
 		"/apis": `{"groups": [
 			{"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}]},
+			{"name": "networking.k8s.io", "versions": [{"groupVersion": "networking.k8s.io/v1", "version": "v1"}]},
 			{"name": "policy", "versions": [{"groupVersion": "policy/v1", "version": "v1"}]}]}`,
-		"/api/v1":         resourceList("v1", "Service", "PersistentVolumeClaim"),
-		"/apis/apps/v1":   resourceList("apps/v1", "StatefulSet"),
-		"/apis/policy/v1": resourceList("policy/v1", "PodDisruptionBudget"),
+		"/api/v1":                    resourceList("v1", "Service", "PersistentVolumeClaim"),
+		"/apis/apps/v1":              resourceList("apps/v1", "StatefulSet"),
+		"/apis/policy/v1":            resourceList("policy/v1", "PodDisruptionBudget"),
+		"/apis/networking.k8s.io/v1": resourceList("networking.k8s.io/v1", "NetworkPolicy"),
 
 		"/apis/apps/v1/namespaces/default/statefulsets/latchkey": n.statefulSet,
 

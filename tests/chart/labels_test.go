@@ -38,7 +38,7 @@ func (l labels) match(selector labels) bool {
 
 func TestRecommendedLabels(t *testing.T) {
 	all := render(t, "queues", allFeatures)
-	require.Len(t, all, 9)
+	require.Len(t, all, 11)
 	for key := range all {
 		want := labels{
 			"app.kubernetes.io/name":       "latchkey",

@@ -26,6 +26,8 @@ const (
 # volumes. The number of replicas is the number of members in ETCD_INITIAL_CLUSTER. docs/containers.md says how to use TLS,
 # back up, upgrade, replace a member, grow, shrink and restore.
 #
+# The NetworkPolicy admits only pods of the same namespace, if the network plugin enforces policies.
+#
 # Apply a change only while all members are healthy: a rollout restarts a pod even if another is down, and does not consult
 # the PodDisruptionBudget.
 #

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+const allowAnonymous = "env.LATCHKEY_CONSOLE_ALLOW_ANONYMOUS.value"
+
 // effects has what each set of values must yield.
 var effects = map[string]fields{
 	`image: {repository: "registry.test:5000/a/b", tag: "1.10", pullPolicy: Always}`: {
@@ -87,6 +89,17 @@ var effects = map[string]fields{
 		memberPod + "serviceAccountName":  "null",
 		consolePod + "serviceAccountName": "null",
 	},
+	`console: {enabled: true}`:                        {consolePod + "containers.console." + allowAnonymous: `"true"`},
+	`console: {enabled: true, allowAnonymous: false}`: {consolePod + "containers.console." + allowAnonymous: "null"},
+	`{console: {enabled: true}, networkPolicy: {enabled: false, namespaces: [a]}}`: {
+		"NetworkPolicy/latchkey":                            "null",
+		"NetworkPolicy/latchkey-console":                    "null",
+		consolePod + "containers.console." + allowAnonymous: "null",
+	},
+	`{console: {enabled: true, allowAnonymous: true}, networkPolicy: {enabled: false}}`: {
+		consolePod + "containers.console." + allowAnonymous: `"true"`,
+	},
+	`networkPolicy: null`:          {"NetworkPolicy/latchkey.spec.ingress.1.from": "[{podSelector: {}}]", "NetworkPolicy/latchkey-console": "null"},
 	`global: {of: a parent chart}`: {},
 }
 
@@ -145,6 +158,11 @@ func TestRefusedValues(t *testing.T) {
 		`backups: {interval: 1d}`:                    "interval",
 		`backups: {keep: 0}`:                         "keep",
 		`monitoring: {interval: 61s}`:                "interval",
+		`networkPolicy: {enabled: "false"}`:          "enabled",
+		`networkPolicy: {namespace: [a]}`:            "namespace",
+		`networkPolicy: {namespaces: a}`:             "namespaces",
+		`networkPolicy: {namespaces: ["*"]}`:         "namespaces",
+		`networkPolicy: {namespaces: [""]}`:          "namespaces",
 		`serviceAccountName: Shop`:                   "serviceAccountName",
 		`podLabels: {app: other}`:                    "must not set app",
 		`extraEnv: [{name: ETCD_CONFIG_FILE}]`:       "would ignore",

@@ -64,7 +64,7 @@ func TestDeploySettingsExist(t *testing.T) {
 	// variables of compose.yaml and of clients.
 	others := strings.Fields(`--detach --wait --volumes --timeout --endpoints --now --chown --interval --start-period --retries
 		--cluster --listen --read-only --allow-host
-		LATCHKEY_CACERT LATCHKEY_ENDPOINTS LATCHKEY_IMAGE LATCHKEY_PORT_A LATCHKEY_PORT_B LATCHKEY_PORT_C`)
+		LATCHKEY_CACERT LATCHKEY_CONSOLE_ALLOW_ANONYMOUS LATCHKEY_ENDPOINTS LATCHKEY_IMAGE LATCHKEY_PORT_A LATCHKEY_PORT_B LATCHKEY_PORT_C`)
 	seen := 0
 	require.NoError(t, filepath.WalkDir(filepath.Join("..", "..", "..", "deploy"), func(path string, entry os.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || strings.HasSuffix(path, ".go") {
@@ -158,7 +158,7 @@ func TestDeployKubernetes(t *testing.T) {
 		require.Contains(t, d, "metadata")
 		kinds[d["kind"]]++
 	}
-	require.Equal(t, map[any]int{"Service": 2, "PodDisruptionBudget": 1, "StatefulSet": 1}, kinds)
+	require.Equal(t, map[any]int{"Service": 2, "PodDisruptionBudget": 1, "NetworkPolicy": 1, "StatefulSet": 1}, kinds)
 
 	var set struct {
 		Spec struct {

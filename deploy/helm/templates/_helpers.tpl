@@ -41,6 +41,21 @@ Selectors use only "app": those of a StatefulSet and a Deployment cannot change.
 {{ if .Values.tls.existingSecret }}https{{ else }}http{{ end }}
 {{- end }}
 
+{{/* Empty if the policies are off. Values that are reused from an older chart have no networkPolicy. */}}
+{{- define "latchkey.hasNetworkPolicy" -}}
+{{ if dig "enabled" true (.Values.networkPolicy | default dict) }}true{{ end }}
+{{- end }}
+
+{{/* The pods that may connect to every port but the peer port, as the "from" of a NetworkPolicy. */}}
+{{- define "latchkey.admittedClients" -}}
+- podSelector: {}
+{{- with (.Values.networkPolicy | default dict).namespaces }}
+- namespaceSelector:
+    matchExpressions:
+      - {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson . }}}
+{{- end }}
+{{- end }}
+
 {{/* The domain of the members' pods. The kubelet fills in the namespace, so a rendered manifest works in any. */}}
 {{- define "latchkey.domain" -}}
 {{ include "latchkey.name" . }}-peers.$(POD_NAMESPACE).svc

@@ -9,6 +9,8 @@
 {{- end }}
 {{- $qualified := print $name ".$(POD_NAMESPACE)" }}
 {{- $hosts := concat (list $name $qualified (print $qualified ".svc") (print $qualified ".svc.cluster.local")) (.Values.console.hosts | default list) }}
+{{- $guarded := not (empty (include "latchkey.hasNetworkPolicy" .)) }}
+{{- $anonymous := dig "allowAnonymous" $guarded .Values.console }}
 {{- $containers := .Values.console.allowChanges | default false | ternary (list "console" "changes") (list "console") -}}
 apiVersion: v1
 kind: Service
@@ -60,6 +62,9 @@ spec:
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: LATCHKEY_ENDPOINTS, value: {{ join "," $endpoints | quote }}}
+          {{- if and $anonymous (eq . "console") }}
+            - {name: LATCHKEY_CONSOLE_ALLOW_ANONYMOUS, value: "true"}
+          {{- end }}
           {{- if $.Values.tls.existingSecret }}
             - {name: LATCHKEY_CACERT, value: /etc/latchkey/ca.crt}
           volumeMounts:
