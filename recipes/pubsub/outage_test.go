@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
@@ -166,6 +167,35 @@ func TestPublishAcrossARestore(t *testing.T) {
 		close(restored)
 		require.NoError(t, <-published)
 		res, err := c.Get(ctx, "topic/t:log/", client.Prefix(), client.MinCreateRevision(at.Revision), client.KeysOnly())
+		require.NoError(t, err)
+		require.Len(t, res.KVs, 1)
+		id := res.KVs[0].Key[len("topic/t:log/00/"):]
+		require.Less(t, id, fmt.Sprintf("%016x", int64(at.Revision)), "the seed is below the create revision")
+	})
+}
+
+// Behind a proxy, a client notices a restore only at its next check. Until then it has seen a revision that the cluster has
+// not reached, and readers would not find a record with that seed.
+func TestPublishAfterAnUnnoticedRestore(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cl := servertest.One(t)
+		c := fixture.NewClient(t, cl.Endpoints(), conformance.Intercept(func(_ context.Context, _, reply any, send func() error) error {
+			err := send()
+			if put, ok := reply.(*pb.PutResponse); ok && err == nil {
+				put.Header.Revision += 1000
+			}
+			return err
+		}))
+		topic, err := pubsub.Open[string](ctx, c, "t", pubsub.Unlimited(), pubsub.WithPartitions(1))
+		require.NoError(t, err)
+		_, err = c.Put(ctx, "lost with the old cluster", nil)
+		require.NoError(t, err)
+
+		at, err := topic.Publish(ctx, "after the restore")
+		require.NoError(t, err)
+		res, err := c.Get(ctx, "topic/t:log/00/", client.Prefix(), client.MinCreateRevision(at.Revision), client.KeysOnly())
 		require.NoError(t, err)
 		require.Len(t, res.KVs, 1)
 		id := res.KVs[0].Key[len("topic/t:log/00/"):]

@@ -11,6 +11,8 @@
 //  4. Op.Works uses the same object again, and releases what is held.
 //  5. No key may be left, except Op.Keeps and the client's idempotency keys. The clients are still open then.
 //
+// In all steps, no write may read at a revision, because that can split the members of etcd before 3.7.
+//
 // A trial whose call has failed gets a second act. It is run again, and the call is repeated at once, while the requests
 // that the first call has left in the background are slow. Both together must have one effect, and succeed unless
 // the fault has changed what they act on. Three faults exist for this act alone: the caller gives up before, during or after a request.

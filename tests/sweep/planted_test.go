@@ -47,6 +47,11 @@ func lookAtKey(ctx context.Context, t *sweep.Trial) error {
 	return err
 }
 
+func writeAndReadThePast(ctx context.Context, t *sweep.Trial) error {
+	_, err := t.Client.Txn().Then(client.OpPut(sweep.Name, nil), client.OpGet(sweep.Name, client.AtRevision(1))).Commit(ctx)
+	return err
+}
+
 var defects = []defect{
 	{"repeats a write", "response-lost", "2 effects", onError(client.ErrUncertain, func(ctx context.Context, t *sweep.Trial) error {
 		return write(ctx, t.Client, sweep.Name)
@@ -76,6 +81,7 @@ var defects = []defect{
 			return err
 		}
 	}},
+	{"reads the past in a write", "request-lost", "reads at a revision", onError(client.ErrUncertain, writeAndReadThePast)},
 	{"keeps a lost lease", "session-lost", "no longer works", keepLease},
 	{"keeps a lease of another cluster", "recreated", "no longer works", keepLease},
 	{"keeps a lease that a restore has undone", "restored", "no longer works", keepLease},

@@ -37,7 +37,7 @@ func (t *Trial) run() {
 	fault := t.wire.fault
 	t.Other = t.NewClient()
 	t.Client = t.Connect(func(cfg *client.Config) {
-		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(t.wire.intercept))
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(t.checkWrite, t.wire.intercept))
 		if fault.delivery == servedRefused {
 			cfg.Dialer = throughRefuser(cfg.Dialer)
 		}

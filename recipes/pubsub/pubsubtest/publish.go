@@ -314,22 +314,20 @@ func testStaleClient(t *testing.T, h *harness) {
 		}
 	}
 	const key = "from the stale client"
-	var seen []client.Revision // by the client, at each try
+	tries := 0
 	w.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
 		if strings.Contains(fmt.Sprint(call.Req), key) {
-			seen = append(seen, c.Seen())
+			tries++
+			if tries == 1 {
+				age()
+			}
 		}
 		return clienttest.Arrives
 	})
-	stale := c.Seen()
-	age()
-	h.publish(topic, fmt.Sprint(n), pubsub.Key(key))
+	h.publish(topic, "3", pubsub.Key(key))
 	n++
 	w.Before(nil)
-	require.LessOrEqual(t, len(seen), 2, "the answer to the first try tells what is new")
-	if seen[0] == stale { // otherwise a health probe has told the client a newer revision
-		require.Len(t, seen, 2)
-	}
+	require.Equal(t, 2, tries, "trimming has overtaken the first try")
 	age()
 	runs := 0
 	err := c.Update(h.Ctx, func(tx *client.Tx) error {
@@ -414,14 +412,19 @@ func lossy(w *clienttest.Wire, seed int64, every int) func() int {
 func testPublishCancelled(t *testing.T, h *harness) {
 	ctx, cancel := context.WithCancel(h.Ctx)
 	dropping := false
-	w := clienttest.Wire{After: func(*clienttest.Call, error) {
-		if dropping {
+	w := clienttest.Wire{After: func(c *clienttest.Call, _ error) {
+		if dropping && c.Puts() {
 			cancel()
 		}
 	}}
 	topic := h.topic(h.NewClient(w.Config()), "a")
 	dropping = true
-	w.Before(func(context.Context, *clienttest.Call) clienttest.Fate { return clienttest.AnswerDropped })
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if c.Puts() {
+			return clienttest.AnswerDropped
+		}
+		return clienttest.Arrives
+	})
 	_, err := topic.Publish(ctx, "0")
 	require.ErrorIs(t, err, client.ErrUncertain)
 	dropping = false

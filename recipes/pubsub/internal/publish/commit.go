@@ -16,7 +16,7 @@ import (
 const (
 	// recordBytesMax limits the messages without a key that share a record.
 	recordBytesMax = 256 << 10
-	// idsMax limits the ids that a write tries. Each refusal tells a newer revision, so two should do.
+	// idsMax limits the ids that a write tries. Each has a newer seed, so two should do.
 	idsMax = 16
 	// witnessAge is how long the last record of a Writer seeds the next ids.
 	witnessAge = 100 * time.Millisecond
@@ -28,9 +28,10 @@ var errRefused = fmt.Errorf("trimming overtook the message in each of %d attempt
 // commit is one transaction: a record for each partition that it has messages for, under the same id.
 type commit struct {
 	topic     *store.Topic
-	id        sequence.ID
-	witness   *witness // of the id's seed; may be nil
+	id        sequence.ID // zero until the seed is known
+	witness   *witness    // of the id's seed; may be nil
 	records   []record
+	messages  int
 	bytes     int
 	dedup     string // only with one message
 	dedupKey  string
@@ -45,7 +46,7 @@ type record struct {
 }
 
 // witness is a record that was just committed. After an unnoticed restore a seed may be ahead of the cluster, and readers
-// would not find its record. Comparing the witness of the seed costs the server less than a read at that revision.
+// would not find its record. Comparing the witness of the seed saves the request of readSeed.
 type witness struct {
 	topic    *store.Topic
 	key      string
@@ -55,7 +56,7 @@ type witness struct {
 
 // newCommit makes records of messages, in whose order the offsets will be.
 func (w *Writer) newCommit(t *store.Topic, drafts []*Draft) *commit {
-	c := &commit{topic: t, dedup: drafts[0].Dedup}
+	c := &commit{topic: t, messages: len(drafts), dedup: drafts[0].Dedup}
 	if c.dedup != "" {
 		c.dedupKey = dedupKey(t, c.dedup)
 	}
@@ -99,11 +100,11 @@ func (c *commit) offset(rev client.Revision) store.Offset {
 func (w *Writer) write(ctx context.Context, drafts []*Draft) (at store.Offset, bytes int, err error) {
 	t, err := w.conf.Topic.Current(ctx)
 	for n := 0; err == nil; n++ {
-		c, seed := w.newCommit(t, drafts), w.client.Seen()
+		c := w.newCommit(t, drafts)
 		if last := w.witness.Load(); n == 0 && last != nil && last.topic == t && time.Since(last.at) < witnessAge {
-			c.witness, seed = last, last.revision
+			c.witness = last
+			c.id = w.mint.Next(last.revision, c.messages)
 		}
-		c.id = w.mint.Next(seed, len(drafts))
 		if at, err = w.apply(ctx, c); !errors.Is(err, errRefused) || n+1 == idsMax {
 			bytes = c.bytes + len(c.records)*w.conf.Topic.RecordOverhead()
 			return at, bytes, w.preferDuplicate(ctx, err, drafts[0])
@@ -144,7 +145,7 @@ func (w *Writer) apply(ctx context.Context, c *commit) (at store.Offset, err err
 			return at, w.refuseDuplicate(ctx, c, res.Results[1].Get.KVs[0])
 		}
 		return at, errRefused
-	case err == nil, errors.Is(err, client.ErrClusterChanged), errors.Is(err, client.ErrFutureRevision), errors.Is(err, client.ErrCompacted):
+	case err == nil, errors.Is(err, client.ErrClusterChanged), errors.Is(err, client.ErrFutureRevision):
 		return w.resolve(ctx, c, uncertain)
 	case uncertain != nil && !errors.Is(err, client.ErrUncertain):
 		return at, fmt.Errorf("%w: %w", uncertain, err)
@@ -154,6 +155,11 @@ func (w *Writer) apply(ctx context.Context, c *commit) (at store.Offset, err err
 
 // send sends a commit once. If it is refused, the results are the floor and the dedup key.
 func (w *Writer) send(ctx context.Context, c *commit) (res *client.TxnResult, err error) {
+	if c.witness == nil {
+		if err := w.readSeed(ctx, c); err != nil {
+			return nil, err
+		}
+	}
 	t, id := c.topic, []byte(c.id.String())
 	txn := t.Txn().If(client.Value(t.Keys.Floor).Less(id)).Else(client.OpGet(t.Keys.Floor))
 	for i, r := range c.records {
@@ -162,8 +168,6 @@ func (w *Writer) send(ctx context.Context, c *commit) (res *client.TxnResult, er
 	}
 	if c.witness != nil {
 		txn.If(client.CreateRevision(c.witness.key).Equal(c.id.Seed))
-	} else {
-		txn.Then(client.OpGet(t.Keys.Floor, client.AtRevision(c.id.Seed), client.CountOnly()))
 	}
 	if c.dedup == "" {
 		return txn.Commit(ctx)
@@ -177,6 +181,22 @@ func (w *Writer) send(ctx context.Context, c *commit) (res *client.TxnResult, er
 		c.goneLease = lease
 	}
 	return res, err
+}
+
+// readSeed reads the cluster's revision, which seeds the id of a new commit. For a repeated commit, it returns
+// client.ErrFutureRevision if the cluster has gone back behind the seed. The read is a request of its own, because a write
+// that reads at a revision can split the members of etcd before 3.7.
+func (w *Writer) readSeed(ctx context.Context, c *commit) error {
+	res, err := w.client.Get(ctx, c.topic.Keys.Floor, client.CountOnly())
+	switch {
+	case err != nil:
+		return err
+	case c.id.Seed == 0:
+		c.id = w.mint.Next(res.Revision, c.messages)
+	case res.Revision < c.id.Seed:
+		return client.ErrFutureRevision
+	}
+	return nil
 }
 
 // resolve brings the handle up to date after a commit was refused for good, and finds out whether an uncertain attempt
