@@ -88,7 +88,10 @@ func (t *Txn) Commit(ctx context.Context) (*TxnResult, error) {
 		return nil, &Error{Op: methodTxn.name, Kind: err}
 	}
 	m := methodTxn
-	if !t.writes() {
+	if t.writes() {
+		nestPastReads(req.Success)
+		nestPastReads(req.Failure)
+	} else {
 		m = methodTxnRead
 	}
 	m.epoch = t.epoch
@@ -109,6 +112,7 @@ func (t *Txn) Commit(ctx context.Context) (*TxnResult, error) {
 	if bare {
 		resp.Responses = nil
 	}
+	t.unnestPastReads(&resp)
 	return txnResult(&resp, t.client.ns), nil
 }
 

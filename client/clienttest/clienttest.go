@@ -38,6 +38,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "KV/Namespace", Run: testNamespace},
 		{Name: "Txn/Compares", Run: testCompares},
 		{Name: "Txn/Nested", Run: testNested},
+		{Name: "Txn/PastReads", Run: testPastReads},
 		{Name: "Txn/Guarded", Run: testGuarded},
 		{Name: "Txn/Errors", Run: testTxnErrors},
 		{Name: "Lease/Life", Run: testLeaseLife},

@@ -69,6 +69,26 @@ func testNested(t *testing.T, h *harness) {
 	require.Empty(t, res.Results[0].Get.KVs)
 }
 
+// A write that also reads at a revision returns what it has read, and is refused as a whole if that revision is gone.
+func testPastReads(t *testing.T, h *harness) {
+	first := h.Put("a", "1")
+	h.Put("a", "2")
+	past := client.OpGet("a", client.AtRevision(first))
+	txn := h.Client.Txn().If(client.Missing("b")).Then(client.OpPut("b", nil), past).Else(past, client.OpDelete("b"))
+
+	res, err := txn.Commit(h.Ctx)
+	require.NoError(t, err)
+	require.Equal(t, "1", string(res.Results[1].Get.KVs[0].Value))
+	res, err = txn.Commit(h.Ctx)
+	require.NoError(t, err)
+	require.Equal(t, "1", string(res.Results[0].Get.KVs[0].Value))
+
+	h.Compact()
+	_, err = txn.Commit(h.Ctx)
+	require.ErrorIs(t, err, client.ErrCompacted)
+	require.Empty(t, h.keys("b"))
+}
+
 func testGuarded(t *testing.T, h *harness) {
 	lost := errors.New("lock is lost")
 	token := h.Put("lock", "me")
