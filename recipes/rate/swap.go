@@ -117,8 +117,13 @@ func (k *cachedKey) conditions(s swap) []client.Compare {
 	if k.value != nil {
 		unchanged = client.Value(k.key).Equal(k.value)
 	}
-	if s.stopsForClaims {
+	switch {
+	case s.stopsForClaims:
 		return []client.Compare{unchanged, client.Missing(k.claimKey(""), client.Prefix())}
+	case s.readsClaims:
+		// This condition always holds, but needs the permission to read claims. etcd before 3.7 checks the permission for a
+		// read only on the member that serves the client, so the other members would apply a swap that it denies.
+		return []client.Compare{unchanged, client.Version(k.claimKey(""), client.Prefix()).Greater(-1)}
 	}
 	return []client.Compare{unchanged}
 }
