@@ -1,15 +1,9 @@
 package compatibility_test
 
 import (
-	"errors"
-	"flag"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/testing/testrun"
-	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 	"github.com/latchkey-go/latchkey/recipes/barrier/barriertest"
 	"github.com/latchkey-go/latchkey/recipes/cache/cachetest"
@@ -22,11 +16,14 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/queuetest"
 )
 
-// suites are the promises of our client and recipes.
-var suites = []struct {
+// suite is a set of cases that need a cluster of their own.
+type suite struct {
 	name string
 	run  func(t *testing.T, endpoints []string)
-}{
+}
+
+// suites are the promises of our client and recipes.
+var suites = []suite{
 	{"client", clienttest.Run},
 	{"lock", whole(locktest.Run)},
 	{"election", whole(electiontest.Run)},
@@ -56,25 +53,6 @@ func TestOurs(t *testing.T) {
 				s.run(t, interoptest.Start(t, kind, 1).Endpoints())
 			})
 		}
-	}
-}
-
-var oldEtcd = flag.String("old-etcd", "", "the `program` of the oldest supported etcd, 3.4, such as that of Debian 12's etcd-server")
-
-// TestOldEtcd is TestOurs on the oldest etcd that the recipes support.
-func TestOldEtcd(t *testing.T) {
-	if *oldEtcd == "" {
-		testrun.Missing(t, errors.New("needs -old-etcd; .ci/run oldetcd fetches one"))
-	}
-	t.Parallel()
-	for _, s := range suites {
-		t.Run(s.name, func(t *testing.T) {
-			t.Parallel()
-			c, err := harness.Start(interoptest.Context(t), harness.Config{Kind: harness.Etcd, Binary: *oldEtcd})
-			require.NoError(t, err)
-			t.Cleanup(func() { require.NoError(t, c.Close()) })
-			s.run(t, c.Endpoints())
-		})
 	}
 }
 
