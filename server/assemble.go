@@ -118,6 +118,7 @@ func (s *server) assembleTokens() (err error) {
 		ClusterID:   s.identity.ClusterID,
 		TTL:         s.cfg.Auth.TokenTTL,
 		Incarnation: s.confirmedIdentity,
+		Joined:      func() bool { return isClosed(s.ready) },
 		Logger:      s.log,
 	})
 	return err

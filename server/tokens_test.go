@@ -39,6 +39,7 @@ import (
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
@@ -601,6 +602,28 @@ func TestRevocationOutlastsARestart(t *testing.T) {
 			_, err = s.auths[0].AuthDisable(s.root, &pb.AuthDisableRequest{})
 			require.ErrorIs(t, err, rpctypes.ErrGRPCAuthOldRevision)
 		}
+	})
+}
+
+// A member that was down applies the logins that it has missed. A token gets only what is left of its TTL.
+func TestMemberThatCatchesUpRevivesNoToken(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+			cheap(c)
+			c.Auth.TokenTTL = tokenTTL
+		})))
+		s.cluster.Stop(2)
+		expired := s.as(0, "u", userPassword)
+		require.True(t, backoff.Sleep(s.ctx, tokenTTL+time.Second))
+		valid := s.as(0, "u", userPassword)
+		s.cluster.Restart(2)
+		s.dial(2)
+
+		_, err := s.members[2].Put(valid, put("a", ""))
+		require.NoError(t, err)
+		_, err = s.members[2].Put(expired, put("a", ""))
+		require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken)
 	})
 }
 

@@ -29,6 +29,8 @@ const (
 	// tokenLetters is the length of a token's random part: etcd's.
 	tokenLetters = 16
 	letters      = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	// loginMark separates a secret's random part from the time of the login, in Unix milliseconds.
+	loginMark = "-"
 )
 
 // ErrVerifyOnly: tokens can be checked and not signed, since there is no private key.
@@ -54,6 +56,8 @@ type Config struct {
 	// Incarnation, unless nil, returns the cluster's random identity, or zero while that is unknown. Signed tokens name it
 	// too: a forced cluster keeps its id, and two restores of a snapshot share one.
 	Incarnation func() uint64
+	// Joined, unless nil, reports whether the member has applied all that was committed before its start.
+	Joined func() bool
 	// TTL is that of simple tokens; TokenTTLDefault if zero.
 	TTL    time.Duration
 	Logger *slog.Logger
@@ -63,11 +67,15 @@ type Config struct {
 // Tokens makes tokens and tells whose they are. Simple tokens are assigned through the log: each member remembers them
 // until they are not used for the TTL; their secret part is known to their owner only, the log and the members have its
 // hash. It is safe for concurrent use.
+//
+// A member can apply a login at any later time, so the secret also has the time of the login. The hash protects that time
+// from changes. A member accepts a token for the first time only within the TTL after the login.
 type Tokens struct {
-	ttl   time.Duration
-	now   func() time.Time
-	jwt   *signer // nil for simple tokens
-	local string
+	joined func() bool
+	ttl    time.Duration
+	now    func() time.Time
+	jwt    *signer // nil for simple tokens
+	local  string
 
 	mu    sync.Mutex // protects what follows
 	byKey map[string]*list.Element
@@ -79,11 +87,18 @@ type held struct {
 	key   string
 	owner Identity
 	ends  time.Time
+	// accepted is set once the member has accepted the token.
+	accepted bool
+	// beforeJoin is set if the member applied the login while it caught up after its start.
+	beforeJoin bool
 }
 
 // NewTokens returns tokens as configured; the error says what to change.
 func NewTokens(c Config) (*Tokens, error) {
-	t := &Tokens{ttl: cmp.Or(c.TTL, TokenTTLDefault), now: c.now, byKey: make(map[string]*list.Element), used: list.New(), local: "local." + rand.Text() + rand.Text()}
+	t := &Tokens{
+		joined: c.Joined, ttl: cmp.Or(c.TTL, TokenTTLDefault), now: c.now, local: "local." + rand.Text() + rand.Text(),
+		byKey: make(map[string]*list.Element), used: list.New(),
+	}
 	if t.now == nil {
 		t.now = time.Now
 	}
@@ -111,7 +126,7 @@ func (t *Tokens) Simple() bool { return t.jwt == nil }
 // Local is a token of root for this process alone.
 func (t *Tokens) Local() string { return t.local }
 
-// Secret returns a new random part of a simple token, and its name in the log. After that name was assigned, the token
+// Secret returns the secret part of a new simple token, and its name in the log. After that name was assigned, the token
 // is what Join makes of the secret and the answer.
 func (t *Tokens) Secret() (secret, name string) {
 	b := make([]byte, tokenLetters)
@@ -119,7 +134,8 @@ func (t *Tokens) Secret() (secret, name string) {
 		n, _ := rand.Int(rand.Reader, big.NewInt(int64(len(letters)))) // the system's reader never fails
 		b[i] = letters[n.Int64()]
 	}
-	return string(b), nameOf(string(b))
+	secret = string(b) + loginMark + strconv.FormatInt(t.now().UnixMilli(), 10)
+	return secret, nameOf(secret)
 }
 
 func nameOf(secret string) string {
@@ -160,17 +176,28 @@ func (t *Tokens) Identify(token string) (id Identity, ok bool) {
 		return id, false
 	}
 	h, now := e.Value.(*held), t.now()
-	if now.After(h.ends) {
+	if now.After(h.ends) || !h.accepted && t.isOldLogin(secret, h, now) {
 		t.forget(e)
 		return id, false
 	}
+	h.accepted = true
 	h.ends = now.Add(t.ttl)
 	t.used.MoveToBack(e)
 	return h.owner, true
 }
 
-// Follow notes the tokens that the log has assigned. Each gets a full TTL, however old its entry is: the log does not
-// show whether a token has expired or is still in use at another member.
+// isOldLogin reports whether the login of a secret may be more than the TTL ago. If the secret has no time, that is so for
+// every login from before the member has joined.
+func (t *Tokens) isOldLogin(secret string, h *held, now time.Time) bool {
+	_, text, _ := strings.Cut(secret, loginMark)
+	millis, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return h.beforeJoin
+	}
+	return now.Sub(time.UnixMilli(millis)) > t.ttl
+}
+
+// Follow notes the tokens that the log has assigned. The log does not show how old they are; Identify checks that.
 func (t *Tokens) Follow(events []state.AuthEvent) {
 	if len(events) == 0 || t.jwt != nil {
 		return
@@ -178,6 +205,7 @@ func (t *Tokens) Follow(events []state.AuthEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.now()
+	beforeJoin := t.joined != nil && !t.joined()
 	for _, e := range events {
 		for front := t.used.Front(); front != nil && (t.used.Len() >= tokensMax || now.After(front.Value.(*held).ends)); front = t.used.Front() {
 			t.forget(front)
@@ -185,7 +213,8 @@ func (t *Tokens) Follow(events []state.AuthEvent) {
 		if old := t.byKey[e.Token]; old != nil {
 			t.forget(old)
 		}
-		t.byKey[e.Token] = t.used.PushBack(&held{key: e.Token, owner: Identity{User: e.User, Revision: e.Revision}, ends: now.Add(t.ttl)})
+		owner := Identity{User: e.User, Revision: e.Revision}
+		t.byKey[e.Token] = t.used.PushBack(&held{key: e.Token, owner: owner, ends: now.Add(t.ttl), beforeJoin: beforeJoin})
 	}
 }
 

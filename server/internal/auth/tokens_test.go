@@ -27,15 +27,21 @@ type clock struct{ at time.Time }
 
 func (c *clock) now() time.Time { return c.at }
 
+// simpleTokens returns the tokens of one member, which live for a minute.
+func simpleTokens(t *testing.T, c *clock, joined bool) *Tokens {
+	tokens, err := NewTokens(Config{Spec: "simple", TTL: time.Minute, Joined: func() bool { return joined }, now: c.now})
+	require.NoError(t, err)
+	return tokens
+}
+
 // A simple token lives as long as it is used. The log never has what proves it.
 func TestSimpleTokens(t *testing.T) {
 	c := &clock{at: time.Now()}
-	tokens, err := NewTokens(Config{Spec: "simple", TTL: time.Minute, now: c.now})
-	require.NoError(t, err)
+	tokens := simpleTokens(t, c, true)
 	require.True(t, tokens.Simple())
 	give := func(user string) string {
 		secret, name := tokens.Secret()
-		require.Len(t, secret, tokenLetters)
+		require.Regexp(t, `^[a-zA-Z]{16}-\d+$`, secret)
 		require.NotContains(t, name, secret)
 		tokens.Follow([]state.AuthEvent{{User: user, Token: name + ".7"}})
 		_, ok := tokens.Identify(name + ".7")
@@ -70,6 +76,54 @@ func TestSimpleTokens(t *testing.T) {
 
 	requireUser(tokens.Local(), "root")
 	requireUser(strings.Repeat("x", tokenBytesMax+1), "")
+}
+
+// A member that applies a login late gives the token only what is left of its TTL.
+func TestLateLogins(t *testing.T) {
+	for name, tc := range map[string]struct {
+		applied, used time.Duration // after the login, by this member's clock
+		accepted      bool
+	}{
+		"applied and used in time":      {applied: 50 * time.Second, used: 59 * time.Second, accepted: true},
+		"applied in time, used late":    {applied: 50 * time.Second, used: 61 * time.Second},
+		"applied late":                  {applied: time.Hour, used: time.Hour},
+		"a clock behind, used in time":  {applied: -time.Hour, used: -time.Hour + 59*time.Second, accepted: true},
+		"a clock behind, used too late": {applied: -time.Hour, used: -time.Hour + 61*time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			login := time.Now()
+			secret, name := simpleTokens(t, &clock{at: login}, true).Secret()
+			c := &clock{at: login.Add(tc.applied)}
+			member := simpleTokens(t, c, true)
+			member.Follow([]state.AuthEvent{{User: "u", Token: name + ".7"}})
+			c.at = login.Add(tc.used)
+			_, ok := member.Identify(secret + ".7")
+			require.Equal(t, tc.accepted, ok)
+		})
+	}
+}
+
+func TestTimeOfALoginCannotBeChanged(t *testing.T) {
+	c := &clock{at: time.Now()}
+	member := simpleTokens(t, c, true)
+	secret, name := member.Secret()
+	c.at = c.at.Add(time.Hour)
+	member.Follow([]state.AuthEvent{{User: "u", Token: name + ".7"}})
+	for _, changed := range []string{secret[:tokenLetters], secret + "0"} {
+		_, ok := member.Identify(changed + ".7")
+		require.False(t, ok, changed)
+	}
+}
+
+// During a rolling upgrade, other members issue tokens without the time of the login.
+func TestTokenWithoutATimeNeedsAMemberThatHasJoined(t *testing.T) {
+	const secret = "abcdefghijklmnop"
+	for _, joined := range []bool{true, false} {
+		member := simpleTokens(t, &clock{at: time.Now()}, joined)
+		member.Follow([]state.AuthEvent{{User: "u", Token: nameOf(secret) + ".7"}})
+		_, ok := member.Identify(secret + ".7")
+		require.Equal(t, joined, ok)
+	}
 }
 
 func TestTokensConfigured(t *testing.T) {
