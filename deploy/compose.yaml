@@ -29,8 +29,6 @@ x-member: &member
 x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
-  # Members that have lost their volumes never found a new cluster while another may have the data.
-  LATCHKEY_WAIT_FOR_ALL_FOUNDERS: "true"
   # For one `docker compose run`, after a majority is lost. Never export it: `up` retries a refused start.
   LATCHKEY_FORCE_NEW_CLUSTER: ${LATCHKEY_FORCE_NEW_CLUSTER:-false}
 

@@ -175,7 +175,7 @@ func (s *server) commandLimit() int {
 func (s *server) assembleCluster(rec *datadir.Recovered) {
 	m := s.cfg.Membership
 	seed := identity.View{Members: rec.Machine.Members()}.Member(s.identity.MemberID)
-	settings := identity.Settings{Name: s.cfg.Name, PeerURLs: seed.PeerURLs, JoinOnly: rec.Stored.Lost, WaitForAll: m.WaitForAllFounders}
+	settings := identity.Settings{Name: s.cfg.Name, PeerURLs: seed.PeerURLs, JoinOnly: rec.Stored.Lost, WaitForAll: m.waitsForAllFounders()}
 	s.cluster = cluster.New(s.stopped, cluster.Config{
 		Identity: s.identity, Guard: s.dir.Guard, InitialCluster: s.cfg.InitialCluster, Stored: rec.Stored, Settings: settings,
 		StartIndex: rec.LastIndex(), StartCommit: rec.CommitIndex(), PeerIndexes: s.dir,
@@ -281,6 +281,7 @@ func (s *server) attachMonitoring() {
 		Log:              s.node,
 		Alarms:           s.alarms.List,
 		CheckpointDamage: s.dir.Checkpoint.Damage,
+		FoundingWait:     s.cluster.FoundingWait,
 	})
 	s.metrics.Attach(metrics.Parts{
 		MemberID:       s.identity.MemberID,

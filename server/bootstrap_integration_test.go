@@ -195,9 +195,7 @@ func TestDiscoveryIsSecure(t *testing.T) {
 
 func TestForcedClusterGrowsAgainWithUnchangedSettings(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
-		c.Membership.WaitForAllFounders, c.Membership.LooseReconfigCheck = true, true
-	}))
+	c := servertest.Three(t, loose)
 	putOn(t, c.Member(0), "kept")
 	killAndEmpty(t, c, 1, 2)
 	force(t, c, 0)
@@ -213,10 +211,10 @@ func TestForcedClusterGrowsAgainWithUnchangedSettings(t *testing.T) {
 
 func TestFoundersWait(t *testing.T) {
 	t.Parallel()
-	for name, all := range map[string]bool{"for all, on request": true, "for one that is loading": false} {
+	for name, all := range map[string]bool{"for all": true, "for one that is loading": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.WaitForAllFounders = all }))
+			c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.FoundWithMajority = !all }))
 			putOn(t, c.Member(0), "k")
 			putOn(t, c.Member(0), "k") // its WAL now records that the first is committed
 			c.Kill(0)

@@ -23,11 +23,8 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// shipped are the settings of the shipped manifests, without the wait for healthy members.
-var shipped = servertest.WithConfig(func(c *server.Config) {
-	c.Membership.WaitForAllFounders = true
-	c.Membership.LooseReconfigCheck = true
-})
+// byMajority lets a majority of the founders create a cluster.
+func byMajority(c *server.Config) { c.Membership.FoundWithMajority = true }
 
 // removeAndEmpty ends member i, removes it through another member, and empties its directory.
 func removeAndEmpty(t *testing.T, c *servertest.Cluster, i, through int) {
@@ -75,7 +72,7 @@ func TestMemberThatStartsBeforeItIsAddedJoins(t *testing.T) {
 			t.Parallel()
 			server.VirtualUnlessTagged(t, func(t *testing.T) {
 				server.PassRevisionEpoch(t)
-				c := servertest.Three(t, shipped)
+				c := servertest.Three(t, loose)
 				putOn(t, c.Member(0), "kept")
 				restoreAll(t, c) // the settings no longer yield the cluster's ids
 				removeAndEmpty(t, c, 2, 0)
@@ -98,7 +95,7 @@ func TestMemberThatStartsBeforeItIsAddedJoins(t *testing.T) {
 func TestFoundersWaitForAListedPeerWithOtherData(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		killAndEmpty(t, c, 0, 1, 2)
 		c.Config(0).InitialCluster = "m0=" + c.Config(0).ListenPeerURLs[0]
 		c.Restart(0)
@@ -113,7 +110,7 @@ func TestFoundersWaitForAnUntrustedPeer(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		old, rebuilt := certtest.New(t), certtest.New(t)
-		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.PeerTLS = mutual(old, old.Issue("member")) }))
+		c := servertest.Three(t, byMajority, servertest.WithConfig(func(c *server.Config) { c.PeerTLS = mutual(old, old.Issue("member")) }))
 		killAndEmpty(t, c, 1, 2)
 		c.Config(1).PeerTLS = mutual(rebuilt, rebuilt.Issue("member"))
 		c.Config(2).PeerTLS = c.Config(1).PeerTLS
@@ -128,7 +125,7 @@ func TestRestoreReplacesOnlyASeed(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t, shipped)
+		c := servertest.Three(t, loose)
 		putOn(t, c.Member(0), "kept")
 		snapshot := backUp(t, c)
 		restore := func(i int) error {
@@ -154,7 +151,7 @@ func TestEmptyFounderJoinsARestoredMajority(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		putOn(t, c.Member(0), "kept")
 		snapshot := backUp(t, c)
 		killAndEmpty(t, c, 2)
@@ -205,7 +202,7 @@ func TestRestoredDirectoryMustAgreeWithTheSettings(t *testing.T) {
 func TestMemberWithAFailedRestoreOnlyJoins(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		killAndEmpty(t, c, 0, 1, 2)
 		for _, input := range []string{"", "no snapshot"} {
 			_, err := server.Restore(server.RestoreConfig{SnapshotReader: strings.NewReader(input), DataDir: c.Config(0).DataDir})

@@ -54,7 +54,7 @@ func (s *server) serveClientPorts() error {
 	limits := s.cfg.Limits
 	s.metrics = metrics.New(metrics.Config{DataDir: s.cfg.DataDir, Extensive: s.cfg.Web.ExtensiveMetrics, Member: &s.health})
 	ext := s.cfg.Extensions
-	f.local = rpc.NewLocal()
+	f.local = rpc.NewLocal(s.health.FoundingWait)
 	f.budget = admission.New(admission.Config{
 		Bytes: limits.ResponseBytes, MessageBytes: s.cfg.MaxRequestBytes + messageOverhead, Stopped: s.stopped, Logger: s.log,
 		Stopping:    s.stopping,

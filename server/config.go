@@ -200,8 +200,11 @@ type Membership struct {
 	// It has no effect if the last Start had it too and the cluster has other members. To force again, first start
 	// without it until the member logs "member started", or delete the file member/FORCED in DataDir.
 	ForceNewCluster bool
-	// WaitForAllFounders keeps an empty member from founding a cluster until all members of InitialCluster have responded
-	// that they are empty too. Default: a majority suffices, so emptied members that reach no survivor found an empty cluster.
+	// FoundWithMajority lets a majority of the founders create a cluster, as in etcd. Members that have lost their data
+	// and reach no survivor then create a second, empty cluster. By default a new or restored member waits until all
+	// founders, which InitialCluster or a discovery lists, have responded that they are new or restored too.
+	FoundWithMajority bool
+	// WaitForAllFounders insists on that default: it wins over FoundWithMajority.
 	WaitForAllFounders bool
 	// MaxClusterVersion keeps the cluster's version from rising above it, so that
 	// members can still be rolled back to a build that supports no higher one.
@@ -214,6 +217,9 @@ type Membership struct {
 
 	resolver cluster.Resolver // net.DefaultResolver, except in tests
 }
+
+// waitsForAllFounders reports whether a majority of the founders does not suffice for a new cluster.
+func (m Membership) waitsForAllFounders() bool { return m.WaitForAllFounders || !m.FoundWithMajority }
 
 // validate uses etcd's error texts.
 func (m Membership) validate(initialCluster string) error {

@@ -106,7 +106,7 @@ func TestEmptiedMajorityStopsWhenASurvivorReturns(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		putOn(t, c.Member(0), "kept")
 		exchangeIndexes(t, c)
 		for i := range 3 {
@@ -238,7 +238,7 @@ func TestIdentityChangesOnlyWithTheHistory(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		seen := map[string]bool{"": true}
 		requireNew := func(members ...int) string {
 			id := identityOf(t, c, members[0])
@@ -299,7 +299,7 @@ func TestSurvivorIsNotOverwrittenByAnEmptiedMajority(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		putOn(t, c.Member(0), "history/old")
 		putOn(t, c.Member(0), "history/old") // its WAL now records that the first is committed
 		c.Kill(0)
@@ -357,9 +357,7 @@ func TestSurvivorIsNotOverwrittenByARolledBackMajority(t *testing.T) {
 func TestEmptiedFounderIsReplacedWithUnchangedSettings(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
-		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
-			c.Membership.WaitForAllFounders, c.Membership.LooseReconfigCheck = true, true
-		}))
+		c := servertest.Three(t, loose)
 		putOn(t, c.Member(0), "kept")
 		lost := c.Member(2).ID()
 		killAndEmpty(t, c, 2)
@@ -485,7 +483,7 @@ func TestRecoveriesRepeatNoRevision(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		highest := putOn(t, c.Member(0), "k")
 		requireHigher := func() {
 			t.Helper()

@@ -34,7 +34,8 @@
 //     same member.
 //   - Different histories: members whose data has different histories, such as a restored member and a member of the
 //     original cluster, never change each other's data.
-//   - Founding: a member without data does not create a new cluster if it can reach an existing one.
+//   - Founding: a member without data does not create a new cluster if it can reach an existing one. Unless
+//     Membership.FoundWithMajority is set, it does not create one while any founder is absent either.
 //   - Early starts: it is safe to start a member before you add it to the cluster, or before you restore its data from
 //     a snapshot. Such a member may have to be started a second time; see [ErrStartAgain].
 //   - Promotion: a learner (a member that does not vote) is promoted to a voter only if it is running and has caught up

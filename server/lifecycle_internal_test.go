@@ -129,6 +129,7 @@ func resumeFounding(t *testing.T, configs []Config, first int) (members []*serve
 	for i := range configs {
 		cfg := configs[(first+i)%len(configs)]
 		cfg.Sockets = ListenAgain(t, cfg.Sockets)
+		cfg.Membership.FoundWithMajority = true
 		members = append(members, startQuiet(t.Context(), t, cfg))
 		if len(members) < 2 {
 			continue

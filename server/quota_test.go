@@ -331,7 +331,7 @@ func TestPrefixQuotaIsExactAndSurvivesRestartsAndRestores(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		server.PassRevisionEpoch(t)
-		c := servertest.Three(t)
+		c := servertest.Three(t, byMajority)
 		fillPrefix(t, c)
 		requireFullPrefix(t, c.Client())
 		for i, end := range []func(int){c.Stop, c.Kill} {

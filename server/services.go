@@ -38,7 +38,7 @@ func (s *server) assembleAPI() error {
 // registerServices registers the member's own services.
 func (s *server) registerServices() {
 	guard := s.api.guard
-	readiness := rpc.Readiness{Member: s.member}
+	readiness := rpc.Readiness{Member: s.member, FoundingWait: s.cluster.FoundingWait}
 	timings := rpc.Timings(s.metrics.Latencies.OfRequest)
 	unary := timings.Around(rpc.Chain(readiness.Unary, contentionCodes(guard.Unary)))
 	r := s.newRegistry(unary, rpc.ChainStreams(readiness.Stream, guard.Stream))

@@ -155,8 +155,6 @@ spec:
               value: >-
                 latchkey-0=http://latchkey-0.latchkey-peers.$(POD_NAMESPACE).svc:2380,latchkey-1=http://latchkey-1.latchkey-peers.$(POD_NAMESPACE).svc:2380,latchkey-2=http://latchkey-2.latchkey-peers.$(POD_NAMESPACE).svc:2380
             - {name: ETCD_INITIAL_CLUSTER_STATE, value: new}
-            # Members that have lost their volumes never found a new cluster while another may have the data.
-            - {name: LATCHKEY_WAIT_FOR_ALL_FOUNDERS, value: "true"}
             - {name: ETCD_LOG_FORMAT, value: json}
           ports:
             - {name: client, containerPort: 2379}

@@ -21,6 +21,8 @@ const (
 	ErrConnectionLimit Error = "too many connections"
 	// ErrLearner means that the member is a learner, which does not serve the request.
 	ErrLearner Error = "rpc not supported for learner"
+	// ErrAwaitsFounders means that the member waits for the other founders of its cluster. Its reason follows this text.
+	ErrAwaitsFounders Error = "waiting for the other founders"
 )
 
 // Failures of a connection that the other side has accepted.

@@ -33,6 +33,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 )
 
 // startTimeout bounds how long a member may take to join.
@@ -336,13 +337,14 @@ func (c *Cluster) Stop(i int) {
 
 // Restart starts member i again on its old address and data, and returns once it has joined. While too few members run
 // for a quorum it returns at once, and the Restart that completes the quorum waits for them all. A loop can thus
-// restart a whole cluster.
+// restart a whole cluster. If their directories were emptied or restored, that takes all members instead of a quorum.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
+	needsAll := c.awaitsFounders(i)
 	if err := c.start(i); err != nil {
 		c.t.Fatalf("restart member %d: %v", i, err)
 	}
-	earlier, quorum := c.restarted(i)
+	earlier, quorum := c.restarted(i, needsAll)
 	if !quorum {
 		return
 	}
@@ -357,9 +359,32 @@ func (c *Cluster) Restart(i int) {
 	}
 }
 
-// restarted records the start of member i, and reports whether a quorum runs. If so, it returns the members that have
-// been waiting for one.
-func (c *Cluster) restarted(i int) (earlier []*server.Server, quorum bool) {
+// awaitsFounders reports whether member i, which is down, will wait for all founders: its directory has never run, and no
+// member serves a cluster that it could join.
+func (c *Cluster) awaitsFounders(i int) bool {
+	if m := c.configs[i].Membership; m.FoundWithMajority && !m.WaitForAllFounders {
+		return false
+	}
+	for j := range c.configs {
+		if m := c.Member(j); m != nil && serves(m) {
+			return false
+		}
+	}
+	return server.Examine(c.configs[i].DataDir).LastIndex <= identity.BootIndex
+}
+
+func serves(m *server.Server) bool {
+	select {
+	case <-m.Ready():
+		return m.Err() == nil
+	default:
+		return false
+	}
+}
+
+// restarted records the start of member i, and reports whether a quorum runs, or with needsAll every member. If so, it
+// returns the members that have been waiting for that.
+func (c *Cluster) restarted(i int, needsAll bool) (earlier []*server.Server, quorum bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A learner may have been promoted or not, so one counts only while it is down.
@@ -374,7 +399,7 @@ func (c *Cluster) restarted(i int) (earlier []*server.Server, quorum bool) {
 			running++
 		}
 	}
-	if running <= down {
+	if running <= down || needsAll && down > 0 {
 		c.joining = append(c.joining, c.members[i])
 		return nil, false
 	}

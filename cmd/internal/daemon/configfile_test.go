@@ -231,7 +231,7 @@ func TestConfigFileOfTheDocumentation(t *testing.T) {
 }
 
 func TestSafeguardsApplyBesideAConfigFile(t *testing.T) {
-	strict := server.Membership{WaitForAllFounders: true, MaxClusterVersion: 4}
+	strict := server.Membership{FoundWithMajority: false, MaxClusterVersion: 4}
 	for _, yaml := range []string{
 		"name: a",
 		"wait-for-all-founders: false\nmax-cluster-version: 5",
@@ -253,4 +253,27 @@ func TestSafeguardsApplyBesideAConfigFile(t *testing.T) {
 	}
 	_, err := ParseFlags([]string{"--config-file", path, "--max-cluster-version=four"}, nil)
 	require.ErrorContains(t, err, `--max-cluster-version "four"`)
+}
+
+func TestFoundingWithAMajorityNeedsTheSetting(t *testing.T) {
+	const off = "--wait-for-all-founders=false"
+	silent := "--config-file=" + writeFile(t, "name: a")
+	for name, tt := range map[string]struct {
+		args, environ []string
+		majority      bool
+	}{
+		"no setting":                      {},
+		"a silent file":                   {args: []string{silent}},
+		"switched on":                     {args: []string{"--wait-for-all-founders"}},
+		"a flag":                          {args: []string{off}, majority: true},
+		"a variable":                      {environ: []string{"LATCHKEY_WAIT_FOR_ALL_FOUNDERS=false"}, majority: true},
+		"a file":                          {args: []string{"--config-file=" + writeFile(t, "wait-for-all-founders: false")}, majority: true},
+		"a flag beside a silent file":     {args: []string{silent, off}, majority: true},
+		"a variable beside a silent file": {args: []string{silent}, environ: []string{"ETCD_WAIT_FOR_ALL_FOUNDERS=false"}, majority: true},
+	} {
+		o, err := ParseFlags(tt.args, tt.environ)
+		require.NoError(t, err, name)
+		require.Equal(t, server.Membership{FoundWithMajority: tt.majority}, o.Config.Membership, name)
+		require.Empty(t, o.warnings, name)
+	}
 }

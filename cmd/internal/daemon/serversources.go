@@ -72,7 +72,7 @@ func overridesFile(name string, outside, inside setting) bool {
 
 // isAsStrict reports whether the safeguards of a forbid all that those of b do.
 func isAsStrict(a, b server.Membership) bool {
-	if b.WaitForAllFounders && !a.WaitForAllFounders {
+	if a.FoundWithMajority && !b.FoundWithMajority {
 		return false
 	}
 	return cmp.Or(a.MaxClusterVersion, math.MaxInt) <= cmp.Or(b.MaxClusterVersion, math.MaxInt)

@@ -73,8 +73,6 @@ spec:
               value: >-
                 {{ join "," $founders }}
             - {name: ETCD_INITIAL_CLUSTER_STATE, value: new}
-            # Members that have lost their volumes never found a new cluster while another may have the data.
-            - {name: LATCHKEY_WAIT_FOR_ALL_FOUNDERS, value: "true"}
             - {name: ETCD_LOG_FORMAT, value: json}
             {{- /* The server's defaults are left out. */}}
             {{- if ne $quota (include "latchkey.bytes" "2Gi") }}

@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -26,6 +27,8 @@ type HealthConfig struct {
 	Alarms func() []state.Alarm
 	// CheckpointDamage returns an error once the checkpoint is known to be corrupt.
 	CheckpointDamage func() error
+	// FoundingWait returns an error while the member waits for the other founders.
+	FoundingWait func() error
 }
 
 // Health implements web.Node. The ports open before the other parts exist, so the zero value describes a member that
@@ -41,6 +44,15 @@ func (h *Health) Attach(cfg HealthConfig) { h.cfg.Store(&cfg) }
 func (h *Health) Joined() bool {
 	cfg := h.cfg.Load()
 	return cfg != nil && cfg.Member.Joined()
+}
+
+// FoundingWait returns why the member waits for the other founders, or nil if it does not.
+func (h *Health) FoundingWait() error {
+	cfg := h.cfg.Load()
+	if cfg == nil {
+		return nil
+	}
+	return cfg.FoundingWait()
 }
 
 // HasLeader reports whether the member knows a leader now.
@@ -76,7 +88,7 @@ func (h *Health) Alarms() []string {
 // Commits returns nil if the member has joined, and writes commit and are applied here.
 func (h *Health) Commits(ctx context.Context) error {
 	if !h.Joined() {
-		return errNotJoined
+		return cmp.Or(h.FoundingWait(), errNotJoined)
 	}
 	return h.cfg.Load().Log.CheckCommits(ctx)
 }
@@ -88,7 +100,7 @@ func (h *Health) Read(ctx context.Context, linearizable bool) error {
 	case linearizable && joined:
 		return h.cfg.Load().Log.Confirm(ctx)
 	case linearizable:
-		return errNotJoined
+		return cmp.Or(h.FoundingWait(), errNotJoined)
 	case joined:
 		_ = h.cfg.Load().State.View()
 	}

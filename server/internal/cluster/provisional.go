@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 )
 
@@ -28,10 +30,22 @@ var roundBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Mi
 
 // undecided is the state of a founder until identity.Decide admits it to raft or ends it.
 type undecided struct {
+	waitsFor atomic.Pointer[identity.Decision] // the last decision to wait
+
 	mu           sync.Mutex // protects the rest, and is held while a decision is carried out
 	ended        bool
 	introduced   identity.View // of the last member with a history that has connected
 	introducedAt time.Time
+}
+
+// FoundingWait returns why the member waits for the other founders, and what to do. It returns nil if the member does
+// not wait, or has not waited longer than an ordinary founding takes.
+func (c *Cluster) FoundingWait() error {
+	d := c.undecided.waitsFor.Load()
+	if d == nil || c.admitted.Load() {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", symptom.ErrAwaitsFounders, d.Reason)
 }
 
 // StartRaft starts raft's clock. An undecided single founder would elect itself at once, so its clock starts when it is
@@ -50,11 +64,15 @@ func (c *Cluster) awaitDecision() {
 	if c.isSingleFounder() && !c.cfg.NewPeerAddress {
 		backoff.Sleep(c.stopped, max(singleFounderWait, c.cfg.ElectionTimeout/2))
 	}
-	nextLog := time.Now().Add(firstWaitLog)
+	overdue := time.Now().Add(firstWaitLog)
+	nextLog := overdue
 	for round := 0; !c.admitted.Load(); round++ {
 		d := c.decide(c.pollFounders())
 		if d.Action != identity.Wait {
 			return
+		}
+		if time.Now().After(overdue) {
+			c.undecided.waitsFor.Store(&d)
 		}
 		if time.Now().After(nextLog) {
 			c.log.Warn("waiting for the other founders", "reason", d.Reason, "wait-for-all-founders", c.cfg.Settings.WaitForAll)

@@ -182,7 +182,13 @@ func (c candidate) missingFounders() error {
 	if len(missing) == 0 || !c.WaitForAll && founders-len(missing) >= quorum(founders) {
 		return nil
 	}
-	return fmt.Errorf("no founder with the same settings and the same snapshot, if any, responds as %s", strings.Join(missing, " or "))
+	advice := "start each founder with the same initial-cluster and initial-cluster-token"
+	if c.WaitForAll {
+		advice += ". If one cannot start and has no data to keep, restart the others with --wait-for-all-founders=false, " +
+			"with which a majority suffices"
+	}
+	return fmt.Errorf("no founder with the same settings and the same snapshot, if any, responds as %s; %s",
+		strings.Join(missing, " or "), advice)
 }
 
 // missing describes the other founders that have not responded.

@@ -18,6 +18,8 @@ import (
 // Local calls the methods of a Registry for the JSON gateway. A method sees the values of its caller's context, such as the
 // peer, and its outgoing metadata as incoming. Messages pass in their wire format; headers and trailers are dropped.
 type Local struct {
+	foundingWait FoundingWait
+
 	opening  sync.Once
 	open     chan struct{} // closed once registry is set
 	registry *Registry
@@ -30,7 +32,7 @@ const openWait = 2 * time.Second
 var _ grpc.ClientConnInterface = (*Local)(nil)
 
 // NewLocal returns a connection that refuses calls until Open.
-func NewLocal() *Local { return &Local{open: make(chan struct{})} }
+func NewLocal(w FoundingWait) *Local { return &Local{foundingWait: w, open: make(chan struct{})} }
 
 // Open connects l to the methods of r. Only the first call has an effect.
 func (l *Local) Open(r *Registry) {
@@ -47,7 +49,7 @@ func (l *Local) find(ctx context.Context, path string) (*method, context.Context
 	select {
 	case <-l.open:
 	case <-time.After(openWait):
-		return nil, nil, errNotJoined
+		return nil, nil, l.foundingWait.notJoined()
 	case <-ctx.Done():
 		return nil, nil, statusOf(ctx.Err()).Err()
 	}

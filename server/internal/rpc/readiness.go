@@ -25,6 +25,21 @@ var (
 	errNoConnection = status.Error(codes.Unavailable, "there is no connection available")
 )
 
+// FoundingWait returns why the member waits for the other founders, or nil if it does not. It may be nil.
+type FoundingWait func() error
+
+// notJoined is errNotJoined, with the reason if the member waits for the other founders.
+func (w FoundingWait) notJoined() error {
+	if w == nil {
+		return errNotJoined
+	}
+	reason := w()
+	if reason == nil {
+		return errNotJoined
+	}
+	return status.Errorf(codes.Unavailable, "%s: %v", status.Convert(errNotJoined).Message(), reason)
+}
+
 // MemberState is the member as Readiness sees it.
 type MemberState interface {
 	// Joined reports whether the member has joined its cluster since it started.
@@ -44,7 +59,10 @@ type MemberState interface {
 //  2. A learner serves only what does not pretend to be current.
 //  3. A call that requires a leader waits for the end of a short election, and is refused after a long one. etcd refuses it
 //     at once, but its followers notice a crash only after an election timeout, when clients have long reconnected.
-type Readiness struct{ Member MemberState }
+type Readiness struct {
+	Member       MemberState
+	FoundingWait FoundingWait
+}
 
 // Unary is the interceptor of unary calls.
 func (r Readiness) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -53,7 +71,7 @@ func (r Readiness) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, 
 		if _, read := req.(*pb.RangeRequest); !read && hasMetadata(ctx, rpctypes.MetadataClientAPIVersionKey) {
 			return nil, errNoConnection
 		}
-		return nil, errNotJoined
+		return nil, r.FoundingWait.notJoined()
 	case r.Member.Learner() && !servedByLearner(req):
 		return nil, wireError(rpcresult.ErrNotForLearner)
 	case requiresLeader(ctx) && !r.awaitLeader(ctx, false):
@@ -69,7 +87,7 @@ func (r Readiness) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	patient := info.FullMethod == pb.Watch_Watch_FullMethodName
 	switch {
 	case !snapshot && !r.Member.Joined():
-		return errNotJoined
+		return r.FoundingWait.notJoined()
 	case !snapshot && r.Member.Learner():
 		return wireError(rpcresult.ErrNotForLearner)
 	case requiresLeader(ctx) && !r.awaitLeader(ctx, patient):

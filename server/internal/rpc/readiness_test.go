@@ -48,7 +48,7 @@ func TestCallsWaitForAnElection(t *testing.T) {
 					ctx = context.WithValue(ctx, pipedKey{}, true)
 				}
 				begin := time.Now()
-				_, err := Readiness{electing{c.election}}.Unary(ctx, &pb.PutRequest{}, nil, func(context.Context, any) (any, error) {
+				_, err := Readiness{Member: electing{c.election}}.Unary(ctx, &pb.PutRequest{}, nil, func(context.Context, any) (any, error) {
 					return &pb.PutResponse{}, nil
 				})
 				require.ErrorIs(t, err, c.want)

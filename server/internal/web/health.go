@@ -72,6 +72,9 @@ func unhealthy(ctx context.Context, n Node, excluded []string, serializable bool
 		}
 	}
 	if !serializable {
+		if err := n.FoundingWait(); err != nil {
+			return "RAFT NO LEADER:" + err.Error()
+		}
 		if !n.HasLeader() {
 			return "RAFT NO LEADER"
 		}

@@ -20,6 +20,8 @@ type Node interface {
 	Read(ctx context.Context, linearizable bool) error
 	// Commits returns nil if writes commit and are applied on this member.
 	Commits(ctx context.Context) error
+	// FoundingWait returns why the member waits for the other founders, or nil if it does not.
+	FoundingWait() error
 }
 
 // Config configures the site. Node, Metrics, IsRoot, Logger, Loaded and Ready are required.

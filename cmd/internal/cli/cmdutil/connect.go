@@ -116,6 +116,8 @@ func (a *App) Explain(err error) error {
 		return fmt.Errorf("%w: latchkey quota list prints the exact prefixes", err)
 	case errors.Is(err, client.ErrNoSpace):
 		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
+	case errors.Is(err, symptom.ErrAwaitsFounders):
+		return err // it says what to do
 	case errors.Is(err, client.ErrNoLeader):
 		return fmt.Errorf("%w: is a majority of the members running? (latchkey status, with all of them in --endpoints)", err)
 	case errors.Is(err, client.ErrUnavailable) && errors.Is(err, symptom.ErrUnhealthyCluster):
@@ -123,7 +125,7 @@ func (a *App) Explain(err error) error {
 	case errors.Is(err, client.ErrUnavailable) && errors.Is(err, symptom.ErrConnectionLimit):
 		return err // it names the limit
 	case errors.Is(err, client.ErrUnavailable) && isHeld(err):
-		return fmt.Errorf("%w: the member may still be loading its data or waiting to join its cluster; see its log", err)
+		return fmt.Errorf("%w: %s", err, a.whyHeld())
 	case errors.Is(err, client.ErrUnavailable) && isSecurity(err):
 		return fmt.Errorf("%w: check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)", err)
 	case errors.As(err, &failed) && failed.Code == codes.DeadlineExceeded:
