@@ -29,7 +29,7 @@ x-member: &member
 x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
-  # For one `docker compose run`, after a majority is lost. Never export it: `up` retries a refused start.
+  # For one `docker compose run`, after a majority is lost.
   LATCHKEY_FORCE_NEW_CLUSTER: ${LATCHKEY_FORCE_NEW_CLUSTER:-false}
 
 services:

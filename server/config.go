@@ -195,10 +195,11 @@ type Membership struct {
 	//
 	// Start returns ErrClusterAlive if a quorum of the old members responds. A peer counts even if its certificate has
 	// expired or has an unknown CA. The check cannot see members that are down or cut off, so set ForceNewCluster for one
-	// Start only: a retry acts as soon as the other members are down, and their newer writes are lost.
+	// Start only.
 	//
-	// It has no effect if the last Start had it too and the cluster has other members. To force again, first start
-	// without it until the member logs "member started", or delete the file member/FORCED in DataDir.
+	// If it stays set, it does not act later. After a refusal, or a Start that ended during the check, Start keeps
+	// returning ErrClusterAlive. After it has acted, it has no effect once the cluster has other members. To force
+	// again, first let one Start succeed without it, or delete member/FORCE-REFUSED and member/FORCED in DataDir.
 	ForceNewCluster bool
 	// FoundWithMajority lets a majority of the founders create a cluster, as in etcd. Members that have lost their data
 	// and reach no survivor then create a second, empty cluster. By default a new or restored member waits until all

@@ -415,11 +415,12 @@ func TestForceIsRefusedBesideAQuorum(t *testing.T) {
 		c.Config(0).Membership.ForceNewCluster = true
 		_, err := c.Start(0)
 		require.ErrorIs(t, err, server.ErrClusterAlive)
-		require.ErrorContains(t, err, "remove force-new-cluster from this member's settings now")
+		require.ErrorContains(t, err, "remove force-new-cluster from this member's settings")
 		c.Kill(1)
+		require.NoError(t, os.Remove(refusedMarker(c, 0)))
 		_, err = c.Start(0)
 		require.ErrorIs(t, err, server.ErrClusterAlive, "it would complete the quorum")
-		require.ErrorContains(t, err, "remove force-new-cluster from this member's settings now")
+		require.ErrorContains(t, err, "2 of its 3 voting members run; remove force-new-cluster from this member's settings")
 		c.Config(0).Membership.ForceNewCluster = false
 		c.Restart(0)
 		require.Equal(t, id, identityOf(t, c, 0))
@@ -428,6 +429,36 @@ func TestForceIsRefusedBesideAQuorum(t *testing.T) {
 		c.Config(0).Membership.ForceNewCluster = true
 		start(t, c, 0)
 		require.NoFileExists(t, filepath.Join(c.Config(0).DataDir, "member", "identity"), "an empty member has nothing to force")
+	})
+}
+
+func refusedMarker(c *servertest.Cluster, i int) string {
+	return filepath.Join(c.Config(i).DataDir, "member", "FORCE-REFUSED")
+}
+
+func TestRefusedForceDoesNotActLater(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		c := servertest.Three(t)
+		c.Stop(0)
+		c.Config(0).Membership.ForceNewCluster = true
+		_, err := c.Start(0)
+		require.ErrorIs(t, err, server.ErrClusterAlive)
+		c.Kill(1)
+		c.Kill(2)
+		for range 2 {
+			_, err = c.Start(0)
+			require.ErrorIs(t, err, server.ErrClusterAlive)
+			require.ErrorContains(t, err, "start this one once without the setting or delete "+refusedMarker(c, 0))
+		}
+		require.Contains(t, fmt.Sprint(server.Examine(c.Config(0).DataDir).Findings), refusedMarker(c, 0))
+
+		c.Config(0).Membership.ForceNewCluster = false
+		start(t, c, 0)
+		force(t, c, 0)
+		requireMemberCount(t, c, 1)
+		require.NoFileExists(t, refusedMarker(c, 0))
 	})
 }
 
@@ -448,6 +479,7 @@ func TestForceIsRefusedBesideUntrustedMembers(t *testing.T) {
 			_, err := c.Start(0)
 			require.ErrorIs(t, err, server.ErrClusterAlive, name)
 			require.ErrorContains(t, err, "check the peer certificates", name)
+			require.NoError(t, os.Remove(refusedMarker(c, 0)))
 		}
 		c.Kill(1)
 		c.Kill(2)
@@ -475,6 +507,7 @@ func TestReplacedMembersRecordTheirRemoval(t *testing.T) {
 		_, err = c.Start(2)
 		require.ErrorIs(t, err, server.ErrRemoved, "with no peer to tell it again")
 		require.Contains(t, server.Examine(c.Config(2).DataDir).Advice, "latchkey member add")
+		require.NoError(t, os.Remove(refusedMarker(c, 1)))
 		c.Restart(1) // its directory may be the last copy
 	})
 }

@@ -49,9 +49,10 @@
 // member's write-ahead log:
 //   - Forced starts: a forced start is a start with Membership.ForceNewCluster, which creates a new cluster that
 //     consists of this member alone. Start refuses a forced start with [ErrClusterAlive] if it can reach a quorum of
-//     the old cluster. If another member of the old cluster starts afterwards and contacts the new cluster, that member
-//     ends with [ErrRemoved]. If ForceNewCluster is still set at the next start, that start does not remove the members
-//     that have joined the new cluster in the meantime.
+//     the old cluster, and keeps refusing until a start without ForceNewCluster. If another member of the old cluster
+//     starts after a forced start and contacts the new cluster, that member ends with [ErrRemoved]. If ForceNewCluster
+//     is still set at the next start, that start does not remove the members that have joined the new cluster in the
+//     meantime.
 //   - Revisions after a recovery: after a restore or a start with Membership.ForceNewCluster, the cluster does not
 //     reuse a revision number. That holds if the machines' clocks are correct, and RestoreConfig.BumpRevision is not
 //     set below its default.

@@ -62,6 +62,6 @@ var (
 // which a running cluster now expects it. The next Start with the same Config joins that cluster.
 var ErrStartAgain = cluster.ErrStartAgain
 
-// ErrClusterAlive means that Start has refused Membership.ForceNewCluster, and changed nothing, because the member's
-// cluster has a leader, or would have a quorum with this member.
+// ErrClusterAlive means that Start has refused Membership.ForceNewCluster, and changed no data, because the member's
+// cluster has a leader, or would have a quorum with this member. The refusal stands until a Start without that setting.
 var ErrClusterAlive = identity.ErrClusterAlive

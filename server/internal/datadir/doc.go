@@ -8,6 +8,7 @@
 //	member/DATA-LOST        why a member that has lost data must not start again
 //	member/REMOVED          the same for a member that has learned of its removal
 //	member/FORCED           an empty file: the last start had force-new-cluster
+//	member/FORCE-REFUSED    an empty file: force-new-cluster was refused, and every start since has had it
 //	member/peer-indexes     how far each peer had applied, to recognize one that was rolled back
 //	member.new/             a member directory that is not complete yet
 //	restoring.*/            the same during a restore; no cluster is founded beside it

@@ -67,6 +67,9 @@ func (x *examiner) run() {
 	for _, dir := range x.l.nested() {
 		x.report(SeverityWarning, "files", "%s is another data directory: %s", dir, nestedAdvice)
 	}
+	if exists(x.l.refusedMarker()) {
+		x.report(SeverityWarning, "files", "force-new-cluster was refused, and stays so: %s", x.l.refusedAdvice())
+	}
 	x.space()
 	x.permissions()
 	x.examineCheckpoint()

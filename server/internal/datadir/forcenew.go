@@ -4,46 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// forcedMarker exists from a start with force-new-cluster until the next start without it. Only its existence counts.
-func (l layout) forcedMarker() string { return filepath.Join(l.member(), "FORCED") }
-
-// recordForced records whether this start had force-new-cluster. It follows the forcing, so that an interrupted one can be
-// repeated. A member that had no data to force records it too, since its settings may be those of the forced member.
-func (l layout) recordForced(files disk.FS, forced bool) error {
-	switch {
-	case forced == exists(l.forcedMarker()):
-		return nil
-	case forced:
-		return writeDurably(l.forcedMarker(), nil)
-	default:
-		return removeDurably(files, l.forcedMarker())
-	}
-}
-
-// reasonNotToForce says why the member starts as it would without force-new-cluster, or is empty.
-func (l layout) reasonNotToForce(self identity.Self) string {
-	switch {
-	case identity.NothingToForce(self):
-		return "this member has no data"
-	case exists(l.forcedMarker()) && len(self.Members) > 1:
-		return fmt.Sprintf("the last start had it too, and the cluster has other members now; remove it from the settings. "+
-			"If the majority is lost again, start once without it or delete %s, and then start with it", l.forcedMarker())
-	}
-	return ""
-}
-
 // forceNewCluster makes this member the only one of a cluster with a new identity, which it returns. It applies the whole
-// WAL, committed or not, since no member is left that could tell which entries were acknowledged. Nothing is written
+// WAL, committed or not, since no member is left that could tell which entries were acknowledged. No data is changed
 // before c.Force has agreed.
 func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ identity.Record, err error) {
 	m := rec.Machine
@@ -65,7 +35,7 @@ func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ 
 		rec.Machine, err = d.Checkpoint.Load(StateConfig())
 		return old, err
 	}
-	if err := c.Force(self); err != nil {
+	if err := d.layout.askToForce(c, self); err != nil {
 		return old, err
 	}
 	// The identity goes first: after a crash the old members refuse this one, whatever else was written.

@@ -1,7 +1,9 @@
 package datadir
 
 import (
+	"context"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
@@ -29,7 +31,9 @@ func (w *removalWatcher) SyncDir(dir string) error {
 func TestRemovalOfAMarkerIsDurable(t *testing.T) {
 	t.Parallel()
 	agree := func(identity.Self) error { return nil }
-	for marker, force := range map[string]func(identity.Self) error{"FORCED": nil, "DATA-LOST": agree, "REMOVED": agree} {
+	for marker, force := range map[string]func(identity.Self) error{
+		"FORCED": nil, "FORCE-REFUSED": nil, "DATA-LOST": agree, "REMOVED": agree,
+	} {
 		t.Run(marker, func(t *testing.T) {
 			h := newHost(t)
 			d, _ := h.mustOpen(agree)
@@ -43,4 +47,35 @@ func TestRemovalOfAMarkerIsDurable(t *testing.T) {
 			require.True(t, files.durable)
 		})
 	}
+}
+
+// The marker exists while the peers are asked, so a crash at that time leaves it too.
+func TestForceThatWasNotAgreedToStaysRefused(t *testing.T) {
+	t.Parallel()
+	for _, reason := range []error{identity.ErrClusterAlive, context.Canceled} {
+		h := newHost(t)
+		_, _, err := h.open(math.MaxInt, func(identity.Self) error {
+			require.FileExists(t, h.refusedMarker())
+			return reason
+		})
+		require.ErrorIs(t, err, reason)
+		_, _, err = h.open(math.MaxInt, func(identity.Self) error { return nil })
+		require.ErrorIs(t, err, identity.ErrClusterAlive)
+
+		d, rec := h.mustOpen(nil)
+		require.Len(t, rec.Machine.Members(), 2)
+		require.NoError(t, d.Close())
+	}
+}
+
+func TestForceThatCannotBeRecordedIsRefused(t *testing.T) {
+	t.Parallel()
+	h := newHost(t)
+	require.NoError(t, os.Mkdir(h.refusedMarker()+".tmp", 0o700)) // so that the marker cannot be written
+	_, _, err := h.open(math.MaxInt, func(identity.Self) error { return nil })
+	require.ErrorContains(t, err, "remove force-new-cluster from this member's settings")
+
+	d, rec := h.mustOpen(nil)
+	defer d.Close()
+	require.Len(t, rec.Machine.Members(), 2)
 }

@@ -102,7 +102,7 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 			return err
 		}
 	}
-	if err := l.recordForced(c.FS, c.Force != nil); err != nil {
+	if err := l.recordForceSetting(c); err != nil {
 		return fmt.Errorf("record the use of force-new-cluster: %w", err)
 	}
 	rec.Stored = l.inspect(rec)

@@ -34,11 +34,6 @@ func quorum(voters int) int { return voters/2 + 1 }
 // if it had not been asked to, and so cannot replace a cluster that has data.
 func NothingToForce(self Self) bool { return !self.hasSeen(self.MemberID) && !self.HasKeys }
 
-// refusedForceAdvice is part of each refusal. A member cannot tell a supervisor's retry during an outage from the start of
-// an operator who has stopped the others.
-const refusedForceAdvice = "remove force-new-cluster from this member's settings now: a retry acts as soon as the other members " +
-	"are down, and their newer writes are lost. To force, stop all other members first, and pass it for one start only"
-
 // MayForce returns an error that wraps ErrClusterAlive if the member's cluster, or one that has replaced it, has a leader,
 // or would have a quorum with this member. An untrusted peer counts as a voter of that cluster.
 func MayForce(self Self, p Poll) error {
@@ -53,7 +48,7 @@ func MayForce(self Self, p Poll) error {
 		switch {
 		case verdict == Foreign, v.Blank():
 		case v.HasLeader:
-			return fmt.Errorf("%w: member %x has a leader; %s", ErrClusterAlive, v.MemberID, refusedForceAdvice)
+			return fmt.Errorf("%w: member %x has a leader", ErrClusterAlive, v.MemberID)
 		case isVoter(v.MemberID):
 			responding++
 		}
@@ -64,8 +59,7 @@ func MayForce(self Self, p Poll) error {
 	if responding < quorum(len(voters)) {
 		return nil
 	}
-	err := fmt.Errorf("%w: with this one, %d of its %d voting members run; %s",
-		ErrClusterAlive, min(responding, len(voters)), len(voters), refusedForceAdvice)
+	err := fmt.Errorf("%w: with this one, %d of its %d voting members run", ErrClusterAlive, min(responding, len(voters)), len(voters))
 	if len(p.Untrusted) > 0 {
 		return fmt.Errorf("%w; check the peer certificates: %w", err, p.Untrusted[0])
 	}
