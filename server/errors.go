@@ -30,7 +30,7 @@ var (
 	// ErrDamagedDataDir: the directory's files are corrupt or inconsistent.
 	ErrDamagedDataDir = datadir.ErrDamagedDataDir
 	// ErrDataLost: the member has less data than it had acknowledged, because its directory was emptied or replaced by an
-	// older copy. The member must be removed from the cluster and added again.
+	// older copy, or its files were deleted while it ran. The member must be removed from the cluster and added again.
 	ErrDataLost = datadir.ErrDataLost
 	// ErrRemoved: the member was removed from its cluster. To come back it is added as a new member, with a new directory.
 	ErrRemoved = datadir.ErrRemoved

@@ -91,3 +91,18 @@ func Methods(s *Server) []string { return s.control.(*server).api.registry.Metho
 
 // BudgetStats returns what clients hold at a member.
 func BudgetStats(s *Server) admission.Stats { return s.control.(*server).api.budget.Stats() }
+
+// FailListings has a member's listings of its WAL fail with what f returns, unless that is nil.
+func FailListings(c *Config, f func() error) { c.files = failingListFS{FS: disk.OS(), f: f} }
+
+type failingListFS struct {
+	disk.FS
+	f func() error
+}
+
+func (l failingListFS) List(dir string) ([]string, error) {
+	if err := l.f(); err != nil {
+		return nil, err
+	}
+	return l.FS.List(dir)
+}

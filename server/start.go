@@ -96,6 +96,7 @@ func (s *server) run(rec recovered) {
 	s.attachMonitoring()
 	close(s.loaded)
 	s.workers.Go(s.checkpointer.Run)
+	s.workers.Go(s.checkFiles)
 	s.workers.Go(func() { s.checker.Run(s.stopped) })
 	s.workers.Go(func() { s.quarantine.Run(s.stopped) })
 	if s.backups != nil {

@@ -96,6 +96,7 @@ func (s *server) Kill() {
 // fail stops the member at once, after an error that it cannot recover from. Nothing
 // is flushed and nothing is acknowledged after it.
 func (s *server) fail(err error) {
+	err = s.explainMissingFile(err)
 	s.log.Error("stopping after a fatal error", "err", err, checkpoint.PanicStack(err))
 	s.end(err)
 }

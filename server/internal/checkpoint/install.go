@@ -51,7 +51,9 @@ func (s *Store) Install(temp string) error {
 		return doing(err)
 	}
 	s.at("adopted")
+	s.setReplacing(true)
 	if err := os.Rename(temp, s.path); err != nil {
+		s.setReplacing(false)
 		return doing(errors.Join(err, db.Close()))
 	}
 	s.at("renamed")

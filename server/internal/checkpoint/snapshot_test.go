@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
@@ -125,6 +126,17 @@ func TestInstallCrashPoints(t *testing.T) {
 	require.NoError(t, follower.Install(temp))
 	require.Equal(t, len(want), seen)
 	// A rename that was not durable leaves the old file and the temporary one; that is the case "adopted".
+}
+
+func TestInstallIsNoLossOfTheFile(t *testing.T) {
+	leader, follower := create(t, 1), create(t, 2)
+	advance(t, newHistory(13), leader, reload(t, leader, 0), 20)
+	follower.step = func(step string) { require.NoError(t, follower.CheckFile(), step) }
+	require.NoError(t, follower.Install(receive(t, leader, follower)))
+	require.NoError(t, follower.CheckFile())
+
+	require.NoError(t, os.Remove(follower.path))
+	require.ErrorIs(t, follower.CheckFile(), disk.ErrGone)
 }
 
 func TestInstallRefuses(t *testing.T) {

@@ -77,6 +77,7 @@ type file struct {
 	refs      int         // the store's own is one
 	snapshots []*Snapshot // those that have a transaction, oldest first
 	damage    error       // the first corruption that a read has found
+	replacing bool        // an Install gives, or has given, the file's name to another
 }
 
 // Create makes a checkpoint of an empty store at path, which must not exist, with the directories above it. It is durable

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrDataLost means that the member has less data than it had acknowledged: its directory was emptied or replaced by an
-// older copy. The member must be removed from the cluster and added again.
+// older copy, or its files were deleted while it ran. The member must be removed from the cluster and added again.
 var ErrDataLost = errors.New("the member has lost data")
 
 // lostMarker and removedMarker are the files that say why the member must not start again.

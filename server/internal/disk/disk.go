@@ -39,5 +39,7 @@ type File interface {
 	Size() (int64, error)
 	// Sync makes all bytes written before it durable (fdatasync: the length too, times not).
 	Sync() error
+	// CheckName returns an error that wraps ErrGone if name does not lead to this file. It may run beside other calls.
+	CheckName(name string) error
 	Close() error
 }

@@ -72,6 +72,9 @@ func checkFileSystem(t *testing.T, f disk.FS, dir string) {
 	_, err = again.ReadAt(got[:5], 0)
 	require.NoError(t, err)
 	require.Equal(t, "Jello", string(got[:5]))
+	require.NoError(t, file.CheckName(filepath.Join(dir, "y")))
+	require.ErrorIs(t, file.CheckName(filepath.Join(dir, "x")), disk.ErrGone)
+	require.ErrorIs(t, second.CheckName(filepath.Join(dir, "y")), disk.ErrGone)
 
 	_, err = f.Create(filepath.Join(dir, "w"))
 	require.NoError(t, err)

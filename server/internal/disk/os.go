@@ -97,3 +97,5 @@ func (f osFile) Size() (int64, error) {
 }
 
 func (f osFile) Sync() error { return datasync(f.File) }
+
+func (f osFile) CheckName(name string) error { return CheckName(f.File, name) }

@@ -84,6 +84,7 @@ func (nothing) ReadAt(b []byte, _ int64) (int, error)  { return len(b), nil }
 func (nothing) WriteAt(b []byte, _ int64) (int, error) { return len(b), nil }
 func (nothing) Size() (int64, error)                   { return 0, nil }
 func (nothing) Sync() error                            { return nil }
+func (nothing) CheckName(string) error                 { return nil }
 func (nothing) Close() error                           { return nil }
 
 // BenchmarkEncode is what an Append costs besides the disk.

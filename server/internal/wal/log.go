@@ -60,8 +60,9 @@ type Log struct {
 	buffer []byte    // reused by every Append
 	stats  Stats
 
-	statsMu   sync.Mutex // protects published, and is never held over I/O
+	statsMu   sync.Mutex // protects published and inUse, and is never held over I/O
 	published Stats      // as of the end of the last operation
+	inUse     filesInUse // likewise
 
 	stock stock // segments to come and segments to go
 }
@@ -422,6 +423,7 @@ func (l *Log) publishStats() {
 	defer l.statsMu.Unlock()
 	l.published = l.stats
 	l.published.Segments = len(l.held) + len(l.stock.garbage)
+	l.inUse = filesInUse{first: l.held[0].number, last: l.held[len(l.held)-1].number, open: l.file}
 }
 
 func (c *Config) path(name string) string { return path.Join(c.Dir, name) }

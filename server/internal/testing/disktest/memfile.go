@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
+	"path"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
@@ -191,6 +192,16 @@ func (f *memFile) Size() (int64, error) {
 	err := f.begin(OpSize, 0, 0)
 	defer f.mem.mu.Unlock()
 	return int64(len(f.file.data)), err
+}
+
+// CheckName implements disk.File. It is not an operation that a fault can hit.
+func (f *memFile) CheckName(name string) error {
+	f.mem.mu.Lock()
+	defer f.mem.mu.Unlock()
+	if named, _ := f.mem.find(path.Clean(name)); named != f.file {
+		return disk.Gone(name)
+	}
+	return nil
 }
 
 // Sync implements disk.File.
