@@ -86,14 +86,23 @@ func (s *server) backupOwner() uint64 {
 // writeBackup writes a snapshot with all that the cluster had acknowledged before the call. A member that is cut off or
 // whose data is in doubt writes none, since each new backup displaces an old one.
 func (s *server) writeBackup(ctx context.Context, path string) error {
+	if err := s.confirmCurrent(ctx); err != nil {
+		return err
+	}
+	if err := s.checkpointer.Save(ctx); err != nil {
+		return err
+	}
+	return s.dir.WriteBackup(ctx, path)
+}
+
+// confirmCurrent returns nil once the member has all that the cluster had acknowledged before the call, unless its data is
+// in doubt.
+func (s *server) confirmCurrent(ctx context.Context) error {
 	if err := s.node.Confirm(ctx); err != nil {
 		return fmt.Errorf("the member cannot confirm that its data is current: %w", err)
 	}
 	if slices.ContainsFunc(s.alarms.List(), func(a state.Alarm) bool { return a.Type == pb.AlarmType_CORRUPT && a.Affects(s.ID()) }) {
 		return errors.New("a CORRUPT alarm puts this member's data in doubt")
 	}
-	if err := s.checkpointer.Save(ctx); err != nil {
-		return err
-	}
-	return s.dir.WriteBackup(ctx, path)
+	return nil
 }

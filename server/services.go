@@ -49,6 +49,7 @@ func (s *server) registerServices() {
 	s.api.watches = s.newWatchService()
 	maintenance := rpc.NewMaintenance(s.backend, s.member, s.checkpointer, s.cluster, s.log)
 	maintenance.Accounts = s.api.largestAccounts
+	maintenance.ConfirmCurrent = s.confirmCurrent
 	pb.RegisterKVServer(r, kv)
 	pb.RegisterLeaseServer(r, s.api.lease)
 	pb.RegisterWatchServer(r, s.api.watches)

@@ -23,6 +23,8 @@ const (
 	ErrLearner Error = "rpc not supported for learner"
 	// ErrAwaitsFounders means that the member waits for the other founders of its cluster. Its reason follows this text.
 	ErrAwaitsFounders Error = "waiting for the other founders"
+	// ErrNotCurrent means that a snapshot was refused because it might not have every acknowledged write.
+	ErrNotCurrent Error = "the snapshot might lack acknowledged writes"
 )
 
 // Failures of a connection that the other side has accepted.

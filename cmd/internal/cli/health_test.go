@@ -56,13 +56,7 @@ func TestClusterIsUnhealthyWithAnAlarm(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {
 		c := servertest.One(t)
-		conn, err := grpc.NewClient("passthrough:///"+c.Endpoints()[0],
-			grpc.WithContextDialer(memnet.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
-		require.NoError(t, err)
-		defer func() { _ = conn.Close() }()
-		// Unlike a member's own alarm, this one stays until it is disarmed.
-		_, err = pb.NewMaintenanceClient(conn).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
-		require.NoError(t, err)
+		raiseAlarm(t, c.Endpoints()[0], pb.AlarmType_NOSPACE)
 		requireUnhealthyCluster(t, c, "NOSPACE")
 	})
 }
@@ -75,4 +69,15 @@ func TestHealthOfNobody(t *testing.T) {
 		require.Contains(t, out, address+" is unhealthy: ")
 		require.Equal(t, "latchkey: 1 of 1 endpoints are not healthy\n", errOut)
 	})
+}
+
+func raiseAlarm(t *testing.T, endpoint string, alarm pb.AlarmType) {
+	t.Helper()
+	conn, err := grpc.NewClient("passthrough:///"+endpoint,
+		grpc.WithContextDialer(memnet.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(t, err)
+	defer func() { _ = conn.Close() }()
+	// Unlike a member's own alarm, this one stays until it is disarmed.
+	_, err = pb.NewMaintenanceClient(conn).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: alarm})
+	require.NoError(t, err)
 }

@@ -101,10 +101,16 @@ func TestCounterNextAfterARestore(t *testing.T) {
 	})
 }
 
-// fakeMaintenance sends a file as a snapshot.
+// fakeMaintenance sends a file as a snapshot, and responds to reads at a revision.
 type fakeMaintenance struct {
 	pb.UnimplementedMaintenanceServer
-	data []byte
+	pb.UnimplementedKVServer
+	data     []byte
+	revision int64
+}
+
+func (f *fakeMaintenance) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: f.revision}}, nil
 }
 
 func (f *fakeMaintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
@@ -124,9 +130,15 @@ func (f *fakeMaintenance) Snapshot(_ *pb.SnapshotRequest, to grpc.ServerStreamin
 
 func serveSnapshot(t *testing.T, data []byte) *shell {
 	t.Helper()
+	return serveFake(t, &fakeMaintenance{data: data})
+}
+
+func serveFake(t *testing.T, fake *fakeMaintenance) *shell {
+	t.Helper()
 	l := memnet.Listen(t)
 	s := grpc.NewServer()
-	pb.RegisterMaintenanceServer(s, &fakeMaintenance{data: data})
+	pb.RegisterMaintenanceServer(s, fake)
+	pb.RegisterKVServer(s, fake)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -52,7 +52,7 @@ func backup(l layout, file string) (out BackedUp, err error) {
 	if out.Replayed, err = replayWAL(l, store); err != nil {
 		return out, directoryError(err)
 	}
-	out.Snapshot, err = WriteSnapshot(file, func(w io.Writer) error {
+	out.Snapshot, err = WriteSnapshot(file, 0, func(w io.Writer) error {
 		snapshot, err := store.Snapshot()
 		if err != nil {
 			return err

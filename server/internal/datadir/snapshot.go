@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/latchkey-go/latchkey/internal/symptom"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
@@ -53,10 +54,14 @@ func ReadSnapshot(path string, needHash bool) (checkpoint.About, error) {
 // partSuffix is on the name of a snapshot that is not complete.
 const partSuffix = ".part"
 
-// WriteSnapshot writes what fill produces to a temporary file, syncs and verifies it, and renames it to path.
-func WriteSnapshot(path string, fill func(w io.Writer) error) (info checkpoint.About, err error) {
+// WriteSnapshot writes what fill produces to a temporary file, syncs and verifies it, and renames it to path. It refuses
+// a snapshot whose revision is below least.
+func WriteSnapshot(path string, least int64, fill func(w io.Writer) error) (info checkpoint.About, err error) {
 	err = writeVerified(path, fill, func(part string) (err error) {
 		info, err = ReadSnapshot(part, true)
+		if err == nil && info.Revision < least {
+			return fmt.Errorf("%w: it has revision %d, and the cluster had reached %d", symptom.ErrNotCurrent, info.Revision, least)
+		}
 		return err
 	})
 	if err != nil {
@@ -83,6 +88,7 @@ func (d *Dir) WriteBackup(ctx context.Context, path string) error {
 
 func writeVerified(path string, fill func(w io.Writer) error, verify func(part string) error) error {
 	part := path + partSuffix
+	_ = os.Remove(part) // a leftover would keep its permissions, or be a link to the file that is to stay
 	f, err := os.OpenFile(part, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("create snapshot: %w", err)

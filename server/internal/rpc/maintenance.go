@@ -36,6 +36,8 @@ type Custodian interface {
 type Maintenance struct {
 	// Accounts, unless nil, returns the largest accounts if the caller may see them.
 	Accounts func(context.Context) []admission.AccountUsage
+	// ConfirmCurrent returns nil once the member has every write that was acknowledged before the call. Snapshot needs it.
+	ConfirmCurrent func(context.Context) error
 
 	store     Store
 	node      Node

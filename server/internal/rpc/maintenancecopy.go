@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/symptom"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
 )
@@ -92,6 +94,11 @@ func (s snapshotSlots) supervise(steps <-chan struct{}) error {
 // Snapshot sends the checkpoint file, and after it the SHA-256 of what was sent, as a part of its own. A slow reader
 // loses its snapshot and its slot at once, and gets the error when it reads again: a blocked Send cannot be interrupted.
 func (s *Maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
+	if hasMetadata(stream.Context(), latchkeyv1.Current) {
+		if err := s.ConfirmCurrent(stream.Context()); err != nil {
+			return status.Errorf(codes.FailedPrecondition, "%v: %v", symptom.ErrNotCurrent, err)
+		}
+	}
 	if err := s.slots.acquire(stream.Context()); err != nil {
 		return wireError(err)
 	}

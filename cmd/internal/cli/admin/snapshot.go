@@ -1,16 +1,11 @@
 package admin
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"sync/atomic"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/server"
 )
@@ -35,115 +30,6 @@ func snapshotFile(c *cobra.Command, args []string) error {
 	}
 	return cmdutil.Exactly("FILE")(c, args)
 }
-
-// snapshotSilence is how long a member may pause within a snapshot, if --timeout is not longer.
-const snapshotSilence = 30 * time.Second
-
-func newSnapshotSaveCommand(a *app) *cobra.Command {
-	return a.AddGlobals(&cobra.Command{
-		Use:   "save FILE",
-		Short: "save a snapshot of one member's data",
-		Long: `Save a snapshot of one member's data in FILE, which is replaced if it exists. The copy is written to FILE.part, read
-back and verified, and renamed to FILE only when it is complete and on disk. The member keeps
-serving meanwhile. It works on etcd too, and etcdutl restores what it saves.
-
-With - for FILE the snapshot goes to standard output, and only its SHA-256 is verified. Discard the output unless the
-exit code is 0.`,
-		Example: `  latchkey snapshot save backup.db
-  latchkey snapshot save backup.db --endpoints=10.0.0.1:2379
-  latchkey snapshot save - > backup.db`,
-		Args: cmdutil.Exactly("FILE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			if _, terminal := cmdutil.TerminalOf(a.Out); terminal && args[0] == cmdutil.StdinArg {
-				return cmdutil.UsageErrorf("standard output is a terminal: redirect it to a file, and run a container without a TTY")
-			}
-			if len(a.Endpoints) != 1 {
-				return cmdutil.UsageErrorf("a snapshot is of one member: --endpoints has %d", len(a.Endpoints))
-			}
-			return a.WithEndpoint(a.Endpoints[0], func(cl *client.Client) error { return a.saveSnapshot(c.Context(), cl, args[0]) })
-		},
-	})
-}
-
-var errSilent = errors.New("the member has stopped sending")
-
-func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) error {
-	status, err := cl.Status(ctx, a.Endpoints[0])
-	if err != nil {
-		return err
-	}
-	progress := &saveProgress{size: status.Size}
-	receive := func(w io.Writer) error {
-		defer progress.complete.Store(true)
-		return a.receiveSnapshot(ctx, cl, io.MultiWriter(w, progress))
-	}
-	stop := a.ShowProgress(ctx, progress.status)
-	var info server.SnapshotInfo
-	if file == cmdutil.StdinArg {
-		_, err = cmdutil.Await(ctx, func() (struct{}, error) { return struct{}{}, receive(a.Out) }) // a pipe can block
-	} else {
-		info, err = server.WriteSnapshot(file, receive)
-	}
-	stop()
-	if err != nil {
-		return err
-	}
-	if status.Leader == 0 {
-		a.Notef("%s has no leader, so the snapshot may lack the cluster's newest writes", status.Endpoint)
-	}
-	if file == cmdutil.StdinArg {
-		return nil
-	}
-	return a.Print(savedAnswer(file, info))
-}
-
-// saveProgress counts the bytes of a snapshot.
-type saveProgress struct {
-	size     int64 // expected
-	received atomic.Int64
-	complete atomic.Bool
-}
-
-func (p *saveProgress) Write(b []byte) (int, error) {
-	p.received.Add(int64(len(b)))
-	return len(b), nil
-}
-
-func (p *saveProgress) status(context.Context) string {
-	received := p.received.Load()
-	switch {
-	case p.complete.Load():
-		return "verifying " + cmdutil.BytesOf(received)
-	case received == 0:
-		return "preparing the snapshot"
-	}
-	return fmt.Sprintf("saving: %s of %s", cmdutil.BytesOf(received), cmdutil.BytesOf(max(p.size, received)))
-}
-
-// receiveSnapshot copies a snapshot to w.
-func (a *app) receiveSnapshot(ctx context.Context, cl *client.Client, w io.Writer) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	silence := max(a.Timeout, snapshotSilence)
-	silent := time.AfterFunc(silence, func() { cancel(errSilent) })
-	defer silent.Stop()
-	if !a.TimeoutSet {
-		silent.Stop() // the member reads all of its file before it sends the first byte
-	}
-	_, err := cl.Snapshot(ctx, writerFunc(func(b []byte) (int, error) {
-		silent.Stop() // a slow reader of the output is not the member's silence
-		defer silent.Reset(silence)
-		return w.Write(b)
-	}))
-	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
-		return fmt.Errorf("%w: %w", errSilent, err)
-	}
-	return err
-}
-
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
 func newSnapshotStatusCommand(a *app) *cobra.Command {
 	return a.AddOutput(&cobra.Command{
