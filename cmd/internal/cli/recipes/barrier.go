@@ -188,6 +188,9 @@ func newBarrierEnter(a *app) *cobra.Command {
 
 // runInside runs a command inside a barrier. It returns an ExitCode for all but success.
 func (a *app) runInside(ctx context.Context, name string, argv []string, o enterOptions) (err error) {
+	if err := checkLeasedCommands(); err != nil {
+		return err
+	}
 	stopping := newStopTime(o.ttl, o.grace)
 	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.kill, Logger: a.Outages()})
 	if err != nil {

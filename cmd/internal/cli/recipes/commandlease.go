@@ -39,6 +39,15 @@ func newStopTime(ttl, grace time.Duration) stopTime {
 // total returns the value for client.Config.SessionStopTime.
 func (s stopTime) total() time.Duration { return s.grace + s.kill }
 
+// checkLeasedCommands fails if no command can run under a lease on this host. It comes before the first request, so that
+// such a host uses up no period or attempt, and breaks no barrier.
+func checkLeasedCommands() error {
+	if err := child.CheckSystem(); err != nil {
+		return cmdutil.ExitCode{Code: cmdutil.ExitNotExecutable, Err: err}
+	}
+	return nil
+}
+
 // runLeased runs a command while held lasts, and kills it before the lease of its session can expire. After a loss by the
 // local deadline, the client keeps that lease for the command.
 func runLeased(ctx, held context.Context, c *client.Client, stop stopTime, g *child.Command) (int, error) {

@@ -99,6 +99,9 @@ func newElectCommand(a *app) *cobra.Command {
 
 // runElected leads around the command. It returns an ExitCode for all but success.
 func (a *app) runElected(ctx context.Context, name, value string, argv []string, o electOptions) (err error) {
+	if err := checkLeasedCommands(); err != nil {
+		return err
+	}
 	stopping := newStopTime(o.ttl, o.grace)
 	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total(), Logger: a.Outages()})
 	if err != nil {

@@ -139,6 +139,9 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 		if err := child.Check(argv[0]); err != nil {
 			return cannotRun(err)
 		}
+		if err := checkLeasedCommands(); err != nil {
+			return err
+		}
 		w.command = &workerCommand{app: a.App, argv: argv, grace: flags.grace}
 		w.output = &workerOutput{app: a.App, relay: a.Relay(), noun: r.noun, stop: stop}
 		defer a.OnReaderGone(func() { stop(errReaderGone) })()
