@@ -20,6 +20,9 @@
 //
 // After each step, every member must have exactly the acknowledged writes, or after a restore those of the snapshot.
 //
+// TestCommands needs no release and no package. It stops a lock's holder whose job runs under su(1): as a unit with each
+// KillMode, and as the first process of a container.
+//
 // # Not covered
 //
 //   - Block devices, SELinux, AppArmor, and versions of systemd other than Debian 12's.
