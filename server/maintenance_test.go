@@ -35,7 +35,7 @@ func TestStatusHealthAndMembers(t *testing.T) {
 			m := dial(t, endpoint)
 			st, err := m.Status(ctx, &pb.StatusRequest{})
 			require.NoError(t, err)
-			require.Equal(t, "3.7.3", st.Version)
+			require.Equal(t, "3.7.5", st.Version)
 			require.Equal(t, leader, st.Leader)
 			require.Equal(t, c.Member(i).ID(), st.Header.MemberId)
 			require.NotZero(t, st.RaftIndex)

@@ -35,7 +35,7 @@ jobs:
       - id: go
         uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # its newest patch; go.mod names the oldest
+          go-version: "1.27" # its newest patch; go.mod names the oldest
           check-latest: true
           cache: false # this action has one cache for all jobs, which compile different packages
       - if: inputs.cache

@@ -74,7 +74,7 @@ func TestLicensesFollowWhatIsLinked(t *testing.T) {
 	t.Parallel()
 	tree := fstest.MapFS{}
 	for name, content := range map[string]string{
-		"go.mod":                "module app\ngo 1.26\nrequire (\nx.test/lib v0.0.0\nx.test/win v0.0.0\n)\nreplace x.test/lib => ./lib\nreplace x.test/win => ./win\n",
+		"go.mod":                "module app\ngo 1.27\nrequire (\nx.test/lib v0.0.0\nx.test/win v0.0.0\n)\nreplace x.test/lib => ./lib\nreplace x.test/win => ./win\n",
 		"LICENSE":               "app",
 		"main.go":               "package main\nimport _ \"x.test/lib/copied/deep\"\nfunc main() {}\n",
 		"main_windows.go":       "package main\nimport _ \"x.test/win\"\n",

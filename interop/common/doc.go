@@ -1,5 +1,5 @@
 // Command common runs etcd's own black-box suite, package tests/common of etcd
-// 3.7.3, with latchkey in the place of the etcd binary and stock etcdctl and
+// 3.7.5, with latchkey in the place of the etcd binary and stock etcdctl and
 // etcdutl, and the same suite with etcd itself. It prints the totals, which
 // docs/internals/proofs.md quotes, and fails if a test that passes with etcd does not pass
 // with latchkey.

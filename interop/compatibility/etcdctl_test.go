@@ -206,7 +206,7 @@ func quiet(s string) string {
 func TestQuietHidesIDsOfAnyLength(t *testing.T) {
 	for _, format := range []string{
 		`"member_id":%d`, `"MemberID" : %d`, "lease %016x revoked", "g/lock/%x 31", "h/leader/%x",
-		"%x, started, m0", "http://127.0.0.1:2379, %x, 3.7.3",
+		"%x, started, m0", "http://127.0.0.1:2379, %x, 3.7.5",
 	} {
 		const longest = uint64(math.MaxUint64)
 		for id := longest; id > 0; id >>= 1 {

@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/server"
 )
 
-// Every flag of etcd 3.7.3 is here, and may stand without a value if it may
+// Every flag of etcd 3.7.5 is here, and may stand without a value if it may
 // there. The list is compared with etcd's own in interop/.
 func TestEveryFlagOfEtcdIsKnown(t *testing.T) {
 	list, err := os.ReadFile(filepath.Join("testdata", "etcd-flags.txt"))

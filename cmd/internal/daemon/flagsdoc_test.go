@@ -12,7 +12,7 @@ import (
 
 const flagsHead = "# Flags of latchkey server\n\n" +
 	"<!-- Written by `go test ./cmd/internal/daemon -run FlagsDoc -args -rewrite`. -->\n\n" +
-	"You can also give these flags [in the environment or in a file](deploy.md#settings). The server recognizes all flags of etcd 3.7.3.\n" +
+	"You can also give these flags [in the environment or in a file](deploy.md#settings). The server recognizes all flags of etcd 3.7.5.\n" +
 	"`BYTES` is a number, or [a size](cli.md#input) such as `64MiB`, `64Mi` or `500MB`.\n\n"
 
 // TestFlagsDoc keeps docs/flags.md the same as the table.

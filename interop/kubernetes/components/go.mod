@@ -1,6 +1,6 @@
 module github.com/latchkey-go/latchkey/interop/kubernetes/components
 
-go 1.26.0
+go 1.27.5
 
 require k8s.io/kubernetes v1.36.3
 

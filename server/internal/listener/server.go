@@ -125,7 +125,7 @@ func (s *Server) newHTTPServer() *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true) // TLS is below the connections that net/http sees
-	server := &http.Server{
+	return &http.Server{
 		Handler:   http.HandlerFunc(s.serveHTTP),
 		Protocols: &protocols,
 		HTTP2: &http.HTTP2Config{
@@ -140,11 +140,6 @@ func (s *Server) newHTTPServer() *http.Server {
 		BaseContext:       func(net.Listener) context.Context { return s.ctx },
 		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}
-	// Go 1.26.8's own HTTP/2 server returns the window of a canceled request twice, until the sum overflows and it panics. That
-	// of x/net is the same server with the fix, which Go 1.26.12 and 1.27.5 have too.
-	//lint:ignore SA1019 it can go when go.mod requires one of those
-	_ = http2.ConfigureServer(server, nil)
-	return server
 }
 
 func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {

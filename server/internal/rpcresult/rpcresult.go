@@ -12,7 +12,7 @@ import (
 // The versions of etcd that a member reports.
 const (
 	// EtcdVersion is the version of the API. Clients use it to enable features.
-	EtcdVersion = "3.7.3"
+	EtcdVersion = "3.7.5"
 	// EtcdClusterVersion is the version that the members have agreed to serve.
 	EtcdClusterVersion = "3.7.0"
 	// EtcdStorageVersion is the version of the checkpoint's schema.

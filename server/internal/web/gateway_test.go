@@ -88,7 +88,7 @@ func TestGoldenReplies(t *testing.T) {
 		status                   int
 		answer                   string
 	}{
-		{"version", "GET", "/version", "", nil, 200, `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}`},
+		{"version", "GET", "/version", "", nil, 200, `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}`},
 		{"health", "GET", "/health", "", nil, 200, `{"health":"true","reason":""}`},
 		{"no key", "POST", "/v3/kv/range", `{}`, nil, 400, failure("etcdserver: key is not provided", 3)},
 		{"no body", "POST", "/v3/kv/range", ``, nil, 400, failure("etcdserver: key is not provided", 3)},

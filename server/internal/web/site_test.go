@@ -189,7 +189,7 @@ func TestMetrics(t *testing.T) {
 			"etcd_mvcc_put_total 5", "etcd_mvcc_delete_total 1", "etcd_mvcc_txn_total 1", "etcd_debugging_mvcc_keys_total 2",
 			"etcd_debugging_mvcc_current_revision 6", "etcd_debugging_lease_granted_total 1", "etcd_debugging_lease_renewed_total 1",
 			"etcd_debugging_lease_revoked_total 1", "etcd_server_health_success 1", "etcd_server_proposals_pending 0",
-			`etcd_server_version{server_version="3.7.3"} 1`, `etcd_cluster_version{cluster_version="3.7"} 1`,
+			`etcd_server_version{server_version="3.7.5"} 1`, `etcd_cluster_version{cluster_version="3.7"} 1`,
 			`etcd_server_healthcheck{name="serializable_read",type="livez"} 1`,
 			"latchkey_joined 1", `latchkey_build_info{version="` + release.Version + `"} 1`, fmt.Sprint("latchkey_cluster_version ", release.Current.ClusterVersion),
 			`grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 4`,

@@ -11,7 +11,7 @@ import (
 
 // EtcdVersion is the release of etcd whose API and flags these are; the members
 // report it as well.
-const EtcdVersion = "3.7.3"
+const EtcdVersion = "3.7.5"
 
 // PrintVersion is for people.
 func PrintVersion(w io.Writer) error {
