@@ -67,7 +67,6 @@ linters:
             - github.com/latchkey-go/latchkey/client
             - github.com/latchkey-go/latchkey/internal
             - github.com/latchkey-go/latchkey/recipes
-            - github.com/google/uuid
             - github.com/stretchr/testify # for the conformance suites
             - go.etcd.io/etcd/api/v3
             - golang.org/x/sync/semaphore

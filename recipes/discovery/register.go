@@ -8,8 +8,7 @@ import (
 	"reflect"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
@@ -83,9 +82,9 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 		opt(&o)
 	}
 	if in.ID == "" {
-		in.ID = uuid.NewString()
+		in.ID = uuid.New().String()
 	}
-	r := &Registration[M]{client: c, service: in.Service, id: in.ID, by: uuid.NewString(), drain: o.drain, draining: make(chan struct{})}
+	r := &Registration[M]{client: c, service: in.Service, id: in.ID, by: uuid.New().String(), drain: o.drain, draining: make(chan struct{})}
 	r.setDraining = sync.OnceFunc(func() { close(r.draining) })
 	if err := errors.Join(checkService(in.Service), checkID(in.ID)); err != nil {
 		return nil, err

@@ -5,8 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -68,7 +67,7 @@ func (e *Election[T]) ask(ctx context.Context, leader Candidate, req request, wa
 	if err != nil {
 		return err
 	}
-	key := e.keys.requests(leader.Term) + uuid.NewString()
+	key := e.keys.requests(leader.Term) + uuid.New().String()
 	leads := client.CreateRevision(leader.Key).Equal(client.Revision(leader.Term))
 	put := client.OpPut(key, encode(req), client.WithLease(s.ID()))
 	defer e.withdraw(ctx, s, key)

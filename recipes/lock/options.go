@@ -5,8 +5,7 @@ import (
 	"os"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/forever"
@@ -93,4 +92,4 @@ var defaultOwner = sync.OnceValue(func() string {
 // It distinguishes processes with the same host name and process id, such as a container and its restart.
 func ProcessID() string { return processID() }
 
-var processID = sync.OnceValue(uuid.NewString)
+var processID = sync.OnceValue(func() string { return uuid.New().String() })

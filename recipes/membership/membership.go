@@ -7,8 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"sync"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
@@ -122,7 +121,7 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 		return nil, err
 	}
 	m := &Member[M]{
-		client: c, group: group, id: id, by: uuid.NewString(), session: o.session, retry: o.retry,
+		client: c, group: group, id: id, by: uuid.New().String(), session: o.session, retry: o.retry,
 		notify: callback.Notifier(reporter.For(c, group).Log, *o.trouble), runs: make(map[*running[M]]bool),
 	}
 	encoded, err := m.encode(meta)

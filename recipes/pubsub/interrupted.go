@@ -3,8 +3,7 @@ package pubsub
 import (
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
@@ -30,7 +29,7 @@ func (t *topic) runID(group string) string {
 	runs.mu.Lock()
 	defer runs.mu.Unlock()
 	if len(runs.ids) == 0 {
-		return uuid.NewString()
+		return uuid.New().String()
 	}
 	id := runs.ids[0]
 	runs.ids = runs.ids[1:]

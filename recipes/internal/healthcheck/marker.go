@@ -3,8 +3,7 @@ package healthcheck
 import (
 	"errors"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
@@ -38,7 +37,7 @@ func (m *marker) fail(cause error) {
 	m.key = ephemeral.Start(ephemeral.Config{
 		Client:   m.conf.Subject.Client,
 		Session:  m.conf.Session,
-		Key:      m.conf.Subject.Name + layout.UnhealthyDir + uuid.NewString(),
+		Key:      m.conf.Subject.Name + layout.UnhealthyDir + uuid.New().String(),
 		Conflict: ephemeral.WaitAlways,
 		Reserve:  true,
 		Taken:    func(client.KV) error { return errTaken },

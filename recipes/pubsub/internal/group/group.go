@@ -5,8 +5,7 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
@@ -145,7 +144,7 @@ func place(ctx context.Context, t *store.Topic, keys store.GroupKeys, start stor
 		return nil, err
 	}
 	cur := p.Cursor()
-	cur.Owner = uuid.NewString()
+	cur.Owner = uuid.New().String()
 	cur.Succeeded = time.Now().UnixMilli()
 	ops := []client.Op{client.OpPut(keys.Name, p.Placement().Encode())}
 	for i := range t.Partitions {

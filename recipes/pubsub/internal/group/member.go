@@ -5,8 +5,7 @@ import (
 	"errors"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
@@ -33,7 +32,7 @@ func newMember(shared *runState, t *store.Topic, session *client.Session) *membe
 		topic:   t,
 		keys:    t.Keys.Group(shared.conf.Name),
 		session: session,
-		id:      uuid.NewString(),
+		id:      uuid.New().String(),
 		runID:   shared.conf.RunID,
 		slots:   shared.slots,
 	}

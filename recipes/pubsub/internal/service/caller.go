@@ -8,8 +8,7 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
@@ -105,7 +104,7 @@ func (c *Caller) Call(ctx context.Context, request []byte) (a Answer, _ error) {
 	}
 	read, release := shared.NewRef(c.Client, c.Keys, shared.Config[answered]{Free: c.deleteAnswered}).Hold()
 	defer release()
-	id := uuid.NewString()
+	id := uuid.New().String()
 	if err := c.send(ctx, session, read, id, request); err != nil {
 		return a, err
 	}

@@ -12,8 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
@@ -56,7 +55,7 @@ func Serve(ctx context.Context, conf Config) error {
 	trouble := func(err error) { subject.Trouble("server was interrupted; retrying", err) }
 	return retry.Loop(ctx, trouble, func() error {
 		return presence.InSession(ctx, conf.Client, nil, func(ctx context.Context, session *client.Session) error {
-			s := &server{Config: conf, keys: KeysOf(conf.Name), subject: subject, pool: pool, id: uuid.NewString(), session: session, running: make(map[string]bool)}
+			s := &server{Config: conf, keys: KeysOf(conf.Name), subject: subject, pool: pool, id: uuid.New().String(), session: session, running: make(map[string]bool)}
 			return s.run(ctx)
 		})
 	})

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
@@ -70,7 +69,7 @@ func tryTakeOver(ctx context.Context, t *store.Topic, name string, first store.S
 		}
 		cur = new(start.Cursor())
 	}
-	cur.Owner = uuid.NewString()
+	cur.Owner = uuid.New().String()
 	d := &Cursor{topic: t, name: name, owner: cur.Owner, mu: make(chan struct{}, 1), slot: slot, cur: *cur, beganAtGap: start.Gap}
 	d.repeats = &attempt.Repeats{Consumer: store.Recipe.For(t.Client, t.Name).With("durable", name)}
 	return d, d.save(ctx)

@@ -8,8 +8,7 @@ import (
 	"os"
 	"sync/atomic"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
@@ -206,7 +205,7 @@ func (w *Worker) transient() bool {
 }
 
 func (w *Worker) newMemberID() string {
-	id := uuid.NewString()
+	id := uuid.New().String()
 	if w.transient() {
 		return scheduler.TransientID(id)
 	}
