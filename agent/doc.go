@@ -8,11 +8,11 @@
 //	a.Shutdown(ctx) // first, because workers need the listener to complete their jobs
 //	server.Shutdown(ctx)
 //
-// A lock, a leadership, a job and a group's message are holds. A caller has a hold as long as its request lasts:
+// A lock, a leadership, a job and a group's message are holds. A caller has a hold until it sends the receipt:
 //
 //	request ──► wait ──► first line ──► a line every second ──► last line
 //	                                        ├── a second request names the receipt: store the outcome
-//	                                        ├── the caller closes the connection: release; with release=explicit, wait first
+//	                                        ├── the connection ends: wait, release; with release=close, release at once
 //	                                        └── the hold is lost, the agent stops, or the caller stops reading:
 //	                                            write the cause, wait, release
 //
@@ -28,11 +28,12 @@
 //     caller that the agent cannot tell about a loss misses a line, and has the stop time before the next holder
 //     starts.
 //   - Stop time through the agent: the next holder starts only when the last has finished, or one stop time after its
-//     job's timeout or the latest time that the agent has promised it. A caller finishes with its receipt or, without
-//     release=explicit, by closing the connection.
+//     job's timeout or the latest time that the agent has promised it. A caller finishes with its receipt or, with
+//     release=close, by closing the connection.
 //   - Releases: a completion, or the release of a lock or leadership, succeeds only once it is stored. A repeated one
-//     gets the same response, or learns that the agent cannot tell. With release=explicit, a broken connection keeps
-//     its hold for the promised time and the stop time. A caller that stops reading loses its hold.
+//     gets the same response, or learns that the agent cannot tell. Without release=close, a broken connection keeps
+//     its hold for the promised time and the stop time, and a receipt within that time counts. A caller that stops
+//     reading loses its hold.
 //   - Attempts: a job or message whose first line was written and that is not completed or released counts as a failed
 //     attempt, unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller
 //     never read, counts nothing, unless it times out.
@@ -89,7 +90,7 @@
 //
 // The agent logs to the client's logger. It logs failed requests, except those of the types held, duplicate, no-job and
 // unavailable, and those that finish a canceled job: the first of each type, and then a count each minute. It also logs a
-// caller with release=explicit that has not finished within the stop time after a loss.
+// caller without release=close that has not sent its receipt within the stop time after a loss or a broken connection.
 //
 // [docs/agent.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/agent.md
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras

@@ -11,8 +11,9 @@ import (
 // work goes back without counting an attempt. Enqueueing, publishing, getting and canceling keep working. A request with
 // "Latchkey-Handler: false" gets no lock.
 //
-// The end of ctx breaks no promise. Shutdown waits for a caller that was told until it sends its receipt, at most for the
-// rest of its promise (up to 10 s) and the session's stop time. A process that exits earlier leaves the hold to its lease.
+// The end of ctx breaks no promise. Shutdown waits for the receipt of a caller that was told or has disconnected, at most
+// for the rest of its promise (up to 10 s) and the session's stop time. A process that exits earlier leaves the hold to its
+// lease.
 //
 // Call it before [net/http.Server.Shutdown], which tells all holders at once and takes no more receipts.
 func (a *Agent) Shutdown(ctx context.Context) {

@@ -112,7 +112,7 @@ func TestLeaderEvents(t *testing.T) {
 		live := s.do(200, "GET leader/e", "")
 		vacant, vacancy := live.event()
 		require.True(t, vacant.Vacant)
-		leader := s.do(200, "POST campaign/e", "a")
+		leader := s.do(200, "POST campaign/e?release=close", "a")
 		seen, id := live.event()
 		require.Equal(t, fields{Event: "leader", Token: leader.next().Token, Data: "a"}, seen)
 

@@ -66,7 +66,8 @@ func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context)
 
 // logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
 func (a *Agent) logAbandoned(r *request, ended error) {
-	if errors.Is(ended, errUnread) || errors.Is(ended, errGone) && r.streaming && r.explicit() {
-		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading", "advice", overrunAdvice)
+	if errors.Is(ended, errUnread) || r.disconnectedWhileHolding(ended) {
+		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading",
+			"advice", "read the response while you hold, and then send the receipt to /v1/release")
 	}
 }

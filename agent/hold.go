@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
@@ -34,7 +35,7 @@ const (
 	eventUncertain = "uncertain"
 )
 
-// errGone is the end of a hold whose caller has closed the connection.
+// errGone is the end of a hold whose connection was closed by the caller, or has broken on the way.
 var errGone = errors.New("the worker's connection closed before it completed or failed the work")
 
 // line is one line of a hold's response.
@@ -95,6 +96,9 @@ func (h *hold) endBy(t time.Time) {
 	}
 }
 
+// receiptDeadline returns when the hold is given away if its caller, which gets no more lines, sends no receipt.
+func (h *hold) receiptDeadline() time.Time { return h.promised.Add(h.stopTime) }
+
 // validity returns how long a line may promise (guarantee "Promises"), and the error with which the hold would end
 // then.
 func (h *hold) validity(now time.Time) (time.Duration, error) {
@@ -133,10 +137,10 @@ func (a *Agent) keep(r *request, h *hold) error {
 	if told {
 		_ = r.writeLine(outcome{eventLost, ended}.line(), 0)
 	}
-	if told || r.streaming && gone && r.explicit() { // the caller may still be working
+	if told || r.disconnectedWhileHolding(ended) { // the caller may still be working
 		a.lasting.Go(func() {
 			defer leave()
-			h.receipt.awaitVerdict(h.promised.Add(h.stopTime))
+			h.receipt.awaitVerdict(h.receiptDeadline())
 			why := cmp.Or(h.stopping, ended)
 			a.logOverrun(r, h, why)
 			a.giveAway(h, why, told)
@@ -155,13 +159,19 @@ func (a *Agent) keep(r *request, h *hold) error {
 	return nil
 }
 
+// disconnectedWhileHolding reports whether a hold's connection has ended without a release, after the caller may have
+// received the grant. A write that failed may have arrived too.
+func (r *request) disconnectedWhileHolding(ended error) bool {
+	return errors.Is(ended, errGone) && r.streaming && !r.releasesOnClose()
+}
+
 // overrunAdvice says how to keep a caller from running beside the next holder.
 const overrunAdvice = "stop as soon as a hold is stopping or lost, or raise the agent's --ttl and --drain"
 
 // logOverrun logs a caller that was to send its receipt, and has not within the stop time. One that has only disconnected or
 // stopped reading is logged when its hold is abandoned.
 func (a *Agent) logOverrun(r *request, h *hold, why error) {
-	if !r.explicit() || h.receipt.isDecided() || errors.Is(why, errGone) || errors.Is(why, errUnread) {
+	if r.releasesOnClose() || h.receipt.isDecided() || errors.Is(why, errGone) || errors.Is(why, errUnread) {
 		return
 	}
 	a.log.With("name", r.name).Warn("a caller has not finished within its stop time, so the next holder can run beside it",
@@ -184,14 +194,25 @@ func (a *Agent) enter(ctx context.Context) (session *client.Session, leave func(
 func (a *Agent) giveAway(h *hold, ended error, told bool) outcome {
 	o := outcome{eventLost, ended}
 	if h.receipt.isDecided() && !told {
-		ctx, cancel := context.WithTimeout(a.stopped, settleTimeout)
-		defer cancel()
-		o = settled(h.receipt.verdict, h.finish(ctx, h.receipt.verdict))
+		o = a.storeVerdict(h)
 	} else {
 		h.abandon(ended)
 	}
 	a.receipts.close(h.receipt, o)
 	return o
+}
+
+// storeVerdict stores the caller's verdict. A stopped agent gives that the time for which it would have waited for the receipt.
+func (a *Agent) storeVerdict(h *hold) outcome {
+	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	defer cancel()
+	deadline := h.receiptDeadline()
+	stop := context.AfterFunc(a.stopped, func() {
+		backoff.Sleep(ctx, time.Until(deadline))
+		cancel()
+	})
+	defer stop()
+	return settled(h.receipt.verdict, h.finish(ctx, h.receipt.verdict))
 }
 
 // heartbeat writes lines until the receipt has a verdict, or else returns why the hold has ended.
@@ -275,7 +296,7 @@ func (h *hold) promise(r *request, l line) (time.Duration, error) {
 		l.Stopping = h.stopping.Error()
 	}
 	padding := 0
-	if h.reading.unknown && r.explicit() && !h.mayBlock { // other callers may have a short buffer for a line, or a terminal
+	if h.reading.unknown && !h.mayBlock && !r.releasesOnClose() { // release=close also suits a short line buffer, or a terminal
 		padding = paddingBytes
 	}
 	if err := r.writeLine(l, padding); err != nil {
@@ -285,7 +306,7 @@ func (h *hold) promise(r *request, l line) (time.Duration, error) {
 	return min(lineInterval, max(valid/4, lineIntervalMin), valid), nil
 }
 
-// disconnection returns why a connection has ended, given the result of its last use. Only errGone is the caller's own act.
+// disconnection returns why a connection has ended, given the result of its last use. Only errGone can be the caller's own act.
 func disconnection(err error) error {
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
 		return errUnread

@@ -2,10 +2,14 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,8 +93,14 @@ func (h contest) succession() fields {
 	return next
 }
 
-func TestHoldLastsAsLongAsItsRequest(t *testing.T) {
-	eachHold(t, func(t *testing.T, h contest) {
+// eachSafeHold is eachHold with both spellings of the default.
+func eachSafeHold(t *testing.T, f func(t *testing.T, h contest)) {
+	t.Run("default", func(t *testing.T) { eachHold(t, f) })
+	t.Run("explicit", func(t *testing.T) { eachHoldWith(t, "release=explicit&", f) })
+}
+
+func TestHoldWithReleaseCloseEndsWithItsRequest(t *testing.T) {
+	eachHoldWith(t, "release=close&", func(t *testing.T, h contest) {
 		h.holder.holdFor(45 * time.Second)
 		require.Empty(t, h.waiter)
 		closed := time.Now()
@@ -231,7 +241,7 @@ func TestUnreadLinesEndAHoldBeforeTheBuffersAreFull(t *testing.T) {
 }
 
 func TestPaddingFillsBuffersThatTheAgentCannotSee(t *testing.T) {
-	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+	eachSafeHold(t, func(t *testing.T, h contest) {
 		h.holder.holdFor(2 * unreadMax)
 		stopped := time.Now()
 		h.succession()
@@ -240,7 +250,7 @@ func TestPaddingFillsBuffersThatTheAgentCannotSee(t *testing.T) {
 }
 
 func TestReleaseRespondsOnceItIsStored(t *testing.T) {
-	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+	eachHold(t, func(t *testing.T, h contest) {
 		h.agent.cut(2 * time.Second)
 		began := time.Now()
 		h.agent.do(204, "POST release/"+h.first.Receipt, "")
@@ -275,8 +285,8 @@ func TestReleasedLockIsFreeAndBrokenOneIsLost(t *testing.T) {
 	})
 }
 
-func TestExplicitHoldOutlastsItsConnection(t *testing.T) {
-	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+func TestHoldOutlastsItsConnection(t *testing.T) {
+	eachSafeHold(t, func(t *testing.T, h contest) {
 		h.holder.holdFor(3 * time.Second)
 		free := time.UnixMilli(h.holder.next().Until).Add(h.agent.stopTime())
 		h.holder.close()
@@ -290,12 +300,50 @@ func TestExplicitHoldOutlastsItsConnection(t *testing.T) {
 	})
 }
 
-func TestExplicitHoldIsReleasedWithoutItsConnection(t *testing.T) {
-	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+func TestHoldIsReleasedWithoutItsConnection(t *testing.T) {
+	eachSafeHold(t, func(t *testing.T, h contest) {
 		h.holder.close()
 		h.agent.do(204, "POST release/"+h.first.Receipt, "")
-		h.succession()
+		if next := h.succession(); next.ID != "" {
+			require.Equal(t, 1, next.Attempt)
+		}
 		require.Less(t, time.Now().UnixMilli(), h.first.Until)
+	})
+}
+
+func TestWorkIsCompletedWithoutItsConnection(t *testing.T) {
+	eachWork(t, func(_ *testing.T, c *cluster, s *sidecar, k workKind) {
+		s.do(201, k.add, "")
+		holder := s.do(200, k.take, "")
+		first := holder.next()
+		holder.close()
+		c.Elapse(time.Until(time.UnixMilli(first.Until)))
+		s.do(204, "POST complete/"+first.Receipt, "")
+		s.do(204, k.take+"wait=30s", "")
+	})
+}
+
+// breakingWriter passes on the first part of a response, and reports that the connection broke meanwhile.
+type breakingWriter struct{ *httptest.ResponseRecorder }
+
+func (breakingWriter) FlushError() error { return syscall.EPIPE }
+
+func TestGrantThatMayHaveArrivedIsKept(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		s.do(201, "POST enqueue/q/r2", "work")
+		s.do(201, "POST publish/t/u?max-age=1h", "work")
+		for kind, request := range holds {
+			method, path, _ := strings.Cut(request, " ")
+			req := httptest.NewRequestWithContext(t.Context(), method, "http://localhost/v1/"+path, nil)
+			req.RemoteAddr = "127.0.0.1:1"
+			w := breakingWriter{httptest.NewRecorder()}
+			s.ServeHTTP(w, req)
+			var first fields
+			require.NoError(t, json.Unmarshal(w.Body.Bytes(), &first))
+			s.do(200, request, "")
+			require.GreaterOrEqual(t, time.Now().UnixMilli(), first.Until+s.stopTime().Milliseconds(), kind)
+		}
 	})
 }
 
@@ -339,9 +387,7 @@ func TestShutdownLetsCallersFinish(t *testing.T) {
 		}()
 		h.holder.holdFor(3 * time.Second)
 		h.agent.do(201, "POST enqueue/follow-up", "")
-		if h.first.ID != "" {
-			h.agent.do(204, "POST complete/"+h.first.Receipt, "")
-		}
+		h.agent.do(204, "POST complete/"+h.first.Receipt, "")
 		done := time.Now()
 		h.holder.close()
 		require.Less(t, (<-stopped).Sub(done), time.Second)
@@ -388,6 +434,7 @@ func TestLockIsTheRecipesLock(t *testing.T) {
 func TestLeaderStepsDownWhenItsPromiseEnds(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
+		s.backlog = func(*http.Request) (int, bool) { return 0, true } // padding would block while this test does not read
 		leader := s.do(200, "POST campaign/e", "10.0.0.1:80")
 		first := leader.next()
 		e := election.New[string](c.c, "e")

@@ -44,9 +44,9 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 func TestAbandonedLockIsLogged(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s, log := c.loggingSidecar(Config{})
-		s.do(200, "POST lock/closed", "").close()
-		s.do(204, "POST release/"+s.do(200, "POST lock/released?release=explicit", "").next().Receipt, "")
-		s.do(200, "POST lock/killed?release=explicit", "").close()
+		s.do(200, "POST lock/closed?release=close", "").close()
+		s.do(204, "POST release/"+s.do(200, "POST lock/released", "").next().Receipt, "")
+		s.do(200, "POST lock/killed", "").close()
 		c.Elapse(promiseMax + time.Second)
 		require.Equal(t, 1, countLogged(log, "without a release"))
 		require.Equal(t, 1, countLogged(log, "name=killed"))
@@ -57,10 +57,10 @@ func TestCallerThatOutlastsItsStopTimeIsLogged(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s, log := c.loggingSidecar(Config{})
 		s.do(201, "POST enqueue/slow-job", "work")
-		s.do(200, "POST take/slow-job?release=explicit", "").next()
+		s.do(200, "POST take/slow-job", "").next()
 		s.do(200, "POST lock/slow-lock?release=explicit", "").next()
-		s.do(200, "POST lock/without-receipt", "").next()
-		receipt := s.do(200, "POST lock/prompt?release=explicit", "").next().Receipt
+		s.do(200, "POST lock/without-receipt?release=close", "").next()
+		receipt := s.do(200, "POST lock/prompt", "").next().Receipt
 		var exiting sync.WaitGroup
 		exiting.Go(func() { s.exit(0) })
 		c.Elapse(time.Second)

@@ -171,8 +171,9 @@ func (r *request) due() (queue.EnqueueOption, error) {
 // immediate reports whether the caller has asked not to wait.
 func (r *request) immediate() bool { return r.query.Has("wait") && r.duration("wait") == 0 }
 
-// explicit reports whether the caller has asked that the end of its connection be no release.
-func (r *request) explicit() bool { return r.is("release", "explicit") }
+// releasesOnClose reports whether the caller has asked that the end of its connection be a release. Every other caller
+// finishes with its receipt.
+func (r *request) releasesOnClose() bool { return r.is("release", "close") }
 
 // mayBlock reports whether the caller has asked to keep its work while it does not read. That is a header, because agents
 // up to 0.4.0 refuse an unknown parameter.

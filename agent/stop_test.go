@@ -94,6 +94,40 @@ func TestReceiptAfterALossEndsTheWaitAndCompletesNothing(t *testing.T) {
 	}
 }
 
+func TestStoppingAgentKeepsAHoldWhoseConnectionBroke(t *testing.T) {
+	for name, end := range ends {
+		t.Run(name, func(t *testing.T) {
+			eachHold(t, func(t *testing.T, h contest) {
+				free := time.UnixMilli(h.first.Until).Add(h.agent.stopTime())
+				h.holder.close()
+				var ending sync.WaitGroup
+				defer ending.Wait()
+				ending.Go(func() { end.begin(h) })
+				h.succession()
+				require.WithinRange(t, time.Now(), free, free.Add(2*time.Second))
+			})
+		})
+	}
+}
+
+func TestStoppingAgentStoresAReceiptAfterABrokenConnection(t *testing.T) {
+	eachHold(t, func(t *testing.T, h contest) {
+		h.holder.close()
+		var exiting sync.WaitGroup
+		exiting.Go(func() { h.agent.exit(0) })
+		h.Elapse(time.Second)
+		h.agent.do(204, "POST complete/"+h.first.Receipt, "")
+		exiting.Wait()
+		require.Less(t, time.Now().UnixMilli(), h.first.Until)
+		if h.first.ID == "" {
+			h.succession()
+			return
+		}
+		h.Elapse(30 * time.Second)
+		require.Empty(t, h.waiter)
+	})
+}
+
 func TestTimedOutJobWaitsForTheStopTime(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		h := contest{cluster: c, agent: c.sidecar(Config{})}
@@ -132,7 +166,7 @@ func TestOnlyTheCallersCloseIsARelease(t *testing.T) {
 
 func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
-		busy := h.other.do(200, "POST lock/busy", "")
+		busy := h.other.do(200, "POST lock/busy?release=close", "")
 		earlier := h.agent.waiter("POST lock/busy")
 		var exiting sync.WaitGroup
 		defer exiting.Wait()
@@ -180,7 +214,7 @@ func TestDrainGrantsNoLockToACallerThatIsNoHandler(t *testing.T) {
 		s.refused(errUnavailable, "POST lock/free", "", header, "false")
 		s.refused(errUnavailable, "POST lock/free?wait=0", "", header, "false")
 		s.do(204, "POST release/"+busy.Receipt, "")
-		await(t, handler, 200).close()
+		s.do(204, "POST release/"+await(t, handler, 200).next().Receipt, "")
 		s.do(204, "POST complete/"+job.Receipt, "")
 	})
 }

@@ -242,7 +242,7 @@ export class Transport {
   async requestTime({ route, name, params }) {
     const response = await this.#send({ route, name, params: { ...params, clock: "only" } }, GRACE);
     const received = instant();
-    if (response.status === 200) { // the start of another hold, which ends with its connection
+    if (response.status === 200) { // the start of another hold, which ends with its promise
       response.close();
       throw new QueryDropped("a proxy has dropped the query");
     }

@@ -193,7 +193,7 @@ class Transport:
         """Uses the hold's route, which every proxy forwards. An older agent refuses the parameter, and gives only Date."""
         response = self._exchange(Request(hold.route, hold.name, {**hold.params, "clock": "only"}), GRACE, NEVER)
         received = Instant.now()
-        if response.raw.status == 200:  # the start of another hold, which ends with its connection
+        if response.raw.status == 200:  # the start of another hold, which ends with its promise
             response.close()
             raise QueryDropped("a proxy has dropped the query")
         response.rest()

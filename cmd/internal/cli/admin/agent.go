@@ -43,7 +43,8 @@ func newAgentCommand(a *app) *cobra.Command {
 		Use:   "agent",
 		Short: "serve queues, topics, locks and elections over HTTP, for any language",
 		Long: `Serve queues, topics, locks and elections over HTTP until interrupted. A lock, a leadership, a job or a message is
-held as long as the request that asked for it stays open. GET /v1/openapi.json describes the routes.
+held until its caller sends the receipt. If the caller's connection ends first, the next holder waits for the receipt,
+for at most --ttl; a request with release=close ends its hold at once. GET /v1/openapi.json describes the routes.
 
 Only this machine can connect unless --listen says otherwise. Any other address needs a token, which every caller then
 sends as "Authorization: Bearer TOKEN". All callers act as the agent's --user.
