@@ -131,9 +131,18 @@ func (a *Agent) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r := &request{Request: req, response: newResponse(w), server: a.shutdowns.Context(req)}
 	if err := a.serve(r); err != nil && !r.streaming {
 		r.discardBody()
-		r.writeProblem(err)
+		r.refuse(err)
 		a.logProblem(r, err)
 	}
+}
+
+// refuse responds with an error. Any status but 200 ends an EventSource for good, so one gets a transient error as an event.
+func (r *request) refuse(err error) {
+	if r.isEventSource && typeOf(err).isTransient() {
+		refuseWithEvent(r, err)
+		return
+	}
+	r.writeProblem(err)
 }
 
 // logProblem logs a failed request, because its caller may ignore the status. It omits ordinary outcomes, and outages,
@@ -176,6 +185,7 @@ func (a *Agent) serve(r *request) error {
 	case name == "":
 		return errInvalid.errorf("the path %q must end with a name", r.URL.Path)
 	}
+	r.isEventSource = (verb == "subscribe" || verb == "leader") && r.acceptsEvents()
 	if r.URL.Query().Has("clock") {
 		return serveTime(r, name, route)
 	}

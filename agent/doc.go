@@ -44,6 +44,8 @@
 //   - Draining: a draining agent grants locks only while a job or message is held, and none to a caller that sends
 //     "Latchkey-Handler: false".
 //   - Subscriptions: a subscription that may have skipped messages says so, within the limits under "Gaps".
+//   - EventSource: a transient error or a restart of the agent leaves a standard EventSource reconnecting, with its
+//     position.
 //   - Killed processes: no job or message is lost or reordered when workers, agents and leaders are killed.
 //   - Names behind a proxy: a request whose path differs from its header Latchkey-Path reaches no route. So a Python or
 //     Node call whose name a proxy has changed fails before anything is held or stored.

@@ -11,60 +11,97 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
 
+const eventStream = "text/event-stream"
+
 // events is a response of Server-Sent Events. It is safe for concurrent use.
+//
+// Its first and last blocks have the id from which to resume, if there is one. By the HTML standard, a stream that starts
+// without an id clears the caller's, and some libraries take an id only from an event that has data.
 type events struct {
 	mu       sync.Mutex // protects what follows
 	response *response
-	unsentID string // the position that the stream has reached since the last id, if any
+	id       string // the position that the stream has reached
+	sentID   string
+}
+
+// startEvents writes the first block of a stream that starts at id, which may be "".
+func startEvents(r *request, id string) (*events, error) {
+	e := &events{response: r.response, id: id, sentID: id}
+	return e, e.response.stream(eventStream, fmt.Appendf(nil, "retry: 1000\n%s\n", idLine(id)))
+}
+
+func idLine(id string) string {
+	if id == "" {
+		return ""
+	}
+	return "id: " + id + "\n"
 }
 
 // advance sets the id that the next comment or error carries.
 func (e *events) advance(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.unsentID = id
+	e.id = id
 }
 
-// write writes a block of lines, preceded by the unsent id.
-func (e *events) write(text []byte) error {
+// comment writes a comment, preceded by the id if that has advanced.
+func (e *events) comment() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.unsentID != "" {
-		text = fmt.Appendf(nil, "id: %s\n%s", e.unsentID, text)
-		e.unsentID = ""
+	text := ":\n\n"
+	if e.id != e.sentID {
+		text = idLine(e.id) + text
+		e.sentID = e.id
 	}
-	return e.response.stream("text/event-stream", text)
+	return e.response.stream(eventStream, []byte(text))
 }
 
 // send writes an event. data is one line, with its line break.
 func (e *events) send(event, id string, data []byte) error {
-	e.advance("") // the event has a later id
-	return e.write(fmt.Appendf(nil, "event: %s\nid: %s\ndata: %s\n", event, id, data))
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.id = id
+	e.sentID = id
+	return e.response.stream(eventStream, fmt.Appendf(nil, "event: %s\nid: %s\ndata: %s\n", event, id, data))
 }
 
-// serveEvents starts a response with a preamble, calls follow, and sends its error as the last event. Meanwhile it writes a
-// comment every second in which the cluster is reachable.
-func (a *Agent) serveEvents(ctx context.Context, r *request, preamble string, follow func(context.Context, *events) error) {
-	e := &events{response: r.response}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	if e.write([]byte("retry: 1000\n"+preamble+"\n")) != nil {
+// end writes an error as the last event. A caller that has gone cannot be told of a failure.
+func (e *events) end(err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	_ = e.response.stream(eventStream, fmt.Appendf(nil, "%sevent: error\ndata: %s\n", idLine(e.id), encode(newProblem(err))))
+}
+
+// refuseWithEvent responds with a stream that has only an error, and leaves the caller at its position.
+func refuseWithEvent(r *request, refusal error) {
+	if e, err := startEvents(r, r.Header.Get("Last-Event-ID")); err == nil {
+		e.end(refusal)
+	}
+}
+
+// serveEvents starts a response at id, calls follow, and sends its error as the last event. Meanwhile it writes a comment
+// every second in which the cluster is reachable.
+func (a *Agent) serveEvents(ctx context.Context, r *request, id string, follow func(context.Context, *events) error) {
+	e, err := startEvents(r, id)
+	if err != nil {
 		return
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	var comments sync.WaitGroup
 	comments.Go(func() {
 		for backoff.Sleep(ctx, lineInterval) {
 			if a.client.Trouble() != nil {
 				continue
 			}
-			if err := e.write([]byte(":\n\n")); err != nil {
+			if err := e.comment(); err != nil {
 				cancel(err)
 			}
 		}
 	})
 	cancel(follow(ctx, e))
 	comments.Wait()
-	_ = e.write(fmt.Appendf(nil, "event: error\ndata: %s\n", encode(newProblem(context.Cause(ctx)))))
+	e.end(context.Cause(ctx))
 }
 
 // leaderEvent is the data of an event about an election.
@@ -86,7 +123,7 @@ func (a *Agent) leader(r *request) error {
 		return cause(ctx, err)
 	}
 	last := r.Header.Get("Last-Event-ID")
-	a.serveEvents(ctx, r, "", func(ctx context.Context, out *events) error {
+	a.serveEvents(ctx, r, last, func(ctx context.Context, out *events) error {
 		for leader, err := range e.Observe(ctx) {
 			event := leaderEvent{Vacant: true}
 			if !leader.Vacant {

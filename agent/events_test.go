@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"io"
 	"strconv"
 	"strings"
 	"testing"
@@ -121,5 +122,65 @@ func TestLeaderEvents(t *testing.T) {
 		c.Elapse(time.Second)
 		leader.close()
 		require.Equal(t, vacancy, current.expect("leader"))
+	})
+}
+
+// eventSource requests a stream as a standard EventSource does.
+func (s *sidecar) eventSource(status int, request, lastID string) *reply {
+	s.t.Helper()
+	return s.do(status, request, "", "Accept", "text/event-stream", "Last-Event-ID", lastID)
+}
+
+func TestEventSourceKeepsItsPositionThroughTransientErrors(t *testing.T) {
+	for name, fault := range map[string]struct {
+		begin func(*sidecar)
+		want  problemType
+	}{
+		"stopping":  {func(s *sidecar) { s.Shutdown(s.t.Context()) }, errUnavailable},
+		"no quorum": {func(s *sidecar) { s.cut(time.Hour) }, errUnavailable},
+		"busy":      {func(s *sidecar) { s.do(200, "GET leader/other", "") }, errBusy},
+	} {
+		for _, request := range []string{"GET subscribe/t?max-age=1h", "GET leader/e"} {
+			t.Run(name+" "+request, func(t *testing.T) {
+				inCluster(t, func(t *testing.T, c *cluster) {
+					_, lastID := c.sidecar(Config{}).eventSource(200, request, "").event()
+					s := c.sidecar(Config{MaxRequests: 1})
+					fault.begin(s)
+					s.refused(fault.want, request, "", "Accept", "*/*")
+
+					stream := s.eventSource(200, request, lastID)
+					require.Equal(t, "text/event-stream", stream.Header.Get("Content-Type"))
+					require.Equal(t, lastID, stream.expect(""))
+					last, id := stream.event()
+					require.Equal(t, "error", last.Event)
+					require.Equal(t, "urn:latchkey:"+fault.want.name, last.Type)
+					require.Equal(t, lastID, id)
+					_, err := stream.lines.ReadByte()
+					require.ErrorIs(t, err, io.EOF)
+				})
+			})
+		}
+	}
+}
+
+func TestEventSourceGetsTheStatusOfAPermanentError(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		s.eventSource(400, "GET subscribe/t?max-age=1h", "no id")
+		s.eventSource(404, "GET subscribe/missing", "")
+		c.sidecar(Config{Token: "secret"}).eventSource(401, "GET leader/e", "")
+		s.Shutdown(t.Context())
+		s.eventSource(503, "POST lock/a", "") // 200 would mean that it is held
+	})
+}
+
+func TestSubscriberWithoutAMessageResumesFromTheLastEvent(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, next := c.sidecar(Config{}), c.sidecar(Config{})
+		stream := s.eventSource(200, "GET subscribe/t?max-age=1h", "")
+		s.Shutdown(t.Context())
+		lastID := stream.expect("error")
+		next.do(201, "POST publish/t", "meanwhile")
+		next.eventSource(200, "GET subscribe/t", lastID).expect("message meanwhile")
 	})
 }

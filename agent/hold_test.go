@@ -433,8 +433,7 @@ func TestLockIsTheRecipesLock(t *testing.T) {
 
 func TestLeaderStepsDownWhenItsPromiseEnds(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		s := c.sidecar(Config{})
-		s.backlog = func(*http.Request) (int, bool) { return 0, true } // padding would block while this test does not read
+		s := c.sidecar(Config{}).withoutPadding()
 		leader := s.do(200, "POST campaign/e", "10.0.0.1:80")
 		first := leader.next()
 		e := election.New[string](c.c, "e")

@@ -93,6 +93,13 @@ func (c *cluster) sidecarWith(clientConf client.Config, conf Config) *sidecar {
 	return s
 }
 
+// withoutPadding shows the agent that its callers read, as Linux does for local ones. A padded line fills a connection in
+// memory, so the agent would block on a test that does not read.
+func (s *sidecar) withoutPadding() *sidecar {
+	s.backlog = func(*http.Request) (int, bool) { return 0, true }
+	return s
+}
+
 // reply is a response, whose body is read on demand.
 type reply struct {
 	*http.Response

@@ -20,6 +20,11 @@ type problemType struct {
 	name, title string
 }
 
+// isTransient reports whether the same request can succeed later.
+func (t problemType) isTransient() bool {
+	return t.status == http.StatusTooManyRequests || t.status >= http.StatusInternalServerError
+}
+
 var (
 	errInvalid      = problemType{http.StatusBadRequest, "invalid", "Invalid request"}
 	errUnauthorized = problemType{http.StatusUnauthorized, "unauthorized", "Missing or wrong token"}

@@ -35,6 +35,8 @@ type request struct {
 	body  []byte
 	// handlerMayNeed is set for a request that a drain serves while a handler runs.
 	handlerMayNeed bool
+	// isEventSource is set for a request for events that names their media type, as a standard EventSource does.
+	isEventSource bool
 	// sending is set while an authorized caller may be sending its body without looking for a response.
 	sending bool
 }
@@ -185,6 +187,17 @@ func (r *request) mayBlock() bool {
 // That is a header, because older agents refuse an unknown parameter.
 func (r *request) mayBeHandler() bool {
 	return !strings.EqualFold(r.Header.Get("Latchkey-Handler"), "false")
+}
+
+// acceptsEvents reports whether the header Accept names the media type of Server-Sent Events.
+func (r *request) acceptsEvents() bool {
+	for accepted := range strings.SplitSeq(strings.Join(r.Header.Values("Accept"), ","), ",") {
+		mediaType, _, _ := strings.Cut(accepted, ";")
+		if strings.EqualFold(strings.TrimSpace(mediaType), eventStream) {
+			return true
+		}
+	}
+	return false
 }
 
 // errImmediate refuses wait=0 where only waiting can tell what is available.

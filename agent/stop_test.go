@@ -166,6 +166,7 @@ func TestOnlyTheCallersCloseIsARelease(t *testing.T) {
 
 func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
+		h.setBacklog(0) // no padding, since this test does not read
 		busy := h.other.do(200, "POST lock/busy?release=close", "")
 		earlier := h.agent.waiter("POST lock/busy")
 		var exiting sync.WaitGroup
@@ -198,7 +199,7 @@ func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 func TestDrainGrantsNoLockToACallerThatIsNoHandler(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		const header = "Latchkey-Handler"
-		s := c.sidecar(Config{})
+		s := c.sidecar(Config{}).withoutPadding()
 		s.do(201, "POST enqueue/q", "")
 		job := s.do(200, "POST take/q", "").next()
 		busy := s.do(200, "POST lock/busy", "", header, "false").next()

@@ -91,7 +91,7 @@ func (a *Agent) subscribe(r *request) (err error) {
 		s.at = s.span.last
 	}
 	// The first id lets a caller resume that has not had a message yet.
-	a.serveEvents(ctx, r, "id: "+s.at.String()+"\n", s.follow)
+	a.serveEvents(ctx, r, s.at.String(), s.follow)
 	return nil
 }
 
