@@ -1,9 +1,4 @@
-// Package bubble runs tests in a testing/synctest bubble without crashing the race detector.
-//
-// In Go 1.26 all timers of a bubble share one race context, and a timer that is already due runs on the thread that sets
-// or reads it. Two threads that do so at once corrupt the context, and the test binary dies in ThreadSanitizer
-// (compare golang/go#78156). So under the race detector the process has one processor while a bubble runs. Races are
-// still reported, because the detector looks for missing synchronization and not for overlap in time.
+// Package bubble runs tests in a testing/synctest bubble, and lets their helpers find out that they are in one.
 package bubble
 
 import (
@@ -14,23 +9,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
-
-// running counts the bubbles of parallel tests.
-var running struct {
-	sync.Mutex
-	bubbles    int
-	processors int // before the first of them
-}
 
 // Test is [synctest.Test].
 func Test(t *testing.T, f func(*testing.T)) {
-	if testrun.Race {
-		enter()
-		defer leave()
-	}
 	synctest.Test(t, func(t *testing.T) {
 		tests.Store(t, true)
 		t.Cleanup(func() { tests.Delete(t) })
@@ -57,22 +39,6 @@ func Sleep(d time.Duration) {
 		panic("bubble.Sleep outside of a bubble would wait on the real clock")
 	}
 	time.Sleep(d)
-}
-
-func enter() {
-	running.Lock()
-	defer running.Unlock()
-	if running.bubbles++; running.bubbles == 1 {
-		running.processors = runtime.GOMAXPROCS(1)
-	}
-}
-
-func leave() {
-	running.Lock()
-	defer running.Unlock()
-	if running.bubbles--; running.bubbles == 0 {
-		runtime.GOMAXPROCS(running.processors)
-	}
 }
 
 // Goroutines waits until the caller's bubble is idle, and counts its goroutines. Those of parallel tests are not included.

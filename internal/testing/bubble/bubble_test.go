@@ -1,7 +1,6 @@
 package bubble
 
 import (
-	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -9,9 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// With synctest.Test in place of Test, this often crashes under the race detector.
+// Timers that share one race context would crash the race detector here (golang/go#78156).
 func TestDueTimersOfManyGoroutines(t *testing.T) {
-	processors := runtime.GOMAXPROCS(0)
 	Test(t, func(t *testing.T) {
 		start := time.Now()
 		var wg sync.WaitGroup
@@ -26,7 +24,6 @@ func TestDueTimersOfManyGoroutines(t *testing.T) {
 		wg.Wait()
 		require.Equal(t, time.Hour, time.Since(start))
 	})
-	require.Equal(t, processors, runtime.GOMAXPROCS(0))
 }
 
 func TestTimePassesWhileAGoroutineWaitsForAMutex(t *testing.T) {
