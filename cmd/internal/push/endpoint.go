@@ -180,7 +180,9 @@ func (e *Endpoint) swapSuspect(id string, suspect bool) (was bool) {
 // send makes one request. stale reports that a connection that was used before has broken without a response.
 func (e *Endpoint) send(ctx context.Context, transport *http.Transport, event Event) (stale bool, err error) {
 	var conn *httptrace.GotConnInfo // GotConn is called on this goroutine
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { conn = &info }})
+	requesting, abort := context.WithCancel(ctx)
+	defer abort()
+	traced := httptrace.WithClientTrace(requesting, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { conn = &info }})
 	req, err := http.NewRequestWithContext(traced, http.MethodPost, "", bytes.NewReader(event.Data))
 	if err != nil {
 		return false, err
@@ -194,6 +196,7 @@ func (e *Endpoint) send(ctx context.Context, transport *http.Transport, event Ev
 	resp, err := transport.RoundTrip(req)
 	switch {
 	case err == nil:
+		defer time.AfterFunc(bodyTimeout, abort).Stop()
 		return false, judge(resp)
 	case conn == nil && (ctx.Err() == nil || time.Since(began) >= dialTimeMin):
 		return false, e.unreachable(err)
@@ -206,7 +209,6 @@ func (e *Endpoint) send(ctx context.Context, transport *http.Transport, event Ev
 // judge closes a response, and returns a [*StatusError] unless it is a success.
 func judge(resp *http.Response) error {
 	defer resp.Body.Close()
-	defer time.AfterFunc(bodyTimeout, func() { _ = resp.Body.Close() }).Stop()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, bodyBytesMax)) // to its end if possible, which keeps the connection
 	if resp.StatusCode/100 == 2 {
 		return nil
