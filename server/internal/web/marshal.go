@@ -3,6 +3,7 @@ package web
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"io"
 	"net/http"
 
@@ -75,9 +76,14 @@ func (m *marshaler) encode(v any) ([]byte, error) {
 		return nil, err
 	}
 	// protojson varies its whitespace on purpose; clients get the same bytes from every build.
-	var compact bytes.Buffer
-	err = json.Compact(&compact, b)
-	return compact.Bytes(), err
+	return compact(b)
+}
+
+// compact removes the whitespace of a document. Unlike json.Compact, it writes into a buffer that is sized in advance.
+func compact(document []byte) ([]byte, error) {
+	out := bytes.NewBuffer(make([]byte, 0, len(document)*3/2)) // the encoder grows a buffer that it has nearly filled
+	err := jsontext.NewEncoder(out, jsontext.PreserveRawStrings(true)).WriteValue(document)
+	return bytes.TrimSuffix(out.Bytes(), []byte("\n")), err
 }
 
 // encodeWithSpaces returns protojson's encoding. It sizes a message's buffer in advance, because growing it allocates five
