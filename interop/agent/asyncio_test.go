@@ -22,8 +22,9 @@ func TestAsyncio(t *testing.T) {
 	t.Parallel()
 	var running sync.WaitGroup
 	defer running.Wait()
+	files := []string{"cancellation", "closed", "exits", "futures", "handlers", "losses", "orders", "resources", "to_thread"}
 	for _, python := range []string{"python3", "pypy3"} {
-		for _, file := range []string{"cancellation", "closed", "exits", "handlers", "losses", "orders", "resources", "to_thread"} {
+		for _, file := range files {
 			running.Go(func() {
 				t.Run(python+"/"+file, func(t *testing.T) { runAsyncioTests(t, testrun.Program(t, python), file) })
 			})

@@ -130,9 +130,13 @@ class Agent(BaseAgent):
     def work(self, queue: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None) -> None:
         """Calls handler for each job, through any outage, until stop is set and the running calls have returned.
 
-        A return completes the job. An exception fails the attempt; see also Discard and Retry. The returned value is ignored;
-        see Delivery.set_result. A handler that returns a concurrent.futures.Future completes its job at once, and the client
-        warns once.
+        A return completes the job. An exception fails the attempt; see also Discard and Retry. For a result, see
+        Delivery.set_result.
+
+        To return a future, of concurrent.futures or asyncio, is the same as to wait for it in the handler. The job ends with
+        the future, and counts against concurrency until then, even after a loss or a stop. A canceled future fails the
+        attempt, and so does a returned coroutine, which needs AsyncAgent. Any other returned value is ignored. A loss does
+        not cancel the future, so its work should call the job's check before each step.
 
         A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
         handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.

@@ -142,7 +142,8 @@ class AsyncAgent(BaseAgent):
         """Runs handler as a task for each job, through any outage, until stop is set and the running handlers have returned.
 
         A return completes the job. An exception fails the attempt; see also Discard and Retry. A loss cancels the handler.
-        If the handler returns a concurrent.futures.Future, the job ends when that future does.
+        If the handler returns a future or an awaitable, the job ends when that does, as in Agent.work. A loss cancels it
+        only if it belongs to this event loop.
         Canceling this call cancels the handlers, waits for them, and gives their jobs back without counting an attempt.
         """
         await self._await_work(_requests.work(queue), handler, concurrency, stop)

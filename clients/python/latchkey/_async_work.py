@@ -13,16 +13,17 @@ import contextvars
 import datetime
 import inspect
 import threading
-from typing import Awaitable, Callable
+from typing import Any, Awaitable, Callable
 
-from ._async_call import Call, forwarding, wait_for_holder
+from ._async_call import Call, call_soon, forwarding, wait_for_holder
 from ._async_cancel import ShutdownDetector, cancel, current_task
 from ._async_hold import AsyncHolding
 from ._async_to_thread import ThreadCalls, wait_despite_cancellations
 from ._hold import Delivery, Item
+from ._http import log
 from ._stop import Cancellation, Stop
 from ._threads import Threads
-from ._work import GiveBack, Handler, warn_once
+from ._work import GiveBack, Handler
 
 NOT_ASYNC = "the handler returned nothing to await, so it has blocked the event loop; define it with async def, or use Agent"
 
@@ -54,7 +55,7 @@ class AsyncDelivery(Item, AsyncHolding):
         self._delivery.repeat(delay=delay, at=at, key=key)
 
 
-AsyncHandler = Callable[[AsyncDelivery], Awaitable[object]]
+AsyncHandler = Callable[[AsyncDelivery], "Awaitable[object] | concurrent.futures.Future[Any]"]
 
 
 class AsyncWorker:
@@ -121,12 +122,27 @@ class AsyncWorker:
         task = current_task()
         result: object = self._handler(AsyncDelivery(delivery, thread_calls, lambda: cancel(task)))
         if not inspect.isawaitable(result) and not isinstance(result, concurrent.futures.Future):
-            warn_once(_not_async_warning, delivery, NOT_ASYNC)
-        while inspect.isawaitable(result):  # "return send(job)" has not done the work yet
-            result = await result
-        if isinstance(result, concurrent.futures.Future):
-            return await _await_thread(result)
-        return result
+            _warn_not_async(delivery)
+        return await self._await_work(delivery, result)
+
+    async def _await_work(self, delivery: Delivery, result: object) -> object:
+        """Follows the rule of _futures.py in the loop. It returns a future of another loop, for which the worker's thread waits."""
+        owes_cancellation = False  # _await_thread has ignored one
+        while True:
+            if isinstance(result, concurrent.futures.Future):
+                result = await _await_thread(result)
+                owes_cancellation = self._is_canceled or delivery.lost.is_set()
+            elif not inspect.isawaitable(result) or self._is_of_another_loop(result):
+                return result
+            elif owes_cancellation:
+                future = asyncio.ensure_future(result)
+                future.cancel()
+                result = await future
+            else:
+                result = await result  # "return send(job)" has not done the work yet
+
+    def _is_of_another_loop(self, awaitable: Awaitable[object]) -> bool:
+        return isinstance(awaitable, asyncio.Future) and awaitable.get_loop() is not self._loop
 
     def _report(self, delivery: Delivery, outcome: concurrent.futures.Future[object]) -> None:
         task = self._tasks.pop(delivery)
@@ -148,8 +164,18 @@ class AsyncWorker:
         return failure
 
 
+def _warn_not_async(delivery: Delivery) -> None:
+    is_first = _not_async_warning.acquire(blocking=False)
+    if is_first:
+        log.warning("latchkey: %s: %s", delivery._what, NOT_ASYNC)
+
+
 async def _await_thread(future: concurrent.futures.Future[object]) -> object:
     """Keeps waiting after a cancellation, because Future.cancel can succeed while the work runs on."""
-    waiter = asyncio.wrap_future(future)
-    await wait_despite_cancellations(waiter)
-    return waiter.result()
+    loop = asyncio.get_running_loop()
+    ended: asyncio.Future[None] = loop.create_future()  # that of wrap_future never ends after a StopIteration
+    future.add_done_callback(lambda _: call_soon(loop, lambda: ended.set_result(None)))
+    await wait_despite_cancellations(ended)
+    if future.cancelled():
+        raise asyncio.CancelledError
+    return future.result()

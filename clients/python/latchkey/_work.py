@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import concurrent.futures
 import contextlib
 import inspect
 import threading
 from typing import Callable
 
 from ._errors import Discard, Lost, Retry, Uncertain
+from ._futures import NOT_PLAIN, waiting_for_futures
 from ._hold import Delivery
 from ._http import duration, log
 from ._stop import Stop, Stopped
@@ -17,11 +17,6 @@ Handler = Callable[[Delivery], object]
 Take = Callable[[], "Delivery | None"]
 
 REASON_BYTES_MAX = 4096
-NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or a generator (AsyncAgent runs async handlers)"
-RETURNED_FUTURE = ("a handler returned a concurrent.futures.Future, so its job or message is completed without waiting for the "
-                   "work, even if that fails; call .result() in the handler, or use AsyncAgent")
-
-_future_warning = threading.Lock()  # taken by the only warning, and never released
 
 
 class GiveBack(Exception):
@@ -34,6 +29,7 @@ def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
     if concurrency < 1:
         raise ValueError(f"concurrency={concurrency!r} must be at least 1")
     errors: list[BaseException] = []
+    waiting_handler = waiting_for_futures(handler)
 
     def loop() -> None:
         try:
@@ -41,7 +37,7 @@ def work(take: Take, handler: Handler, concurrency: int, stop: Stop) -> None:
                 while True:
                     delivery = take()
                     if delivery:
-                        _deliver(delivery, handler, stop.is_set())
+                        _deliver(delivery, waiting_handler, stop.is_set())
         except BaseException as error:
             errors.append(error)
             stop.set()
@@ -81,9 +77,7 @@ def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
 
 def _run(delivery: Delivery, handler: Handler) -> None:
     try:
-        result = handler(delivery)
-        if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-            raise TypeError(NOT_PLAIN)
+        handler(delivery)
     except GiveBack:
         delivery._finish("release")
     except Exception as error:
@@ -100,15 +94,7 @@ def _run(delivery: Delivery, handler: Handler) -> None:
                 _fail(delivery, error)
         raise
     else:
-        if isinstance(result, concurrent.futures.Future):
-            warn_once(_future_warning, delivery, RETURNED_FUTURE)
         delivery._complete()
-
-
-def warn_once(once: threading.Lock, delivery: Delivery, text: str) -> None:
-    is_first = once.acquire(blocking=False)
-    if is_first:
-        log.warning("latchkey: %s: %s", delivery._what, text)
 
 
 def _fail(delivery: Delivery, error: BaseException) -> None:

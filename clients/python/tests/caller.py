@@ -165,51 +165,6 @@ def discarding():
     take(name, 3, handle)
 
 
-def return_futures(add, run):
-    """Checks that each of four keys gets to its second item, although the future of its first never finishes."""
-    items = [[key, n] for n in range(2) for key in "abcd"]
-    handled = []
-
-    def handle(delivery):
-        handled.append(delivery.value)
-        if len(handled) == len(items):
-            stop.set()
-        return concurrent.futures.Future()
-
-    for item in items:
-        add(item, item[0])
-    agent.enqueue(name + "-plain", 1)
-    with expect.assertLogs("latchkey", logging.WARNING) as logs:
-        take(name + "-plain", 1, lambda job: "a result")
-        expect.assertEqual(logs.output, [])
-        run(handle)
-    expect.assertCountEqual(handled, items)
-    expect.assertEqual(len(logs.output), 1, logs.output)
-    expect.assertIn("AsyncAgent", logs.output[0])
-    expect.assertIn(".result()", logs.output[0])
-
-
-def future_of_job():
-    def run(handle):
-        workers = threading.Barrier(4)
-
-        def handle_together(job):
-            workers.wait(60)
-            return handle(job)
-
-        agent.work(name, handle_together, concurrency=workers.parties, stop=stop)
-
-    return_futures(lambda value, key: agent.enqueue(name, value, group=key), run)
-    agent.enqueue(name, "last", max_length=1)  # the others are completed
-
-
-def future_of_message():
-    return_futures(
-        lambda value, key: agent.publish(name, value, key=key, max_age=3600),
-        lambda handle: agent.consume(name, "g", handle, concurrency=4, stop=stop),
-    )
-
-
 def drained():
     with expect.assertRaisesRegex(latchkey.Lost, "shutting down"), agent.lock(name) as held:
         held.lost.wait()
