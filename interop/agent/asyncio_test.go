@@ -22,7 +22,7 @@ func TestAsyncio(t *testing.T) {
 	t.Parallel()
 	var running sync.WaitGroup
 	defer running.Wait()
-	files := []string{"cancellation", "closed", "exits", "futures", "handlers", "losses", "orders", "resources", "to_thread"}
+	files := []string{"cancellation", "closed", "exits", "futures", "handlers", "losses", "orders", "resources", "subscriptions", "to_thread"}
 	for _, python := range []string{"python3", "pypy3"} {
 		for _, file := range files {
 			running.Go(func() {

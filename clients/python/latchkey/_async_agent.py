@@ -159,9 +159,10 @@ class AsyncAgent(BaseAgent):
         self, topic: str, *, after: str | None = None, earliest: bool = False, stop: asyncio.Event | None = None,
         max_age: float | None = None,
     ) -> AsyncSubscription:
-        """Is Agent.subscribe for async for, and starts with the first iteration.
+        """Is Agent.subscribe for async for. It starts at the call, in the background; the first read raises a refusal.
 
-        "messages = await agent.subscribe(...)" starts at once, and gets every message that is published afterwards.
+        A later publish to the topic waits for that start, with any Agent or AsyncAgent of this process. Before you make
+        another process publish, wait for the start yourself: "messages = await agent.subscribe(...)".
         """
         check_stop(stop)
         return AsyncSubscription(self._waits, self._transport, _requests.subscribe(topic, earliest, max_age), after, stop)

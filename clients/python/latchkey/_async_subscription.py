@@ -8,6 +8,7 @@ from typing import Generator
 from ._async_call import Call, forwarding
 from ._hold import Message
 from ._http import Request, Transport
+from ._start import Start
 from ._stop import Cancellation
 from ._subscription import Subscription
 from ._threads import Threads
@@ -28,18 +29,22 @@ class AsyncSubscription:
         self._request = request
         self._caller_stop = stop
         self._position = after or ""  # the caller has received every message up to it
+        self._start = None if after else Start(transport, request, Cancellation(stop))  # a canceled read does not stop it
         self._reader = self._new_reader()
         self._call: Call[Message | None] | None = None  # until its result is taken
         self._linger: asyncio.TimerHandle | None = None
         self._is_reading = False
         self._is_closed = False
+        if self._start:
+            threads.submit(self._start)
 
     def __del__(self) -> None:
+        self._drop_start()
         self._reader.stop.set()
 
     def __await__(self) -> Generator[object, None, AsyncSubscription]:
-        """Starts the subscription without waiting for a message."""
-        return self._start().__await__()
+        """Waits until the subscription has started, without waiting for a message."""
+        return self._await_start().__await__()
 
     def __aiter__(self) -> AsyncSubscription:
         return self
@@ -56,9 +61,10 @@ class AsyncSubscription:
     async def aclose(self) -> None:
         """Ends the subscription. Dropping the last reference does that too."""
         self._is_closed = True
+        self._drop_start()
         self._disconnect()
 
-    async def _start(self) -> AsyncSubscription:
+    async def _await_start(self) -> AsyncSubscription:
         while not self._position and not self._has_ended():
             await self._read()
         return self
@@ -87,6 +93,7 @@ class AsyncSubscription:
         try:
             return await call.result()
         except Exception:
+            self._drop_start()
             self._disconnect()  # the next read tries again, or continues behind the gap
             raise
 
@@ -102,7 +109,12 @@ class AsyncSubscription:
         return self._call
 
     def _new_reader(self) -> _Reader:
-        return _Reader(self._transport, self._request, self._position, Cancellation(self._caller_stop))
+        return _Reader(self._transport, self._request, self._position, self._start, Cancellation(self._caller_stop))
+
+    def _drop_start(self) -> None:
+        if self._start:
+            self._start.stop.set()
+        self._start = None
 
     def _disconnect(self) -> None:
         self._reader.stop.set()
@@ -115,15 +127,18 @@ class AsyncSubscription:
 class _Reader:
     """The blocking side of an AsyncSubscription, until stop is set."""
 
-    def __init__(self, transport: Transport, request: Request, position: str, stop: Cancellation) -> None:
+    def __init__(self, transport: Transport, request: Request, position: str, start: Start | None, stop: Cancellation) -> None:
         self.stop = stop
+        self._start = start
         self.subscription = Subscription(transport, request, position, stop)
         self._messages = self.subscription.messages()
 
     def advance(self) -> Message | None:
         """Gets the first position, or else the next message. It returns None for the former, and after a stop."""
         if not self.subscription.position:
-            self.subscription.start()
+            if self._start:
+                self.subscription.position = self._start.position(self.stop)
+            self.subscription.start()  # does nothing if there is a position by now
             return None
         message = next(self._messages, None)
         if message is None:

@@ -17,6 +17,7 @@ from ._hold import Delivery, Hold
 from ._http import GRACE, SILENCE, Request, Response, Transport, duration, persist
 from ._jobs import enqueue_with_key
 from ._requests import action, subject
+from ._start import wait_for_subscriptions
 from ._stop import NEVER, Stop
 from ._work import Handler, work
 
@@ -71,6 +72,8 @@ class BaseAgent:
         if not isinstance(key, str):
             raise TypeError(f"idempotency_key={key!r} must be a str")
         keyed = request._replace(headers={"Idempotency-Key": key.encode().decode("latin-1")})  # sent as UTF-8
+        if request.route == "publish":
+            wait_for_subscriptions(request.name, deadline, stop)
         what = action(request)
         sent = False  # by an attempt that may have been applied
 

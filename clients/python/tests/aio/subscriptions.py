@@ -1,0 +1,82 @@
+"""A subscription starts at the call."""
+
+import asyncio
+import concurrent.futures
+import gc
+
+import latchkey
+from case import Case, ask, main, soon, until, until_open
+
+ABSENT = "unix://absent.sock"
+
+
+class Start(Case):
+    async def assert_begins_with(self, messages, value):
+        await self.publish("later")
+        message = await soon(messages.__anext__())
+        await messages.aclose()
+        self.assertEqual(message.value, value)
+
+    async def test_gets_what_is_published_before_its_first_read(self):
+        await self.publish("earlier")
+        messages = self.subscribe()
+        await self.publish("first")
+        await self.assert_begins_with(messages, "first")
+
+    async def test_needs_no_running_loop(self):
+        def subscribe_and_publish():
+            messages = self.subscribe()
+            latchkey.Agent().publish(self.name, "first", max_age=3600)
+            return messages
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            messages = await soon(asyncio.wrap_future(pool.submit(subscribe_and_publish)))
+        await self.assert_begins_with(messages, "first")
+
+    async def test_keeps_no_request_open_until_it_is_read(self):
+        ask("freeze")
+        messages = self.subscribe()
+        await until_open(1)
+        ask("resume")
+        await until_open(0)
+        await self.publish("first")
+        await self.assert_begins_with(messages, "first")
+
+    async def test_refusal_delays_no_message_and_reaches_the_first_read(self):
+        messages = self.agent.subscribe(self.name)
+        await self.publish("creates the topic")
+        with self.assertRaises(latchkey.Refused):
+            await soon(messages.__anext__())
+
+
+class WithoutItsAgent(Case):
+    async def test_holds_back_the_messages_of_other_clients_to_its_topic(self):
+        messages = latchkey.AsyncAgent(ABSENT).subscribe(self.name)
+        with self.assertRaisesRegex(latchkey.Unavailable, "an earlier subscription"):
+            await latchkey.AsyncAgent(timeout=0.1).publish(self.name, 0, max_age=3600)
+        with self.assertRaisesRegex(latchkey.Unavailable, "an earlier subscription"):
+            latchkey.Agent(timeout=0.1).publish(self.name, 0, max_age=3600)
+        await soon(self.agent.publish(self.name + "-other", 0, max_age=3600))
+        await messages.aclose()
+        await soon(self.publish(0))
+
+    async def test_ends_with_its_stop(self):
+        stop = asyncio.Event()
+        messages = latchkey.AsyncAgent(ABSENT).subscribe(self.name, stop=stop)
+        stop.set()
+        await soon(self.publish(0))
+        self.assertEqual([message async for message in messages], [])
+
+    async def test_ends_when_it_is_dropped(self):
+        def has_published():
+            gc.collect()  # PyPy counts no references
+            return publishing.done()
+
+        latchkey.AsyncAgent(ABSENT).subscribe(self.name)
+        publishing = asyncio.create_task(self.publish(0))
+        await until("the message is published", has_published, poll=0.2)
+        publishing.result()
+
+
+if __name__ == "__main__":
+    main()
