@@ -1,6 +1,6 @@
 // Running a handler on jobs or messages.
 import { setMaxListeners } from "node:events";
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 
 import { Completion } from "./completion.js";
 import { markChildren } from "./drain.js";
@@ -82,7 +82,8 @@ async function run(holding, handler, onError) {
   const { attempt, last_error: lastError } = holding.first;
   const completion = new Completion(holding);
   try {
-    await handler(Object.assign(item(holding.first), holding.view(), completion.view(), { attempt, lastError }));
+    const result = await handler(Object.assign(item(holding.first), holding.view(), completion.view(), { attempt, lastError }));
+    if (types.isGeneratorObject(result)) throw new TypeError("the handler has returned a generator, which has not run; iterate over it");
   } catch (cause) {
     const reason = cause instanceof Error ? `${cause.name}: ${cause.message}` : inspect(cause);
     const dead = cause instanceof Discard ? "true" : undefined;

@@ -331,6 +331,16 @@ const scenarios = {
   async failures() {
     await agent.enqueue(`${name}/never`, 1);
     await take(`${name}/never`, 1, () => Promise.reject(new Retry(Number.MAX_SAFE_INTEGER)));
+    const unfinished = {
+      "Error: nested": async () => ({ then: (resolve) => resolve(Promise.reject(new Error("nested"))) }),
+      "TypeError: the handler has returned a generator": () => (async function* () { yield; })(),
+    };
+    for (const [reason, handler] of Object.entries(unfinished)) {
+      const id = await agent.enqueue(`${name}/unfinished`, 1, { attempts: 1 });
+      await take(`${name}/unfinished`, 1, handler);
+      const { lastError } = await agent.get(`${name}/unfinished`, id);
+      assert(lastError.startsWith(reason), lastError);
+    }
     await agent.lock(name, { wait: Number.MAX_SAFE_INTEGER }, () => {});
     await agent.enqueue(name, 1);
     const attempts = await take(name, 3, ({ attempt }) => {
