@@ -32,13 +32,14 @@ const TIMEOUT_MAX = 300_000;
  */
 const enclosing = new AsyncLocalStorage();
 
+/**
+ * The subscriptions of every Agent that are finding their start, with their topics. A later publish waits for them.
+ * @type {Map<Promise<unknown>, string>}
+ */
+const starting = new Map();
+
 export class Agent {
   #transport;
-  /**
-   * Subscriptions that are finding their start, with their topics. A later publish waits for them.
-   * @type {Map<Promise<unknown>, string>}
-   */
-  #starting = new Map();
 
   /** @param {import("../index.js").AgentOptions} options */
   constructor(options = {}) {
@@ -125,15 +126,15 @@ export class Agent {
     const request = { route: "subscribe", name: topic, params };
     // A generator would start only at its first use, which is where a failure is thrown.
     const start = after ? Promise.resolve(after) : findStart(this.#transport, request, signal);
-    const forget = () => this.#starting.delete(start);
-    this.#starting.set(start, topic);
+    const forget = () => starting.delete(start);
+    starting.set(start, topic);
     void start.then(forget, forget);
     return follow(this.#transport, request, start, signal);
   }
 
   /** @param {string} topic */
   async #awaitSubscriptions(topic) {
-    const starts = [...this.#starting].filter(([, name]) => name === topic).map(([start]) => start);
+    const starts = [...starting].filter(([, name]) => name === topic).map(([start]) => start);
     if (starts.length === 0) return;
     const started = await Promise.race([Promise.allSettled(starts), sleep(this.#transport.timeout, false, { ref: false })]);
     if (!started) throw new Unavailable(`publish to ${JSON.stringify(topic)}: an earlier subscription has not reached the cluster`);

@@ -192,7 +192,7 @@ const scenarios = {
     const retrying = new AbortController();
     const early = new Agent({ url: `unix://${socket}`, timeout: 300_000, onError: () => retrying.abort() });
     const messages = early.subscribe(name, { maxAge });
-    const published = early.publish(name, "early", { maxAge });
+    const published = agent.publish(name, "early", { maxAge }); // another Agent waits too
     await once(retrying.signal, "abort");
     symlinkSync(process.env.LATCHKEY_AGENT_URL.slice("unix://".length), socket);
     const id = await published;
