@@ -26,8 +26,16 @@ func (t *Txn) unnestPastReads(resp *pb.TxnResponse) {
 		executed = t.thenOps
 	}
 	for i, r := range resp.Responses {
-		if nested := r.GetResponseTxn(); nested != nil && executed[i].get != nil {
-			resp.Responses[i] = nested.Responses[0]
+		if executed[i].get != nil {
+			resp.Responses[i] = unnestRead(r)
 		}
 	}
+}
+
+// unnestRead returns the response to a read, whether or not nestPastReads has wrapped that read.
+func unnestRead(r *pb.ResponseOp) *pb.ResponseOp {
+	if nested := r.GetResponseTxn(); nested != nil {
+		return nested.Responses[0]
+	}
+	return r
 }

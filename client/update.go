@@ -179,6 +179,7 @@ func (r *txRun) sendOnce(ctx context.Context, co *core, m *marker) (*pb.TxnRespo
 		req.Success = append(req.Success, linearize(req.Compare))
 	}
 	req = r.guarded(req)
+	nestPastReads(req.Success)
 	var resp pb.TxnResponse
 	method := methodTxn
 	if r.writes() == 0 && m == nil {
@@ -211,7 +212,11 @@ func (r *txRun) settle(resp *pb.TxnResponse, m *marker) (Revision, error) {
 		m.rev = rev
 	}
 	for i, s := range r.staged {
-		s.result = opResults(resp.Responses[len(r.order)+i:][:1], s.ns)[0]
+		response := resp.Responses[len(r.order)+i]
+		if s.op.GetRequestRange() != nil {
+			response = unnestRead(response)
+		}
+		s.result = opResults([]*pb.ResponseOp{response}, s.ns)[0]
 	}
 	return rev, nil
 }

@@ -39,6 +39,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Txn/Compares", Run: testCompares},
 		{Name: "Txn/Nested", Run: testNested},
 		{Name: "Txn/PastReads", Run: testPastReads},
+		{Name: "Txn/NestedPastReads", Run: testNestedPastReads},
 		{Name: "Txn/Guarded", Run: testGuarded},
 		{Name: "Txn/Errors", Run: testTxnErrors},
 		{Name: "Lease/Life", Run: testLeaseLife},

@@ -1,13 +1,18 @@
 package clienttest
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
 func testCompares(t *testing.T, h *harness) {
@@ -87,6 +92,42 @@ func testPastReads(t *testing.T, h *harness) {
 	_, err = txn.Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrCompacted)
 	require.Empty(t, h.keys("b"))
+}
+
+// No way to write sends a read at a revision among the top-level operations, where it splits the members of etcd before 3.7.
+func testNestedPastReads(t *testing.T, h *harness) {
+	first := h.Put("a", "1")
+	h.Put("a", "2")
+	past := client.OpGet("a", client.AtRevision(first))
+	c := h.NewClient(conformance.Intercept(func(_ context.Context, req, _ any, send func() error) error {
+		if txn, ok := req.(*pb.TxnRequest); ok {
+			for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+				assert.Zero(t, op.GetRequestRange().GetRevision(), "%v", txn)
+			}
+		}
+		return send()
+	}))
+	_, err := c.Txn().Then(client.OpPut("b", nil), past).Else(past).Commit(h.Ctx)
+	require.NoError(t, err)
+
+	for _, guarded := range []bool{false, true} {
+		var read, nested *client.Staged
+		err := c.Update(h.Ctx, func(tx *client.Tx) error {
+			if guarded {
+				tx.Require(nil, client.Exists("a"))
+			}
+			tx.Put("b", nil)
+			read = tx.Stage(past)
+			nested = tx.Stage(client.OpTxn(nil, []client.Op{past}, nil))
+			tx.StageLate(1, func(context.Context, int) ([]client.Compare, []client.Op, error) {
+				return nil, []client.Op{past}, nil
+			})
+			return nil
+		})
+		require.NoError(t, err)
+		require.Equal(t, "1", string(read.Result().Get.KVs[0].Value))
+		require.Equal(t, "1", string(nested.Result().Txn.Results[0].Get.KVs[0].Value))
+	}
 }
 
 func testGuarded(t *testing.T, h *harness) {
