@@ -32,7 +32,11 @@ const (
 	denialSpacing = 20 * time.Millisecond
 )
 
-var errNoWatcher = errors.New("no watcher is left")
+var (
+	errNoWatcher = errors.New("no watcher is left")
+	// errNoCreateRequest ends a stream that never requested a watcher. Opening it again would not help.
+	errNoCreateRequest = status.Error(codes.InvalidArgument, "latchkey: the watch stream had no create_request")
+)
 
 // WatchBackend is the member as the watch service sees it.
 type WatchBackend interface {
@@ -129,6 +133,8 @@ type watchStream struct {
 	call     *admission.Stream // nil if nothing is counted
 	watchers admission.Watchers
 	denied   time.Time // when a watcher was last denied
+	// requested is set once the client has requested a watcher, even one that was refused.
+	requested bool
 }
 
 // run serves the stream until it ends, and returns why.
@@ -159,7 +165,7 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 		case <-s.rights.changed:
 			err = s.rights.judge(ctx)
 		case <-empty:
-			err = interrupted(errNoWatcher)
+			err = s.emptyError()
 		case <-s.ticks():
 			s.stream.Tick()
 		case <-ctx.Done():
@@ -177,6 +183,14 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 		}
 		s.watchers.Shrink(s.stream.Len(), s.stream.Bytes())
 	}
+}
+
+// emptyError returns the status of a stream that has no watcher and cannot get one.
+func (s *watchStream) emptyError() error {
+	if !s.requested {
+		return errNoCreateRequest
+	}
+	return interrupted(errNoWatcher)
 }
 
 // endOf returns the status of a stream whose client left or whose receiver failed.
@@ -232,6 +246,7 @@ func (s *watchStream) handle(ctx context.Context, request *pb.WatchRequest) erro
 	switch r := request.GetRequestUnion().(type) {
 	case *pb.WatchRequest_CreateRequest:
 		if r.CreateRequest != nil {
+			s.requested = true
 			return s.create(ctx, r.CreateRequest)
 		}
 	case *pb.WatchRequest_CancelRequest:

@@ -69,6 +69,18 @@ func TestInvalidRequestEndsAStreamWhoseBodyIsOpen(t *testing.T) {
 	})
 }
 
+// Unknown fields are ignored, so a watch whose fields are not inside create_request is valid JSON that requests nothing.
+func TestWatchWithoutACreateRequest(t *testing.T) {
+	eachProtocol(t, func(t *testing.T, http2 bool) {
+		a := newAsker(t, http2)
+		for _, body := range []string{``, `{}`, `{"key":"YQ=="}`} {
+			status, response, _ := a.do("POST", "/v3/watch", body)
+			require.Equal(t, 400, status, response)
+			require.Contains(t, response, "no create_request")
+		}
+	})
+}
+
 // JSON within its own limit can hold a message that is beyond the limit of gRPC.
 func TestMessageOfAStreamIsTooLarge(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
