@@ -79,6 +79,31 @@ func TestClientPortNamesTenantsOnlyToRoot(t *testing.T) {
 	})
 }
 
+// The alert LatchkeyPrefixNearQuota divides these two series.
+func TestClientPortReportsTheFullestPrefixWithoutItsName(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		ctx := testContext(t)
+		endpoint := cluster.Endpoints()[0]
+		require.NoError(t, server.AwaitClusterVersion(ctx, cluster.Member(0), release.Current.ClusterVersion))
+		for _, q := range []struct {
+			prefix      string
+			limit, used int
+		}{{"large/", 100_000, 50_000}, {"nearly-full/", 10_000, 8500}, {"small/", 1000, 0}} {
+			require.NoError(t, cluster.Client().SetQuota(ctx, q.prefix, int64(q.limit)))
+			_, err := cluster.Client().Put(ctx, q.prefix+"k", make([]byte, q.used))
+			require.NoError(t, err)
+		}
+		s := secure(t, cluster)
+
+		metrics := scrape(ctx, t, endpoint)
+		require.Regexp(t, `\nlatchkey_prefix_quota_used_bytes 8\d\d\d\n`, metrics)
+		require.Contains(t, metrics, "\nlatchkey_prefix_quota_limit_bytes 10000\n")
+		require.NotContains(t, scrape(s.root, t, endpoint), "\nlatchkey_prefix_quota_limit_bytes ", "root has a series for each prefix")
+	})
+}
+
 func TestMetricsHaveTheFreeDiskSpace(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -290,6 +290,20 @@ tests:
               summary: "the prefix shop/ uses 80% of its quota"
               description: "Its queues and topics are refused at 90%, and its puts at 100%. Delete data, add workers, or raise the limit with latchkey quota set."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#prefix-full
+  - name: the client port of a cluster with authentication names no prefix
+    interval: 1m
+    input_series:
+      - {series: 'latchkey_prefix_quota_used_bytes{job="latchkey",instance="a"}', values: 850+0x10}
+      - {series: 'latchkey_prefix_quota_limit_bytes{job="latchkey",instance="a"}', values: 1000+0x10}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: LatchkeyPrefixNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, job: latchkey}
+            exp_annotations:
+              summary: "the fullest prefix uses 85% of its quota"
+              description: "Its queues and topics are refused at 90%, and its puts at 100%. Delete data, add workers, or raise the limit with latchkey quota set."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#prefix-full
   - name: a stopped learner does not put the majority at risk
     interval: 1m
     input_series:

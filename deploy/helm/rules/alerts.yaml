@@ -1,6 +1,5 @@
 # Alerts on the metrics of members, which have etcd's names: rules for etcd work as well. The job is called latchkey; each
 # of its targets is a member's /metrics. alerts_test.yaml has the unit tests.
-# If the cluster has authentication, scrape --listen-metrics-urls: LatchkeyPrefixNearQuota needs series that the client port hides.
 #
 # Conditions that have the same remedy are one alert. Each gets its own value of the label "symptom", because "or" keeps
 # only the first of two series with the same labels. "for" is that of the most urgent one; the others look further back.
@@ -126,6 +125,7 @@ groups:
           summary: "the disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free: {{ $labels.symptom }}"
           description: "A member exits when its disk is full, and equal disks fill at the same write. Delete other files, or enlarge the disk."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#disk-full
+      # With authentication, the client port reports only the fullest prefix, and without the label.
       - alert: LatchkeyPrefixNearQuota
         expr: |
           max by (job, prefix) (
@@ -135,7 +135,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the prefix {{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota"
+          summary: "the {{ with $labels.prefix }}prefix {{ . }}{{ else }}fullest prefix{{ end }} uses {{ $value | humanizePercentage }} of its quota"
           description: "Its queues and topics are refused at 90%, and its puts at 100%. Delete data, add workers, or raise the limit with latchkey quota set."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#prefix-full
       - alert: LatchkeyAlarm

@@ -54,7 +54,7 @@ type Metrics struct {
 // New returns the metrics of a member that has not loaded its data yet.
 func New(cfg Config) *Metrics {
 	m := &Metrics{cfg: cfg}
-	m.Web = web.NewMetrics(m.collect, m.collectTenants)
+	m.Web = web.NewMetrics(web.Collectors{Public: m.collect, Tenants: m.collectTenants, Unnamed: m.collectUnnamed})
 	m.Latencies = newLatencies(m.Web)
 	diskBuckets := web.Doubling(0.001, 14) // as in etcd: 1 ms to 8 s
 	m.WALSync = m.Web.Histograms("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.",
@@ -107,7 +107,14 @@ func (m *Metrics) collectTenants(e web.Emitter) {
 	}
 }
 
-// collect reports the other values, which need no login.
+// collectUnnamed reports the values that replace those of collectTenants for a caller who may not see the names.
+func (m *Metrics) collectUnnamed(e web.Emitter) {
+	if p := m.parts.Load(); p != nil {
+		p.collectFullestQuota(e)
+	}
+}
+
+// collect reports the values that every caller gets.
 func (m *Metrics) collect(e web.Emitter) {
 	e.Gauge("latchkey_build_info", "The version of Latchkey that the member runs.", 1, "version", release.Version)
 	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.",

@@ -1,7 +1,9 @@
 package metrics
 
 import (
+	"cmp"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,6 +23,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/rpcresult"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 	"github.com/latchkey-go/latchkey/server/internal/web"
@@ -208,10 +211,25 @@ func (p *Parts) collectTenants(e web.Emitter) {
 		e.Counter("latchkey_account_refusals_total", "Refusals of each of the largest accounts.", float64(a.Refusals), "user", a.User)
 	}
 	for _, q := range p.Store.Quotas() {
-		label := prefixLabel(q.Prefix)
-		e.Gauge("latchkey_prefix_quota_used_bytes", "What counts against the quota of a prefix.", float64(q.Used), "prefix", label)
-		e.Gauge("latchkey_prefix_quota_limit_bytes", "Quota of a prefix.", float64(q.Limit), "prefix", label)
+		emitQuota(e, q, "prefix", prefixLabel(q.Prefix))
 	}
+}
+
+// collectFullestQuota reports the quota of which the largest share is used, without its prefix. The series have the same
+// names as those of collectTenants, so that one alert rule serves both.
+func (p *Parts) collectFullestQuota(e web.Emitter) {
+	quotas := p.Store.Quotas()
+	if len(quotas) == 0 {
+		return
+	}
+	share := func(q state.Quota) float64 { return float64(q.Used) / float64(q.Limit) }
+	fullest := slices.MaxFunc(quotas, func(a, b state.Quota) int { return cmp.Compare(share(a), share(b)) })
+	emitQuota(e, fullest)
+}
+
+func emitQuota(e web.Emitter, q state.Quota, labels ...string) {
+	e.Gauge("latchkey_prefix_quota_used_bytes", "What counts against the quota of a prefix.", float64(q.Used), labels...)
+	e.Gauge("latchkey_prefix_quota_limit_bytes", "Quota of a prefix.", float64(q.Limit), labels...)
 }
 
 // prefixLabel returns a label value of its own for each prefix. One that is not UTF-8, or two that are equal, would fail the scrape.

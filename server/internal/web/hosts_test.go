@@ -55,7 +55,8 @@ func TestHostCheck(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			none := func(Emitter) {}
 			site, monitoring, err := New(Config{
-				Hosts: c.hosts, Origins: c.origins, Metrics: NewMetrics(none, none), Logger: slog.New(slog.DiscardHandler),
+				Hosts: c.hosts, Origins: c.origins, Logger: slog.New(slog.DiscardHandler),
+				Metrics: NewMetrics(Collectors{Public: none, Tenants: none, Unnamed: none}),
 			})
 			require.NoError(t, err)
 			serves := func(h http.Handler) bool {

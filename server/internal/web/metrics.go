@@ -14,7 +14,8 @@ import (
 // members.
 type Metrics struct {
 	registry *prometheus.Registry
-	tenants  *prometheus.Registry // the series that name a user or a prefix
+	tenants  *prometheus.Registry // see Collectors.Tenants
+	unnamed  *prometheus.Registry // see Collectors.Unnamed
 	checks   *prometheus.CounterVec
 	state    *prometheus.GaugeVec
 	success  prometheus.Counter
@@ -24,12 +25,22 @@ type Metrics struct {
 // Histogram counts durations, in seconds.
 type Histogram interface{ Observe(seconds float64) }
 
-// NewMetrics returns metrics that call two functions for the values of a scrape, possibly from several goroutines at once.
-// collectTenants reports the series that name a user or a prefix, and collect all others.
-func NewMetrics(collect, collectTenants func(Emitter)) *Metrics {
+// Collectors report the values of a scrape, possibly from several goroutines at once. All are required.
+type Collectors struct {
+	// Public reports the series that every caller gets.
+	Public func(Emitter)
+	// Tenants reports the series that name a user or a prefix.
+	Tenants func(Emitter)
+	// Unnamed reports what a caller gets in place of Tenants, if it may not see those names.
+	Unnamed func(Emitter)
+}
+
+// NewMetrics returns metrics that call the collectors for each scrape.
+func NewMetrics(collect Collectors) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
 		tenants:  prometheus.NewRegistry(),
+		unnamed:  prometheus.NewRegistry(),
 		checks: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "etcd_server_healthchecks_total", Help: "Health checks, by result.",
 		}, []string{"type", "name", "status"}),
@@ -39,9 +50,10 @@ func NewMetrics(collect, collectTenants func(Emitter)) *Metrics {
 		success:  prometheus.NewCounter(prometheus.CounterOpts{Name: "etcd_server_health_success", Help: "Successful requests of /health."}),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{Name: "etcd_server_health_failures", Help: "Failed requests of /health."}),
 	}
-	m.registry.MustRegister(m.checks, m.state, m.success, m.failures, scraped(collect),
+	m.registry.MustRegister(m.checks, m.state, m.success, m.failures, scraped(collect.Public),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	m.tenants.MustRegister(scraped(collectTenants))
+	m.tenants.MustRegister(scraped(collect.Tenants))
+	m.unnamed.MustRegister(scraped(collect.Unnamed))
 	return m
 }
 
@@ -66,7 +78,7 @@ func (m *Metrics) completeHandler() http.Handler {
 // clientHandler serves all series to root. Other callers, also those with an invalid token, get none that names a tenant.
 func (m *Metrics) clientHandler(isRoot func(context.Context) bool) http.Handler {
 	complete := m.completeHandler()
-	public := m.handler(m.registry)
+	public := m.handler(prometheus.Gatherers{m.registry, m.unnamed})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx := r.Context()
 		if isRoot(metadata.NewIncomingContext(ctx, token(ctx, r))) {

@@ -10,9 +10,11 @@ import (
 )
 
 func TestMetricsListenerNamesTenantsWithoutALogin(t *testing.T) {
-	metrics := NewMetrics(
-		func(e Emitter) { e.Gauge("total", "Of all users.", 2) },
-		func(e Emitter) { e.Gauge("share", "Of one user.", 1, "user", "ann") })
+	metrics := NewMetrics(Collectors{
+		Public:  func(e Emitter) { e.Gauge("total", "Of all users.", 2) },
+		Tenants: func(e Emitter) { e.Gauge("share", "Of one user.", 1, "user", "ann") },
+		Unnamed: func(e Emitter) { e.Gauge("share", "Of one user.", 1) },
+	})
 	site, monitoring, err := New(Config{Metrics: metrics, IsRoot: func(context.Context) bool { return false }})
 	require.NoError(t, err)
 	scrape := func(h http.Handler) string {
@@ -23,5 +25,7 @@ func TestMetricsListenerNamesTenantsWithoutALogin(t *testing.T) {
 		return w.Body.String()
 	}
 	require.Contains(t, scrape(monitoring), `share{user="ann"} 1`)
+	require.NotContains(t, scrape(monitoring), "\nshare 1\n")
 	require.NotContains(t, scrape(site), `"ann"`)
+	require.Contains(t, scrape(site), "\nshare 1\n")
 }
