@@ -157,7 +157,8 @@ func (e *Election[T]) standIn(ctx context.Context, s *client.Session, proposal [
 		if err != nil {
 			return err
 		}
-		view, created, err := l.claim.Create(ctx, leasedkey.Entry{Then: rule.Reads(0)})
+		entry := leasedkey.Entry{If: []client.Compare{leasedkey.Readable(e.keys.next())}, Then: rule.Reads(0)}
+		view, created, err := l.claim.Create(ctx, entry)
 		if err != nil {
 			return err
 		}

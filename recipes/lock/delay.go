@@ -55,6 +55,18 @@ func (t *target) readMarks() []client.Op {
 	return ops
 }
 
+// readableMarks are the conditions that a write with readMarks needs.
+func (t *target) readableMarks() []client.Compare {
+	if t.opts.delay == 0 {
+		return nil
+	}
+	conditions := make([]client.Compare, len(t.names))
+	for i, name := range t.names {
+		conditions[i] = leasedkey.Readable(name + layout.DelaySuffix)
+	}
+	return conditions
+}
+
 // noMarks are the conditions that there are none.
 func (t *target) noMarks() []client.Compare {
 	if t.opts.delay == 0 {

@@ -41,7 +41,7 @@ type queue struct {
 // tries a create that does not read the queue.
 func (q *queue) wait(ctx context.Context) error {
 	if !q.target.isSimple() {
-		return leasedkey.Join(ctx, q.claim, q)
+		return leasedkey.Join(ctx, q.claim, q, q.target.readableMarks()...)
 	}
 	grants := grantsOf(q.claim.Key(0))
 	if grants.expectFree() {
@@ -116,7 +116,7 @@ func (q *queue) seize(ctx context.Context) error {
 			return err
 		}
 	}
-	key, err := leasedkey.TryJoin(ctx, q.claim, q)
+	key, err := leasedkey.TryJoin(ctx, q.claim, q, q.target.readableMarks()...)
 	if err != nil || key == "" {
 		return err
 	}

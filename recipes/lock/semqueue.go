@@ -47,7 +47,7 @@ type semQueue struct {
 // wait queues for the permits.
 func (q *semQueue) wait(ctx context.Context) error {
 	q.countCarried(ctx)
-	return leasedkey.Join(ctx, q.claim, q)
+	return leasedkey.Join(ctx, q.claim, q, leasedkey.Readable(q.sem.limitKey()))
 }
 
 // countCarried sets carried. It is for calls that wait: a try is refused as held.

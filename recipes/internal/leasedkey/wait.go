@@ -41,9 +41,15 @@ type Rule interface {
 	Blocker(ctx context.Context, v View) (*Wait, error)
 }
 
-// Join creates the claim's keys and waits until the rule grants the claim.
-func Join(ctx context.Context, c *Claim, r Rule) error {
-	view, created, err := c.Create(ctx, Entry{Then: r.Reads(0)})
+// Readable returns a condition that always holds, but needs the permission to read a key. A write needs one for each key
+// that it reads outside the prefixes of its other keys. etcd before 3.7 checks the permission for a read only on the member
+// that serves the client, so the other members would apply a write that it denies. All members check a condition.
+func Readable(key string) client.Compare { return client.Version(key).Greater(-1) }
+
+// Join creates the claim's keys and waits until the rule grants the claim. readable has the conditions of [Readable] that
+// the rule's reads need.
+func Join(ctx context.Context, c *Claim, r Rule, readable ...client.Compare) error {
+	view, created, err := c.Create(ctx, Entry{If: readable, Then: r.Reads(0)})
 	if err != nil {
 		return err
 	}
@@ -55,9 +61,9 @@ func Join(ctx context.Context, c *Claim, r Rule) error {
 
 // TryJoin is Join for a caller that does not wait. If the rule names a key to wait for, TryJoin returns it, and the
 // caller must fail so that Claim.Run deletes the claim's keys.
-func TryJoin(ctx context.Context, c *Claim, r Rule) (blocker string, err error) {
+func TryJoin(ctx context.Context, c *Claim, r Rule, readable ...client.Compare) (blocker string, err error) {
 	once := &noWait{Rule: r}
-	err = Join(ctx, c, once)
+	err = Join(ctx, c, once, readable...)
 	return once.blocker, err
 }
 
