@@ -59,7 +59,8 @@
 //   - Disk errors: if a write or sync of the WAL or the checkpoint fails, the member ends at once and acknowledges
 //     nothing more. [Server.Done] and [Server.Err] report the failure.
 //   - Deleted files: if the WAL, the checkpoint or the cluster's identity is deleted, moved or replaced while the member
-//     runs, the member ends with [ErrDataLost] after about a second. The error names the file.
+//     runs, the member ends with [ErrDataLost] after about a second. The error names the file. Later starts do not
+//     create an empty cluster in that directory.
 //   - Corrupt WAL: a member refuses to start with a corrupt WAL. The error names the file and the offset.
 //   - Corrupt checkpoint: a corrupt checkpoint is never passed on to another member or to a backup.
 //   - Damaged pages: a damaged page of the checkpoint causes an error, and does not end the program that embeds the

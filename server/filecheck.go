@@ -1,11 +1,13 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
 // fileCheckInterval is the time between two checks that the member's files still have their names.
@@ -25,6 +27,17 @@ func (s *server) checkFiles() {
 			s.log.Warn("cannot check that the member's files still exist; retrying", "err", err)
 		}
 		previous = err
+	}
+}
+
+// recordLostFiles marks the directory of a member that has ended because its files are gone. Its supervisor starts it
+// again at once, and it would then serve an empty store.
+func (s *server) recordLostFiles() {
+	if !errors.Is(context.Cause(s.stopped), disk.ErrGone) {
+		return
+	}
+	if err := s.dir.MarkFilesLost(); err != nil {
+		s.log.Error("cannot mark the data directory; the next start may found an empty cluster", "err", err)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
@@ -67,6 +68,81 @@ func TestMemberStopsWhenItsFilesAreGone(t *testing.T) {
 				require.Less(t, time.Since(changed), 2*time.Second)
 				require.ErrorContains(t, c.Member(0).Err(), filepath.Join(dir, tt.named)+" was deleted, moved or replaced")
 				require.ErrorContains(t, c.Member(0).Err(), "latchkey member replace")
+			})
+		})
+	}
+}
+
+// A supervisor starts a member again as soon as it has stopped.
+func TestMemberThatLostItsFilesFoundsNoEmptyCluster(t *testing.T) {
+	t.Parallel()
+	for name, deleted := range map[string]string{"the directory": "", "member": "member"} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := servertest.One(t)
+				dir := c.Config(0).DataDir
+				require.NoError(t, os.RemoveAll(filepath.Join(dir, deleted)))
+				requireEnds(t, c.Member(0), server.ErrDataLost)
+				for range 2 {
+					_, err := c.Start(0)
+					require.ErrorIs(t, err, server.ErrDataLost)
+					require.ErrorContains(t, err, "delete "+filesLostMarker(c, 0))
+				}
+				require.Contains(t, server.Examine(dir).Advice, filesLostMarker(c, 0))
+
+				require.NoError(t, os.Remove(filesLostMarker(c, 0)))
+				c.Restart(0)
+			})
+		})
+	}
+}
+
+func filesLostMarker(c *servertest.Cluster, i int) string {
+	return filepath.Join(c.Config(i).DataDir, "FILES-LOST")
+}
+
+func TestMemberThatLostItsFilesRecovers(t *testing.T) {
+	t.Parallel()
+	for name, repair := range map[string]func(t *testing.T, c *servertest.Cluster, moved string){
+		"with its files": func(t *testing.T, c *servertest.Cluster, moved string) {
+			require.NoError(t, os.Rename(moved, filepath.Join(c.Config(2).DataDir, "member")))
+			c.Restart(2)
+		},
+		"as a new member": func(t *testing.T, c *servertest.Cluster, _ string) {
+			id := c.Member(2).ID()
+			c.Kill(2)
+			_, err := c.Member(c.Leader()).Client().RemoveMember(testContext(t), id)
+			require.NoError(t, err)
+			addAt(t, c, 2, 0)
+			catchUp(t, c)
+			c.Restart(2)
+		},
+		"from a snapshot": func(t *testing.T, c *servertest.Cluster, _ string) {
+			c.Kill(2)
+			snapshot := backUp(t, c)
+			restoreMember(t, c.Config(0), snapshot)
+			restoreMember(t, c.Config(1), snapshot)
+			cfg := c.Config(2)
+			_, err := server.Restore(server.RestoreConfig{Snapshot: snapshot, Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster})
+			require.NoError(t, err)
+			startTogether(t, c, 0, 1, 2)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				server.PassRevisionEpoch(t)
+				c := servertest.Three(t, loose)
+				putOn(t, c.Member(0), "kept")
+				moved := filepath.Join(t.TempDir(), "member")
+				require.NoError(t, os.Rename(filepath.Join(c.Config(2).DataDir, "member"), moved))
+				requireEnds(t, c.Member(2), server.ErrDataLost)
+				require.FileExists(t, filesLostMarker(c, 2))
+
+				repair(t, c, moved)
+				r, err := dial(t, c.Endpoints()[2]).Range(testContext(t), &pb.RangeRequest{Key: []byte("kept"), Serializable: true})
+				require.NoError(t, err)
+				require.Len(t, r.Kvs, 1)
+				require.NoFileExists(t, filesLostMarker(c, 2))
 			})
 		})
 	}

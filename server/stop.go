@@ -138,6 +138,7 @@ func (s *server) shutdown() {
 	} else {
 		defer close(s.done)
 	}
+	s.recordLostFiles()
 	var ownClient sync.WaitGroup
 	ownClient.Go(s.inProcess.close) // after a failure or Kill, the other parts do not wait for users' functions
 	defer ownClient.Wait()

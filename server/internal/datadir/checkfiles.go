@@ -3,6 +3,7 @@ package datadir
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
@@ -20,6 +21,33 @@ func (d *Dir) CheckFiles() error {
 		}
 	}
 	return errors.Join(results...)
+}
+
+// filesLostMarker exists from the end of a member whose files were gone until a start finds or creates a member again.
+// Only its existence counts. It is outside the member's directory, so that the directory can be moved back.
+func (l layout) filesLostMarker() string { return filepath.Join(l.root, "FILES-LOST") }
+
+// MarkFilesLost keeps later starts from founding an empty cluster in place of the files that CheckFiles has missed. It
+// creates the data directory again if that is gone too.
+func (d *Dir) MarkFilesLost() error {
+	if err := disk.OS().MkdirAll(d.layout.dir()); err != nil {
+		return err
+	}
+	return writeDurably(d.layout.filesLostMarker(), nil)
+}
+
+// forgetFilesLost records that the directory has a member again.
+func (l layout) forgetFilesLost(files disk.FS) error {
+	if !exists(l.filesLostMarker()) {
+		return nil
+	}
+	return removeDurably(files, l.filesLostMarker())
+}
+
+// filesLostAdvice says what to do while filesLostMarker exists and the directory has no member.
+func (l layout) filesLostAdvice() string {
+	return fmt.Sprintf("move the files back, run `latchkey member replace`, restore a backup, or delete %s to start without data",
+		l.filesLostMarker())
 }
 
 // checkIdentityFile compares the file's content, because the member replaces that file itself and does not keep it open.

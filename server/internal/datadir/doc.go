@@ -1,6 +1,7 @@
 // Package datadir creates, opens, examines, backs up and restores a member's data directory.
 //
 //	LOCK                    held exclusively by a member, shared by Backup and Examine
+//	FILES-LOST              an empty file: the running member's files were gone; no cluster is founded beside it
 //	member/wal/             the WAL
 //	member/snap/db          the checkpoint
 //	member/snap/received/   snapshots from the leader that wait to be installed

@@ -136,6 +136,10 @@ func (x *examiner) member(entries []os.DirEntry) bool {
 		x.report(SeverityWarning, "files", "%s is left from a restore that has not finished, so no cluster is founded here", filepath.Base(remains))
 		x.Advice = fmt.Sprintf("Repeat the restore, or delete %s to start without data.", remains)
 	}
+	if exists(x.l.filesLostMarker()) {
+		x.report(SeverityWarning, "files", "the member's files were deleted or moved while it ran, so no cluster is founded here")
+		x.Advice = "Either " + x.l.filesLostAdvice() + "."
+	}
 	if others := x.l.unrelated(entries); len(others) > 0 {
 		x.conclude(DirForeign, "files", "the directory holds no member, but other files: %s", firstNames(others))
 	} else {

@@ -22,8 +22,8 @@ func (l layout) nested() (dirs []string) {
 	return dirs
 }
 
-// checkFounding refuses to found an empty cluster where other data is meant: around another data directory, or beside the
-// remains of a restore.
+// checkFounding refuses to found an empty cluster where other data is meant: around another data directory, beside the
+// remains of a restore, or in place of files that a running member has lost.
 func (l layout) checkFounding(seed Seed) error {
 	if seed.Joining {
 		return nil
@@ -36,6 +36,10 @@ func (l layout) checkFounding(seed Seed) error {
 	if remains := l.restoreRemains(); remains != "" && !seed.Founded {
 		return fmt.Errorf("%w: a restore into %s has not finished, so no empty cluster is founded there; "+
 			"repeat the restore, or delete %s to start without data", ErrForeignDataDir, l.root, remains)
+	}
+	if exists(l.filesLostMarker()) && !seed.Founded {
+		return fmt.Errorf("%w: its files in %s were deleted or moved while it ran, so no empty cluster is founded there; %s",
+			ErrDataLost, l.root, l.filesLostAdvice())
 	}
 	return nil
 }

@@ -93,6 +93,9 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 	if err := d.recoverOrSeed(c, rec); err != nil {
 		return err
 	}
+	if err := l.forgetFilesLost(c.FS); err != nil {
+		return fmt.Errorf("record that the member has its files again: %w", err)
+	}
 	record, err := readIdentity(l)
 	if err != nil {
 		return withDoctorHint(l, err)

@@ -155,7 +155,7 @@ func restoredToken(a checkpoint.About, bump int64) string {
 }
 
 // claimEmptyDir locks a data directory that is empty, apart from a disposable seed, the leftovers of an interrupted
-// restore, generated certificates and lost+found. From then on no empty cluster is founded there.
+// restore, filesLostMarker, generated certificates and lost+found. From then on no empty cluster is founded there.
 func claimEmptyDir(l layout) (*dirLock, error) {
 	if err := disk.OS().MkdirAll(l.root); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
@@ -185,7 +185,7 @@ func claimEmptyDir(l layout) (*dirLock, error) {
 // unrelated returns the names among the directory's entries that an empty data directory does not have.
 func (l layout) unrelated(entries []os.DirEntry) (names []string) {
 	known := []string{"fixtures", "lost+found"}
-	for _, path := range []string{l.lock(), l.staging(), l.restoring(), l.spool()} {
+	for _, path := range []string{l.lock(), l.staging(), l.restoring(), l.spool(), l.filesLostMarker()} {
 		known = append(known, filepath.Base(path))
 	}
 	for _, e := range entries {
