@@ -107,6 +107,7 @@ type fakeMaintenance struct {
 	pb.UnimplementedKVServer
 	data     []byte
 	revision int64
+	alarms   []string
 }
 
 func (f *fakeMaintenance) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -114,7 +115,7 @@ func (f *fakeMaintenance) Range(context.Context, *pb.RangeRequest) (*pb.RangeRes
 }
 
 func (f *fakeMaintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{Leader: 1, DbSize: int64(len(f.data))}, nil
+	return &pb.StatusResponse{Leader: 1, DbSize: int64(len(f.data)), Errors: f.alarms}, nil
 }
 
 func (f *fakeMaintenance) Snapshot(_ *pb.SnapshotRequest, to grpc.ServerStreamingServer[pb.SnapshotResponse]) error {

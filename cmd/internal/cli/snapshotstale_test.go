@@ -83,6 +83,33 @@ func TestSnapshotUnderAnAlarm(t *testing.T) {
 	})
 }
 
+// etcd serves reads and snapshots under a CORRUPT alarm, and shows the alarm in its status.
+func TestSnapshotOfEtcdUnderAnAlarm(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		data := []byte(newShell(t).must("", "snapshot", "save", "-"))
+		full := serveFake(t, &fakeMaintenance{data: data, alarms: []string{"memberID:1 alarm:NOSPACE "}})
+		full.must("", "snapshot", "save", "-")
+		corrupt := serveFake(t, &fakeMaintenance{data: data, alarms: []string{"memberID:1 alarm:CORRUPT "}})
+		requireSavedOnlyIfStale(t, corrupt, "CORRUPT alarm")
+		requireNoStream(t, corrupt)
+	})
+}
+
+func TestMemberRefusesACurrentSnapshotUnderACorruptAlarm(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		var cluster atomic.Pointer[servertest.Cluster]
+		c := servertest.One(t, beforeCalls(func(_ context.Context, method string) {
+			if method == "Snapshot" {
+				raiseAlarm(t, cluster.Load().Endpoints()[0], pb.AlarmType_CORRUPT)
+			}
+		}))
+		cluster.Store(c)
+		requireNoStream(t, &shell{t, c.Endpoints()[0]})
+	})
+}
+
 // Behind a proxy, the member that serves the snapshot need not be the one that has served the read.
 func TestMemberConfirmsItsOwnSnapshot(t *testing.T) {
 	t.Parallel()

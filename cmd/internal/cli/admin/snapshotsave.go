@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -74,6 +76,9 @@ func (a *app) currentRevision(ctx context.Context, cl *client.Client, member cli
 	if member.Learner {
 		return 0, fmt.Errorf("%w: %s is a learner", symptom.ErrNotCurrent, member.Endpoint)
 	}
+	if slices.ContainsFunc(member.Errors, isCorruptAlarm) { // etcd would serve the read and the snapshot
+		return 0, fmt.Errorf("%w: a CORRUPT alarm puts the data of %s in doubt", symptom.ErrNotCurrent, member.Endpoint)
+	}
 	reading, cancel := context.WithTimeout(ctx, min(a.Timeout, quorumWaitMax))
 	defer cancel()
 	read, err := cl.Get(reading, healthKey, client.CountOnly())
@@ -88,6 +93,9 @@ func (a *app) currentRevision(ctx context.Context, cl *client.Client, member cli
 	// The cause is not wrapped, because the usual advice for it would be to start a member.
 	return 0, fmt.Errorf("%w: %s serves no linearizable read (%s)", symptom.ErrNotCurrent, member.Endpoint, cmdutil.MessageOf(err))
 }
+
+// isCorruptAlarm reports whether an error in a member's status is a CORRUPT alarm. A status lists the alarms that affect it.
+func isCorruptAlarm(statusError string) bool { return strings.Contains(statusError, "alarm:CORRUPT") }
 
 var errSilent = errors.New("the member has stopped sending")
 
