@@ -30,7 +30,7 @@ type Config struct {
 	// Name is the member's human-readable name, unique in the cluster.
 	// Default "default".
 	Name string
-	// DataDir holds everything the member keeps. Default "<Name>.latchkey".
+	// DataDir holds everything the member keeps. Default "<Name>.latchkey". Start resolves a relative path once.
 	DataDir string
 
 	// ListenClientURLs and ListenPeerURLs are the addresses to listen on, such

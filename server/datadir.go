@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
@@ -28,6 +30,25 @@ func refuseBesideEtcd(c Config) error {
 	}
 	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
 		etcd, c.DataDir, advice, c.DataDir)
+}
+
+// anchored returns a path that leads to dir even after the program has changed its working directory. It returns dir if
+// the process may not follow the working directory's path, as after sudo in another user's home.
+//
+// filepath.Abs would keep the links in $PWD, which changes the meaning of "..".
+func anchored(dir string) string {
+	if filepath.VolumeName(dir) != "" || os.IsPathSeparator(dir[0]) {
+		return dir
+	}
+	working, err := os.Getwd()
+	if err != nil {
+		return dir
+	}
+	working, err = filepath.EvalSymlinks(working)
+	if err != nil {
+		return dir
+	}
+	return filepath.Join(working, dir)
 }
 
 // openDir opens the data directory, and bootstraps the member if it is new.

@@ -148,6 +148,26 @@ func TestMemberThatLostItsFilesRecovers(t *testing.T) {
 	}
 }
 
+func TestMemberKeepsItsDirectoryWhenTheProgramChangesItsOwn(t *testing.T) {
+	top := t.TempDir()
+	work := filepath.Join(top, "disk", "work")
+	require.NoError(t, os.MkdirAll(work, 0o700))
+	require.NoError(t, os.Symlink(work, filepath.Join(top, "link")))
+	t.Chdir(filepath.Join(top, "link"))
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t)
+		c.Stop(0)
+		c.Config(0).DataDir = "../data"
+		c.Restart(0)
+		require.DirExists(t, filepath.Join(top, "disk", "data", "member"))
+
+		t.Chdir(t.TempDir())
+		server.Elapse(t, 3*time.Second)
+		require.NoError(t, c.Member(0).Err())
+		putOn(t, c.Member(0), "k")
+	})
+}
+
 func TestMemberStartsAgainOnceItsLinkedWALIsBack(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

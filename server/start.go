@@ -25,7 +25,9 @@ func start(ctx context.Context, cfg Config) (*server, error) {
 	if err := refuseBesideEtcd(cfg); err != nil {
 		return nil, err
 	}
-	s := newServer(cfg.withDefaults())
+	cfg = cfg.withDefaults()
+	cfg.DataDir = anchored(cfg.DataDir)
+	s := newServer(cfg)
 	if err := s.openPorts(ctx); err != nil {
 		return nil, err
 	}
