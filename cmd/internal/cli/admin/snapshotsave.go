@@ -37,7 +37,8 @@ back and verified, and renamed to FILE only when it is complete and on disk. The
 serving meanwhile. It works on etcd too, and etcdutl restores what it saves.
 
 The snapshot has every write that was acknowledged before the command began. If the member cannot confirm that, because
-it has no quorum, is a learner or has a CORRUPT alarm, the command fails and keeps FILE. --stale saves what the member has.
+it has no quorum, is a learner or has a CORRUPT alarm, the command fails and keeps FILE.
+--stale saves what the member has.
 
 With - for FILE the snapshot goes to standard output, and only its SHA-256 is verified. Discard the output unless the
 exit code is 0.`,
