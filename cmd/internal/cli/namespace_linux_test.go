@@ -101,6 +101,17 @@ func TestCommandIsFoundWithoutChildrenFiles(t *testing.T) {
 	require.Contains(t, out, "daemon runs\njob is gone\n")
 }
 
+// The mount hides the daemon, as hidepid hides ssh-agent and the processes of other users.
+func TestDaemonThatProcHidesStays(t *testing.T) {
+	t.Parallel()
+	const command = `COMMAND=setsid -f sh -c 'mount -t tmpfs none /proc/$$ && echo $$ >daemon; echo >$FIFO; exec sleep 600' >&- 2>&-
+		read started <$FIFO; sleep 600 &`
+	const script = mountProc + `$latchkey lock l --grace=50ms -- sh -c "$COMMAND" &&
+		umount /proc/$(cat daemon) && grep -q '^State:.[RS]' /proc/$(cat daemon)/status`
+	code, out := newShell(t).inNamespaces(script, command)
+	require.Zero(t, code, out)
+}
+
 // kill(2) finds a zombie too, so each loop ends only when its process is reaped.
 func TestFirstProcessOfAContainerReapsOrphans(t *testing.T) {
 	t.Parallel()
