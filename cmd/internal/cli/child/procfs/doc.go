@@ -1,2 +1,2 @@
-// Package procfs reads the children and the state of processes from Linux's /proc.
+// Package procfs reads the children, state and name of processes from Linux's /proc.
 package procfs

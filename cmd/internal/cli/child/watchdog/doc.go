@@ -14,6 +14,8 @@
 //   - each session that has a process of the command when a stop begins;
 //   - a session whose leader the watchdog reaps as killed, as after Ctrl-C on su(1).
 //
+// A stop treats the children of a nested latchkey's watchdog as orphans, so its daemons stay. A kill does not.
+//
 // Without /proc, the watchdog knows only the group of the first process. Such a command must hold nothing.
 //
 // # Invariants

@@ -19,6 +19,7 @@ type member struct{ pid, group, session int }
 type walker struct {
 	source        procfs.Source
 	spares        func(child int) bool // leaves out a child of this process, with all that is below it
+	sparesNested  func(child int) bool // does the same for a child of another watchdog; may be nil
 	latchkeyGroup int
 }
 
@@ -31,10 +32,15 @@ func (w walker) walk() (members []member) {
 		pending = pending[1:]
 		group, groupErr := unix.Getpgid(pid)
 		session, sessionErr := unix.Getsid(pid)
-		if groupErr == nil && sessionErr == nil { // otherwise it has been reaped
-			members = append(members, member{pid, group, session})
-			pending = append(pending, childrenOf(pid)...)
+		if groupErr != nil || sessionErr != nil { // it has been reaped
+			continue
 		}
+		members = append(members, member{pid, group, session})
+		children := childrenOf(pid)
+		if w.sparesNested != nil && procfs.HasName(pid, Name) {
+			children = slices.DeleteFunc(children, w.sparesNested)
+		}
+		pending = append(pending, children...)
 	}
 	return members
 }
