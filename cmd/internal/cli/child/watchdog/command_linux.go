@@ -12,6 +12,7 @@ const pollEvery = 50 * time.Millisecond
 // command is the state of the orders for one command.
 type command struct {
 	link     *Link
+	stops    *ownStops
 	tree     *tree
 	expiry   <-chan time.Time
 	killing  bool
@@ -36,6 +37,8 @@ func (c *command) supervise(orders <-chan Order, wake <-chan os.Signal) (idle bo
 			c.obey(o)
 		case <-c.expiry:
 			c.killing = true
+		case <-c.stops.received:
+			c.tree.beginStopOfAll()
 		case <-wake:
 		case <-poll:
 		}
@@ -45,11 +48,23 @@ func (c *command) supervise(orders <-chan Order, wake <-chan os.Signal) (idle bo
 		if !c.reap() {
 			return true
 		}
-		if c.released || c.tree.hasEnded() {
+		if c.released || c.hasEnded() {
 			return false
 		}
 		c.tree.terminateDue()
 	}
+}
+
+// hasEnded reports whether only daemons are left, and no signal to every process can have made them orphans.
+func (c *command) hasEnded() bool {
+	if !c.tree.hasEnded() {
+		return false
+	}
+	if c.stops.take() {
+		c.tree.beginStopOfAll()
+		return false
+	}
+	return true
 }
 
 func (c *command) obey(o Order) {

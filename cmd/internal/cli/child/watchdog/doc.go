@@ -12,7 +12,8 @@
 //
 //   - the session in which the command starts;
 //   - each session that has a process of the command when a stop begins;
-//   - a session whose leader the watchdog reaps as killed, as after Ctrl-C on su(1).
+//   - a session whose leader the watchdog reaps as killed, as after Ctrl-C on su(1);
+//   - each session below the watchdog when that gets SIGTERM or SIGINT itself, as from a service manager.
 //
 // A stop treats the children of a nested latchkey's watchdog as orphans, so its daemons stay. A kill does not.
 //
