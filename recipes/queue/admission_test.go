@@ -190,26 +190,26 @@ func TestCatchUpEndsAtAChangeOfSchedule(t *testing.T) {
 // oneShotCalls are the calls that make requests and are not long-running. Those of the first map do not create the queue.
 func oneShotCalls(ctx context.Context, c *client.Client, q *queue.Queue[string], id queue.ID) (changes, others map[string]func() error) {
 	return map[string]func() error{
-			"Pause":      func() error { return q.Pause(ctx) },
-			"Resume":     func() error { return q.Resume(ctx) },
-			"Cancel":     func() error { return q.Cancel(ctx, id) },
-			"RunNow":     func() error { return q.RunNow(ctx, id) },
-			"Purge":      func() error { return errorOf(q.Purge(ctx, queue.Filter{})) },
-			"Reshard":    func() error { return q.Reshard(ctx, 2) },
-			"ForgetCron": func() error { return q.ForgetCron(ctx, "e") },
-			"Redrive":    func() error { return errorOf(q.Dead().Redrive(ctx)) },
-			"PurgeDead":  func() error { return errorOf(q.Dead().Purge(ctx, id)) },
-			"Stats":      func() error { return errorOf(q.Stats(ctx)) },
-			"Delete":     func() error { return queue.Delete(ctx, c, "jobs") },
-		}, map[string]func() error{
-			"Open":         func() error { return errorOf(queue.Open[string](ctx, c, "jobs")) },
-			"List":         func() error { return errorOf(queue.List(ctx, c)) },
-			"Get":          func() error { return errorOf(q.Get(ctx, id)) },
-			"Crons":        func() error { return errorOf(q.Crons(ctx)) },
-			"Enqueue":      func() error { return errorOf(q.Enqueue(ctx, "x")) },
-			"Window":       func() error { return errorOf(q.Enqueue(ctx, "x", queue.Unique("k", queue.Window(time.Hour)))) },
-			"EnqueueBatch": func() error { return errorOf(q.EnqueueBatch(ctx, make([]queue.Item[string], 2)...)) },
-		}
+		"Pause":      func() error { return q.Pause(ctx) },
+		"Resume":     func() error { return q.Resume(ctx) },
+		"Cancel":     func() error { return q.Cancel(ctx, id) },
+		"RunNow":     func() error { return q.RunNow(ctx, id) },
+		"Purge":      func() error { return errorOf(q.Purge(ctx, queue.Filter{})) },
+		"Reshard":    func() error { return q.Reshard(ctx, 2) },
+		"ForgetCron": func() error { return q.ForgetCron(ctx, "e") },
+		"Redrive":    func() error { return errorOf(q.Dead().Redrive(ctx)) },
+		"PurgeDead":  func() error { return errorOf(q.Dead().Purge(ctx, id)) },
+		"Stats":      func() error { return errorOf(q.Stats(ctx)) },
+		"Delete":     func() error { return queue.Delete(ctx, c, "jobs") },
+	}, map[string]func() error{
+		"Open":         func() error { return errorOf(queue.Open[string](ctx, c, "jobs")) },
+		"List":         func() error { return errorOf(queue.List(ctx, c)) },
+		"Get":          func() error { return errorOf(q.Get(ctx, id)) },
+		"Crons":        func() error { return errorOf(q.Crons(ctx)) },
+		"Enqueue":      func() error { return errorOf(q.Enqueue(ctx, "x")) },
+		"Window":       func() error { return errorOf(q.Enqueue(ctx, "x", queue.Unique("k", queue.Window(time.Hour)))) },
+		"EnqueueBatch": func() error { return errorOf(q.EnqueueBatch(ctx, make([]queue.Item[string], 2)...)) },
+	}
 }
 
 func TestManagementLeavesNothingOfADeletedQueue(t *testing.T) {
