@@ -276,7 +276,10 @@ export class Agent {
   work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, JobHandler<T>>): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
   consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, ConfirmingHandler<T>>): Promise<void>;
-  /** Yields each message once, through any outage, and what this process publishes after the call. It throws Gap if some may be missing. */
+  /**
+   * Yields each message once, through any outage, and what this process publishes to the same URL after the call. It throws Gap if some
+   * may be missing.
+   */
   subscribe<T = unknown>(topic: string, options?: SubscribeOptions): AsyncGenerator<Message<T>, void>;
 }
 

@@ -33,8 +33,9 @@ const TIMEOUT_MAX = 300_000;
 const enclosing = new AsyncLocalStorage();
 
 /**
- * The subscriptions of every Agent that are finding their start, with their topics. A later publish waits for them.
- * @type {Map<Promise<unknown>, string>}
+ * The subscriptions of every Agent that are finding their start. A later publish to the same topic at the same location
+ * waits for them. Another location may serve another cluster.
+ * @type {Map<Promise<unknown>, {location: string, topic: string}>}
  */
 const starting = new Map();
 
@@ -127,14 +128,15 @@ export class Agent {
     // A generator would start only at its first use, which is where a failure is thrown.
     const start = after ? Promise.resolve(after) : findStart(this.#transport, request, signal);
     const forget = () => starting.delete(start);
-    starting.set(start, topic);
+    starting.set(start, { location: this.#transport.location, topic });
     void start.then(forget, forget);
     return follow(this.#transport, request, start, signal);
   }
 
   /** @param {string} topic */
   async #awaitSubscriptions(topic) {
-    const starts = [...starting].filter(([, name]) => name === topic).map(([start]) => start);
+    const { location } = this.#transport;
+    const starts = [...starting].filter(([, source]) => source.location === location && source.topic === topic).map(([start]) => start);
     if (starts.length === 0) return;
     const started = await Promise.race([Promise.allSettled(starts), sleep(this.#transport.timeout, false, { ref: false })]);
     if (!started) throw new Unavailable(`publish to ${JSON.stringify(topic)}: an earlier subscription has not reached the cluster`);

@@ -137,6 +137,8 @@ export class Response {
 
 /** Makes requests on kept-alive connections, which do not keep the process alive while they are idle. */
 export class Transport {
+  /** The agent's URL, in one spelling. */
+  location = "";
   /** @type {http.RequestOptions} */
   #options = {};
   /** @type {Pool} */
@@ -159,15 +161,17 @@ export class Transport {
     this.#pool = secure ? new TLSPool(SILENCE, selectRoots(cacert)) : new Pool(SILENCE);
     if (/^unix:\/\/./.test(url)) {
       this.#options.socketPath = url.slice("unix://".length);
+      this.location = url;
       return;
     }
-    const { protocol, hostname, port, pathname } = new URL(url.includes("://") ? url : `http://${url}`);
+    const { origin, protocol, hostname, port, pathname } = new URL(url.includes("://") ? url : `http://${url}`);
     if (protocol !== "http:" && !secure) {
       throw new TypeError(`the agent's URL ${JSON.stringify(url)} must be http://HOST:PORT, https://HOST:PORT or unix://PATH`);
     }
     this.#options.host = hostname.replace(/^\[|\]$/g, "");
     this.#options.port = port;
     this.#prefix = pathname.replace(/\/$/, "");
+    this.location = origin + this.#prefix;
   }
 
   /**

@@ -192,8 +192,10 @@ const scenarios = {
     const retrying = new AbortController();
     const early = new Agent({ url: `unix://${socket}`, timeout: 300_000, onError: () => retrying.abort() });
     const messages = early.subscribe(name, { maxAge });
-    const published = agent.publish(name, "early", { maxAge }); // another Agent waits too
+    const published = early.publish(name, "early", { maxAge });
     await once(retrying.signal, "abort");
+    await assert.rejects(new Agent({ url: `unix://${socket}`, timeout: 100 }).publish(name, 0), /an earlier subscription/);
+    await agent.publish(name, "to another address, without waiting", { maxAge });
     symlinkSync(process.env.LATCHKEY_AGENT_URL.slice("unix://".length), socket);
     const id = await published;
     assert.equal((await first(messages)).id, id);

@@ -161,8 +161,8 @@ class AsyncAgent(BaseAgent):
     ) -> AsyncSubscription:
         """Is Agent.subscribe for async for. It starts at the call, in the background; the first read raises a refusal.
 
-        A later publish to the topic waits for that start, with any Agent or AsyncAgent of this process. Before you make
-        another process publish, wait for the start yourself: "messages = await agent.subscribe(...)".
+        A later publish to the topic waits for that start, with any Agent or AsyncAgent of this process that has the same
+        URL. Before any other publish, wait for the start yourself: "messages = await agent.subscribe(...)".
         """
         check_stop(stop)
         return AsyncSubscription(self._waits, self._transport, _requests.subscribe(topic, earliest, max_age), after, stop)

@@ -73,7 +73,7 @@ class BaseAgent:
             raise TypeError(f"idempotency_key={key!r} must be a str")
         keyed = request._replace(headers={"Idempotency-Key": key.encode().decode("latin-1")})  # sent as UTF-8
         if request.route == "publish":
-            wait_for_subscriptions(request.name, deadline, stop)
+            wait_for_subscriptions(self._transport, request.name, deadline, stop)
         what = action(request)
         sent = False  # by an attempt that may have been applied
 

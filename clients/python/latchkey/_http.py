@@ -127,6 +127,7 @@ class Transport:
         elif cacert:
             raise ValueError(f"cacert={cacert!r} needs a URL with https://, not {url!r}")
         self._prefix = "" if self._path else self._url.path.rstrip("/")
+        self.location = (self._path, self._address, self._prefix)  # equal for two spellings of one URL
         self._headers = {"Authorization": "Bearer " + token} if token else {}
         self._idle = Idle()
         self._clock = Clock()

@@ -1,4 +1,7 @@
-"""Starting a subscription in the background, and making this process's later messages wait for that."""
+"""Starting a subscription in the background, and making this process's later messages wait for that.
+
+A message waits only if it goes to the same topic at the same agent. Another agent may serve another cluster.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ class Start:
     """Gets the first position of a subscription, through any outage, until stop is set. Pass it to Threads.submit."""
 
     def __init__(self, transport: Transport, request: Request, stop: Cancellation) -> None:
-        self.topic = request.name
+        self.source = (transport.location, request.name)
         self.stop = stop
         self._subscription = Subscription(transport, request, None, stop)
         self._process = current_process()
@@ -62,9 +65,9 @@ class Start:
         self._ended.set()
 
 
-def wait_for_subscriptions(topic: str, deadline: float, stop: Stop) -> None:
-    """Returns when this process's earlier subscriptions to a topic would get a new message, or after a stop."""
+def wait_for_subscriptions(transport: Transport, topic: str, deadline: float, stop: Stop) -> None:
+    """Returns when this process's earlier subscriptions to an agent's topic would get a new message, or after a stop."""
     for start in _unfinished.copy():
-        if start.topic == topic and not start.wait(deadline, stop):
+        if start.source == (transport.location, topic) and not start.wait(deadline, stop):
             raise Unavailable(f"publish to {topic!r} was not sent, because an earlier subscription of this process has not "
-                              "reached the cluster and would miss the message; check that subscription's agent, or close it")
+                              "reached the cluster and would miss the message; check the agent, or close that subscription")

@@ -49,33 +49,48 @@ class Start(Case):
             await soon(messages.__anext__())
 
 
+def is_held_back(topic):
+    """Publishes with another client of the absent agent, and returns whether that has waited for a subscription."""
+    try:
+        latchkey.Agent(ABSENT, timeout=0.1).publish(topic, 0)
+    except latchkey.Unavailable as error:
+        return "an earlier subscription" in str(error)
+    raise AssertionError("the absent agent has responded")
+
+
+async def until_not_held_back(topic):
+    def has_ended():
+        gc.collect()  # PyPy counts no references
+        return not is_held_back(topic)
+
+    await until("no subscription holds back a message", has_ended)
+
+
 class WithoutItsAgent(Case):
     async def test_holds_back_the_messages_of_other_clients_to_its_topic(self):
         messages = latchkey.AsyncAgent(ABSENT).subscribe(self.name)
         with self.assertRaisesRegex(latchkey.Unavailable, "an earlier subscription"):
-            await latchkey.AsyncAgent(timeout=0.1).publish(self.name, 0, max_age=3600)
-        with self.assertRaisesRegex(latchkey.Unavailable, "an earlier subscription"):
-            latchkey.Agent(timeout=0.1).publish(self.name, 0, max_age=3600)
-        await soon(self.agent.publish(self.name + "-other", 0, max_age=3600))
+            await latchkey.AsyncAgent(ABSENT, timeout=0.5).publish(self.name, 0)
+        self.assertTrue(is_held_back(self.name))
+        self.assertFalse(is_held_back(self.name + "-other"))
         await messages.aclose()
+        await until_not_held_back(self.name)
+
+    async def test_holds_back_no_message_to_another_agent(self):
+        messages = latchkey.AsyncAgent(ABSENT).subscribe(self.name)
         await soon(self.publish(0))
+        await messages.aclose()
 
     async def test_ends_with_its_stop(self):
         stop = asyncio.Event()
         messages = latchkey.AsyncAgent(ABSENT).subscribe(self.name, stop=stop)
         stop.set()
-        await soon(self.publish(0))
+        await until_not_held_back(self.name)
         self.assertEqual([message async for message in messages], [])
 
     async def test_ends_when_it_is_dropped(self):
-        def has_published():
-            gc.collect()  # PyPy counts no references
-            return publishing.done()
-
         latchkey.AsyncAgent(ABSENT).subscribe(self.name)
-        publishing = asyncio.create_task(self.publish(0))
-        await until("the message is published", has_published, poll=0.2)
-        publishing.result()
+        await until_not_held_back(self.name)
 
 
 if __name__ == "__main__":
