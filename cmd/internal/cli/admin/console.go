@@ -109,7 +109,7 @@ func (a *app) authDisabled(ctx context.Context) bool {
 	if err != nil {
 		return false // serveConsole reports it
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	status, err := c.AuthStatus(ctx)

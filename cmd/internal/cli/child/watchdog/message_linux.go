@@ -12,6 +12,7 @@ import (
 // Action is what an Order asks for.
 type Action int
 
+// The actions.
 const (
 	Start       Action = iota // start the Program, whose three streams are sent with the order
 	Renew                     // move the command's deadline
@@ -45,6 +46,7 @@ type Program struct {
 // and Done.
 type Event int
 
+// The events.
 const (
 	Failed  Event = iota // the first process did not start
 	Started              // it has started
