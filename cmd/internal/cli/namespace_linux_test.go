@@ -93,7 +93,8 @@ func TestCommandIsFoundWithoutChildrenFiles(t *testing.T) {
 	t.Parallel()
 	const command = `COMMAND=mount -t tmpfs none /proc/$PPID/task || exit
 		setsid -f sh -c 'echo $$ >daemon; echo >$FIFO; exec sleep 600' >&- 2>&-; read started <$FIFO
-		timeout 600 setsid -w sh -c 'echo $$ >job; echo >$FIFO; exec sleep 600' & read started <$FIFO`
+		mkfifo second # $FIFO may still have its first writer, whose close would end the read
+		timeout 600 setsid -w sh -c 'echo $$ >job; echo >second; exec sleep 600' & read started <second`
 	const script = mountProc + `sh -c 'mount -t tmpfs none /proc/$$/task && exec $latchkey lock l --grace=50ms -- sh -c "$COMMAND"' &&
 		for p in daemon job; do kill -0 $(cat $p) 2>&- && echo $p runs || echo $p is gone; done`
 	code, out := newShell(t).inNamespaces(script, command)
