@@ -34,6 +34,7 @@ var (
 
 // renamed maps the internal names that earlier command-line tests use to their equivalents in this tree.
 var renamed = strings.NewReplacer(
+	"child.Init()", "_ = child.Check", // importing the package is enough
 	"cmdutil.Endings()", "cmdutil.StopSignals()[:3]",
 	"cmdutil.Version", strconv.Quote(release.Current.Version),
 )
