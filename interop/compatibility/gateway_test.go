@@ -124,7 +124,7 @@ func authRequests() []webRequest {
 		post("/v3/kv/range", `{"key":"YQ=="}`), post("/v3/auth/authenticate", `{"name":"root","password":"wrong"}`),
 		post("/v3/auth/authenticate", `{}`), post("/v3/auth/authenticate", `{"name":"alice","password":"pw"}`),
 		post("/v3/kv/range", `{"key":"YQ=="}`, "Authorization", tokenOf), post("/v3/kv/range", `{"key":"YQ=="}`, "Authorization", "Bearer "+tokenOf),
-		post("/v3/kv/range", `{"key":"YQ=="}`, "Grpc-Metadata-Token", tokenOf), post("/v3/kv/put", `{"key":"YQ=="}`, "Authorization", tokenOf),
+		post("/v3/kv/put", `{"key":"YQ=="}`, "Authorization", tokenOf),
 		post("/v3/kv/range", `{"key":"Yg=="}`, "Authorization", tokenOf), post("/v3/kv/range", `{"key":"YQ=="}`, "Authorization", "nonsense.1"),
 		post("/v3/kv/range", `{"key":"YQ=="}`, "Authorization", tokenOf, "Grpc-Timeout", "5S"), post("/v3/auth/user/list", `{}`, "Authorization", tokenOf),
 		post("/v3/maintenance/alarm", `{}`, "Authorization", tokenOf), post("/v3/lease/grant", `{"TTL":60,"ID":9}`), post("/v3/cluster/member/list", `{}`),

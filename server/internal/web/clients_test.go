@@ -93,6 +93,10 @@ func TestErrorsOfUsers(t *testing.T) {
 			}
 			require.Equal(t, "application/json", h.Get("Content-Type"))
 		}
+
+		// A proxy in front may use Authorization for a login of its own.
+		status, answer, _ = a.do("POST", "/v3/kv/range", read, "Grpc-Metadata-Token", given.Token, "Authorization", "Basic cHJveHk6cHc=")
+		require.Equal(t, 200, status, answer)
 	})
 }
 

@@ -111,12 +111,18 @@ func newGateway(cfg Gateway) (*gateway, error) {
 		electiongw.RegisterElectionHandlerClient(ctx, g.mux, v3electionpb.NewElectionClient(cc)))
 }
 
-// token passes the user's token on: a header "Authorization", which may begin as bearer tokens do.
+// token passes the user's token on.
 func token(_ context.Context, r *http.Request) metadata.MD {
-	if t := r.Header.Get("Authorization"); t != "" {
+	if t := tokenHeader(r); t != "" {
 		return metadata.Pairs(rpctypes.TokenFieldNameGRPC, strings.TrimPrefix(t, "Bearer "))
 	}
 	return nil
+}
+
+// tokenHeader returns the header with the user's token, which may begin as bearer tokens do. Grpc-Metadata-Token wins,
+// because Authorization may be meant for a proxy.
+func tokenHeader(r *http.Request) string {
+	return cmp.Or(r.Header.Get(runtime.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC), r.Header.Get("Authorization"))
 }
 
 // incoming tells which headers become metadata: those that say so, and none that only HTTP is concerned with.
@@ -139,7 +145,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.mux.ServeHTTP(w, r)
 		return
 	}
-	ctx, paid := g.memory(r.Context(), cmp.Or(r.Header.Get(runtime.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC), r.Header.Get("Authorization")))
+	ctx, paid := g.memory(r.Context(), tokenHeader(r))
 	r, memory := r.WithContext(ctx), &lockedMemory{Memory: paid}
 	defer memory.close()
 	stop := cutOffWith(ctx, w)
