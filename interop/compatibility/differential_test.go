@@ -210,7 +210,7 @@ func (d *difference) learnToken(t *testing.T, r *pb.AuthenticateRequest, got [2]
 	var tokens [2]string
 	for i := range got {
 		if m, ok := got[i].message.(*pb.AuthenticateResponse); ok {
-			require.Regexp(t, `^[a-zA-Z]{16}\.[0-9]+$`, m.Token)
+			require.Regexp(t, `^[a-zA-Z]{16}(-[0-9]+)?\.[0-9]+$`, m.Token)
 			tokens[i], m.Token = m.Token, ""
 		}
 	}
