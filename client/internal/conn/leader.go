@@ -178,7 +178,7 @@ func (t *leaderTracker) status(ctx context.Context, ep *Endpoint) *pb.StatusResp
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var resp pb.StatusResponse
-	if _, err := t.pool.send(ctx, ep, statusRequest(), &resp); err != nil || !ep.verified() {
+	if _, err := t.pool.send(Probe(ctx), ep, statusRequest(), &resp); err != nil || !ep.verified() {
 		return nil
 	}
 	return &resp
