@@ -16,7 +16,7 @@
 //
 // # Not covered
 //
-//   - Helm 3, Argo CD, the Prometheus Operator, and versions of Kubernetes other than 1.36. The test uses Helm 4.
+//   - Helm 3, Argo CD, the Prometheus Operator, and versions of Kubernetes other than 1.37. The test uses Helm 4.
 //   - Network volumes, enlarging a real volume, and a registry. The volumes are local, and the images are imported.
 //   - Network policies, cgroup v2, draining a node, and recovering more than three members.
 //   - With TLS, everything but founding, replacing a member, restoring and the console.
