@@ -236,8 +236,7 @@ func TestUsersOutliveAMember(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
 		c := s.cluster
-		behind := (c.Leader() + 1) % 3
-		c.Kill(behind)
+		behind := killLeader(c)
 		other := s.members[(behind+1)%3]
 		// Each round writes 4 MiB and a checkpoint. The fourth exceeds what the WAL keeps for followers. The WAL is cut
 		// only by an append after that checkpoint, so a fifth round follows.

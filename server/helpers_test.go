@@ -575,6 +575,15 @@ func ledByFirst(t *testing.T, voters int) *servertest.Cluster {
 	return c
 }
 
+// killLeader kills the leader, and returns its index once another member leads. The new leader keeps no WAL for it. After
+// the death of a follower, the leader may begin a catch-up for that follower, and then keeps its WAL for a minute.
+func killLeader(c *servertest.Cluster) (killed int) {
+	killed = c.Leader()
+	c.Kill(killed)
+	c.Leader()
+	return killed
+}
+
 // identityOf returns the identity that member i tells its clients, or "".
 func identityOf(t *testing.T, c *servertest.Cluster, i int) string {
 	t.Helper()

@@ -48,12 +48,9 @@ func TestWhateverIsAcceptedIsReplicated(t *testing.T) {
 func TestFollowerBehindTheLogGetsACheckpoint(t *testing.T) {
 	ctx := testContext(t)
 	c := servertest.Three(t)
+	behind := killLeader(c)
 	leader := c.Leader()
-	behind := (leader + 1) % 3
 	m := dial(t, c.Endpoints()[leader])
-	before := c.Member(behind).InstalledCheckpoints()
-	require.Zero(t, before)
-	c.Kill(behind)
 
 	// 64 MiB in values of 64 KiB, twice what the log keeps in memory at most.
 	const writers, each = 8, 128
