@@ -57,11 +57,23 @@ func (s Source) Lister() func(parent int) []int {
 // Children returns the children of this process, including zombies.
 func (s Source) Children() []int { return s.Lister()(os.Getpid()) }
 
-func readChildrenFiles(parent int) (children []int) {
-	dir := "/proc/" + strconv.Itoa(parent) + "/task/"
-	tasks, _ := os.ReadDir(dir) // a process or thread that has ended has no children
+// Threads returns the threads of a process, or nil if it does not exist or /proc cannot be used.
+func Threads(pid int) (threads []int) {
+	if _, err := Detect(); err != nil {
+		return nil
+	}
+	tasks, _ := os.ReadDir("/proc/" + strconv.Itoa(pid) + "/task")
 	for _, task := range tasks {
-		list, _ := os.ReadFile(dir + task.Name() + "/children")
+		if thread, err := strconv.Atoi(task.Name()); err == nil {
+			threads = append(threads, thread)
+		}
+	}
+	return threads
+}
+
+func readChildrenFiles(parent int) (children []int) {
+	for _, thread := range Threads(parent) {
+		list, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", parent, thread)) // a thread that has ended has no children
 		for id := range bytes.FieldsSeq(list) {
 			if child, err := strconv.Atoi(string(id)); err == nil {
 				children = append(children, child)

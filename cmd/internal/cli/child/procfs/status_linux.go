@@ -21,6 +21,9 @@ func Ignores(pid int, s syscall.Signal) bool { return hasSignal(pid, "SigIgn", s
 // IsPending reports whether a signal was sent to a process, and has not been handled.
 func IsPending(pid int, s syscall.Signal) bool { return hasSignal(pid, "ShdPnd", s) }
 
+// IsPendingForThread reports whether a signal was sent to one thread, which has not begun to handle it.
+func IsPendingForThread(thread int, s syscall.Signal) bool { return hasSignal(thread, "SigPnd", s) }
+
 func hasSignal(pid int, mask string, s syscall.Signal) bool {
 	bits, _ := strconv.ParseUint(field(statusOf(pid), mask), 16, 64) // a missing mask is empty
 	return bits&(1<<(s-1)) != 0

@@ -3,9 +3,11 @@ package watchdog
 import (
 	"os"
 	"os/signal"
-	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/child/procfs"
 )
 
 // catch sends the signals to c, so that they do not end this process. If they were ignored, the command would inherit that.
@@ -44,6 +46,22 @@ func (s *ownStops) take() bool {
 	return len(old) > 0
 }
 
-// awaitHandlers returns when the signal handlers that other threads are running have ended: a thread can make the call
-// below only after that. In a build with cgo, the call fails and nothing is awaited.
-func awaitHandlers() { _, _, _ = syscall.AllThreadsSyscall(unix.SYS_GETPID, 0, 0, 0) }
+// handlerWaitMax limits the wait for a thread that blocks all signals, as that of a preloaded C library may.
+const handlerWaitMax = 5 * time.Second
+
+// awaitHandlers returns when every SIGTERM or SIGINT that was sent before the call has been handled. It sends each thread
+// a SIGCHLD, which is harmless here. A thread takes that signal only outside of a handler, because Go's handlers block all
+// signals. The caller's thread is first, so that it takes any signal that no thread has taken yet.
+//
+// syscall.AllThreadsSyscall would do the same, but fails in a build with cgo.
+func awaitHandlers() {
+	deadline := time.Now().Add(handlerWaitMax)
+	self := os.Getpid()
+	_ = unix.Tgkill(self, unix.Gettid(), unix.SIGCHLD) // cannot fail for the caller
+	for _, thread := range procfs.Threads(self) {
+		_ = unix.Tgkill(self, thread, unix.SIGCHLD) // a thread that has ended runs no handler
+		for procfs.IsPendingForThread(thread, unix.SIGCHLD) && time.Now().Before(deadline) {
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
