@@ -2,6 +2,7 @@ package batch_test
 
 import (
 	"context"
+	"encoding/json"
 	"sync"
 	"testing"
 	"time"
@@ -25,6 +26,20 @@ func (r *rig) finish(id string) batch.Ended[string] {
 	require.Equal(r.t, status.Err(), err)
 	require.Equal(r.t, ended.Status, status)
 	return ended
+}
+
+// Go 1.26 wrote the replacement for invalid UTF-8 as an escape, and Go 1.27 writes the character itself.
+func TestCreateContinuesABatchWhoseDataIsEscapedDifferently(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		raw := must(batch.Open[json.RawMessage](r.ctx, r.c, "albums"))
+		crash := func(*batch.Batch) error { return errCrash }
+		require.Equal(t, errCrash, raw.Create(r.ctx, "a", json.RawMessage(`"caf\ufffd"`), crash))
+		require.ErrorIs(t, r.create("a", "cafe"), batch.ErrExists)
+		require.NoError(t, r.create("a", "caf\xe9"))
+
+		require.Equal(t, errCrash, raw.Create(r.ctx, "b", json.RawMessage(`9007199254740992`), crash))
+		require.ErrorIs(t, raw.Create(r.ctx, "b", json.RawMessage(`9007199254740993`), crash), batch.ErrExists)
+	})
 }
 
 func TestCreateReportsATakenID(t *testing.T) {
