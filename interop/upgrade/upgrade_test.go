@@ -234,11 +234,20 @@ func lead(t *testing.T, p program, c *harness.Cluster, i int) {
 	}
 }
 
-// catchUpBySnapshot keeps member i down until the leader's WAL has moved past it, and starts it as p.
+// killUnderNewLeader kills member i, and only then makes another of the three members the leader. A leader that has lost a
+// follower may begin a catch-up for it, and then keeps its WAL for a minute.
+func killUnderNewLeader(t *testing.T, p program, c *harness.Cluster, i, leader int) {
+	t.Helper()
+	third := 3 - i - leader
+	lead(t, p, c, third)
+	require.NoError(t, c.Members[i].Kill())
+	lead(t, p, c, leader)
+}
+
+// catchUpBySnapshot writes until the leader's WAL has moved past member i, which is down, and starts that member as p.
 func catchUpBySnapshot(t *testing.T, p program, c *harness.Cluster, i int) {
 	t.Helper()
 	m := c.Members[i]
-	require.NoError(t, m.Kill())
 	cl, err := c.Client(c.Members[(i+1)%3].ClientURL)
 	require.NoError(t, err)
 	defer cl.Close()
@@ -276,12 +285,12 @@ func TestRollingUpgrade(t *testing.T) {
 		load := startUpgradeLoad(t, c)
 		load.progress(t)
 
-		lead(t, current, c, 1)
+		killUnderNewLeader(t, current, c, 0, 1)
 		catchUpBySnapshot(t, current, c, 0)
 		lead(t, current, c, 0)
 		load.progress(t)
 		current.replace(t, c.Members[1])
-		lead(t, current, c, 0)
+		killUnderNewLeader(t, current, c, 2, 0)
 		catchUpBySnapshot(t, released, c, 2)
 		load.progress(t)
 
