@@ -58,6 +58,7 @@ func TestSubscriptionResumes(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Subscriptions.
 func TestSubscriptionReportsGaps(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
@@ -131,6 +132,7 @@ func (s *sidecar) eventSource(status int, request, lastID string) *reply {
 	return s.do(status, request, "", "Accept", "text/event-stream", "Last-Event-ID", lastID)
 }
 
+// Guarantee of agent: EventSource.
 func TestEventSourceKeepsItsPositionThroughTransientErrors(t *testing.T) {
 	for name, fault := range map[string]struct {
 		begin func(*sidecar)
@@ -174,6 +176,7 @@ func TestEventSourceGetsTheStatusOfAPermanentError(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: EventSource.
 func TestSubscriberWithoutAMessageResumesFromTheLastEvent(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s, next := c.sidecar(Config{}), c.sidecar(Config{})

@@ -190,6 +190,7 @@ func TestHoldMovesOnAfterAPermissionWasRevokedAndGranted(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Stop time through the agent.
 func TestCutOffAgentTellsItsHolderFirst(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
 		h.agent.cut(25 * time.Second)
@@ -218,6 +219,7 @@ func TestCallerThatStopsReadingLosesItsHold(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Releases.
 func TestUnreadLinesEndAHoldBeforeTheBuffersAreFull(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
 		h.setBacklog(1)
@@ -249,6 +251,7 @@ func TestPaddingFillsBuffersThatTheAgentCannotSee(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Releases.
 func TestReleaseRespondsOnceItIsStored(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
 		h.agent.cut(2 * time.Second)
@@ -285,6 +288,7 @@ func TestReleasedLockIsFreeAndBrokenOneIsLost(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Releases.
 func TestHoldOutlastsItsConnection(t *testing.T) {
 	eachSafeHold(t, func(t *testing.T, h contest) {
 		h.holder.holdFor(3 * time.Second)
@@ -311,6 +315,7 @@ func TestHoldIsReleasedWithoutItsConnection(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Releases.
 func TestWorkIsCompletedWithoutItsConnection(t *testing.T) {
 	eachWork(t, func(_ *testing.T, c *cluster, s *sidecar, k workKind) {
 		s.do(201, k.add, "")

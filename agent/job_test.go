@@ -120,6 +120,7 @@ func TestMissingJobCreatesNoQueue(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Results and next jobs.
 func TestReplaceAndCancelReachARunningJob(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
@@ -159,6 +160,7 @@ func TestDebounceLetsARunningJobFinish(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Results and next jobs.
 func TestCompletionAddsTheNextJobOnce(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
@@ -195,6 +197,7 @@ func TestJobThatHasTheKeyContinuesTheSeries(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Results and next jobs.
 func TestRefusedCompletionFailsTheAttempt(t *testing.T) {
 	large := `"` + strings.Repeat("x", bodyBytesMax*9/10) + `"`
 	growing := `"` + strings.Repeat("<", bodyBytesMax/2) + `"` // Go's JSON escapes it

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
+// Guarantee of agent: Names behind a proxy.
 func TestChangedPathChangesNothing(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})

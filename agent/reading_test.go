@@ -100,6 +100,7 @@ func TestBlockedCallerLosesItsLock(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Blocked runtimes.
 func TestBlockedCallerIsBounded(t *testing.T) {
 	all := []time.Duration{0, 2 * time.Minute, blockedMax + time.Minute}
 	for _, timeout := range testrun.Size([]time.Duration{2 * time.Minute}, all, all) {

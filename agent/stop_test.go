@@ -54,6 +54,7 @@ var ends = map[string]struct {
 	"outage":          {func(h contest) { h.agent.cut(time.Minute) }, false},
 }
 
+// Guarantee of agent: Stop time through the agent.
 func TestNextHolderWaitsForThePromiseAndTheStopTime(t *testing.T) {
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
@@ -110,6 +111,7 @@ func TestStoppingAgentKeepsAHoldWhoseConnectionBroke(t *testing.T) {
 	}
 }
 
+// Guarantee of agent: Releases.
 func TestStoppingAgentStoresAReceiptAfterABrokenConnection(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
 		h.holder.close()
@@ -128,6 +130,7 @@ func TestStoppingAgentStoresAReceiptAfterABrokenConnection(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Stop time through the agent.
 func TestTimedOutJobWaitsForTheStopTime(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		h := contest{cluster: c, agent: c.sidecar(Config{})}
@@ -164,6 +167,7 @@ func TestOnlyTheCallersCloseIsARelease(t *testing.T) {
 	}
 }
 
+// Guarantee of agent: Draining.
 func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 	eachHold(t, func(t *testing.T, h contest) {
 		h.setBacklog(0) // no padding, since this test does not read
@@ -196,6 +200,7 @@ func TestDrainGrantsLocksOnlyWhileAHandlerRuns(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Draining.
 func TestDrainGrantsNoLockToACallerThatIsNoHandler(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		const header = "Latchkey-Handler"

@@ -150,6 +150,8 @@ func TestSlowSubscriberWithEveryMessageGetsNoGap(t *testing.T) {
 }
 
 // The outage is too short for the client to report trouble.
+//
+// Guarantee of agent: Subscriptions.
 func TestMessageLostInAShortOutageIsAGap(t *testing.T) {
 	inCluster(t, func(_ *testing.T, c *cluster) {
 		s := c.sidecar(Config{})

@@ -56,6 +56,8 @@ func TestKilledMemberCostsNoTime(t *testing.T) {
 }
 
 // TestLostAnswers: a read whose answer is lost is repeated, a write is not.
+//
+// Guarantee of client: Unknown outcomes.
 func TestLostAnswers(t *testing.T) {
 	inBubble(t, 3, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		m := fake.using(c)

@@ -209,6 +209,7 @@ func TestMarkersDoNotPileUpOrShow(t *testing.T) {
 	})
 }
 
+// Guarantee of client: Unknown outcomes.
 func TestOnlyARequestThatIsTooLargeIsCertain(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -91,6 +91,7 @@ func (r arrangement) expected(s servers) (running, fresh byte) {
 	return running, fresh
 }
 
+// Guarantee of client: One cluster.
 func TestEveryArrangementOfThreeEndpoints(t *testing.T) {
 	const kinds = "OXT-"
 	sample := []arrangement{"OXT", "TT-", "XT-", "T--", "XXX"}
@@ -191,6 +192,7 @@ func TestAListWithTwoClustersIsReportedUntilItIsFixed(t *testing.T) {
 	})
 }
 
+// Guarantee of client: One cluster.
 func TestASurvivorWithoutALeaderPreventsAMove(t *testing.T) {
 	for _, identity := range []string{"", "old"} {
 		own, next := newHistory("O", 1, identity, 100), newHistory("T", 1, strings.ToUpper(identity), 1)
@@ -243,6 +245,7 @@ func TestGainingAnIdentityIsNoChange(t *testing.T) {
 	})
 }
 
+// Guarantee of client: Fallback and pinning.
 func TestAPinnedClientUsesNoOtherCluster(t *testing.T) {
 	for name, pair := range map[string][2]*history{
 		"another identity": {newHistory("O", 1, "x", 100), newHistory("T", 1, "y", 5000)},
@@ -353,6 +356,7 @@ func TestASlowCheckKeepsAConnectionWithRenewals(t *testing.T) {
 	})
 }
 
+// Guarantee of client: Fallback and pinning.
 func TestAnAdvertisedURLNeedsProof(t *testing.T) {
 	for _, c := range []struct {
 		name, identity string
@@ -426,6 +430,7 @@ func TestSetEndpointsForgetsTheAdvertisedURLs(t *testing.T) {
 	})
 }
 
+// Guarantee of client: Unknown outcomes.
 func TestNoSpaceIsCertainOnlyWithProof(t *testing.T) {
 	for _, c := range []struct {
 		identity           string

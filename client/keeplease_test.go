@@ -16,6 +16,7 @@ func outageUntilLost(fake *fakeCluster, s *Session) {
 	fake.members["a"].start()
 }
 
+// Guarantee of docs/guarantees.md: Running functions.
 func TestLostSessionKeepsItsLeaseForAHolder(t *testing.T) {
 	kinds := map[string]func(context.Context, *Client) (*Session, func()){
 		"function": func(ctx context.Context, c *Client) (*Session, func()) { return entered(ctx, t, c, 10*time.Second) },

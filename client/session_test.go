@@ -63,6 +63,8 @@ func TestSessionLives(t *testing.T) {
 
 // TestSessionDeadline: when the cluster is gone, trust ends when it must, counted from when the last acknowledged
 // renewal was sent, and before the lease can end.
+//
+// Guarantee of docs/guarantees.md: Sessions.
 func TestSessionDeadline(t *testing.T) {
 	for _, slowness := range []time.Duration{0, 600 * time.Millisecond} {
 		inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
@@ -199,6 +201,8 @@ func TestSessionThatWasWaitedFor(t *testing.T) {
 }
 
 // TestFailedGrantLeavesNoLease: the server grants it, but no response arrives in time.
+//
+// Guarantee of client: Failed grants.
 func TestFailedGrantLeavesNoLease(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		fake.members["a"].set(func(m *fakeMember) {
@@ -321,6 +325,8 @@ func TestDoubtedDefaultSessionIsCheckedBeforeItIsReturned(t *testing.T) {
 
 // TestSuspension: after a short suspension a session is Suspect until a new renewal is acknowledged. After one that outlasts
 // the local deadline its context ends, with or without a cluster, although the program does not look at it.
+//
+// Guarantee of client: Suspension.
 func TestSuspension(t *testing.T) {
 	for _, reachable := range []bool{true, false} {
 		bubble.Test(t, func(t *testing.T) {

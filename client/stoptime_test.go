@@ -19,6 +19,7 @@ func held(ctx context.Context, t *testing.T, c *Client, opts ...SessionOption) (
 	return s, release
 }
 
+// Guarantee of docs/guarantees.md: Sessions.
 func TestStopTimeIsPartOfTheTTL(t *testing.T) {
 	configured := func(cfg *Config) { cfg.SessionStopTime = 4 * time.Second }
 	for want, opts := range map[time.Duration][]SessionOption{

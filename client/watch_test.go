@@ -61,6 +61,8 @@ func values(batches []WatchBatch) string {
 }
 
 // TestWatchResumes: over the loss of members, each event is yielded once, in order, also those from in between.
+//
+// Guarantee of docs/guarantees.md: Watches.
 func TestWatchResumes(t *testing.T) {
 	inBubble(t, 3, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		seen, stop := follow(ctx, c, "a")
@@ -105,6 +107,8 @@ func TestWatchFromNowResumes(t *testing.T) {
 }
 
 // TestWatchCompacted: what was compacted away while the watch could not see it is reported, with both revisions.
+//
+// Guarantee of docs/guarantees.md: Watches.
 func TestWatchCompacted(t *testing.T) {
 	inBubble(t, 2, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		seen, stop := follow(ctx, c, "a")

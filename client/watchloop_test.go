@@ -19,6 +19,7 @@ func withLimit(t *testing.T, f func(context.Context, *fakeCluster, *Client)) {
 	})
 }
 
+// Guarantee of client: Resumed loops.
 func TestLaterLoopContinuesTheWatch(t *testing.T) {
 	for _, pause := range []time.Duration{0, time.Minute} {
 		withLimit(t, func(ctx context.Context, fake *fakeCluster, c *Client) {

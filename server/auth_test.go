@@ -267,6 +267,8 @@ func TestUsersOutliveAMember(t *testing.T) {
 }
 
 // The permission check of a renewal needs the lease's keys, and does not wait for the applier to get them.
+//
+// Guarantee of client: Slow members.
 func TestUserRenewsDuringLongApply(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

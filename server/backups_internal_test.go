@@ -29,6 +29,7 @@ func awaitBackup(ctx context.Context, t *testing.T, m *server) {
 	})
 }
 
+// Guarantee of server: Backups.
 func TestScheduledBackupsOutliveTheirMember(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -209,6 +209,7 @@ func TestForcedClusterGrowsAgainWithUnchangedSettings(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Founding.
 func TestFoundersWait(t *testing.T) {
 	t.Parallel()
 	for name, all := range map[string]bool{"for all": true, "for one that is loading": false} {
@@ -237,6 +238,7 @@ func TestFoundersWait(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Founding.
 func TestEmptiedFounderOfAGrownClusterServesNothing(t *testing.T) {
 	t.Parallel()
 	c := servertest.One(t, loose)

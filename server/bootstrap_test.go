@@ -65,6 +65,7 @@ func backUp(t *testing.T, c *servertest.Cluster) string {
 	return snapshot
 }
 
+// Guarantee of server: Early starts.
 func TestMemberThatStartsBeforeItIsAddedJoins(t *testing.T) {
 	t.Parallel()
 	for name, restarted := range map[string]bool{"while it waits": false, "at its next start": true} {
@@ -92,6 +93,7 @@ func TestMemberThatStartsBeforeItIsAddedJoins(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Founding.
 func TestFoundersWaitForAListedPeerWithOtherData(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
@@ -121,6 +123,7 @@ func TestFoundersWaitForAnUntrustedPeer(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Early starts.
 func TestRestoreReplacesOnlyASeed(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {

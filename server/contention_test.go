@@ -225,6 +225,8 @@ func TestLockServiceMakesALease(t *testing.T) {
 }
 
 // The service and our recipe keep each other out.
+//
+// Guarantee of recipes/lock: Locks of etcd's clients.
 func TestLockServiceExcludesTheRecipe(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -380,6 +382,8 @@ func TestContentionRights(t *testing.T) {
 }
 
 // A wait ends after root has attached a key of its own to the lease that the member made for it, or has not.
+//
+// Guarantee of server: Cleanup.
 func TestCleanupDeletesOnlyWhatTheCallerMay(t *testing.T) {
 	t.Parallel()
 	waits := map[string]func(context.Context, *grpc.ClientConn){

@@ -287,6 +287,7 @@ func requireHealthy(ctx context.Context, t *testing.T, m *server, want bool) {
 	require.Equal(t, want, !bytes.Contains(fmt.Append(nil, status.Errors), []byte("CORRUPT")), status.Errors)
 }
 
+// Guarantee of server: Corrupt checkpoint.
 func TestLeaderWithCorruptCheckpointStepsDown(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -338,6 +339,8 @@ func TestSoleMemberWithCorruptCheckpointServesOn(t *testing.T) {
 }
 
 // Earlier releases send their checkpoint unverified.
+//
+// Guarantee of server: Corrupt checkpoint.
 func TestReceiverDiscardsABadTransfer(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -30,6 +30,7 @@ func requireRefusedForGood(t *testing.T, c *servertest.Cluster, i int) {
 	require.Contains(t, x.Advice, "latchkey member replace")
 }
 
+// Guarantee of server: Former members.
 func TestRolledBackMemberIsRefused(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
@@ -295,6 +296,7 @@ func TestUpgradedClusterGetsAnIdentity(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Different histories.
 func TestSurvivorIsNotOverwrittenByAnEmptiedMajority(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
@@ -322,6 +324,7 @@ func TestSurvivorIsNotOverwrittenByAnEmptiedMajority(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Different histories.
 func TestSurvivorIsNotOverwrittenByARolledBackMajority(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -405,6 +408,7 @@ func TestRemovedSingleFounderStopsWhenItIsAddedAgain(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Forced starts.
 func TestForceIsRefusedBesideAQuorum(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
@@ -436,6 +440,7 @@ func refusedMarker(c *servertest.Cluster, i int) string {
 	return filepath.Join(c.Config(i).DataDir, "member", "FORCE-REFUSED")
 }
 
+// Guarantee of server: Forced starts.
 func TestRefusedForceDoesNotActLater(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -487,6 +492,7 @@ func TestForceIsRefusedBesideUntrustedMembers(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Forced starts.
 func TestReplacedMembersRecordTheirRemoval(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -512,6 +518,7 @@ func TestReplacedMembersRecordTheirRemoval(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Revisions after a recovery.
 func TestRecoveriesRepeatNoRevision(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
@@ -582,6 +589,7 @@ func requireMemberCount(t *testing.T, c *servertest.Cluster, want int) {
 	require.Len(t, list.Members, want)
 }
 
+// Guarantee of server: Forced starts.
 func TestLeftoverForceExpelsNoMember(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

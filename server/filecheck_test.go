@@ -40,6 +40,7 @@ func replaceByEmptyFile(path string) error {
 	return os.WriteFile(path, nil, 0o600)
 }
 
+// Guarantee of server: Deleted files.
 func TestMemberStopsWhenItsFilesAreGone(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -74,6 +75,8 @@ func TestMemberStopsWhenItsFilesAreGone(t *testing.T) {
 }
 
 // A supervisor starts a member again as soon as it has stopped.
+//
+// Guarantee of server: Deleted files.
 func TestMemberThatLostItsFilesFoundsNoEmptyCluster(t *testing.T) {
 	t.Parallel()
 	for name, deleted := range map[string]string{"the directory": "", "member": "member"} {
@@ -214,6 +217,7 @@ func TestBusyMemberNamesItsDeletedFiles(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Deleted files.
 func TestMemberOutlivesAFailedCheckOfItsFiles(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
+// Guarantee of server: Founding.
 func TestFoundingWaitsForAllFounders(t *testing.T) {
 	t.Parallel()
 	for name, m := range map[string]server.Membership{
@@ -42,6 +43,7 @@ func TestFoundingWaitsForAllFounders(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Founding.
 func TestRestoredMembersWaitForAllFounders(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -149,6 +149,8 @@ var errDisk = errors.New("input/output error")
 
 // After one failed sync the member ends: it acknowledges nothing more, does not
 // sync again, and tells why. What it acknowledged before is there on restart.
+//
+// Guarantee of server: Disk errors.
 func TestFailedSyncEndsTheMember(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

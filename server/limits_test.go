@@ -296,6 +296,8 @@ func TestLeasesAreBounded(t *testing.T) {
 }
 
 // Wrong passwords are throttled for each user name, whether or not it exists. Right ones cost nothing.
+//
+// Guarantee of server: Isolation of users.
 func TestWrongPasswordsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { cheap(c); server.CountLoopback(c) }))

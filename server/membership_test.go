@@ -28,6 +28,8 @@ import (
 
 // TestGrowAndShrinkUnderLoad takes a cluster from one member to five and back to
 // one that was not there at first, the leader going first each time.
+//
+// Guarantee of docs/guarantees.md: Order of writes.
 func TestGrowAndShrinkUnderLoad(t *testing.T) {
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
 		ctx := testContext(t)
@@ -174,6 +176,8 @@ func TestRemovedWhileDown(t *testing.T) {
 // TestRemovedMember removes a member that is asked to do so itself, the leader and
 // another one. It answers, ends, and ends again if it is started again: at once if
 // it has heard of its removal in the log, and else when the others say so.
+//
+// Guarantee of server: Former members.
 func TestRemovedMember(t *testing.T) {
 	t.Parallel()
 	for name, behind := range map[string]int{"leader": 0, "follower": 1} {
@@ -213,6 +217,8 @@ func TestRemovedMember(t *testing.T) {
 
 // TestWipedMember loses a directory: it may not come back as what it was, but as
 // a new learner.
+//
+// Guarantee of server: Former members.
 func TestWipedMember(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {
@@ -542,6 +548,7 @@ func crashAndStart(t *testing.T, c *servertest.Cluster, returning ...int) {
 	}
 }
 
+// Guarantee of server: Acknowledged changes.
 func TestCrashAfterARemovalLeavesAQuorum(t *testing.T) {
 	t.Parallel()
 	cases := []struct {
@@ -571,6 +578,7 @@ func TestCrashAfterARemovalLeavesAQuorum(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Acknowledged changes.
 func TestCrashAfterAPromotionLeavesAQuorum(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -584,6 +592,8 @@ func TestCrashAfterAPromotionLeavesAQuorum(t *testing.T) {
 }
 
 // The change is committed while the members in late do not apply it.
+//
+// Guarantee of server: Acknowledged changes.
 func TestChangeOfVotersWaitsForAMajority(t *testing.T) {
 	t.Parallel()
 	const pause = 500 * time.Millisecond
@@ -644,6 +654,8 @@ func inspect(ctx context.Context, m api, key string, revision int64) error {
 }
 
 // A member that restarts without a quorum refuses what it refused just before its crash, and still serves root.
+//
+// Guarantee of server: Permissions after a crash.
 func TestCrashForgetsNoRefusal(t *testing.T) {
 	t.Parallel()
 	for name, forbid := range map[string]func(s *secured, revision int64) error{
@@ -688,6 +700,7 @@ func TestCrashForgetsNoRefusal(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Permissions after a crash.
 func TestCrashDoesNotDisableAuthentication(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -247,6 +247,8 @@ func TestHistoryYieldsToLiveData(t *testing.T) {
 }
 
 // A user that takes all that it can get of the reserve, even with concurrent writes, leaves every other user its share.
+//
+// Guarantee of server: Isolation of users.
 func TestReserveHasAShareForEachUser(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -327,6 +329,7 @@ func requireFullPrefix(t *testing.T, c *client.Client) {
 	require.NoError(t, err)
 }
 
+// Guarantee of server: Prefix quotas.
 func TestPrefixQuotaIsExactAndSurvivesRestartsAndRestores(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -63,6 +63,8 @@ func stallingMembers(t *testing.T, slowDisk time.Duration, change ...func(int, *
 // A leader whose disk stalls, and that cannot hand over, renews leases for longer than
 // their TTL and serves everything else that needs no disk, also on the connection whose
 // write is stuck.
+//
+// Guarantee of client: Slow members.
 func TestStalledLeaderRenewsLeases(t *testing.T) {
 	t.Parallel()
 	ctx := boundedContext(t)
@@ -108,6 +110,8 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 
 // While the applier holds the store's lock, reads wait on goroutines of their own:
 // renewals on the same connection, the raft loop and the metrics go on.
+//
+// Guarantee of client: Slow members.
 func TestLongApplyBlocksNoReader(t *testing.T) {
 	t.Parallel()
 	ctx := boundedContext(t)
@@ -245,6 +249,8 @@ func TestStalledDisk(t *testing.T) {
 }
 
 // Each of these learners has the leader's whole log when its promotion is asked for, and would cost the quorum.
+//
+// Guarantee of server: Promotion.
 func TestLearnerThatCannotAcknowledgeIsNotPromoted(t *testing.T) {
 	t.Parallel()
 	ctx := boundedContext(t)

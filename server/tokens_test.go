@@ -203,6 +203,8 @@ func TestTokenTableIsComplete(t *testing.T) {
 
 // Every method, by every transport, against everything that may end a token: both kinds of token, before and after an upgrade
 // has raised the cluster version. The default run gives each event one of these four settings.
+//
+// Guarantee of server: Revoked tokens.
 func TestEveryCallAgainstEveryEndOfAToken(t *testing.T) {
 	t.Parallel()
 	for k, kind := range []string{"simple", "jwt"} {

@@ -187,6 +187,7 @@ func TestAiohttpServesABurstOnOneLock(t *testing.T) {
 	s.expectExit(0)
 }
 
+// Guarantee of agent: Python tasks.
 func TestAiohttpCancelsRequestsThatTimeOutOrDisconnect(t *testing.T) {
 	const orders = 10
 	s := startShop(t, longTTL)

@@ -18,6 +18,8 @@ import (
 
 // TestAsyncio runs the files of clients/python/tests/aio. Debian's pypy3 is Python 3.9, the oldest that the client
 // supports. The subtests run at the same time whatever -parallel is, because they mostly wait.
+//
+// Guarantee of agent: Python tasks.
 func TestAsyncio(t *testing.T) {
 	t.Parallel()
 	var running sync.WaitGroup

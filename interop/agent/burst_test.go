@@ -28,6 +28,7 @@ var burstScripts = map[string]string{
 	"node":    "node/tests/burst.mjs",
 }
 
+// Guarantee of agent: Nested locks.
 func TestClientsEndADeadlockedBurst(t *testing.T) {
 	only := map[string][]string{
 		"python":  {"without_block", "passed_on"},
@@ -37,10 +38,12 @@ func TestClientsEndADeadlockedBurst(t *testing.T) {
 	runBursts(t, burstLimit, []string{"deadlock"}, only)
 }
 
+// Guarantee of agent: Nested locks.
 func TestClientsEndALargeBurstAtOnce(t *testing.T) {
 	runBursts(t, agent.DefaultMaxRequests, []string{"large"}, nil)
 }
 
+// Guarantee of agent: Nested locks.
 func TestClientsKeepWaitingWithoutADeadlock(t *testing.T) {
 	scenarios := []string{"single", "bystander", "ended", "outage", "flapping", "contended", "with_wait", "leading", "leader"}
 	only := map[string][]string{
@@ -51,6 +54,7 @@ func TestClientsKeepWaitingWithoutADeadlock(t *testing.T) {
 	runBursts(t, burstLimit, scenarios, only)
 }
 
+// Guarantee of agent: Nested locks.
 func TestClientsKeepWaitingWhileABurstMakesProgress(t *testing.T) {
 	runBursts(t, agent.DefaultMaxRequests, []string{"gaining", "releasing"}, nil)
 }

@@ -63,6 +63,7 @@ func TestClientKeepsACollectedHoldUntilItIsKilled(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Python and Node clients.
 func TestBlockedClientLosesItsHoldAndKnowsIt(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
@@ -81,6 +82,7 @@ func TestBusyClientReadsItsLinesBeforeItReleases(t *testing.T) {
 	eachLanguage(s, func(p *programs) { p.start(a.URL, "busy").succeed() })
 }
 
+// Guarantee of agent: Blocked runtimes.
 func TestHandlerThatBlocksItsRuntimeCompletesItsJob(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
@@ -203,6 +205,7 @@ func (c *contest) waitersSucceed() {
 	}
 }
 
+// Guarantee of agent: Python and Node clients.
 func TestClientsAreToldOfSilenceBeforeAnotherHolds(t *testing.T) {
 	c := newContest(t, 1, longTTL)
 	require.NoError(t, c.failing.Signal(syscall.SIGSTOP))
@@ -242,6 +245,7 @@ func TestClientsOutliveTheLeaderAndReleaseAfterSIGTERM(t *testing.T) {
 	require.NoError(t, c.failing.Wait())
 }
 
+// Guarantee of agent: Draining.
 func TestDrainServesHandlersAndLeavesOthersToTheNextAgent(t *testing.T) {
 	s := newParallelSite(t, 1)
 	eachLanguage(s, func(p *programs) {
@@ -281,6 +285,7 @@ func (p *programs) advance(files ...string) {
 	p.catchUp(files...)
 }
 
+// Guarantee of agent: Python and Node clients.
 func TestClientsLoseNoWorkAndKeepKeysInOrder(t *testing.T) {
 	s := newParallelSite(t, 3)
 	a := s.agent("--ttl=4s", "--drain=1s")

@@ -55,6 +55,8 @@ func (h *holder) kill() {
 }
 
 // Each kind of hold has a holder at one agent and a waiter at another, when the holders or their agent fail.
+//
+// Guarantee of agent: Stop time through the agent.
 func TestNeverTwoHolders(t *testing.T) {
 	onBothServers(t, 1, func(t *testing.T, s *site) {
 		healthy := s.agent()
@@ -168,6 +170,7 @@ func (l *ledger) progress() (started, left int) {
 	return started, left
 }
 
+// Guarantee of agent: Killed processes.
 func TestNoWorkIsLostAndKeysStayInOrder(t *testing.T) {
 	onBothServers(t, 3, func(t *testing.T, s *site) {
 		agents := []*harness.Agent{s.agent("--ttl=3s"), s.agent("--ttl=3s")}

@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+// Guarantee of agent: Python processes.
 func TestPythonProcessesShareNoConnection(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agentWithToken("secret")
@@ -14,12 +15,14 @@ func TestPythonProcessesShareNoConnection(t *testing.T) {
 	})
 }
 
+// Guarantee of agent: Python processes.
 func TestPythonHoldIsEnteredOnce(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
 	eachPython(s, func(p *programs) { p.start(a.URL, "entered").succeed() })
 }
 
+// Guarantee of agent: Python processes.
 func TestSecondEntryLeavesALostHoldItsStopTime(t *testing.T) {
 	t.Parallel()
 	eachPython(&site{t: t, ctx: t.Context()}, func(p *programs) {

@@ -28,6 +28,7 @@ func (s *site) normalizingProxy(agentURL string) string {
 	return proxy.URL + prefix
 }
 
+// Guarantee of agent: Names behind a proxy.
 func TestClientsFailIfAProxyChangesAName(t *testing.T) {
 	s := newParallelSite(t, 1)
 	proxy := s.normalizingProxy(s.agentWithToken("secret").URL)

@@ -62,6 +62,9 @@ var chaosLeast = map[string]int{
 // disks and links are slow, clients are stopped, and connections and answers are lost.
 // A holder that keeps renewing must keep its lease. Every long-running call must then resume,
 // what the processes have logged must be possible, and nothing of them be left.
+//
+// Guarantee of docs/guarantees.md: One holder.
+// Guarantee of docs/guarantees.md: Outages.
 func TestChaos(t *testing.T) {
 	seed := *chaosSeed
 	if seed == 0 {

@@ -41,6 +41,9 @@ const (
 // client reads, writes, compares-and-swaps, locks and watches. Afterwards the
 // histories of all keys must be linearizable, every write that was acknowledged
 // must be there, and every watch must have seen every change once and in order.
+//
+// Guarantee of docs/guarantees.md: Durability.
+// Guarantee of docs/guarantees.md: Reads.
 func TestCrash(t *testing.T) {
 	seed := *crashSeed
 	if seed == 0 {

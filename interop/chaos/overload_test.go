@@ -32,6 +32,8 @@ const (
 
 // TestExcessiveClients runs each kind of excessive client beside a lock holder of another user. The member has the memory that
 // the manual advises: its runtime is told 90 % of that, as in a container, and its peak resident memory must stay below it.
+//
+// Guarantee of server: Memory and load.
 func TestExcessiveClients(t *testing.T) {
 	for _, load := range excessiveLoads {
 		t.Run(load.name, func(t *testing.T) {

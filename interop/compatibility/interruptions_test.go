@@ -121,6 +121,8 @@ func fillEventMemory(r *streamRig) {
 
 // The reasons under "Interrupted streams" in docs/internals/clients.md, against what programs keep open with clientv3,
 // over JSON, and with Latchkey's client.
+//
+// Guarantee of client: Watches of etcd's clients.
 func TestClientsRecoverFromInterruptions(t *testing.T) {
 	for _, row := range interruptions {
 		t.Run(row.name, func(t *testing.T) {
@@ -360,6 +362,8 @@ func TestRevokedTokenDoesNotReconnectForever(t *testing.T) {
 }
 
 // All clients of a user log in at once, which is more than the member checks at a time.
+//
+// Guarantee of client: Watches of etcd's clients.
 func TestFleetRecoversFromARevocation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, interruption{configure: func(_ *streamRig, c *server.Config) { c.Auth.BcryptCost = 11 }})

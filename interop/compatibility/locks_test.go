@@ -34,6 +34,8 @@ const (
 // taken together, etcd's concurrency.Mutex, the lock service and the command
 // etcdctl lock contend for one name. They must exclude one another, on either
 // server.
+//
+// Guarantee of recipes/lock: Locks of etcd's clients.
 func TestLocksExcludeEachOther(t *testing.T) {
 	for _, kind := range kinds() {
 		t.Run(kind, func(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 )
 
 // On a busy stream, etcd's confirmation of a watch overtakes its response to an earlier progress request.
+//
+// Guarantee of docs/guarantees.md: Watches.
 func TestProgressOnABusyStreamSkipsNoEvent(t *testing.T) {
 	t.Parallel()
 	const rounds, busyWatches, valueBytes = 20, 32, 256 << 10

@@ -20,6 +20,8 @@ type taker func(ctx context.Context, name string) (release func(context.Context)
 
 // TestNamesThatEndInASlash lets our lock and election contend with etcd's, and with the server's services, for names
 // that end in a slash. Each side waits for the other, on either server.
+//
+// Guarantee of recipes/lock: Locks of etcd's clients.
 func TestNamesThatEndInASlash(t *testing.T) {
 	for _, kind := range kinds() {
 		t.Run(kind, func(t *testing.T) {

@@ -26,6 +26,8 @@ const quickRowStep = 8
 
 // TestSweepOnEtcd runs the table of the fault sweep, with every fault, on an etcd process. The quick size has a sample
 // of the rows that need no cluster of their own.
+//
+// Guarantee of docs/guarantees.md: Three outcomes.
 func TestSweepOnEtcd(t *testing.T) {
 	t.Parallel()
 	var table []sweep.Row

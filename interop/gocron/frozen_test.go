@@ -51,6 +51,8 @@ func leadAndAnswer(endpoint string) error {
 }
 
 // The question is waiting when the process resumes, and the cluster is gone, so only the local deadline can answer it.
+//
+// Guarantee of recipes/election: Local check of leadership.
 func TestFrozenLeaderKnowsAtOnce(t *testing.T) {
 	t.Parallel()
 	cluster := servertest.One(t)

@@ -25,6 +25,7 @@ func TestRelayProcessesAreKilledAfterEachCommit(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestRelayProcessesArePausedAndKilledUnderLoad(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
 		b := r.queue("mail")
@@ -45,6 +46,7 @@ func TestRelayProcessesArePausedAndKilledUnderLoad(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestTheDatabaseIsKilledUnderLoad(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
 		server, err := database.Start(r.ctx, database.Config{Kind: r.server.Kind})

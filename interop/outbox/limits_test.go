@@ -50,6 +50,7 @@ func TestRowsFollowTheirInsertsAndNotTheirCommits(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Order.
 func TestRowsThatAreAddedAfterAWriteFollowTheWrites(t *testing.T) {
 	onEachDestination(t, func(r *rig, open opener) {
 		const writes = 100

@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
+// Guarantee of recipes/outbox: Order.
 func TestRowsKeepTheirOrderAcrossRelays(t *testing.T) {
 	onEachDestination(t, func(r *rig, open opener) {
 		b := open(r)
@@ -53,6 +54,7 @@ func isSerializationFailure(err error) bool {
 	return ok && failure.Code == "40001"
 }
 
+// Guarantee of recipes/outbox: Several databases.
 func TestTwoDatabasesFeedOneDestination(t *testing.T) { onEachDestination(t, feedFromTwoDatabases) }
 
 // The second database's relay runs while only the receipt keeps the first one's rows from being repeated.

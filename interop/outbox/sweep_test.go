@@ -65,6 +65,7 @@ func TestARelayIsCanceledAtEachStep(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestARelayResumesAtEachStepAfterAnotherHasFinished(t *testing.T) {
 	sweep(t, func(r *rig, open opener, relay frozenRelay) []string {
 		b := open(r)
@@ -84,6 +85,7 @@ func TestARelayResumesAtEachStepAfterAnotherHasCrashed(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestEachRequestAndResponseIsLost(t *testing.T) {
 	sweep(t, func(_ *rig, _ opener, relay frozenRelay) []string {
 		relay.resume <- errLost

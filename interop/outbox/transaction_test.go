@@ -15,6 +15,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
+// Guarantee of recipes/outbox: Relayed once.
+// Guarantee of docs/guarantees.md: Outbox.
 func TestOnlyCommittedRowsAreRelayed(t *testing.T) {
 	onEachDestination(t, func(r *rig, open opener) {
 		b := open(r)
@@ -38,6 +40,8 @@ func TestOnlyCommittedRowsAreRelayed(t *testing.T) {
 }
 
 // In a small table, MySQL prefers a scan to an index. A DELETE or UPDATE that scans waits for every uncommitted row.
+//
+// Guarantee of recipes/outbox: Order.
 func TestAnOpenTransactionBlocksNoRelayAndMayCommitLate(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
 		analyze := r.choose("ANALYZE latchkey_outbox", "ANALYZE TABLE latchkey_outbox")

@@ -164,6 +164,7 @@ func duringPanic(t *testing.T, call func(context.Context) error) (err error) {
 	return err
 }
 
+// Guarantee of client: Giving up a handle.
 func TestPanicIsReportedAsAFailure(t *testing.T) {
 	t.Parallel()
 	eachVariant(t, func(t *testing.T, m *fixture.Member, v variant) {
@@ -187,6 +188,7 @@ func TestPanicIsReportedAsAFailure(t *testing.T) {
 	})
 }
 
+// Guarantee of client: Giving up a handle.
 func TestPanicOpensNoLatchOrGate(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

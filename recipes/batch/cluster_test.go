@@ -48,6 +48,7 @@ func (r *rig) snapshot() (restore func()) {
 	}
 }
 
+// Guarantee of recipes/batch: One follow-up.
 func TestRestoreDuringStartPreventsTheSeal(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.run()

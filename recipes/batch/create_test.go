@@ -103,6 +103,7 @@ func TestCreateReportsJobsThatAnotherSealHasLeftOut(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Follow-ups in order.
 func TestOneIDRunsEveryNight(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.open(batch.AllowRetry())
@@ -123,6 +124,7 @@ func TestOneIDRunsEveryNight(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Follow-ups in order.
 func TestBatchStaysUntilItsFollowUpHasLeft(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		busy := func(reason string) {

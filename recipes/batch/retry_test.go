@@ -114,6 +114,7 @@ func (r *rig) moveHoldEnd(d time.Duration) {
 	must(r.c.Put(r.ctx, "batch/albums/o/a", must(json.Marshal(fields))))
 }
 
+// Guarantee of recipes/batch: Retries.
 func TestRetryRunsOnlyTheDeadJobs(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.failBatch(items(5))
@@ -156,6 +157,7 @@ func TestRetryKeepsTheOrderOfAGroup(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Retries.
 func TestRetryCountsJobsThatWereRedrivenByHand(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.failBatch(items(6))
@@ -178,6 +180,7 @@ func TestRetryCountsJobsThatWereRedrivenByHand(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Added jobs.
 func TestRetriedJobsExtendTheirBatch(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.open(batch.AllowRetry())
@@ -266,6 +269,7 @@ func TestKeepCountsFromTheLastEnd(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Retries.
 func TestHoldOfACrashedRetryLapses(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.failBatch(items(3))
@@ -336,6 +340,7 @@ func TestRetryReleasesOnlyItsOwnHold(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Retries.
 func TestConcurrentRetriesOpenABatchOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.failBatch(items(20))
@@ -374,6 +379,7 @@ func TestCancelDuringARetryRemovesTheRedrivenJobs(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Retries.
 func TestRestoreDuringARetry(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.failBatch(items(3))

@@ -17,6 +17,7 @@ import (
 
 const sweeperKey = "batch/albums/collector/holder"
 
+// Guarantee of recipes/batch: Idle batches.
 func TestIdleSetDoesNotPollForBatches(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var listings atomic.Int64

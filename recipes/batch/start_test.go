@@ -27,6 +27,7 @@ func (r *rig) startHalf(id string, n int) {
 	require.Equal(r.t, errCrash, err)
 }
 
+// Guarantee of recipes/batch: One follow-up.
 func TestRepeatedStartAddsTheRest(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.run()
@@ -75,6 +76,7 @@ func TestIgnoredErrorPreventsTheSeal(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: One follow-up.
 func TestUnsealedBatchIsLoggedAndAbandoned(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.run()
@@ -235,6 +237,7 @@ func TestProducerThatFindsNoRoomLogsTheQueue(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Added jobs.
 func TestHandlersExtendTheirBatch(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		pages := items(50)

@@ -31,6 +31,7 @@ func with(jobs []batch.Item[int], opts ...queue.EnqueueOption) {
 	}
 }
 
+// Guarantee of recipes/batch: Counted once.
 func TestEachEndOfAJobIsCounted(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		jobs := items(5)
@@ -73,6 +74,7 @@ func TestReplacedJobsCountAsRemoved(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Counted once.
 func TestListingOfTheQueueMissesNoLiveJob(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		jobs := items(1000)[700:] // their keys are in order
@@ -90,6 +92,7 @@ func TestListingOfTheQueueMissesNoLiveJob(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Redriven jobs.
 func TestRedrivenJobsAreAwaited(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var repaired atomic.Bool
@@ -119,6 +122,7 @@ func TestRedrivenJobsAreAwaited(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Counted once.
 func TestLostResultIsNoSuccess(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.start("a", items(3)...)
@@ -156,6 +160,7 @@ func TestCancelKeepsWhatHasEnded(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Idle batches.
 func TestIdleBatchWritesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.start("a", items(50)...)
@@ -238,6 +243,7 @@ func TestRedriveShowsWhileTheBatchIsOpen(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/batch: Redriven jobs.
 func TestJobThatSucceedsWhileItIsLookedFor(t *testing.T) {
 	for name, prepare := range map[string]func(*rig){"pending": func(*rig) {}, "redriven": (*rig).redriveFirst} {
 		t.Run(name, func(t *testing.T) {

@@ -63,6 +63,7 @@ func eventsUntil(t *testing.T, events iter.Seq2[client.TypedEvent[account], erro
 	return seen
 }
 
+// Guarantee of client: Keys of recipes.
 func TestKeysOfRecipesAreNotData(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, member := t.Context(), fixture.Start(t)
@@ -224,6 +225,7 @@ func typedWrites(ctx context.Context, c *client.Client, values *client.Typed[[]b
 	}
 }
 
+// Guarantee of client: Typed writes.
 func TestWriteThatReadsWouldSkipIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), fixture.Start(t).Client()

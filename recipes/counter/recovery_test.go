@@ -98,6 +98,7 @@ func (s *site) requireJump(last int64) int64 {
 	return first + 1
 }
 
+// Guarantee of docs/guarantees.md: Counters and sequences.
 func TestSequenceAfterARecovery(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, *site){
 		"any order of snapshots": func(_ *testing.T, s *site) {

@@ -234,6 +234,8 @@ func (k *retaining) Choose(candidates []*Candidate[struct{}], _ string) *Candida
 }
 
 // More instances fail than can be ejected, and the strategy prefers them.
+//
+// Guarantee of recipes/discovery: Balancing.
 func TestRequestsLeaveFailingInstances(t *testing.T) {
 	for name, s := range map[string]Strategy[struct{}]{
 		"zone": ZoneFirst("east", RoundRobin[struct{}]()), "load": LeastLoaded[struct{}](),

@@ -60,6 +60,7 @@ var options = optiontest.Generator[candidate]{
 	},
 }
 
+// Guarantee of recipes/election: No needless wait.
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")

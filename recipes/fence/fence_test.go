@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
 
+// Guarantee of docs/guarantees.md: Fencing.
 func TestGateRefusesOlderTokens(t *testing.T) {
 	var g fence.Gate
 	require.Zero(t, g.Newest("a"))

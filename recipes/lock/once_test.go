@@ -55,6 +55,7 @@ func shiftRun(t *testing.T, c *client.Client, d time.Duration) {
 	require.NoError(t, err)
 }
 
+// Guarantee of recipes/lock: Periods.
 func TestOnceFollowsASchedule(t *testing.T) {
 	t.Parallel()
 	const ms, years = time.Millisecond, 10 * 365 * 24 * time.Hour

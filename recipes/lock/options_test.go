@@ -64,6 +64,7 @@ var options = optiontest.Generator[caller]{
 	},
 }
 
+// Guarantee of recipes/lock: No needless wait.
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")

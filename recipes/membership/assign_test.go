@@ -37,6 +37,7 @@ func loads(owners map[string]string, ids []string) (least, most int) {
 	return slices.Min(count), slices.Max(count)
 }
 
+// Guarantee of recipes/membership: Even assignment.
 func TestEvenAssignmentIsWithinOneItem(t *testing.T) {
 	for members := 1; members <= 20; members++ {
 		for _, n := range []int{0, 1, members - 1, members, members + 1, 16, 100} {

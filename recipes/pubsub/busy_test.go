@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
+// Guarantee of recipes/pubsub: Hung messages.
 func TestSlowHandlersKeepEqualShares(t *testing.T) {
 	cases := []struct {
 		takes, timeout       time.Duration

@@ -92,6 +92,7 @@ func (r *groupRig) trimAll() {
 	require.NoError(r, r.topic.SetRetention(r.Context(), pubsub.Retention{Age: time.Hour}))
 }
 
+// Guarantee of recipes/pubsub: Reported gaps.
 func TestGapAfterAnOutage(t *testing.T) {
 	forEachSubscriber(t, "Subscribe", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		p := r.process()
@@ -122,6 +123,7 @@ func TestGapWaitsForTheNextMessage(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/pubsub: Reported gaps.
 func TestNoGapAfterAnOutageOnAQuietTopic(t *testing.T) {
 	forEachSubscriber(t, "Merge", func(r *groupRig, read func(*process, pubsub.Start) textLoop) {
 		p := r.process()
@@ -228,6 +230,7 @@ func TestNoGapWhenTheSubscriberItselfExpiresWhatItHasRead(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/pubsub: Reported gaps.
 func TestGapOfADurableNameThatResumes(t *testing.T) {
 	inGroupBubble(t, 2, func(r *groupRig) {
 		resume := func() textLoop { return r.topic.Subscribe(r.Context(), pubsub.Durable("d", pubsub.Earliest())) }

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
+// Guarantee of client: Giving up a handle.
 func TestDeferredDoneDuringAPanicHandlesNothing(t *testing.T) {
 	crash := func(value string, done func()) {
 		defer done()

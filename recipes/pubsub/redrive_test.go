@@ -60,6 +60,7 @@ func (r *groupRig) lostByTrim() int64 {
 	return r.lag().Trimmed
 }
 
+// Guarantee of recipes/pubsub: Redrives.
 func TestRedriveFillsALimitAndNoMore(t *testing.T) {
 	cases := map[string]pubsub.Retention{
 		"messages": {Messages: 12},
@@ -161,6 +162,7 @@ func TestConcurrentRedrivesShareTheirReads(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/pubsub: Redrives.
 func TestRedriveCountsWhatFollowsTheOldestUnhandledMessage(t *testing.T) {
 	inGroupBubble(t, 4, func(r *groupRig) {
 		letters := r.buryAll(5, "dead", pubsub.Retention{Messages: 11}) // 10, and the publishers' margin
@@ -273,6 +275,7 @@ func (r *groupRig) redriveAtOnce(letters []*letter, timeout time.Duration) int {
 	return int(redriven.Load())
 }
 
+// Guarantee of recipes/pubsub: Redrives.
 func TestConcurrentRedrivesShareTheRoom(t *testing.T) {
 	cases := map[string]pubsub.Retention{"messages": {Messages: 12}, "bytes": {Bytes: 16 << 10}}
 	for name, limits := range testrun.Sample(cases, "messages") {

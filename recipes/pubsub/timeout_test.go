@@ -20,6 +20,7 @@ func untilTimeout(calls *counts, name string) handlerFunc {
 	}
 }
 
+// Guarantee of recipes/pubsub: Timeouts.
 func TestTimedOutMessageGoesToAHealthyMember(t *testing.T) {
 	t.Parallel()
 	cases := []struct{ partitions, wedged, batches int }{{1, 1, 0}, {1, 3, 0}, {4, 1, 0}, {4, 3, 0}, {4, 3, 4}}

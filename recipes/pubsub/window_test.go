@@ -35,6 +35,7 @@ func (r *groupRig) publishNumbers(n, keys int) {
 	require.NoError(r, p.Close(r.Context()))
 }
 
+// Guarantee of recipes/pubsub: Postponed messages.
 func TestPartitionAtALimitIsReported(t *testing.T) {
 	const messages = readMax + 100
 	snooze := func(context.Context) error { return pubsub.Snooze(time.Minute) }
@@ -172,6 +173,8 @@ func TestBacklogDoesNotCountAsBlocked(t *testing.T) {
 }
 
 // Places in the window become free several times a second, and are taken at once.
+//
+// Guarantee of recipes/pubsub: Postponed messages.
 func TestOverlappingSnoozesAreReportedOnce(t *testing.T) {
 	testrun.SkipBelow(t, testrun.Integration, "it snoozes 1,500 messages")
 	inGroupBubble(t, 1, func(r *groupRig) {
@@ -281,6 +284,8 @@ func TestNewOwnerOfAFullWindowReachesItsLastMessage(t *testing.T) {
 }
 
 // The calls after a crash are marked, and after the second one the first message has a crash of its own.
+//
+// Guarantee of recipes/pubsub: Offset order.
 func TestOneSlotKeepsTheOffsetOrderAfterCrashes(t *testing.T) {
 	const messages = 300
 	cases := []struct{ crashes, maxCrashes int }{{1, 1}, {1, 3}, {2, 3}}

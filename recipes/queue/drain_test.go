@@ -172,6 +172,7 @@ func TestReceiveStoresResultsGivenWithItsEndedContext(t *testing.T) {
 	})
 }
 
+// Guarantee of client: Giving up a handle.
 func TestDeferredAckDuringAPanicFailsTheAttempt(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(1))

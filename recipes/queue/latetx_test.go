@@ -94,6 +94,8 @@ func (p *process) requireBookedOnce(jobs ...string) {
 }
 
 // The late copy of a transaction counts as its job's commit, and repeats no other job.
+//
+// Guarantee of docs/guarantees.md: Jobs.
 func TestLateCopyOfATxRepeatsNothing(t *testing.T) {
 	for name, c := range map[string]struct {
 		packed bool

@@ -71,6 +71,8 @@ func TestCallerMayReuseItsBuffer(t *testing.T) {
 }
 
 // Whatever happens to the queue between EnqueueTx and the commit, the caller runs once and its jobs run in order.
+//
+// Guarantee of recipes/queue: Slow transactions.
 func TestSlowTransactionCommitsItsJobs(t *testing.T) {
 	t.Parallel()
 	for name, meanwhile := range map[string]func(t *testing.T, other *process){
@@ -135,6 +137,7 @@ func TestTransactionLearnsThatItsUniqueKeyWasTaken(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/queue: Repeated opens.
 func TestManyOpensLeaveNoMoreThanOne(t *testing.T) {
 	t.Parallel()
 	withRig(t, func(t *testing.T, r *rig) {
@@ -165,6 +168,7 @@ func TestManyOpensLeaveNoMoreThanOne(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/queue: Repeated opens.
 func TestMaxLengthHoldsOverOpens(t *testing.T) {
 	t.Parallel()
 	withRig(t, func(t *testing.T, r *rig) {
@@ -186,6 +190,7 @@ func TestMaxLengthHoldsOverOpens(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/queue: Repeated opens.
 func TestRateHoldsOverCallsAndOpens(t *testing.T) {
 	t.Parallel()
 	rate := queue.WithRate(1, 2)
@@ -257,6 +262,7 @@ func TestRepeatedEnqueueFindsItsJobInAFullQueue(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/queue: Windows.
 func TestLeaderChangeDoesNotStretchAWindow(t *testing.T) {
 	t.Parallel()
 	withRig(t, func(t *testing.T, r *rig) {

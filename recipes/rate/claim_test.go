@@ -36,6 +36,7 @@ var ways = map[string]func(*load, *client.Client){
 	"Allow": (*load).addAllow,
 }
 
+// Guarantee of recipes/rate: Turns.
 func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
 	settings := []struct{ limit, burst int }{{1, 1}, {5, 1}, {50, 1}, {100, 20}}
 	for way, add := range ways {
@@ -57,6 +58,7 @@ func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
 	}
 }
 
+// Guarantee of recipes/rate: Turns.
 func TestDistantClientGetsPermitsFarBelowTheLimit(t *testing.T) {
 	for way, add := range ways {
 		t.Run(way, func(t *testing.T) {
@@ -73,6 +75,8 @@ func TestDistantClientGetsPermitsFarBelowTheLimit(t *testing.T) {
 }
 
 // There are more claims than one swap fulfills.
+//
+// Guarantee of recipes/rate: Turns.
 func TestCrowdDoesNotStarveADistantClient(t *testing.T) {
 	testrun.SkipBelow(t, testrun.Integration, "its 31 clients take a second of CPU time")
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -134,6 +138,8 @@ func TestClaimsOfAllowStarveNoClient(t *testing.T) {
 }
 
 // A Wait needs the time of one permit at most, as if no Allow had a claim.
+//
+// Guarantee of recipes/rate: Precedence.
 func TestClaimsOfAllowDelayNoWaiter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(5, 1, 15*time.Second)
@@ -562,6 +568,7 @@ func (l *load) longestGap() (longest time.Duration) {
 	return longest
 }
 
+// Guarantee of recipes/rate: Turns.
 func TestPausedClientDelaysNoOther(t *testing.T) {
 	for way, add := range ways {
 		t.Run(way, func(t *testing.T) {

@@ -21,6 +21,9 @@ import (
 
 var errLost = status.Error(codes.Unavailable, "response lost")
 
+// Guarantee of recipes/rate: Bounded.
+// Guarantee of recipes/rate: Turns.
+// Guarantee of docs/guarantees.md: Rates.
 func TestWaitingClientsTakeTurnsWithinTheBound(t *testing.T) {
 	limits := []rate.Limit{0.5, 2, 20, 100}
 	for _, limit := range testrun.Size(limits[2:3], limits, limits) {
@@ -38,6 +41,7 @@ func TestWaitingClientsTakeTurnsWithinTheBound(t *testing.T) {
 	}
 }
 
+// Guarantee of recipes/rate: Turns.
 func TestSmallCallsDoNotStarveALargeOne(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(10, 50, time.Minute)
@@ -48,6 +52,7 @@ func TestSmallCallsDoNotStarveALargeOne(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/rate: Wrong clocks.
 func TestWrongClockBlocksNoClient(t *testing.T) {
 	for _, ahead := range []time.Duration{10 * time.Second, 365 * 24 * time.Hour} {
 		t.Run(ahead.String(), func(t *testing.T) {
@@ -67,6 +72,7 @@ func TestWrongClockBlocksNoClient(t *testing.T) {
 	}
 }
 
+// Guarantee of recipes/rate: Bounded.
 func TestLostResponsesKeepTheBound(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(5, 3, 30*time.Second)
@@ -84,6 +90,7 @@ func TestLostResponsesKeepTheBound(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/rate: Bounded.
 func TestOutageEndsWithOneBurst(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		require.NoError(t, rate.New(r.c, name, 10, 20).Wait(r.ctx, "another key"))
@@ -109,6 +116,8 @@ func TestSlowClusterStillGrants(t *testing.T) {
 }
 
 // Clients at random distances wait or call Allow, and lose responses. For odd seeds, some of them ignore claims.
+//
+// Guarantee of recipes/rate: Bounded.
 func TestRandomFleets(t *testing.T) {
 	for seed := range uint64(testrun.Size(2, 30, 300)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 
 var hourly = rate.Every(time.Hour)
 
+// Guarantee of recipes/rate: Stored first.
 func TestAllowSucceedsAfterRetryAfter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limiter := rate.New(r.c, name, 3, 4)
@@ -202,6 +203,7 @@ func TestOnlyPermitSurvivesAFaultOfItsResponse(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/rate: Stored first.
 func TestAllowInAnOutageTakesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limiter := rate.New(r.c, name, hourly, 2)
@@ -223,6 +225,7 @@ func TestCloseEndsAWaitForPermits(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/rate: Stored first.
 func TestOnlyCallersWithReserveGetPermitsInAFullStore(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		time.Sleep(10 * time.Second) // until the cluster has its version
@@ -244,6 +247,7 @@ func TestOnlyCallersWithReserveGetPermitsInAFullStore(t *testing.T) {
 	}, func(conf *server.Config) { conf.QuotaBytes = 1 << 20 })
 }
 
+// Guarantee of recipes/rate: Idle keys.
 func TestIdleKeysLeaveTheStoreAndTheClient(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		const callers, each = 100, rate.IdleMax/100 + 5

@@ -11,6 +11,7 @@ import (
 
 const starved = "Allow gets no permits, because callers of Wait take them all"
 
+// Guarantee of recipes/rate: Precedence.
 func TestClaimsDoNotLetAllowOvertakeWaiters(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(100, 20, 3*time.Second)
@@ -26,6 +27,7 @@ func TestClaimsDoNotLetAllowOvertakeWaiters(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/rate: Precedence.
 func TestAllowWarnsWhenWaitersLeaveItNoPermitForAMinute(t *testing.T) {
 	for _, shared := range []bool{true, false} {
 		t.Run(map[bool]string{true: "one client", false: "two clients"}[shared], func(t *testing.T) {

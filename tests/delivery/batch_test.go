@@ -27,6 +27,10 @@ const setName = "crawls"
 var allQueues = append([]string{batch.FollowUpQueue(setName)}, taskQueues...)
 
 // TestBatches runs the even seeds on three members.
+//
+// Guarantee of recipes/batch: Counted once.
+// Guarantee of recipes/batch: One follow-up.
+// Guarantee of docs/guarantees.md: Batches.
 func TestBatches(t *testing.T) { forSeeds(t, testrun.Size[uint64](2, 2, 60), []int{3, 1}, runBatches) }
 
 // batches is the recipe of TestBatches. It starts the producers and the waiters, and is the operator.

@@ -28,6 +28,11 @@ const (
 )
 
 // TestRetriedBatches runs the even seeds on three members.
+//
+// Guarantee of recipes/batch: Counted once.
+// Guarantee of recipes/batch: Retries.
+// Guarantee of recipes/batch: Follow-ups in order.
+// Guarantee of docs/guarantees.md: Batches.
 func TestRetriedBatches(t *testing.T) {
 	forSeeds(t, testrun.Size[uint64](2, 2, 60), []int{3, 1}, runRetries)
 }

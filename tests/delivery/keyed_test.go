@@ -32,6 +32,10 @@ const (
 )
 
 // TestKeyed has several processes replace and cancel the jobs of the same few unique keys.
+//
+// Guarantee of recipes/queue: Replaced jobs.
+// Guarantee of recipes/queue: Late requests.
+// Guarantee of docs/guarantees.md: Replaced jobs.
 func TestKeyed(t *testing.T) {
 	forSeeds(t, testrun.Size[uint64](5, 5, 250), []int{1, 1, 3}, func(r *run) {
 		k := openKeyed(r)

@@ -42,6 +42,8 @@ type cell struct {
 func (c cell) name() string { return fmt.Sprintf("%s/%v/%s", c.end.name, c.need, c.neighbor.name) }
 
 // TestEveryHoldAtEveryEnd needs no goleak: a bubble fails if a goroutine outlives it.
+//
+// Guarantee of docs/guarantees.md: Stop time.
 func TestEveryHoldAtEveryEnd(t *testing.T) {
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {

@@ -80,6 +80,8 @@ type drainRun struct {
 
 // Recording failures stays within the quota. When the outage ends, the healthy jobs pass those that still fail, and
 // when those are repaired too, nothing is left.
+//
+// Guarantee of server: Failures near a quota.
 func TestEveryBacklogDrains(t *testing.T) {
 	// The default run has a topic in a full prefix, and a queue in a full store.
 	first := testrun.Size(3, 0, 0)

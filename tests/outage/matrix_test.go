@@ -130,6 +130,8 @@ const retryPauseMax = 500 * time.Millisecond
 const resumeLimit = retryPauseMax + sessionTTL + probeTime
 
 // TestEveryCallResumesAfterEveryOutage runs in virtual time, or over TCP with the build tag integration.
+//
+// Guarantee of docs/guarantees.md: Outages.
 func TestEveryCallResumesAfterEveryOutage(t *testing.T) {
 	for _, o := range outages {
 		t.Run(o.name, func(t *testing.T) {

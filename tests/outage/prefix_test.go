@@ -162,6 +162,7 @@ func TestCoordinationAtAFullPrefix(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Full prefix.
 func TestQueueDrainsAtAFullPrefix(t *testing.T) {
 	const each = 8
 	large := strings.Repeat("x", 2<<10)
@@ -204,6 +205,7 @@ func TestQueueDrainsAtAFullPrefix(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Full prefix.
 func TestTopicIsConsumedAndTrimmedAtAFullPrefix(t *testing.T) {
 	const messages = 20
 	atFullPrefix(t, "lowered limit", func(s *teams, fill func()) {
@@ -243,6 +245,8 @@ func TestTopicIsConsumedAndTrimmedAtAFullPrefix(t *testing.T) {
 }
 
 // The writes would take more than the whole reserve. They wait at its half, and go on when the quota is raised.
+//
+// Guarantee of server: Full prefix.
 func TestHandlersLeaveTheReserveOfAPrefixToLocks(t *testing.T) {
 	const each = 10
 	large := strings.Repeat("x", 100<<10)

@@ -22,6 +22,7 @@ import (
 
 const smallStoreBytes = 2 << 20
 
+// Guarantee of server: Full store.
 func TestCoordinationWithoutSpace(t *testing.T) {
 	cases := map[string]func(*teams){
 		"without users":                func(s *teams) { s.fillWithPuts("a") },

@@ -103,6 +103,8 @@ func TestUnstoredRetriesKeepTheirAttemptsAndDelays(t *testing.T) {
 }
 
 // The failing jobs are always due, and are more than a worker reads ahead.
+//
+// Guarantee of server: Failures near a quota.
 func TestUnstoredRetriesLetLaterJobsRun(t *testing.T) {
 	withoutRoom(t, "plain", append(words(1199, "bad"), "good"), func(s *teams, q *queue.Queue[string], _ func() string) {
 		var passed atomic.Bool
@@ -134,6 +136,8 @@ func TestReceivePassesUnstoredRetries(t *testing.T) {
 }
 
 // Each chunk needs a key for the jobs that have succeeded. Without room for those, the worker stops at the chunks that it has.
+//
+// Guarantee of server: Failures near a quota.
 func TestPartlyFailingChunksLeaveRoomToDrain(t *testing.T) {
 	testrun.SkipBelow(t, testrun.Integration, "it needs 1,300 chunks")
 	const chunks = 1300

@@ -25,6 +25,11 @@ func TestMain(m *testing.M) {
 
 // TestEveryOperationHappensOnce needs no goleak: a bubble fails if a goroutine outlives it. The quick size has
 // one fault of each kind, and a sample of the rows that need no cluster of their own.
+//
+// Guarantee of docs/guarantees.md: Three outcomes.
+// Guarantee of docs/guarantees.md: Messages.
+// Guarantee of docs/guarantees.md: Counters and sequences.
+// Guarantee of recipes/barrier: Actions and arrivals.
 func TestEveryOperationHappensOnce(t *testing.T) {
 	faults := slices.DeleteFunc(slices.Clone(sweep.Faults), func(f sweep.Fault) bool {
 		return !slices.Contains(quickFaults, f.Name) && !testrun.AtLeast(testrun.Full)

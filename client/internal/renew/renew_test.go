@@ -16,6 +16,7 @@ const (
 	lostAfter    = 10*time.Second - 10*time.Millisecond - 2*time.Second
 )
 
+// Guarantee of docs/guarantees.md: Sessions.
 func TestDeadline(t *testing.T) {
 	d := Deadline{SentAt: Instant{Mono: 100 * time.Second, Wall: 100 * time.Second}, TTL: 10 * time.Second}
 	for _, c := range []struct {

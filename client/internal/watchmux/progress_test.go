@@ -34,6 +34,7 @@ func (f *fixture) attach(rev int64) *Watch[event] {
 	return w
 }
 
+// Guarantee of docs/guarantees.md: Watches.
 func TestProgressAdvancesOnlyTheWatchesThatItCovers(t *testing.T) {
 	type responses = []*pb.WatchResponse
 	all := progress(noWatchID, 9)

@@ -22,6 +22,8 @@ import (
 )
 
 // The program behind the wrapper ignores SIGTERM and has an hour's grace, so only the end of its lease can stop it.
+//
+// Guarantee of cmd/latchkey: Commands.
 func TestCommandsEndBeforeTheirLeases(t *testing.T) {
 	t.Parallel()
 	cluster := servertest.One(t)
@@ -97,6 +99,8 @@ func TestCutOffCommandsGetTheirGrace(t *testing.T) {
 }
 
 // The cluster is back when the commands get SIGTERM. They need 5 s to stop, and would have 3 s without further renewals.
+//
+// Guarantee of docs/guarantees.md: Running functions.
 func TestReconnectedCommandsGetTheirWholeGrace(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"lock l", "elect e v", "barrier enter b --count=1", "queue work q --drain=0", "topic work t g --drain=0"} {

@@ -48,6 +48,7 @@ var uselessProcs = map[string]struct{ prepare, advice string }{
 	"another namespace": {"", "unshare --mount-proc"},
 }
 
+// Guarantee of cmd/latchkey: Commands.
 func TestHoldersRefuseAUselessProc(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

@@ -206,6 +206,8 @@ func (w *run) judge() string {
 
 // TestReaderOrder: whatever writers, the floor, trims, compactions and crashes do,
 // the reader yields everything once, in the order of commits.
+//
+// Guarantee of docs/guarantees.md: Messages.
 func TestReaderOrder(t *testing.T) {
 	t.Parallel()
 	var entries, late, crashes, trimmed, compacted int

@@ -69,6 +69,7 @@ func (h *fakeHolder) write(ctx context.Context, size int) error {
 	return err
 }
 
+// Guarantee of server: Small queues and topics.
 func TestLargeHoldersAreRefusedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const size = 32 << 10

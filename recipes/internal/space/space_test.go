@@ -41,6 +41,7 @@ func guardOf(s usageReporter, log *slog.Logger) *Guard {
 	return &Guard{store: newStoreMeter(s, log), prefixes: new(fakeQuotas).meter()}
 }
 
+// Guarantee of server: Producers.
 func TestManyProducersStopBeforeTheQuota(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const size = 1 << 10

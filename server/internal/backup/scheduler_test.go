@@ -112,6 +112,7 @@ func TestClockJumps(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Backups.
 func TestOnlyOwnFilesAreDeleted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -134,6 +135,7 @@ func TestOnlyOwnFilesAreDeleted(t *testing.T) {
 	})
 }
 
+// Guarantee of server: Backups.
 func TestFailuresKeepOldBackupsAndAreRetried(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMember(filepath.Join(t.TempDir(), "volume", "backups"), "a", 1).start(t)

@@ -179,6 +179,8 @@ func damagedOperations(t *testing.T, good []byte) map[string]damagedOperation {
 }
 
 // Each operation meets each damage in each page. It may not need that page, but it returns, and leaves no lock.
+//
+// Guarantee of server: Damaged pages.
 func TestDamagedPageIsAnError(t *testing.T) {
 	good := damageSample(t)
 	for name, operation := range damagedOperations(t, good) {
@@ -226,6 +228,7 @@ func TestSaveRefusesTheOlderMetaPage(t *testing.T) {
 	require.ErrorIs(t, s.Save(m.TakeChanges(), nil), ErrDamaged)
 }
 
+// Guarantee of server: Damaged pages.
 func TestFailedCommitVisitsNoOtherPage(t *testing.T) {
 	good := damageSample(t)
 	for name, spareBytes := range map[string]int{"growing": 0, "writing": 1 << 20} {

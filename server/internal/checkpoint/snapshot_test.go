@@ -128,6 +128,7 @@ func TestInstallCrashPoints(t *testing.T) {
 	// A rename that was not durable leaves the old file and the temporary one; that is the case "adopted".
 }
 
+// Guarantee of server: Deleted files.
 func TestInstallIsNoLossOfTheFile(t *testing.T) {
 	leader, follower := create(t, 1), create(t, 2)
 	advance(t, newHistory(13), leader, reload(t, leader, 0), 20)

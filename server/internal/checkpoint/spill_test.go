@@ -43,6 +43,7 @@ func (w *midway) Write(p []byte) (int, error) {
 	return w.copied.Write(p)
 }
 
+// Guarantee of server: Stalled snapshots.
 func TestStalledSnapshotsDoNotGrowTheFile(t *testing.T) {
 	s := create(t, 1)
 	m := reload(t, s, 0)
@@ -109,6 +110,8 @@ func TestCloseEndsACopy(t *testing.T) {
 }
 
 // A byte changes under an open store: in a value, and in the framing of a run.
+//
+// Guarantee of server: Corrupt checkpoint.
 func TestSnapshotFindsCorruption(t *testing.T) {
 	for name, offset := range map[string]int{"value": len("needle") + 12, "run": -3 - revisionBytes + 8} {
 		t.Run(name, func(t *testing.T) {

@@ -50,6 +50,8 @@ func TestRemovalOfAMarkerIsDurable(t *testing.T) {
 }
 
 // The marker exists while the peers are asked, so a crash at that time leaves it too.
+//
+// Guarantee of server: Forced starts.
 func TestForceThatWasNotAgreedToStaysRefused(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []error{identity.ErrClusterAlive, context.Canceled} {

@@ -36,6 +36,7 @@ func startTake(ctx context.Context, a *Account, k Kind, n int64) (*Hold, chan er
 	return &h, done
 }
 
+// Guarantee of server: Memory and load.
 func TestPoolLeavesRoomForOthers(t *testing.T) {
 	for k := range kinds {
 		p := New(Config{Caps: testCaps})

@@ -92,6 +92,7 @@ func (c *modelClient) watch() {
 	c.pause()
 }
 
+// Guarantee of server: Memory and load.
 func TestPoolProperties(t *testing.T) {
 	for seed := range testrun.Size[uint64](2, 8, 8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -202,6 +202,8 @@ func later64(a, b time.Time) time.Time {
 }
 
 // A renewal that is handed an older time than an earlier one must not bring the end nearer.
+//
+// Guarantee of docs/guarantees.md: Leases.
 func TestRenewNeverShortens(t *testing.T) {
 	c := promoted(1, 1)
 	c.Renew(1, start.Add(5*time.Second))

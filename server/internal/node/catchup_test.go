@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
+// Guarantee of server: Slow transfers.
 func TestWALIsKeptForAFollowerWithinALimit(t *testing.T) {
 	const segmentBytes, last = 32 << 10, 12
 	log, err := wal.Create(wal.Config{Dir: t.TempDir(), SegmentBytes: segmentBytes, Inline: true}, wal.Base{})

@@ -297,6 +297,8 @@ func TestSnapshotOneAtATimeAndClose(t *testing.T) {
 }
 
 // After the last byte the sender closes its checkpoint, and waits for as long as the receiver is connected.
+//
+// Guarantee of server: Slow transfers.
 func TestSnapshotIsVerifiedSlowly(t *testing.T) {
 	for name, connected := range map[string]bool{"connected": true, "silent": false} {
 		t.Run(name, func(t *testing.T) {

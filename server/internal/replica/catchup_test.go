@@ -114,6 +114,7 @@ func (s *slowSnapshot) requireCaughtUp(snapshots int) {
 	require.Equal(s.t, uint64(math.MaxUint64), s.leader.Needed())
 }
 
+// Guarantee of server: Slow transfers.
 func TestOneSnapshotIsEnough(t *testing.T) {
 	s := newSlowSnapshot(t)
 	s.follower.holdLog = true // the installation takes long too
@@ -138,6 +139,7 @@ func TestCatchUpHasTheWindowOfReplication(t *testing.T) {
 	require.Equal(t, maxInflightBytes, s.leader.lastLoad.MaxBytes)
 }
 
+// Guarantee of server: Slow transfers.
 func TestSilentFollowerDoesNotHoldTheWAL(t *testing.T) {
 	s := newSlowSnapshot(t)
 	s.deliverLast()

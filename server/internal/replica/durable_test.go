@@ -81,6 +81,8 @@ func TestNoVoteRequestAfterALostElection(t *testing.T) {
 }
 
 // A member that led one term in two starts would write different entries with the same index and term.
+//
+// Guarantee of docs/guarantees.md: Order of writes.
 func TestNoTermIsLedInTwoStarts(t *testing.T) {
 	c := newCluster(t, 3, Config{})
 	first, second := c.elect(1), c.at(2)
@@ -105,6 +107,8 @@ func TestNoTermIsLedInTwoStarts(t *testing.T) {
 }
 
 // A vote that was given for an entry in the candidate's memory must not elect its next start, which lacks the entry.
+//
+// Guarantee of docs/guarantees.md: Durability.
 func TestLateVoteDoesNotElectAShorterLog(t *testing.T) {
 	c := newCluster(t, 5, Config{})
 	leader, candidate := c.elect(1), c.at(2)

@@ -252,6 +252,8 @@ func TestLeaderChangeWithBatchesInFlight(t *testing.T) {
 }
 
 // A batch in an entry of another term is nothing, on every member, whoever put it there.
+//
+// Guarantee of docs/guarantees.md: Order of writes.
 func TestStaleBatchAppliesAsNothing(t *testing.T) {
 	c := newCluster(t, 3, Config{})
 	m := c.elect(1)

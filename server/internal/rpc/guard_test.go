@@ -77,6 +77,8 @@ func TestProposeWhileUsersBecomeNeeded(t *testing.T) {
 
 // Most administration is not checked again in the log, and below cluster version 4 none is. So a member that has not applied a
 // password change yet must not admit it.
+//
+// Guarantee of server: Revoked tokens.
 func TestMemberCatchesUpBeforeAdministration(t *testing.T) {
 	for method, request := range map[string]proto.Message{
 		pb.Auth_AuthDisable_FullMethodName:     &pb.AuthDisableRequest{},

@@ -98,6 +98,7 @@ func TestSlowSnapshotReaderIsCutOff(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Stalled snapshots.
 func TestOnlyFastSnapshotReadersKeepTheirSlots(t *testing.T) {
 	for name, c := range map[string]struct {
 		step time.Duration

@@ -160,6 +160,7 @@ func TestWatchCancel(t *testing.T) {
 	})
 }
 
+// Guarantee of docs/guarantees.md: Watches.
 func TestWatchCompacted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := startWatch(t, WatchConfig{})

@@ -44,6 +44,8 @@ func TestLeaseGrant(t *testing.T) {
 }
 
 // Revoking deletes the attached keys, sorted, in one revision.
+//
+// Guarantee of client: Lease expiry.
 func TestLeaseRevoke(t *testing.T) {
 	f := newFixture(t)
 	f.grant(7, 8, 9)
@@ -72,6 +74,8 @@ func TestLeaseRevoke(t *testing.T) {
 }
 
 // Expiry: each lease a revision in the order named, unknown and repeated ids ignored, none for a lease without keys.
+//
+// Guarantee of client: Lease expiry.
 func TestExpireLeases(t *testing.T) {
 	f := newFixture(t)
 	f.grant(1, 2, 3)

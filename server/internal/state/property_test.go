@@ -118,6 +118,9 @@ func newWorld(t require.TestingT, pick func(n int, label string) int, met tally)
 type tally map[string]int
 
 // Short runs, for which rapid finds a still shorter one when they fail.
+//
+// Guarantee of docs/guarantees.md: Atomicity.
+// Guarantee of client: Reads of earlier states.
 func TestMachineAgreesWithModel(t *testing.T) { rapid.Check(t, shortRun) }
 
 func FuzzMachine(f *testing.F) { f.Fuzz(rapid.MakeFuzz(shortRun)) }

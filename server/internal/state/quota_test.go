@@ -73,6 +73,7 @@ func TestQuotaCountsATransactionAsAWhole(t *testing.T) {
 	}
 }
 
+// Guarantee of server: Prefix quotas.
 func TestReserveOfAPrefixIsBounded(t *testing.T) {
 	const mib = 1 << 20
 	f := withQuotas(t)

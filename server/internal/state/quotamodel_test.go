@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
+// Guarantee of server: Prefix quotas.
 func TestQuotasAgreeWithModel(t *testing.T) {
 	runs := testrun.Size(10, 25, 25)
 	met := tally{}

@@ -84,6 +84,8 @@ func TestTxnBranches(t *testing.T) {
 
 // One revision a transaction, numbered writes; each operation sees those before it, and its header tells the revision
 // of its moment.
+//
+// Guarantee of docs/guarantees.md: Atomicity.
 func TestTxnRevision(t *testing.T) {
 	f := newFixture(t)
 	f.put("a=1")

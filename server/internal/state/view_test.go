@@ -48,6 +48,8 @@ func TestView(t *testing.T) {
 
 // Many goroutines read views and histories while the machine writes, compacts and sweeps. Each view answers as it did
 // when it was taken; run with -race, nothing that a reader sees is ever written to.
+//
+// Guarantee of client: Reads of earlier states.
 func TestViewsBesideApply(t *testing.T) {
 	const rounds, keys, readers = 60, 40, 4
 	m := New(Config{})

@@ -35,6 +35,7 @@ func compareAll(c *pb.Compare) *pb.RequestOp {
 	return opTxn(&pb.TxnRequest{Compare: []*pb.Compare{c}})
 }
 
+// Guarantee of server: Memory and load.
 func TestTxnWorkIsLimited(t *testing.T) {
 	const over = (TxnWork+txnPasses*workKeys)/workKeys + 1
 	sorted := func(q *pb.RangeRequest) {

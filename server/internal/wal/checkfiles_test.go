@@ -50,6 +50,7 @@ func (l *growingLog) addSegments(n int) {
 	}
 }
 
+// Guarantee of server: Deleted files.
 func TestOwnChangesAreNoLossOfFiles(t *testing.T) {
 	t.Parallel()
 	l := newGrowingLog(t)

@@ -85,6 +85,8 @@ func (d *driver) reopen(m *disktest.Mem) error {
 
 // TestPowerCutAtEveryOperation: whenever the power goes, and whatever subset of the un-synced sectors and names survives, the
 // log opens with every batch that was acknowledged, whole batches only, in order.
+//
+// Guarantee of docs/guarantees.md: Durability.
 func TestPowerCutAtEveryOperation(t *testing.T) {
 	cuts, torn := 0, 0
 	for seed := range fewer(25) {

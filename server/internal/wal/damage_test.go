@@ -200,6 +200,8 @@ func (s *sample) damage(t *testing.T,
 // TestEveryBit flips every bit of the log, mark and spare room included: a log is refused, with the file and the place, or
 // what it recovers is all there was. Nothing is lost and nothing passes for torn, not even in the last batch after a crash.
 // How the log ended makes no difference to the segments before the newest, so those are flipped once.
+//
+// Guarantee of server: Corrupt WAL.
 func TestEveryBit(t *testing.T) {
 	everyBit := testrun.AtLeast(testrun.Full) // or one of each byte
 	all := map[string]ending{"closed": closed, "killed": killed, "grouped": grouped, "behind": behind}
@@ -260,6 +262,8 @@ func TestEveryBit(t *testing.T) {
 
 // TestEveryTruncation cuts every file at every length: files have all their bytes before they are part of the log, so a
 // shorter one is refused.
+//
+// Guarantee of server: Corrupt WAL.
 func TestEveryTruncation(t *testing.T) {
 	sampled := testrun.Race || !testrun.AtLeast(testrun.Integration)
 	for name, how := range map[string]ending{"closed": closed, "killed": killed} {

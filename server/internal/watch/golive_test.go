@@ -7,6 +7,8 @@ import (
 )
 
 // A group does not go live for events that have been dispatched without it, though they may have come after it looked.
+//
+// Guarantee of docs/guarantees.md: Watches.
 func TestNoGapOnGoingLive(t *testing.T) {
 	w := newWorld(0, smallLimits())
 	s := w.hub.NewStream()

@@ -43,6 +43,8 @@ func TestProgramBehindTimeoutIsStopped(t *testing.T) {
 }
 
 // A script that notices the end of another group runs its next line, which may start a group that is not known.
+//
+// Guarantee of cmd/latchkey: Commands.
 func TestNoScriptContinuesWhileItIsKilled(t *testing.T) {
 	// $0 is the script, and $1 the number of groups that are still to start.
 	const last = `if [ $1 = 0 ]; then echo started; exec sleep 60; fi; `

@@ -75,6 +75,7 @@ var fillRows = []batchRow{
 	{"retries and deletes its batch", fillRetriesAndDeletes},
 }
 
+// Guarantee of recipes/batch: Follow-ups in order.
 func TestCarelessBatches(t *testing.T) {
 	for call, rows := range batchRows {
 		for _, row := range rows {

@@ -30,6 +30,9 @@ var (
 )
 
 // TestTableIsComplete fails when a way to consume has no column.
+//
+// Guarantee of recipes/queue: Faulty handlers.
+// Guarantee of recipes/pubsub: Faulty handlers.
 func TestTableIsComplete(t *testing.T) {
 	var found []string
 	for _, recipe := range []string{"queue", "pubsub"} {
@@ -52,6 +55,8 @@ func TestTableIsComplete(t *testing.T) {
 var functionParam = regexp.MustCompile(`^(func\(ctx context\.Context, |Action$)`)
 
 // TestHoldsAreComplete fails when a call that runs a function under a hold has no column.
+//
+// Guarantee of client: Shutdown.
 func TestHoldsAreComplete(t *testing.T) {
 	var found, listed []string
 	for _, recipe := range []string{"lock", "election", "membership", "barrier"} {
@@ -71,6 +76,8 @@ func TestHoldsAreComplete(t *testing.T) {
 var handleResult = regexp.MustCompile(`\*(\w*Held\w*|Permit|Leadership|Inside|Party|Delivery)\b`)
 
 // TestHandlesAreComplete fails when a call that returns a handle has no column.
+//
+// Guarantee of docs/guarantees.md: Stop time.
 func TestHandlesAreComplete(t *testing.T) {
 	var found, listed []string
 	for _, recipe := range []string{"lock", "election", "barrier", "queue"} {

@@ -104,6 +104,7 @@ func holdsAndHandles() []hold {
 	return all
 }
 
+// Guarantee of docs/guarantees.md: Stop time.
 func TestHolderHasItsStopTimeAtEveryEnd(t *testing.T) {
 	for _, h := range holdsAndHandles() {
 		possible := slices.DeleteFunc(slices.Clone(ends), func(e end) bool { return e.applies != nil && !e.applies(h) })

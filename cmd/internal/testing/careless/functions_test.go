@@ -42,6 +42,7 @@ var functionRows = []struct {
 	{"leaves a call for later", nests, callsLater},
 }
 
+// Guarantee of client: Faulty functions.
 func TestCarelessFunctions(t *testing.T) {
 	for _, row := range functionRows {
 		suitable := slices.DeleteFunc(slices.Clone(holds), func(h hold) bool { return h.traits&row.needs != row.needs })

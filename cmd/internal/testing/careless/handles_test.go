@@ -168,6 +168,7 @@ func (s *stage) take(w handleWay) handle {
 	return h
 }
 
+// Guarantee of client: Giving up a handle.
 func TestGivingUpWorksWithAnyContext(t *testing.T) {
 	contexts := map[string]func(own context.Context) (context.Context, context.CancelFunc){
 		"own": func(own context.Context) (context.Context, context.CancelFunc) { return own, func() {} },
@@ -205,6 +206,7 @@ func TestGivingUpWorksWithAnyContext(t *testing.T) {
 	}
 }
 
+// Guarantee of docs/guarantees.md: Stop time.
 func TestCloseWaitsForAForgottenHandleOnlyForTheStopTime(t *testing.T) {
 	for _, w := range handles {
 		t.Run(w.name, func(t *testing.T) {

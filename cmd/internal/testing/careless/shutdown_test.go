@@ -40,6 +40,7 @@ func permutations(steps ...string) (orders [][]string) {
 	return orders
 }
 
+// Guarantee of client: Shutdown.
 func TestShutdownInEveryOrder(t *testing.T) {
 	orders := permutations(cancelStep, closeStep, returnStep)
 	if testrun.AtLeast(testrun.Full) {
@@ -102,6 +103,8 @@ func shutDown(s *stage, order []string) {
 }
 
 // The function returns as soon as its context ends, so its release races with Close.
+//
+// Guarantee of client: Shutdown.
 func TestCancelAndCloseAtOnce(t *testing.T) {
 	for _, h := range holds {
 		t.Run(h.name, func(t *testing.T) {

@@ -72,6 +72,7 @@ func (s *stage) stopsIn(d time.Duration) (fn function, stopped func() bool) {
 	}, done.Load
 }
 
+// Guarantee of docs/guarantees.md: Running functions.
 func TestReconnectedClientKeepsTheHoldOfAFunctionOrHandle(t *testing.T) {
 	for _, h := range holdsAndHandles() {
 		runStage(t, h.name, h, func(s *stage) {
@@ -258,6 +259,7 @@ func TestForgottenHandleDelaysItsSuccessorForATTLAfterALoss(t *testing.T) {
 	}
 }
 
+// Guarantee of docs/guarantees.md: Running functions.
 func TestHandleThatFinishesLateEndsTheWaitAtOnce(t *testing.T) {
 	register := handleWay{name: "Register", take: func(ctx context.Context, p *party) (handle, error) {
 		instance := discovery.Instance[int]{Service: "mail", Addr: "a.example:80"}

@@ -86,6 +86,8 @@ var rows = []row{
 	{"hangs in every request", responds, hangsUntil(99, outcome{calls: maxAttempts, dead: 1})},
 }
 
+// Guarantee of recipes/queue: Faulty handlers.
+// Guarantee of recipes/pubsub: Faulty handlers.
 func TestCarelessHandlers(t *testing.T) {
 	for _, row := range rows {
 		suitable := slices.DeleteFunc(slices.Clone(ways), func(w way) bool { return w.traits&row.needs != row.needs })

@@ -239,6 +239,8 @@ func testInvalid(t *testing.T, h *harness) {
 // is executed or just after, in a whole round; as the last to come, who ends the phase, or
 // as whichever it happens to be. Whatever the step, nobody is let in early, and nobody
 // waits for ever.
+//
+// Guarantee of docs/guarantees.md: Barriers.
 func testLossEveryStep(t *testing.T, h *harness) {
 	others := [3]*process{h.process(), h.process(), h.process()}
 	for _, policy := range policies {

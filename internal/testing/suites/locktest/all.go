@@ -73,6 +73,8 @@ func tooMany() []string {
 // One lock that is not free keeps all of them from being taken, and leaves no
 // trace. Jobs that ask for several locks one by one, as Curator's
 // InterProcessMultiLock does, are left with a part of them.
+//
+// Guarantee of recipes/lock: Sets of locks.
 func testAllOrNone(t *testing.T, h *harness) {
 	other := h.NewClient(client.Config{})
 	holder := h.acquire(lock.New(other, "b"))
@@ -122,6 +124,8 @@ func testAllLost(t *testing.T, h *harness) {
 // waits for ever, as nobody stands before another in one queue and behind him in
 // the next; Curator's semaphore and multi-lock, which take one after the other,
 // stand still here.
+//
+// Guarantee of recipes/lock: Sets of locks.
 func testAllRandom(t *testing.T, h *harness) {
 	const clients, locks = 4, 5
 	rounds := testrun.Size(240, 240, 100_000) / (2 * clients)

@@ -31,6 +31,7 @@ func (h *harness) increment(ctx context.Context, c *client.Client) error {
 	return err
 }
 
+// Guarantee of docs/guarantees.md: One holder.
 func testExclusionOfClients(t *testing.T, h *harness) {
 	const clients, rounds = 5, 6
 	var w conformance.Exclusion

@@ -144,6 +144,8 @@ func testGuarded(t *testing.T, h *harness) {
 // A holder that does not learn of its loss, as if it were suspended, is stopped
 // by the token: in the store by the guard, elsewhere by a gate. What it writes
 // without either gets through, which is what tokens are for.
+//
+// Guarantee of docs/guarantees.md: Fencing.
 func testStaleHolder(t *testing.T, h *harness) {
 	other := h.NewClient(client.Config{})
 	s := h.NewSession(other)

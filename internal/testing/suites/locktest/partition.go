@@ -63,6 +63,8 @@ func (c *abyssConn) Close() error {
 // stops by itself, before the server gives the lock to the next one. (Consul
 // 18271: the holder is told minutes later. etcd's own client counts from the
 // arrival of a renewal, and looks once a second: up to a second too late.)
+//
+// Guarantee of client: Notice of a loss.
 func testBlackhole(t *testing.T, h *harness) {
 	const ttl = 3 * time.Second
 	a := &abyss{opened: make(chan struct{})}

@@ -108,6 +108,8 @@ func (w *rwWitness) out(readers, writers int) {
 }
 
 // Many clients read, write, downgrade and upgrade at random.
+//
+// Guarantee of recipes/lock: Writers and permits.
 func testRWExclusion(t *testing.T, h *harness) {
 	const goroutines, rounds = 12, 12
 	var w rwWitness

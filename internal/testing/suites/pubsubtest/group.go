@@ -195,6 +195,8 @@ func testGroupShares(t *testing.T, h *harness) {
 }
 
 // testGroupRetries: a failure is tried again before the next message of its key.
+//
+// Guarantee of docs/guarantees.md: Message keys.
 func testGroupRetries(t *testing.T, h *harness) {
 	const n, keys = 30, 3
 	h.keyed(h.topic(h.Client, "a"), n, keys)

@@ -61,6 +61,8 @@ func (r *replay) redrive() {
 func (r *replay) seek(to pubsub.Start) { require.NoError(r.h.T, r.group.Seek(r.h.Ctx, to)) }
 
 // testReplayOfCopies: a replay has a redriven message once, at the first of its offsets that the replay includes.
+//
+// Guarantee of recipes/pubsub: Replay.
 func testReplayOfCopies(t *testing.T, h *harness) {
 	r := newReplay(h)
 	r.redrive()
@@ -76,6 +78,8 @@ func testReplayOfCopies(t *testing.T, h *harness) {
 }
 
 // testRedriveAfterAReplay: a dead letter is delivered unless a replay has included its message since it failed.
+//
+// Guarantee of recipes/pubsub: Replay.
 func testRedriveAfterAReplay(t *testing.T, h *harness) {
 	r := newReplay(h)
 	r.seek(pubsub.Earliest())

@@ -14,6 +14,8 @@ import (
 )
 
 // 4,096 messages pass a snoozed one, and the next owner repeats none of them.
+//
+// Guarantee of recipes/pubsub: Postponed messages.
 func testGroupPassesPostponed(t *testing.T, h *harness) {
 	const others = 4096
 	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
@@ -43,6 +45,8 @@ func testGroupPassesPostponed(t *testing.T, h *harness) {
 }
 
 // One slot takes a partition in the order of its offsets, whatever the keys are.
+//
+// Guarantee of recipes/pubsub: Offset order.
 func testGroupOffsetOrder(t *testing.T, h *harness) {
 	const messages = 600
 	for _, keys := range []int{0, 3, messages} {

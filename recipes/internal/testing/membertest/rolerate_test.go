@@ -89,6 +89,7 @@ func (r *roleRig) hasWritten(prefix string) bool {
 	return false
 }
 
+// Guarantee of recipes/rate: Turns.
 func TestRoleOfTheManualCoversClaimsOfARate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRoleRig(t)

@@ -110,10 +110,14 @@ func failStep(_ *rig, paused pausedRelay) *process {
 	return paused.process
 }
 
+// Guarantee of recipes/outbox: Relayed once.
+// Guarantee of docs/guarantees.md: Outbox.
 func TestEachStepFails(t *testing.T) { atEachPoint(t, "before", failStep) }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestEachStepLosesItsResponse(t *testing.T) { atEachPoint(t, "after", failStep) }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestARelayIsReplacedAtEachStep(t *testing.T) {
 	atEachPoint(t, "before", func(r *rig, paused pausedRelay) *process {
 		paused.kill()
@@ -121,6 +125,7 @@ func TestARelayIsReplacedAtEachStep(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestAPausedRelayResumesAfterAnotherHasDrainedTheTable(t *testing.T) {
 	atEachPoint(t, "before", func(r *rig, paused pausedRelay) *process {
 		other := r.start(nil)
@@ -132,6 +137,8 @@ func TestAPausedRelayResumesAfterAnotherHasDrainedTheTable(t *testing.T) {
 }
 
 // The rows of the other relay's commit are still in the table.
+//
+// Guarantee of recipes/outbox: Relayed once.
 func TestAPausedRelayResumesAfterAnotherHasCommittedAndDied(t *testing.T) {
 	atEachPoint(t, "before", func(r *rig, paused pausedRelay) *process {
 		r.add("f") // so that the other relay has a row at every point

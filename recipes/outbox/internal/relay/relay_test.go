@@ -13,6 +13,7 @@ import (
 
 var damaged = []byte("\x01not JSON")
 
+// Guarantee of recipes/outbox: Order.
 func TestTwoRelaysRunAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		slow := func(string) error {
@@ -33,6 +34,7 @@ func TestTwoRelaysRunAtOnce(t *testing.T) {
 	})
 }
 
+// Guarantee of docs/guarantees.md: Outbox.
 func TestLaterRowsPassARefusedRow(t *testing.T) {
 	const requestBytesMax = 16 << 10
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -52,6 +54,7 @@ func TestLaterRowsPassARefusedRow(t *testing.T) {
 	}, func(conf *server.Config) { conf.MaxRequestBytes = requestBytesMax })
 }
 
+// Guarantee of recipes/outbox: Order.
 func TestNoRowPassesOneOfALaterFormat(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.add("a")
@@ -67,6 +70,7 @@ func TestNoRowPassesOneOfALaterFormat(t *testing.T) {
 	})
 }
 
+// Guarantee of recipes/outbox: Relayed once.
 func TestARowThatSurvivesItsDeletionIsNotRepeated(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.table.keepRows.Store(true)
@@ -80,6 +84,7 @@ func TestARowThatSurvivesItsDeletionIsNotRepeated(t *testing.T) {
 	})
 }
 
+// Guarantee of docs/guarantees.md: Outbox.
 func TestADuplicateIsDroppedAndLogged(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		duplicate := r.addTwice("a")

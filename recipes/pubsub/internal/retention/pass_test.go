@@ -262,6 +262,8 @@ var simCases = []simCase{
 
 // A topic keeps no less than its limits, and no more than a tenth and a pass beyond
 // them, from seconds to a year and whatever one host's clock says.
+//
+// Guarantee of recipes/pubsub: Retention and balance.
 func TestRetentionOverAYear(t *testing.T) {
 	t.Parallel()
 	for _, c := range simCases {

@@ -10,6 +10,8 @@ import (
 )
 
 // A job that kills its workers is buried, and the jobs that were claimed with it are not.
+//
+// Guarantee of recipes/queue: Crashes of workers.
 func TestOnlyTheCrashingJobIsBuried(t *testing.T) {
 	for _, limit := range []int{1, 2, 5} {
 		for _, packed := range []bool{false, true} {

@@ -30,6 +30,8 @@ func TestEndCarriesEarlierFailures(t *testing.T) {
 }
 
 // Expired jobs need no slot, and are counted once although every write is executed twice.
+//
+// Guarantee of recipes/queue: Expired jobs.
 func TestExpiredJobsAreCountedOnce(t *testing.T) {
 	const items = 150
 	st, s := manyJobs(items, func(i int, it *schema.Item) {

@@ -205,6 +205,8 @@ var (
 
 // In fleets of 1 to 50 workers no job waits beside a free slot, every job ends, none
 // starves, and keys and memory return to what they were.
+//
+// Guarantee of recipes/queue: Free slots.
 func TestLiveness(t *testing.T) {
 	t.Parallel()
 	require.LessOrEqual(t, *livenessFirst, *livenessLast, "-liveness.first is beyond -liveness.last, so no seed would run")

@@ -324,6 +324,8 @@ const fullSeeds = 1000
 // modelSeeds returns how many seeds of the model are run.
 func modelSeeds() int { return testrun.Size(4, 20, fullSeeds) }
 
+// Guarantee of recipes/queue: Resharding.
+// Guarantee of recipes/queue: Crashes of workers.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	if *replay != 0 {

@@ -11,6 +11,8 @@ import (
 
 // After two reshardings only the groups with older jobs wait, and they continue soon after those have ended. The world
 // checks the order, and that no job waits beside a free slot.
+//
+// Guarantee of recipes/queue: Resharding.
 func TestReshardHoldsOnlyGroupsWithOldJobs(t *testing.T) {
 	w := newWorld(1, 2, Config{})
 	for range 3 {

@@ -31,6 +31,8 @@ func requireFence(t *testing.T, j Job, wantFenced, wantEnded bool) {
 
 // A packed job's transaction is resent and refused, and its first copy arrives before the fence. The job has then
 // committed, and its chunk keeps its claim and its finished jobs.
+//
+// Guarantee of docs/guarantees.md: Jobs.
 func TestLateTxBeforeItsFence(t *testing.T) {
 	for _, read := range []bool{true, false} {
 		st, s := manyJobs(1, pairs(1))
@@ -56,6 +58,8 @@ func TestLateTxBeforeItsFence(t *testing.T) {
 }
 
 // Other transactions wait for the fence, since the late copy would fail their guards. After it, that copy does nothing.
+//
+// Guarantee of docs/guarantees.md: Jobs.
 func TestLateTxAfterItsFence(t *testing.T) {
 	st, s := manyJobs(1, pairs(1))
 	jobs := startAll(st, s, 1)

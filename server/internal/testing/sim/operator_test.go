@@ -10,6 +10,9 @@ import (
 )
 
 // TestMistakes runs clusters whose operator empties, rolls back, restores, forces, adds, removes and replaces members. It takes TestSeeds' flags.
+//
+// Guarantee of server: Different histories.
+// Guarantee of server: Early starts.
 func TestMistakes(t *testing.T) {
 	first, count := seedRange()
 	var sum Counts

@@ -64,6 +64,13 @@ func mutantNamed(t *testing.T, name string) Mutant {
 
 // TestSeeds runs clusters under faults. One in a hundred runs twice, to see that a seed decides everything.
 // It goes on after a seed that fails; -v prints each failure at once.
+//
+// Guarantee of docs/guarantees.md: Durability.
+// Guarantee of docs/guarantees.md: Order of writes.
+// Guarantee of docs/guarantees.md: Reads.
+// Guarantee of docs/guarantees.md: Watches.
+// Guarantee of docs/guarantees.md: Leases.
+// Guarantee of client: Slow members.
 func TestSeeds(t *testing.T) {
 	first, count := seedRange()
 	var sum Counts
