@@ -8,7 +8,7 @@ import (
 )
 
 // pathHeader repeats a request's path from /v1/ on, percent-encoded, and optionally its query. Proxies normalize paths, which
-// can turn one name into another, but leave headers alone. It is not a parameter, because agents up to 0.5.0 would refuse that.
+// can turn one name into another, but leave headers alone.
 const pathHeader = "Latchkey-Path"
 
 // checkPath refuses a request that has another route or name than its caller sent. The header is optional.

@@ -177,14 +177,12 @@ func (r *request) immediate() bool { return r.query.Has("wait") && r.duration("w
 // finishes with its receipt.
 func (r *request) releasesOnClose() bool { return r.is("release", "close") }
 
-// mayBlock reports whether the caller has asked to keep its work while it does not read. That is a header, because agents
-// up to 0.4.0 refuse an unknown parameter.
+// mayBlock reports whether the caller has asked to keep its work while it does not read.
 func (r *request) mayBlock() bool {
 	return strings.EqualFold(r.Header.Get("Latchkey-May-Block"), "true")
 }
 
 // mayBeHandler reports whether the caller may work for the handler of a job or message, which it may unless it denies it.
-// That is a header, because older agents refuse an unknown parameter.
 func (r *request) mayBeHandler() bool {
 	return !strings.EqualFold(r.Header.Get("Latchkey-Handler"), "false")
 }

@@ -96,7 +96,7 @@ func (a *Agent) release(r *request) error { return a.finish(r, verdict{event: ev
 
 func (a *Agent) complete(r *request) error {
 	v := verdict{event: eventCompleted}
-	if r.query.Has("result") { // a parameter, because agents up to 0.7.0 would ignore a body alone
+	if r.query.Has("result") {
 		if !json.Valid(r.body) || !utf8.Valid(r.body) {
 			return errInvalid.errorf("with result=body, the body %.200q must be JSON in UTF-8", r.body)
 		}

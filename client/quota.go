@@ -115,7 +115,7 @@ func unimplemented(err error) *Error {
 // explainNoQuotas replaces gRPC's text for an unknown service.
 func explainNoQuotas(err error) error {
 	if e := unimplemented(err); e != nil {
-		e.Message = "quotas need Latchkey 0.5.0 or later on all members; this endpoint is etcd, etcd's proxy, or a member that is not upgraded yet"
+		e.Message = "quotas need a Latchkey member; this endpoint is etcd or etcd's proxy"
 	}
 	return err
 }

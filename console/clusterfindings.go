@@ -39,7 +39,7 @@ func (r *report) addCluster(c clusterPage) {
 		return
 	}
 	if slices.ContainsFunc(c.Members, func(m memberRow) bool { return m.Err == nil && m.Status.LatchkeyVersion == "" }) {
-		r.add(note, runbookNotSeen, subject{"Backups and certificates", link("cluster")}, "are not checked on etcd, before Latchkey 0.3.0, or through a gRPC proxy")
+		r.add(note, runbookNotSeen, subject{"Backups and certificates", link("cluster")}, "are not checked on etcd, or through a gRPC proxy")
 	}
 	r.addStorage(c.Cluster)
 	r.addQuotas(c)

@@ -338,8 +338,6 @@ func TestSoleMemberWithCorruptCheckpointServesOn(t *testing.T) {
 	})
 }
 
-// Earlier releases send their checkpoint unverified.
-//
 // Guarantee of server: Corrupt checkpoint.
 func TestReceiverDiscardsABadTransfer(t *testing.T) {
 	t.Parallel()
@@ -384,7 +382,7 @@ func TestAlarmsThatNoComparisonCanClear(t *testing.T) {
 		require.NoError(t, putOn(ctx, m, "k", "v"))
 		raise(0)
 		raise(m.ID())
-		raise(0xdead) // reported just after its removal, or restored by an earlier release
+		raise(0xdead) // reported just after its removal, or left in a restored store
 		until(ctx, t, "only the cluster's alarm was left", func() bool { return len(m.alarms.List()) == 1 })
 		require.ErrorIs(t, putOn(ctx, m, "k", "v"), state.ErrCorrupt)
 

@@ -278,7 +278,7 @@ func TestUpgradedClusterGetsAnIdentity(t *testing.T) {
 		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.MaxClusterVersion = 2 }))
 		for i := range 3 {
 			c.Stop(i)
-			require.NoError(t, os.Remove(filepath.Join(c.Config(i).DataDir, "member", "identity")), "as 0.2.0 leaves it")
+			require.NoError(t, os.Remove(filepath.Join(c.Config(i).DataDir, "member", "identity")), "a data directory may have no identity")
 		}
 		startTogether(t, c, 0, 1, 2)
 		require.Empty(t, identityOf(t, c, 0))

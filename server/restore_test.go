@@ -285,7 +285,7 @@ func TestRecoveriesShowNoLowerTerm(t *testing.T) {
 	}
 }
 
-// The manual's way to stay above the tokens of a store that 0.3.0 has restored.
+// The manual's way to stay above the tokens of a store whose revisions count microseconds.
 func TestRestoreIntoMicroseconds(t *testing.T) {
 	t.Parallel()
 	server.VirtualUnlessTagged(t, func(t *testing.T) {

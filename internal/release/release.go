@@ -43,7 +43,7 @@ func parse(table string) (all []Release) {
 }
 
 // Version is the version of this build: its tag without the "v", or else Current's, with the commit if the go command
-// recorded one, as in "0.3.0+29655fe00000".
+// recorded one, as in "X.Y.Z+29655fe00000".
 var Version = versionOf(debug.ReadBuildInfo())
 
 const module = "github.com/latchkey-go/latchkey"

@@ -136,7 +136,7 @@ func TestMissedCrons(t *testing.T) {
 		entry("rare", "@every 24h", year, 12*time.Hour),
 		entry("new schedule", "@every 1m", time.Minute, time.Hour),
 		entry("removed", "@every 1m", year, 25*time.Hour),
-		entry("earlier release", "", year, time.Hour),
+		entry("no stored schedule", "", year, time.Hour),
 	}, now)))
 }
 

@@ -108,8 +108,8 @@ type record struct {
 	Trip   *trip   `json:"trip,omitempty"`   // the end of the phase before; nil if it was broken or reset
 	Acting *acting `json:"acting,omitempty"` // the phase is complete, and its action runs
 	Broken *broken `json:"broken,omitempty"` // the phase will never be complete
-	// Abandoned has the latest phases that ended without being complete, in order. Release 0.2.0 and older drop it when
-	// they write the record.
+	// Abandoned has the latest phases that ended without being complete, in order. It may be absent although
+	// there were such phases.
 	Abandoned []uint64 `json:"abandoned,omitempty"`
 
 	created client.Revision // of the key: a record that was deleted and made again is another barrier
@@ -154,7 +154,7 @@ type trip struct {
 	// At is the revision at which all members were seen to have arrived.
 	At      client.Revision `json:"at"`
 	Members []tripMember    `json:"members,omitempty"` // in the order in which they arrived
-	// Departed is view.departed at that revision, if terms.shrinksOnExit. Release 0.4.0 and older omit it.
+	// Departed is view.departed at that revision, if terms.shrinksOnExit. It may be absent even then.
 	Departed int64 `json:"departed,omitempty"`
 }
 

@@ -131,7 +131,7 @@ func TestOutcomeOfEarlierPhases(t *testing.T) {
 		}
 		require.Equal(t, want, v.rec.outcome(phase), phase)
 	}
-	require.Equal(t, abandoned, (&record{Phase: 4}).outcome(3), "as release 0.2.0 writes it")
+	require.Equal(t, abandoned, (&record{Phase: 4}).outcome(3), "a record without the list of abandoned phases")
 }
 
 func TestRecord(t *testing.T) {

@@ -278,7 +278,7 @@ func TestHoldOfACrashedRetryLapses(t *testing.T) {
 		status := must(r.set.Status(r.ctx, "a"))
 		require.Zero(t, status.Ended)
 		require.True(t, status.Sealed)
-		stored := r.storedHeader() // 0.7.0 ends no batch that is stored as unsealed
+		stored := r.storedHeader() // a hold is stored as "not sealed"
 		require.JSONEq(t, "false", string(stored["sealed"]))
 		require.JSONEq(t, "true", string(stored["retryable"]))
 		require.ErrorIs(t, r.create("a", "data of a"), batch.ErrExists)

@@ -20,8 +20,8 @@ func TestRecoveredSince(t *testing.T) {
 		"many writes after a recovery":       {3e12, 4e12, 3e9 + 900, false},
 		"many elections after a recovery":    {3e12, 3e12 + 9e5, 3e9 + 1e6, false},
 		"second recovery, a minute later":    {3e12, 3e12 + 6e6, 3e9 + 6000, true},
-		"writes after a recovery by 0.3.0":   {18e14, 18e14 + 9e8, 7, false},
-		"second recovery by 0.3.0":           {18e14, 18e14 + 36e8, 7, true},
+		"writes after a microsecond jump":    {18e14, 18e14 + 9e8, 7, false},
+		"second microsecond jump":            {18e14, 18e14 + 36e8, 7, true},
 		"recovery of a store that it raised": {18e14, 18e14 + 36e8, 3e9, true},
 	} {
 		got, err := recoveredSince(c.written, c.now, func() (uint64, error) { return c.term, nil })

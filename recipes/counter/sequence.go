@@ -109,7 +109,7 @@ func (s *Sequence) start(tx *client.Tx, stored number) (int64, error) {
 		return 0, err
 	}
 	last := max(stored.value, s.end)
-	// This shows a recovery also if the key is missing, or an older client has written it since.
+	// This shows a recovery also if the key is missing, or was written since without a jump.
 	lostOwnBlock := stored.value < s.end && s.epoch != c.Epoch() && now >= restoreclock.FirstClockRevision
 	if recovered || lostOwnBlock {
 		return jump(last, stored.rev, now)

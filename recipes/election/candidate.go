@@ -54,7 +54,7 @@ type succession struct {
 	To   string      `json:"to"`   // the last part of the candidate's key
 	Term fence.Token `json:"term"` // so that a later candidacy of the same session is not meant
 	// Preemptible says that HandOver did not choose the successor, so it can be preempted, except by the candidate
-	// Former: the leader that stepped down for it. Versions before 0.3.0 ignore both fields.
+	// Former: the leader that stepped down for it.
 	Preemptible bool   `json:"preemptible,omitempty"`
 	Former      string `json:"former,omitempty"`
 }

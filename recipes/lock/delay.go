@@ -39,7 +39,7 @@ type markRecord struct {
 	Owner  string         `json:"owner,omitempty"`  // only if it is an identity
 	Digest string         `json:"digest,omitempty"` // of an owner that was truncated
 	Lease  client.LeaseID `json:"lease"`            // of the holder's session
-	// Process is the holder's ProcessID, if it has an Owner. Versions before 0.3.0 omit it.
+	// Process is the holder's ProcessID, if it has an Owner. It may be absent even then.
 	Process string `json:"process,omitempty"`
 }
 

@@ -131,7 +131,7 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 	if m.Damaged != nil {
 		m.Offset = g.keys().DeadOffset(kv.Key)
 	}
-	if m.Key != "" { // letters of releases before 0.3.0 have no partition
+	if m.Key != "" { // a stored letter may lack its partition
 		m.Partition = g.topic.handle.Last().PartitionOf(m.Key)
 	}
 	out := &DeadLetter[T]{Error: l.Error, At: time.UnixMilli(l.At), key: kv.Key, created: kv.CreateRevision}

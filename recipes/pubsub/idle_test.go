@@ -262,7 +262,7 @@ func TestRoundsKeepWhatIsWithinTheLimits(t *testing.T) {
 	})
 }
 
-// Earlier releases write only one of the keys of the age guard, or neither.
+// A stored topic may have only one of the keys of the age guard, or neither.
 func TestMessagesThatWereNotTimedExpireAfterAFullAge(t *testing.T) {
 	for _, missing := range [][]string{{"timed"}, {"timed", "fresh"}} {
 		inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {

@@ -80,8 +80,7 @@ type Msg[T any] struct {
 // UID returns a name that no other message has, in any topic or cluster. Use it as the idempotency key of effects outside
 // [Msg.Tx]. Unlike the offset, it is the same after a redrive, and is not used again after a restore.
 //
-// It is empty in a dead letter that was stored without one; see
-// https://github.com/latchkey-go/latchkey/blob/main/CHANGELOG.md.
+// It is empty in a dead letter that was stored without one.
 func (m *Msg[T]) UID() string { return m.uid.String() }
 
 // NewMsg returns a message for a unit test of a handler, which needs no server. Its

@@ -66,7 +66,7 @@ func (o *options) retentionWarning() string {
 
 // warnOfUncountedOverhead logs, once, that a topic's byte limit counts only the values of its records.
 func warnOfUncountedOverhead(h *store.Handle) {
-	const warning = "topic's MaxBytes was set before 0.5.0 and omits about 330 bytes of overhead for each record, " +
+	const warning = "topic's stored MaxBytes omits about 330 bytes of overhead for each record, " +
 		"so small messages can fill the store; to count it, which may delete messages, " +
 		"remove the byte limit and set it again with SetRetention or latchkey topic trim"
 	s := h.Settings()

@@ -124,7 +124,7 @@ func TestMessageBehindAWaitingOneWritesTheCursorOnce(t *testing.T) {
 					time.Sleep(time.Second)
 					cursor, writes := r.cursor()
 					require.EqualValues(r, n, writes-before)
-					require.Len(r, cursor.Acked, n, "earlier releases skip only the offsets that are listed")
+					require.Len(r, cursor.Acked, n, "the next owner skips only the offsets that are listed")
 					require.GreaterOrEqual(r, cursor.Succeeded, published)
 				}
 				waiting, _ := r.cursor()

@@ -38,7 +38,7 @@ func (q *core) Wait(ctx context.Context, id ID) (res Result, err error) {
 	case err != nil:
 		return Result{}, fmt.Errorf("wait for job %s: %w", id, err)
 	case res.Expired:
-		res.Dead = false // it is stored for earlier releases; there is no dead letter
+		res.Dead = false // it is stored as true, but there is no dead letter
 		return res, fmt.Errorf("job %s: %w: %s", id, ErrNotFound, res.Error)
 	case res.Dead:
 		return res, fmt.Errorf("job %s: %w: %s", id, ErrDead, res.Error)

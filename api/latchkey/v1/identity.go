@@ -4,6 +4,6 @@ package latchkeyv1
 // value that is drawn when a cluster is founded, restored or forced, and never changes otherwise. etcd's cluster id is a
 // hash of flags, so different clusters can share it; they do not share an identity.
 //
-// The key is absent on etcd, behind a proxy that drops metadata, on releases before 0.3.0, and in a cluster of such a
-// release until all its members are upgraded. Absence says nothing about the cluster. Treat the value as opaque.
+// The key is absent on etcd, behind a proxy that drops metadata, and in a cluster that has no identity yet. Absence
+// says nothing about the cluster. Treat the value as opaque.
 const ClusterIdentity = "latchkey-cluster-identity"

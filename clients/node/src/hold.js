@@ -204,7 +204,7 @@ export class Holding {
   }
 
   /**
-   * Fails the attempt if a job's result or copy is refused, as by an older agent. The worker then continues.
+   * Fails the attempt if a job's result or copy is refused. The worker then continues.
    * @param {import("./http.js").Request} request
    */
   async #sendOrFail(request) {

@@ -18,7 +18,7 @@ const ID_START = /^[0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}/;
  */
 
 /**
- * Returns only the parameters that differ from their defaults, because an older agent refuses those that it lacks.
+ * Returns only the parameters that differ from their defaults.
  * @param {Omit<import("../index.js").EnqueueOptions, keyof import("../index.js").AddOptions>} options
  */
 export function jobParams({ delay, at, group, priority, key, until, replace, attempts, keepResult, maxLength, ...rest }) {

@@ -395,7 +395,7 @@ class Delivery(Item, Holding):
         self._finish("complete", self._completion.params(), self._completion.result)
 
     def _send(self, request: Request) -> None:
-        """Fails the attempt if a result or a copy is refused, as by an older agent. The worker then continues."""
+        """Fails the attempt if a result or a copy is refused. The worker then continues."""
         try:
             super()._send(request)
         except Refused as error:

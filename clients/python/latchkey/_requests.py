@@ -43,7 +43,7 @@ def enqueue(
     key: str | None, until: Until | None, replace: bool, attempts: float | None, keep_result: float | None,
     max_length: int | None, headers: Mapping[str, str] | None,
 ) -> Request:
-    """Sends only the parameters that differ from their defaults, because an older agent refuses those that it lacks."""
+    """Sends only the parameters that differ from their defaults."""
     if isinstance(keep_result, bool):
         raise TypeError(f"keep_result={keep_result!r} must be a number of seconds, such as 3600")
     return Request("enqueue", queue, {

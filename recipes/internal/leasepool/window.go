@@ -102,7 +102,7 @@ func (w Windows) Holder(ctx context.Context, key string) (client.KV, error) {
 }
 
 // Expire deletes the keys of a lease if its deadline has passed, and reports whether they are gone. A key without a lease,
-// or with one that a release before 0.4.0 has granted, has no deadline. Its errors never match [client.ErrUncertain].
+// or with one whose deadline is not stored, has no deadline. Its errors never match [client.ErrUncertain].
 func (w Windows) Expire(ctx context.Context, id client.LeaseID) (gone bool, _ error) {
 	if id == 0 {
 		return false, nil

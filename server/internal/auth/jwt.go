@@ -40,7 +40,7 @@ func (s *signer) identity() string {
 	return strconv.FormatUint(s.incarnation(), 16)
 }
 
-// claims is what a token says. All of it is required but Cluster and Identity, which etcd and releases before 0.4.0 do not know.
+// claims is what a token says. All of it is required but Cluster and Identity, which etcd's tokens lack.
 type claims struct {
 	Username string  `json:"username"`
 	Revision float64 `json:"revision"`

@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// quotasKey is in the cluster bucket, where etcd and builds that know no quotas keep the row and ignore it.
+// quotasKey is in the cluster bucket, where etcd keeps the row and ignores it.
 var quotasKey = []byte("latchkeyQuotas")
 
 // quota is the stored part of a state.Quota. A prefix need not be text.

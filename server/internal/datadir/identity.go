@@ -14,7 +14,7 @@ import (
 const identityFormat = 1
 
 // identityFile is the file in a member directory with its identity.Record, as a checked JSON object. A member that has
-// no identity yet, or was written by a release before 0.3.0, has none.
+// no identity yet has none, even if it has data.
 func identityFile(memberDir string) string { return filepath.Join(memberDir, "identity") }
 
 func readIdentity(l layout) (r identity.Record, err error) {

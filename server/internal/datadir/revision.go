@@ -33,7 +33,7 @@ type revisionClock struct {
 var (
 	// standardClock stays below restoreclock.FirstMicrosecondRevision until 2057.
 	standardClock = revisionClock{epoch: clockEpoch, unit: restoreclock.RevisionUnit, bump: 1}
-	// microsecondClock is that of 0.3.0. Revisions cannot go down, so its stores keep it.
+	// microsecondClock is that of a store whose revisions count microseconds. They cannot go down, so the store keeps it.
 	microsecondClock = revisionClock{epoch: time.Unix(0, 0), unit: time.Microsecond, bump: 100_000}
 )
 

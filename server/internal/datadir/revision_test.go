@@ -26,7 +26,7 @@ func TestNextRevision(t *testing.T) {
 		"never restored":     {500, newYear2027, clock2027},
 		"restored before":    {clock2027 - 5, newYear2027, clock2027},
 		"ahead of the clock": {clock2027 + 5, newYear2027, clock2027 + 5 + DefaultBumpRevision},
-		"restored by 0.3.0":  {micro - 5, newYear2027, micro},
+		"in microseconds":    {micro - 5, newYear2027, micro},
 		"clock not set":      {500, unsetClock, 500 + DefaultBumpRevision},
 	} {
 		require.Equal(t, c.want, NextRevision(c.revision, c.now), name)

@@ -101,7 +101,7 @@ func (c *Checker) Run(ctx context.Context) {
 }
 
 // comparing reports whether this member compares the members. One with a corrupt checkpoint takes no part in any
-// comparison, so that no leader, of any release, finds that all agree and clears its alarm.
+// comparison, so that no leader finds that all agree and clears its alarm.
 func (c *Checker) comparing() bool { return c.cfg.Node.Leading() && c.cfg.Damage() == nil }
 
 // orphaned reports whether no comparison will ever clear a CORRUPT alarm: it names a former member, or an intact one

@@ -106,7 +106,7 @@ func (s *Quotas) confirmVersion(ctx context.Context) error {
 	}
 	if v := s.backend.ClusterVersion(); v < int(state.ClusterVersion5) {
 		return status.Errorf(codes.FailedPrecondition, "latchkey: quotas need cluster version %d, and the cluster is at version %d: "+
-			"upgrade all members to 0.5.0 or later, and run them without --max-cluster-version", state.ClusterVersion5, v)
+			"run all members without --max-cluster-version", state.ClusterVersion5, v)
 	}
 	return nil
 }

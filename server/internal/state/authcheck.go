@@ -74,7 +74,7 @@ func (a *Auth) checkRange(c Caller, s span, write bool) error {
 	switch {
 	case c.AuthRevision == 0:
 		return ErrUserEmpty
-	case c.AuthRevision < a.revision && !a.replicatesSince(): // as earlier releases apply it; afterwards see checkLogin
+	case c.AuthRevision < a.revision && !a.replicatesSince(): // below ClusterVersion4; afterwards see checkLogin
 		return ErrAuthOldRevision
 	}
 	u := a.User(c.User)

@@ -18,7 +18,7 @@ import (
 type ClusterVersion uint32
 
 const (
-	// ClusterVersion1 is the version of every new cluster, and the only one of builds that do not negotiate.
+	// ClusterVersion1 is the version of every new cluster.
 	ClusterVersion1 ClusterVersion = 1
 	// ClusterVersion2 adds KindClusterVersion, Command.Reserve and commands above 16 MiB.
 	ClusterVersion2 ClusterVersion = 2

@@ -10,8 +10,8 @@ import (
 // Identify is the request that gives a cluster its identity. The machine ignores it; each member stores the value when
 // it applies the entry (package identity).
 //
-// Its kind is KindMember, with no member id. Releases before 0.3.0 apply that as a change to an unknown member, which
-// does nothing, so a new cluster can have an identity before the versions of all its members are known.
+// Its kind is KindMember, with no member id. That is valid at ClusterVersion1, so a new cluster can have an identity before
+// the versions of all its members are known.
 type Identify uint64
 
 // Advance is the revision from which a restored cluster continues.

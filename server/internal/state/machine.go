@@ -26,7 +26,7 @@ const (
 	// that stays of it once it is superseded. liveKeyBytes is the nominal cost that the quota charges for a live key.
 	versionBytes   = 112 // with its details
 	eventSlotBytes = 16
-	pastBytes      = 24 // 4 more than it takes: earlier releases count this much
+	pastBytes      = 24 // 4 more than it takes, but all members must count the same
 	liveKeyBytes   = 256
 )
 

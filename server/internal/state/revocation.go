@@ -60,7 +60,7 @@ func (m *Machine) replicateSince() {
 }
 
 // UserSince sets the revision from which a user's logins are valid. Below ClusterVersion4 it is ignored: the row may have
-// come through etcd or an earlier release, which change passwords without updating it.
+// come through etcd or a cluster of a lower version, which change passwords without updating it.
 func (l *Loader) UserSince(user string, revision uint64) { l.m.auth.state.since.Set(user, revision) }
 
 // finishSince gives the loaded revision to each user whose since is not known.

@@ -55,7 +55,7 @@ func TestWhatRevokesALogin(t *testing.T) {
 	for name, c := range map[string]struct {
 		changes  []string
 		revoked  bool
-		at3, at4 []error // the results of Apply; those at version 3 are what 0.3.0 returns
+		at3, at4 []error // the results of Apply at the cluster versions 3 and 4
 	}{
 		"changes to others":  {[]string{"user new", "password other", "leave other", "role r"}, false, []error{old, nil, nil}, []error{nil, nil, nil}},
 		"another role":       {[]string{"role r", "give admin r"}, false, []error{old, nil, nil}, []error{nil, nil, nil}},

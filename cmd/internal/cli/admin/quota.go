@@ -20,7 +20,7 @@ func newQuotaCommand(a *app) *cobra.Command {
 		Use:   "quota",
 		Short: "limit the data below a prefix",
 		Long: `A quota keeps the keys with one prefix from filling the store. Usage is the keys and their current values, plus
-256 bytes for each key. These commands need root, and Latchkey 0.5.0 or later on all members. They fail on etcd.`,
+256 bytes for each key. These commands need root, and cluster version 5 or later. They fail on etcd.`,
 		Example: "  latchkey quota set shop/ 64MiB\n  latchkey quota list --output=table\n  latchkey quota remove shop/",
 		RunE:    cmdutil.RunGroup,
 	}

@@ -17,8 +17,8 @@ func newVersionCommand(a *app) *cobra.Command {
 		Use:   "version",
 		Short: "print the version of this program, and of members",
 		Long: `Print this program's version, and the highest cluster version that it supports.
-With --cluster or --endpoints, also print each member's version and the cluster version. etcd and Latchkey before 0.3.0
-report neither. Without these flags after the command, no member is asked.`,
+With --cluster or --endpoints, also print each member's version and the cluster version. etcd reports neither.
+Without these flags after the command, no member is asked.`,
 		Example:           "  latchkey version\n  latchkey version --cluster",
 		Args:              cmdutil.Exactly(),
 		PersistentPreRunE: func(*cobra.Command, []string) error { return a.CheckGlobals() }, // no login unless members are asked

@@ -75,7 +75,7 @@ func statsAnswer(st queue.Stats) cmdutil.Answer {
 		fmt.Sprint(st.Ready), fmt.Sprint(st.Delayed), fmt.Sprint(st.Running), fmt.Sprint(st.Dead), fmt.Sprint(st.Paused),
 		fmt.Sprint(len(st.Workers)), fmt.Sprint(st.Shards),
 	}
-	// These come last and only if there are any, so that the output of earlier releases stays as it is.
+	// These come last and only if there are any, so the other lines and columns keep their positions.
 	addTrouble := func(name string, n int64) {
 		if n > 0 {
 			out[name], lines = n, fmt.Sprintf("%s%s %d\n", lines, name, n)

@@ -174,7 +174,7 @@ func (a *app) noteTrouble(group string, lag pubsub.Lag) {
 		a.Notef("group %q: messages trimmed before they were handled: %d", group, lag.Trimmed)
 	}
 	if lag.TrimmedUnknown {
-		a.Notef("group %q: a client of a full store or a release before 0.3.0 may have trimmed unhandled messages without counting them", group)
+		a.Notef("group %q: a client may have trimmed unhandled messages without counting them, as it does when the store is full", group)
 	}
 	for _, m := range lag.Members {
 		if m.Abandoned > 0 {

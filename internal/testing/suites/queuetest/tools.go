@@ -90,7 +90,7 @@ func testStats(t *testing.T, h *harness) {
 	require.Equal(t, packed+1, n)
 }
 
-// A chunk of the first release has no size in its key.
+// A stored chunk may have no size in its key.
 func testStatsOfOldChunks(t *testing.T, h *harness) {
 	q := h.open()
 	const record = "0000000000000001-0000cafe-000000000000"

@@ -71,8 +71,8 @@ func passDue(s *store.State, now time.Time, gap time.Duration, messages int64) b
 	return abs(now.UnixMilli()-h.At) >= gap.Milliseconds()
 }
 
-// passVolume returns the bytes between two passes by volume. It is zero without a byte limit, and for a limit from before
-// 0.5.0, whose consumers may rely on the time between passes.
+// passVolume returns the bytes between two passes by volume. It is zero without a byte limit, and for a limit that omits
+// the overhead, whose consumers may rely on the time between passes.
 func passVolume(s store.Settings) int64 {
 	if s.Retention.Bytes <= 0 || !s.Overhead {
 		return 0

@@ -77,7 +77,7 @@ func newAgeGuard(stored storedGuard, h history, maxAge time.Duration) *ageGuard 
 	if err != nil || timed.Age < maxAge {
 		return g
 	}
-	// An earlier release may have written the marks or the history without the timed range.
+	// The marks or the history may have been written without the timed range.
 	writtenTogether := stored.timed.ModRevision == g.modified
 	leaseExpired := g.modified == 0 && h.last().Until <= timed.Until
 	if writtenTogether || leaseExpired {

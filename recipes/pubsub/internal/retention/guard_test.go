@@ -120,12 +120,12 @@ func TestOnlyTimedRecordsExpire(t *testing.T) {
 		maxAge  time.Duration
 		expired client.Revision
 	}{
-		"no guard":                             {storedGuard{}, 9, time.Hour, 0},
-		"the lease has expired":                {noLease, 9, time.Hour, 9},
-		"the age was lowered":                  {noLease, 9, time.Minute, 9},
-		"the age was raised":                   {noLease, 9, day, 0},
-		"an earlier release wrote the history": {noLease, 12, time.Hour, 0},
-		"an earlier release wrote the marks":   {rewritten, 9, time.Hour, 0},
+		"no guard":                      {storedGuard{}, 9, time.Hour, 0},
+		"the lease has expired":         {noLease, 9, time.Hour, 9},
+		"the age was lowered":           {noLease, 9, time.Minute, 9},
+		"the age was raised":            {noLease, 9, day, 0},
+		"the history was written alone": {noLease, 12, time.Hour, 0},
+		"the marks were written alone":  {rewritten, 9, time.Hour, 0},
 	} {
 		require.Equal(t, c.expired, newAgeGuard(c.stored, historyUntil(c.newest), c.maxAge).expiredUntil(), name)
 	}

@@ -309,7 +309,7 @@ func TestChangedRetentionAppliesToWhatIsStored(t *testing.T) {
 	require.Len(t, s.records, 3)
 }
 
-// The first segment that the first release wrote may span the whole topic.
+// The first segment of a stored history may span the whole topic.
 func TestHistoryOfTheFirstRelease(t *testing.T) {
 	s := newSimTopic(limits{Age: day})
 	for range 240 {

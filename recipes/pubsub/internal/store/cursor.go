@@ -37,12 +37,12 @@ type Cursor struct {
 	TimedOutIn map[string][]string `json:"timed_out_in,omitempty"`
 	// Errors counts those messages by their last error. It has only the most common ones.
 	Errors map[string]int `json:"errors,omitempty"`
-	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when a release that has this field
-	// first wrote the cursor. Earlier releases drop it.
+	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when the cursor was first
+	// written with this field. It may be absent.
 	Succeeded int64 `json:"succeeded,omitempty"`
-	// Buried has the burials since Succeeded. Releases before 0.7.0 drop it, and count a burial as a success.
+	// Buried has the burials since Succeeded. If it is absent, Succeeded may be the time of a burial.
 	Buried Burials `json:"buried,omitzero"`
-	// Blocked means that Owner's window is at a limit, and not merely because of a backlog. Releases before 0.5.0 drop it.
+	// Blocked means that Owner's window is at a limit, and not merely because of a backlog.
 	Blocked bool `json:"blocked,omitempty"`
 	// Open means that a consumer has started and has not stopped cleanly.
 	Open bool `json:"open,omitempty"`

@@ -21,7 +21,7 @@ type History struct {
 	Deleted  string          `json:"deleted"`
 	Swept    client.Revision `json:"swept,omitempty"`
 	Segments []Segment       `json:"segments"`
-	// Overhead is what the segments' Bytes include for each record. A pass of a release before 0.5.0 drops it.
+	// Overhead is what the segments' Bytes include for each record. If it is absent, they include none.
 	Overhead int64 `json:"overhead,omitempty"`
 
 	// Clock is the latest time that is trusted, and Jump a reading that disagrees with it. Rewound is how far Clock was
@@ -71,7 +71,7 @@ func (h *History) before(ok func(Segment) bool) Segment {
 	return *h.Previous(n)
 }
 
-// Counted is written with each cut of the history by a release that counts losses.
+// Counted is written with each cut of the history whose losses are counted. It may be absent, or behind the history.
 type Counted struct {
 	Until     client.Revision `json:"until"`               // History.Trimmed.Until after that cut
 	Uncounted client.Revision `json:"uncounted,omitempty"` // see State.Uncounted
@@ -89,7 +89,7 @@ type State struct {
 	FloorMod   client.Revision
 	History    History
 	HistoryMod client.Revision // zero before the first pass
-	// Uncounted is the revision up to which an earlier release, or a pass on a full store, last trimmed without storing losses.
+	// Uncounted is the revision up to which a pass last trimmed without storing losses, as one on a full store does.
 	Uncounted client.Revision
 }
 

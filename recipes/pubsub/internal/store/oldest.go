@@ -10,7 +10,7 @@ import (
 )
 
 // Succeeded returns when a message of a group last succeeded, or the group was created or moved. It is zero if that is
-// not known, because a member before 0.4.0 has written one of the cursors.
+// not known, because one of the cursors lacks that time.
 func (p *Progress) Succeeded() time.Time {
 	var last int64
 	for _, c := range p.Cursors {

@@ -11,7 +11,7 @@ import (
 // Placement says where a group's creation, or its last Seek, has put its cursors. The group is given every message after
 // that place, so the redriven copies of the dead letters that those messages had until then are duplicates.
 type Placement struct {
-	// After is nil if a release before 0.5.0 has placed the group.
+	// After is nil if the group was placed without storing the offset.
 	After *Offset `json:"after,omitempty"`
 
 	placed client.Revision
@@ -69,7 +69,7 @@ func failedAt(m *Message) (last Offset) {
 }
 
 // buriedBy returns the latest revision at which the dead letter of a redriven message can have been written. A
-// redrive by a release before 0.5.0 sets no header, and keeps one from before the failure.
+// stored copy may lack the header, or have one from before the failure.
 func buriedBy(m *Message, failed Offset) client.Revision {
 	buried, err := strconv.ParseInt(m.Header[HeaderBuried], 10, 64)
 	if err != nil || client.Revision(buried) < failed.Revision {

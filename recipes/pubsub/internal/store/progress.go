@@ -61,7 +61,7 @@ func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
 	}
 	var mod client.Revision
 	for _, kv := range res.Results[1].Get.KVs {
-		// An earlier release deletes a durable name without its loss.
+		// A loss may be left from a deleted durable name, and is then older than the cursor.
 		if mod = kv.ModRevision; mod > kvs[0].CreateRevision && json.Unmarshal(kv.Value, &p.Loss) != nil {
 			p.Loss = Loss{Unknown: true}
 		}

@@ -146,10 +146,9 @@ func (r *recordReader) text() []byte {
 // DecodeBatch reads the messages of entries of whole commits, in the order of
 // their offsets. The entries must be of one topic, and in a reader's order.
 //
-// Before 0.4.0, each Topic value counted its messages by itself, so two records of
-// one transaction may have the same offset. The later one then gets the next
-// index, and those behind it move on as far as necessary. Such a record has one
-// message.
+// Two stored records of one transaction may have the same offset. The later one
+// then gets the next index, and those behind it move on as far as necessary. Such
+// a record has one message.
 func DecodeBatch(entries []sequence.Entry) []*Message {
 	var out []*Message
 	for _, e := range entries {

@@ -13,7 +13,7 @@ import (
 // PartitionsMax limits the partitions of a topic, because one transaction may write to all.
 const PartitionsMax = 60
 
-// Settings is a topic's configuration as it is stored. SetRetention of a release before 0.5.0 drops the optional fields.
+// Settings is a topic's configuration as it is stored. The optional fields may be absent.
 type Settings struct {
 	Partitions int       `json:"partitions"`
 	Retention  Retention `json:"retention"`
@@ -47,7 +47,7 @@ func ParseSettings(value []byte) (s Settings, _ error) {
 	return s, nil
 }
 
-// settingsOf returns the settings in their key. Before 0.5.0 only SetRetention wrote that key again, without Opened.
+// settingsOf returns the settings in their key. A key that was written again and lacks Opened comes from SetRetention.
 func settingsOf(kv client.KV) (Settings, error) {
 	s, err := ParseSettings(kv.Value)
 	if s.Opened == (Retention{}) && kv.ModRevision != kv.CreateRevision {

@@ -203,7 +203,7 @@ func (m *Merge) decode(b sequence.Batch) (messages []*store.Message) {
 func (m *Merge) deliver(b sequence.Batch) bool {
 	var previous store.Offset
 	for _, msg := range m.decode(b) {
-		// Before 0.4.0, messages of two topics could get the same offset. A start at it is known to be after the first only.
+		// Stored messages of two topics may have the same offset. A start at it is known to be after the first only.
 		tied := msg.Offset == previous
 		previous = msg.Offset
 		if order := msg.Offset.Compare(m.at.After); order < 0 || order == 0 && !tied {

@@ -14,10 +14,9 @@ import (
 // An item is the key of one job, or of a chunk into which a Producer has packed several jobs. A shard has a range of
 // items for each priority, called a lane, and a range of items that are sorted by their due times. Only lanes have chunks.
 //
-// A chunk's key includes its number of jobs, so jobs are normally counted from keys alone. The key of a legacy chunk,
-// which an earlier release wrote, lacks that number. If findOldest has happened to read a legacy chunk, the parameter
-// legacyChunkSize is that chunk's number of jobs. An exact count then reads every value, and an estimate assumes that
-// size for each key without a number.
+// A chunk's key includes its number of jobs, so jobs are normally counted from keys alone. The key of a legacy chunk
+// lacks that number. If findOldest has happened to read a legacy chunk, the parameter legacyChunkSize is that chunk's
+// number of jobs. An exact count then reads every value, and an estimate assumes that size for each key without a number.
 
 // noLegacyChunks is the legacyChunkSize if no legacy chunk was seen.
 const noLegacyChunks = 0

@@ -17,7 +17,7 @@ type oldestJobs struct {
 	// jobs has at most two jobs: the first without a due time, and the first with a due time. The keys order the jobs
 	// within each of these classes, but not across them.
 	jobs []Job
-	// legacyChunkSize is the number of jobs in a chunk of an earlier release, whose key lacks that number, if the search
+	// legacyChunkSize is the number of jobs in a chunk whose key lacks that number, if the search
 	// has read such a chunk. countReadyExactly and estimateReady need it.
 	legacyChunkSize int
 }

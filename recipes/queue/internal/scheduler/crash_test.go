@@ -100,7 +100,6 @@ func TestAnnouncedJobStartsAtOnce(t *testing.T) {
 	require.Equal(t, 1, j.Item().Crashes)
 }
 
-// A worker of 0.1.0 starts a parked job without regard to its group, so only a group's first job may be parked.
 func TestOnlyTheFirstJobOfAGroupIsParked(t *testing.T) {
 	st, s := manyJobs(2, func(_ int, it *schema.Item) { it.Group = "g" })
 	first := startAll(st, s, 2)[0].claim.Key

@@ -27,7 +27,7 @@ func (s *Shard) giveBack(c *claim) {
 	}
 	s.journal.dirty = true
 	if c.Failures == 0 && s.waitsForItsGroup(c) {
-		// It has not run, so it has caused no crash. A worker of 0.1.0 would start it out of order if it were parked.
+		// It has not run, so it has caused no crash. Only the first job of a group is parked.
 		c.Crashes, c.Note = 0, schema.Note{}
 	}
 	c.Started = c.Started || c.hasUnstoredStart()

@@ -127,7 +127,7 @@ func (p *placement) candidates(shards []*Shard, suspect bool) (out []candidate) 
 		case !st.vacant && st.token.Offered:
 			var ok bool
 			if o, ok = schema.DecodeOffer(p.offers[s.number].Value); !ok || p.offers[s.number].Mod != st.token.Mod {
-				o = schema.Offer{Lane: p.env.limits.Lanes - 1, Since: p.env.clock.now, Jobs: 1} // 0.1.0 writes no offers
+				o = schema.Offer{Lane: p.env.limits.Lanes - 1, Since: p.env.clock.now, Jobs: 1} // the token may have no offer
 			}
 		}
 		if o.Jobs > 0 && (suspect || !o.Suspect) && !hasTried(o.Tried, p.env.fleet.self) {

@@ -34,7 +34,7 @@ type Item struct {
 	Repeats   int    // calls and commits that were repeated without counting as failures
 	Hung      string // like Tried, of the workers in which a call was abandoned
 	Postponed int64  // ms since 1970: when it was first snoozed or had first failed; 0 if neither
-	// Traces has the trace headers of a chunk's jobs, by part. Older workers skip them.
+	// Traces has the trace headers of a chunk's jobs, by part.
 	Traces map[int]map[string]string
 }
 

@@ -56,8 +56,7 @@ type Note struct {
 	Hung      string // see Item.Hung
 }
 
-// noteSuffix marks an entry that has the Note of the previous entry in place of Done. It names no item, so a worker of
-// 0.1.0 drops it as a job that has ended.
+// noteSuffix marks an entry that has the Note of the previous entry in place of Done. It names no item.
 const noteSuffix = "#"
 
 func (n Note) encode() string {
@@ -65,10 +64,10 @@ func (n Note) encode() string {
 	b = appendString(appendString(b, n.LastError), n.Tried)
 	extended := n.Repeats > 0 || n.Hung != ""
 	if n.History != "" || extended {
-		b = appendString(b, string(n.History)) // a worker of 0.2.0 ignores it
+		b = appendString(b, string(n.History)) // may be absent
 	}
 	if extended {
-		b = appendString(appendNumber(b, int64(n.Repeats)), n.Hung) // a worker of 0.3.0 ignores them
+		b = appendString(appendNumber(b, int64(n.Repeats)), n.Hung) // may be absent
 	}
 	return string(b)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Workers of all releases read these bytes. Those of 0.1.0 take a note for an entry that names no item.
+// Stored journals have these bytes. A note is an entry that names no item.
 func TestJournalFormat(t *testing.T) {
 	e := Entry{Key: "k", Create: 7, Failures: 1, Crashes: 2, Parked: true, Group: "g", Done: Parts(0).With(0).With(9)}
 	const plain = "\x01" + "\x01k\x07\x01\x05\x01g\x02\x01\x02"
@@ -52,7 +52,7 @@ func TestKeysAreParsed(t *testing.T) {
 	require.Equal(t, job, AcquittedJob(AcquitKey(job, "w")))
 }
 
-// Earlier releases skip the item's tag 20, and what follows the four fields of a note.
+// The history is in the item's tag 20, and follows the four fields of a note.
 func TestHistoryFormat(t *testing.T) {
 	a := Attempt{Started: 100, Took: 2, Worker: "w", Error: "e"}
 	h := History("").With(a).With(a)

@@ -98,7 +98,7 @@ func (s *Store) Subject() report.Subject {
 	return report.Subject{Recipe: reporter, Client: s.root, Name: s.Name, Log: s.Log}
 }
 
-// buried returns when a job became a dead letter. Release 0.1.0 did not record that, so it is when the job was enqueued.
+// buried returns when a job became a dead letter. If the letter lacks that time, it is when the job was enqueued.
 func buried(kv client.KV) time.Time {
 	it, _ := schema.DecodeItem(KV(kv)) // a corrupt letter has no time
 	if ms := cmp.Or(it.Died, it.Enqueued); ms > 0 {

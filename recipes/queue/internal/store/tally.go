@@ -32,8 +32,7 @@ type Report struct {
 	Error     string    `json:"error"` // the commonest
 	Job       string    `json:"job"`   // the last one with that error
 	Last      time.Time `json:"last"`  // of any failure
-	// Since is when the failures began that neither a success nor a minute's pause has interrupted. Releases before 0.7.0
-	// do not set it.
+	// Since is when the failures began that neither a success nor a minute's pause has interrupted. It may be absent.
 	Since time.Time `json:"since,omitzero"`
 }
 

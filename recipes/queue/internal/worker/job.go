@@ -78,7 +78,7 @@ const resultErrorMax = 4 << 10
 // storedResult is the value of a job's result key. Its format is that of queue.Result.
 type storedResult struct {
 	Value json.RawMessage `json:"value,omitempty"`
-	// Dead is also set for an expired job, because earlier releases take a result without Dead for a success.
+	// Dead is also set for an expired job, so a result without Dead is a success.
 	Dead    bool      `json:"dead,omitempty"`
 	Error   string    `json:"error,omitempty"`
 	Expired bool      `json:"expired,omitempty"`
