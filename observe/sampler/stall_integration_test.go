@@ -67,11 +67,7 @@ func TestQueuesThatAreNotStalled(t *testing.T) {
 		r.queue("slow")
 		r.queue("slow")
 		r.work(r.queue("slow"), time.Hour, takes(290*time.Second), one)
-
-		r.work(r.queue("old worker"), time.Hour, r.hang)
-		_, err = r.client.Put(r.ctx, "q/old worker/m/s/old", []byte(`{"version":1,"concurrency":1}`))
-		require.NoError(t, err)
-		r.queue("perhaps between old workers")
+		r.queue("no record of successes")
 
 		for range 20 {
 			r.queue("short-lived workers")

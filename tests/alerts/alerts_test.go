@@ -178,12 +178,6 @@ func TestLearnerAlert(t *testing.T) {
 			firing: []string{alert, `symptom="majority_at_risk"`},
 		},
 		{
-			name:   "members of an earlier release",
-			all:    target{learnerD: missing},
-			c:      target{isLearner: constant(1)},
-			firing: []string{alert, `symptom="majority_at_risk"`},
-		},
-		{
 			name:   "an isolated member missed the promotion",
 			c:      target{learnerD: constant(1), hasLeader: constant(0)},
 			firing: []string{`alertname="LatchkeyNoLeader"`},

@@ -186,19 +186,6 @@ const scenarios = {
       await assert.rejects(call, (error) => error instanceof Uncertain && error.idempotencyKey === undefined);
     }
   },
-
-  /** The agent is one of 0.7.0. */
-  async outdated() {
-    const advice = { name: "Refused", message: /upgrade the agent/ };
-    const id = await agent.enqueue(name, 1, { key: "k", replace: false });
-    assert.equal(await holder("k"), id);
-    for (const call of ["get", "wait", "cancel"]) await assert.rejects(agent[call](name, id), advice);
-    for (const options of [{ replace: true }, { until: "start" }, { at: inAnHour() }, { attempts: 1 }, { keepResult: 1000 }]) {
-      await assert.rejects(agent.enqueue(name, 2, { key: "other", ...options }), advice);
-    }
-    const [, ...retries] = await take((job) => job.repeat({ delay: 0 }), (job) => job.setResult(1), () => {});
-    for (const job of retries) assert.match(job.lastError, advice.message);
-  },
 };
 
 await scenarios[scenario]();

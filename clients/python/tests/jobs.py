@@ -252,18 +252,5 @@ def uncertain():
         expect.assertIsNone(caught.exception.idempotency_key)
 
 
-def outdated():
-    """The agent is one of 0.7.0."""
-    advice = "upgrade the agent"
-    job = agent.enqueue(name, 1, key="k", replace=False)
-    expect.assertEqual(holder("k"), job)
-    for call in (agent.get, agent.wait, agent.cancel):
-        expect.assertRaisesRegex(latchkey.Refused, advice, call, name, job)
-    for options in ({"replace": True}, {"until": "start"}, {"at": in_an_hour()}, {"attempts": 1}, {"keep_result": 1}):
-        expect.assertRaisesRegex(latchkey.Refused, advice, agent.enqueue, name, 2, key="other", **options)
-    for job in take(lambda job: job.repeat(delay=0), lambda job: job.set_result(1), lambda job: None)[1:]:
-        expect.assertIn(advice, job.last_error)
-
-
 if __name__ == "__main__":
     globals()[scenario]()

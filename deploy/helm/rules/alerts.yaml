@@ -46,11 +46,10 @@ groups:
           description: "No other alert on members can fire. Check the discovery of targets, and the name of the job."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#not-seen
       # Every member reports every learner, also one that has never started. The view of a member without a leader may be out
-      # of date. Members before 0.5.0 report only themselves.
+      # of date.
       - alert: LatchkeyLearnerNotPromoted
         expr: |
           max by (job, member) (latchkey_member_is_learner{job="latchkey"} unless on (job, instance) etcd_server_has_leader == 0) == 1
-          or (etcd_server_is_learner{job="latchkey"} == 1 unless on (job) latchkey_member_is_learner)
         for: 10m
         labels: {severity: warning}
         annotations:
