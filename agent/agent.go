@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/unread"
@@ -284,7 +285,7 @@ func (a *Agent) endWait(ctx context.Context, wait time.Duration) error {
 	if a.client.Trouble() == nil {
 		reading, cancel := context.WithTimeout(ctx, a.client.RequestTimeout())
 		defer cancel()
-		if _, err := a.client.Members(reading); unanswered(err) {
+		if _, err := a.client.Members(reading); errclass.Retryable.Has(err) {
 			return errUnavailable.errorf("%w", err)
 		}
 	}
@@ -293,11 +294,6 @@ func (a *Agent) endWait(ctx context.Context, wait time.Duration) error {
 		return errUnavailable.errorf("%w", err)
 	}
 	return fmt.Errorf("%w after %v", errWaited, wait)
-}
-
-// unanswered reports whether a read has failed because of an outage.
-func unanswered(err error) bool {
-	return client.IsTransient(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // cause returns why ctx has ended, or else err.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -47,7 +48,7 @@ func stageResult(job *queue.Delivery[[]byte], v verdict) error {
 // resultAfter says what a refused completion leads to, and returns the handler's error that has this effect.
 func resultAfter(refusal error) (consequence string, handlerErr error) {
 	switch {
-	case unanswered(refusal):
+	case errclass.Retryable.Has(refusal):
 		return "the job runs again", queue.Snooze(0)
 	case errors.Is(refusal, queue.ErrOption): // each attempt would do the work again, and be refused again
 		return "the job is a dead letter", queue.Discard(refusal)
@@ -61,7 +62,7 @@ func (a *Agent) stageNextJob(ctx context.Context, q *queue.Queue[[]byte], job *q
 		return nil
 	}
 	_, err := q.Repeat(&job.Job, opts...)
-	for unanswered(err) && job.Context().Err() == nil && backoff.Sleep(ctx, repeatPause) {
+	for errclass.Retryable.Has(err) && job.Context().Err() == nil && backoff.Sleep(ctx, repeatPause) {
 		_, err = q.Repeat(&job.Job, opts...)
 	}
 	duplicate, isDuplicate := errors.AsType[*queue.DuplicateError](err)

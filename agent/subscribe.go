@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/gapless"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
@@ -132,7 +133,7 @@ func (s *subscription) readSpan(ctx context.Context) error {
 func (s *subscription) check(ctx context.Context) error {
 	for {
 		err := s.readSpan(ctx)
-		if !unanswered(err) || !backoff.Sleep(ctx, lineInterval) {
+		if !errclass.Retryable.Has(err) || !backoff.Sleep(ctx, lineInterval) {
 			return err
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 // The errors of a Commit by a caller that does not own the transaction.
@@ -66,7 +68,7 @@ func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 	full := r.err == nil && errors.Is(err, ErrNoSpace)
 	r.ended = !full
 	if r.unsure && err != nil && !errors.Is(err, ErrGuardFailed) && !errors.Is(err, ErrConflict) {
-		r.ended = !full && !errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrNoLeader) && !errors.Is(err, ErrOverloaded)
+		r.ended = !full && !errclass.Outage.Has(err)
 		return 0, fmt.Errorf("%w: %w", ErrUncertain, err)
 	}
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
@@ -207,7 +208,7 @@ func (co *core) callRepeatable(ctx context.Context, m method, req, resp proto.Me
 			return err
 		}
 		uncertain = true
-		if errors.Is(err, ErrNoSpace) || errors.Is(err, ErrTooLarge) || ctx.Err() != nil || co.ctx.Err() != nil || !co.pause(ctx, attempt) {
+		if !errclass.Outage.Has(err) || ctx.Err() != nil || co.ctx.Err() != nil || !co.pause(ctx, attempt) {
 			return err
 		}
 	}

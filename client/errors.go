@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
@@ -16,16 +17,16 @@ import (
 var (
 	// ErrUncertain means that a write may have been applied, may be applied later, or may never be. Reads never return
 	// it.
-	ErrUncertain = errors.New("outcome is uncertain")
+	ErrUncertain = errclass.ErrUncertain
 	// ErrUnavailable means that no member was reached in time, or that the member handling the call was lost. A write
 	// was not applied unless the error also matches ErrUncertain.
-	ErrUnavailable = errors.New("unavailable")
+	ErrUnavailable = errclass.ErrUnavailable
 	// ErrClosed means that the client was closed.
-	ErrClosed = conn.ErrClosed
+	ErrClosed = errclass.ErrClosed
 
 	// ErrClusterChanged means that the cluster was re-created or restored from a snapshot, so known revisions and
 	// leases are no longer valid. It ends sessions and watches, but the client remains usable. Read the state again.
-	ErrClusterChanged = errors.New(conn.TextClusterChanged)
+	ErrClusterChanged = errclass.ErrClusterChanged
 
 	// ErrLimit means that a limit of the client, such as its number of watches, was reached.
 	ErrLimit = errors.New("client limit reached")
@@ -40,7 +41,7 @@ var (
 	ErrGuardFailed = errors.New("transaction guard failed")
 
 	// ErrCompacted means that the revision has been compacted. A watch returns a [*CompactedError].
-	ErrCompacted = errors.New("revision has been compacted")
+	ErrCompacted = errclass.ErrCompacted
 	// ErrFutureRevision means that the store has not reached the revision yet.
 	ErrFutureRevision = errors.New("revision is in the future")
 	// ErrKeyNotFound means that KeepValue or KeepLease was used on a key that does not exist.
@@ -53,36 +54,36 @@ var (
 	ErrTooManyOps = errors.New("transaction has too many operations")
 	// ErrTooLarge means that the request or its response is larger than allowed. If it was the response to a write, the
 	// error also matches ErrUncertain.
-	ErrTooLarge = errors.New("request is too large")
+	ErrTooLarge = errclass.ErrTooLarge
 	// ErrInvalid means that the request is invalid for another reason.
 	ErrInvalid = errors.New("request is invalid")
 	// ErrLeaseNotFound means that the lease never existed, has expired or was revoked.
-	ErrLeaseNotFound = errors.New("lease does not exist")
+	ErrLeaseNotFound = errclass.ErrLeaseNotFound
 	// ErrLeaseExists means that a lease with that id already exists.
 	ErrLeaseExists = errors.New("lease already exists")
 	// ErrLeaseTTLTooLarge means that the TTL exceeds the server's maximum.
 	ErrLeaseTTLTooLarge = errors.New("lease TTL is too large")
 	// ErrNoLeader means that the member has no leader.
-	ErrNoLeader = errors.New("member has no leader")
+	ErrNoLeader = errclass.ErrNoLeader
 	// ErrNoSpace means that the store is full and accepts only reads and deletes. etcd applies a write that crosses
 	// its quota before it refuses it, so there the error can also match ErrUncertain. If only a prefix is full, errors.As
 	// finds a [*QuotaError].
-	ErrNoSpace = errors.New("store is full")
+	ErrNoSpace = errclass.ErrNoSpace
 	// ErrQuotaNotFound means that no quota is set for exactly that prefix.
 	ErrQuotaNotFound = errors.New("quota does not exist")
 	// ErrOverloaded means that every reachable member had too many pending requests until the call timed out.
-	ErrOverloaded = errors.New("server is overloaded")
+	ErrOverloaded = errclass.ErrOverloaded
 	// ErrPermissionDenied means that the user lacks a required permission.
-	ErrPermissionDenied = errors.New("permission denied")
+	ErrPermissionDenied = errclass.ErrPermissionDenied
 	// ErrUnauthenticated means that the credentials are missing or were rejected.
-	ErrUnauthenticated = errors.New("not authenticated")
+	ErrUnauthenticated = errclass.ErrUnauthenticated
 	// ErrNotSupported means that the server does not implement the request, or rejects it in its current state.
 	ErrNotSupported = errors.New("refused by the server")
 	// ErrCorrupt means that the server has detected corruption and rejects requests.
-	ErrCorrupt = errors.New("cluster is corrupt")
+	ErrCorrupt = errclass.ErrCorrupt
 
 	// ErrSessionLost means that the session ended without being closed.
-	ErrSessionLost = errors.New("session is lost")
+	ErrSessionLost = errclass.ErrSessionLost
 	// ErrSessionExpired is a reason for a lost session: the trust deadline passed without an acknowledged renewal.
 	ErrSessionExpired = errors.New("no renewal was acknowledged in time")
 	// ErrSessionRevoked is a reason for a lost session: the server reported that the lease is gone.
@@ -159,9 +160,17 @@ func (e *Error) Unwrap() []error {
 	return append(errs, e.causes...)
 }
 
-// Is lets Latchkey's commands match the failures that a server tells apart only in Message. The exported sentinels match
-// through Unwrap.
-func (e *Error) Is(target error) bool { return symptom.Matches(e.Message, target) }
+// Is lets Latchkey's own packages match the failures that a server tells apart only in Code and Message. The exported
+// sentinels match through Unwrap.
+func (e *Error) Is(target error) bool {
+	switch target {
+	case errclass.ErrTokenExpired:
+		return errors.Is(e, ErrUnauthenticated) && conn.TokenCanBeReplaced(e.Message)
+	case errclass.ErrUnexplained:
+		return e.Kind == nil && e.Code != codes.OK && e.Code != codes.Canceled
+	}
+	return symptom.Matches(e.Message, target)
+}
 
 // notAdded is the error for a session or watch that the client refuses. For ErrLimit it states the limit.
 func notAdded(op string, kind error, limit int, what string) *Error {
@@ -211,10 +220,10 @@ func (e *SessionError) Error() string {
 }
 
 // Is matches ErrSessionLost unless the session was closed, and ErrUnauthenticated if renewals failed for that reason.
-// It also matches what [Error.Is] does for their error.
+// For Latchkey's own packages, it also matches the details of that failure.
 func (e *SessionError) Is(target error) bool {
 	_, isSymptom := target.(symptom.Error)
-	if isSymptom || target == ErrUnauthenticated {
+	if isSymptom || target == ErrUnauthenticated || target == errclass.ErrTokenExpired {
 		return errors.Is(e.cause, target)
 	}
 	return target == ErrSessionLost && e.lost()

@@ -53,7 +53,7 @@ var answers = []answer{
 	{"etcdserver: corrupt cluster", refused, ErrCorrupt},
 	{"etcdserver: unhealthy cluster", refused, ErrUnavailable},
 	{"etcdserver: re-configuration failed due to not enough started members", refused, ErrUnavailable},
-	{conn.TextClusterChanged, refused, ErrClusterChanged}, // from the client itself
+	{ErrClusterChanged.Error(), refused, ErrClusterChanged}, // from the client itself
 	{"etcdserver: no leader", misdirected, ErrNoLeader},
 	{"etcdserver: not leader", misdirected, ErrNoLeader},
 	{"etcdserver: rpc not supported for learner", misdirected, ErrNotSupported},

@@ -14,31 +14,51 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
-func TestIsTransient(t *testing.T) {
+func TestErrorsHaveTheirClass(t *testing.T) {
 	answer := func(err error) error { return fmt.Errorf("wrapped: %w", judge(methodPut, "m", true, err)) }
 	lost := func(reason, cause error) error { return &SessionError{Reason: reason, cause: cause} }
-	for _, err := range []error{
-		answer(rpctypes.ErrGRPCNoLeader), answer(rpctypes.ErrGRPCTimeout), answer(rpctypes.ErrGRPCNoSpace),
-		answer(rpctypes.ErrGRPCRequestTooManyRequests), answer(rpctypes.ErrGRPCCorrupt), answer(rpctypes.ErrGRPCLeaseNotFound),
-		answer(rpctypes.ErrGRPCInvalidAuthToken), answer(rpctypes.ErrGRPCAuthOldRevision),
-		answer(status.Error(codes.Unauthenticated, conn.TextNoToken+"the identity provider is down")),
-		judge(methodRange, "m", true, status.Error(codes.DeadlineExceeded, "")),
-		judge(methodRange, "m", true, status.Error(codes.Unknown, "raft: stopped")),
-		&CompactedError{}, lost(ErrSessionExpired, nil), lost(ErrSessionRevoked, nil), lost(ErrClusterChanged, errors.New("id")),
-		lost(ErrSessionExpired, answer(rpctypes.ErrGRPCInvalidAuthToken)),
-	} {
-		require.True(t, IsTransient(err), "%v", err)
+	uncertainAnd := func(err error) error { return errors.Join(answer(rpctypes.ErrGRPCTimeout), answer(err)) }
+	transient := map[errclass.Class][]error{
+		errclass.Outage: {
+			answer(rpctypes.ErrGRPCNoLeader), answer(rpctypes.ErrGRPCTimeout), answer(rpctypes.ErrGRPCRequestTooManyRequests),
+			judge(methodRange, "m", true, status.Error(codes.DeadlineExceeded, "")), answer(status.Error(codes.Unknown, "raft: stopped")),
+			uncertainAnd(rpctypes.ErrGRPCInvalidAuthToken),
+		},
+		errclass.Stale: {
+			answer(rpctypes.ErrGRPCCorrupt), answer(rpctypes.ErrGRPCLeaseNotFound),
+			answer(rpctypes.ErrGRPCInvalidAuthToken), answer(rpctypes.ErrGRPCAuthOldRevision),
+			answer(status.Error(codes.Unauthenticated, conn.TextNoToken+"the identity provider is down")),
+			judge(methodRange, "m", true, status.Error(codes.Unknown, "raft: stopped")),
+			&CompactedError{}, lost(ErrSessionExpired, nil), lost(ErrSessionRevoked, nil),
+			lost(ErrSessionExpired, answer(rpctypes.ErrGRPCInvalidAuthToken)),
+		},
+		errclass.Full:     {answer(rpctypes.ErrGRPCNoSpace), uncertainAnd(rpctypes.ErrGRPCNoSpace)},
+		errclass.Replaced: {lost(ErrClusterChanged, errors.New("id")), errors.Join(ErrUncertain, ErrClusterChanged)},
 	}
-	for _, err := range []error{
-		nil, errors.New("the program's own"), context.Canceled, context.DeadlineExceeded, ErrNotFound, ErrLimit,
-		answer(rpctypes.ErrGRPCPermissionDenied), answer(rpctypes.ErrGRPCAuthFailed), answer(rpctypes.ErrGRPCUserEmpty),
-		answer(rpctypes.ErrGRPCRequestTooLarge), answer(rpctypes.ErrGRPCEmptyKey),
-		&Error{Kind: ErrClosed, Uncertain: true}, errors.Join(ErrUncertain, answer(rpctypes.ErrGRPCPermissionDenied)),
-		lost(ErrSessionClosed, nil), lost(ErrClosed, nil), lost(ErrSessionExpired, answer(rpctypes.ErrGRPCAuthFailed)),
-	} {
-		require.False(t, IsTransient(err), "%v", err)
+	others := map[errclass.Class][]error{
+		0:                 {nil},
+		errclass.TimedOut: {context.DeadlineExceeded},
+		errclass.Denied: {
+			answer(rpctypes.ErrGRPCPermissionDenied), answer(rpctypes.ErrGRPCAuthFailed), answer(rpctypes.ErrGRPCUserEmpty),
+			uncertainAnd(rpctypes.ErrGRPCPermissionDenied), uncertainAnd(rpctypes.ErrGRPCAuthFailed),
+			lost(ErrSessionExpired, answer(rpctypes.ErrGRPCAuthFailed)),
+		},
+		errclass.Permanent: {
+			errors.New("the program's own"), context.Canceled, ErrNotFound, ErrLimit,
+			answer(rpctypes.ErrGRPCRequestTooLarge), answer(rpctypes.ErrGRPCEmptyKey), &Error{Kind: ErrClosed, Uncertain: true},
+			lost(ErrSessionClosed, nil), lost(ErrClosed, nil),
+		},
+	}
+	for isTransient, classes := range map[bool]map[errclass.Class][]error{true: transient, false: others} {
+		for class, errs := range classes {
+			for _, err := range errs {
+				require.Equal(t, class, errclass.Of(err), "%v", err)
+				require.Equal(t, isTransient, IsTransient(err), "%v", err)
+			}
+		}
 	}
 }
 

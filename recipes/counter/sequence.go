@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/restoreclock"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -78,7 +79,7 @@ func (s *Sequence) reserve(ctx context.Context) error {
 		if errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrLeaseNotFound) {
 			return true
 		}
-		return retry.Temporary(err) && !errors.Is(err, client.ErrNoSpace) && client.IsTransient(err)
+		return errclass.Outage.Has(err)
 	}
 	return retry.While(ctx, again, func() error {
 		var stored, start int64

@@ -14,15 +14,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/symptom"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 )
 
 // drainTimeout is how long requests in flight may continue at an endpoint that was removed.
 const drainTimeout = time.Second
-
-// ErrClosed is returned by [Pool.Pick] after [Pool.Close].
-var ErrClosed = errors.New("client is closed")
 
 // Pool holds a connection to every endpoint and uses one of them at a time, until it fails. The order is shuffled to
 // spread clients over the members. A Pool is safe for concurrent use.
@@ -251,7 +249,7 @@ func (p *Pool) Pick(ctx context.Context) (*Endpoint, error) {
 			}
 			return nil, ContextError(ctx)
 		case <-p.ctx.Done():
-			return nil, ErrClosed
+			return nil, errclass.ErrClosed
 		}
 	}
 }

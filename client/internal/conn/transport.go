@@ -17,13 +17,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/pipe"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 // pipeRetry is the pause before a pipe that has ended is opened again on the same connection.
 const pipeRetry = time.Second
-
-// TextClusterChanged is the message of the status, FailedPrecondition, for a request whose epoch has ended.
-const TextClusterChanged = "cluster was re-created or restored"
 
 // Transport makes one attempt at one endpoint. Errors are gRPC statuses.
 type Transport interface {
@@ -99,7 +97,7 @@ func (p *Pool) send(ctx context.Context, ep *Endpoint, r Request, resp proto.Mes
 		}
 	}
 	if r.Epoch != nil && *r.Epoch != p.Epoch() {
-		return false, status.Error(codes.FailedPrecondition, TextClusterChanged)
+		return false, status.Error(codes.FailedPrecondition, errclass.ErrClusterChanged.Error())
 	}
 	return p.transport.Unary(ctx, ep, r, resp)
 }

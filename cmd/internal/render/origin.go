@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 // origin is the cluster from which the file is rendered.
@@ -45,7 +46,7 @@ func (o *origin) check(ctx context.Context, c *client.Client) error {
 	}
 	epoch := c.Epoch()
 	id, err := c.ClusterID(ctx)
-	if isUnread(err) || errors.Is(err, context.Canceled) { // after any other error, only this process can notice a change
+	if errclass.Retryable.Has(err) || errors.Is(err, context.Canceled) { // after any other error, only this process can notice a change
 		return err
 	}
 	// The id gets longer when a cluster is upgraded, and shorter behind a proxy.

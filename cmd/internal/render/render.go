@@ -29,6 +29,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 const (
@@ -111,7 +112,7 @@ func (r *Renderer) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case isRefusal(err):
+		case errclass.Denied.Has(err):
 			return err
 		case err != nil:
 			problem := err.Error()
@@ -194,7 +195,7 @@ func (r *Renderer) apply(ctx context.Context, v *view) (changed bool, err error)
 
 // checkOrigin finds out from which cluster a view has read. If that fails, the view has failed.
 func (r *Renderer) checkOrigin(ctx context.Context, v *view) {
-	if len(v.read) == 0 || v.unread || isRefusal(v.err) {
+	if len(v.read) == 0 || v.unread || errclass.Denied.Has(v.err) {
 		return
 	}
 	if err := r.origin.check(ctx, r.conf.Client); err != nil {
@@ -210,7 +211,7 @@ func (r *Renderer) hold(v *view, f *file) bool {
 		r.heldUntil = time.Time{}
 		return false
 	}
-	if v.unread || isRefusal(v.err) {
+	if v.unread || errclass.Denied.Has(v.err) {
 		return false
 	}
 	if !until.Equal(r.heldUntil) {
@@ -219,12 +220,6 @@ func (r *Renderer) hold(v *view, f *file) bool {
 	}
 	v.renderAgainAt(until)
 	return true
-}
-
-// isRefusal reports whether the cluster has refused the user for good.
-func isRefusal(err error) bool {
-	refused := errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrUnauthenticated)
-	return refused && !client.IsTransient(err)
 }
 
 // awaitChange returns when what a view has read may have changed, or cannot be watched. It returns a template if that

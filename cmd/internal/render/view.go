@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
@@ -81,12 +82,7 @@ func execute(ctx context.Context, conf *Config, services map[string]*lastSeen) *
 
 func (v *view) fail(err error) {
 	v.err = err
-	v.unread = isUnread(err)
-}
-
-// isUnread reports whether an error is a failure to read the cluster that will pass.
-func isUnread(err error) bool {
-	return client.IsTransient(err) || errors.Is(err, context.DeadlineExceeded)
+	v.unread = errclass.Retryable.Has(err)
 }
 
 func (v *view) equal(other *view) bool {

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -30,7 +31,7 @@ type Repeats struct{ Consumer report.Subject }
 // Report reports that a job or message is repeated for the nth time.
 func (r *Repeats) Report(id string, n int, cause error) {
 	const message = "repeating without counting an attempt"
-	if n <= routineRepeats && (errors.Is(cause, client.ErrConflict) || retry.Temporary(cause)) {
+	if n <= routineRepeats && (errors.Is(cause, client.ErrConflict) || errclass.Outage.Has(cause)) {
 		r.Consumer.Routine(message, cause, "id", id, "repeats", n)
 		return
 	}

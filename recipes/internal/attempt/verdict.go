@@ -7,9 +7,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // delayMax limits a delay, so that adding it to a time or doubling it cannot overflow.
@@ -169,7 +169,7 @@ func (r Result) blamesStore() bool {
 	if errors.Is(r.Err, client.ErrNoSpace) || errors.Is(r.Refused, client.ErrNoSpace) {
 		return true
 	}
-	return r.Starved || errors.Is(r.Refused, client.ErrConflict) || retry.Temporary(r.Refused)
+	return r.Starved || errors.Is(r.Refused, client.ErrConflict) || errclass.Outage.Has(r.Refused)
 }
 
 // Delay returns the backoff after so many failed attempts. If the user's function panics, Delay logs that, and

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -194,7 +195,7 @@ func (w *writer) put(value []byte) (done bool, err error) {
 func (w *writer) hide() (done bool, err error) {
 	if w.ours() {
 		done, err = w.put(w.marked(w.stored.Value))
-		if !done && !isRefusal(err) { // a full store must not keep the key visible
+		if !done && !refusals.Has(err) { // a full store must not keep the key visible
 			return false, err
 		}
 	}
@@ -203,10 +204,8 @@ func (w *writer) hide() (done bool, err error) {
 
 func (w *writer) marked(value []byte) []byte { return w.cfg.MarkHidden(value, true) }
 
-// isRefusal reports whether err is a response of the cluster that a prompt retry would not change.
-func isRefusal(err error) bool {
-	return err != nil && (!client.IsTransient(err) || errors.Is(err, client.ErrNoSpace))
-}
+// refusals are the responses of the cluster that a prompt retry would not change.
+const refusals = errclass.Full | errclass.Denied | errclass.Permanent
 
 // delete makes one attempt to delete the key if it is ours. Its results are as put's.
 func (w *writer) delete() (done bool, err error) {
@@ -303,7 +302,7 @@ func (w *writer) report(want state, err error, interrupted bool) error {
 	if want.update != nil && errors.Is(err, client.ErrUncertain) {
 		want.update.uncertain = true
 	}
-	refused := !interrupted && isRefusal(err)
+	refused := !interrupted && refusals.Has(err)
 	w.publish(func(s *state) {
 		if !refused || s.update == nil || s.update != want.update {
 			s.tried, s.err, s.refused = want.version, err, refused

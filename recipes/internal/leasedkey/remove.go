@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -136,7 +137,7 @@ func (c *Claim) delete(clean bool) error {
 	err := retry.Always(ctx, nil, func() (err error) {
 		deleted, err = c.deleteOnce(ctx, clean)
 		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
-		if err != nil && (!retry.Temporary(err) || errors.Is(err, client.ErrNoSpace)) {
+		if err != nil && !errclass.Outage.Has(err) {
 			refusal := err
 			c.refusal.Store(&refusal)
 			if clean && c.spec.OnRelease != nil && errors.Is(err, client.ErrPermissionDenied) {

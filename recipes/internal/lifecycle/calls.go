@@ -6,6 +6,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/ctxjoin"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -14,7 +15,7 @@ import (
 func Session(ctx context.Context, c *client.Client, trouble func(error)) (s *client.Session, err error) {
 	err = retry.Do(ctx, func() error {
 		s, err = c.Session(ctx)
-		if err != nil && trouble != nil && ctx.Err() == nil && retry.Temporary(err) {
+		if err != nil && trouble != nil && ctx.Err() == nil && errclass.Outage.Has(err) {
 			trouble(err)
 		}
 		return err

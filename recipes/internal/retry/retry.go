@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 // MaxPause is the longest pause between two attempts.
@@ -56,7 +57,7 @@ func Loop(ctx context.Context, trouble func(error), attempt func() error) error 
 // may have been applied.
 func Do(ctx context.Context, request func() error) error {
 	uncertain := false
-	err := While(ctx, func(err error) bool { return Temporary(err) && !Rejected(err) }, func() error {
+	err := While(ctx, errclass.Outage.Has, func() error {
 		err := request()
 		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
 		return err
@@ -68,7 +69,7 @@ func Do(ctx context.Context, request func() error) error {
 }
 
 // While repeats attempt, after a pause, while again holds for its error. If the end of ctx prevents
-// a repetition, the error is also ctx's error and cause. Only a [Temporary] error of an attempt
+// a repetition, the error is also ctx's error and cause. Only an [errclass.Outage] of an attempt
 // that outlasts ctx is returned as it is.
 func While(ctx context.Context, again func(error) bool, attempt func() error) error {
 	for n := 0; ; n++ {
@@ -76,20 +77,13 @@ func While(ctx context.Context, again func(error) bool, attempt func() error) er
 		if err == nil || !again(err) {
 			return err
 		}
-		if ctx.Err() != nil && Temporary(err) {
+		if ctx.Err() != nil && errclass.Outage.Has(err) {
 			return err
 		}
 		if !Pause(ctx, n) {
 			return withWhy(ctx, err)
 		}
 	}
-}
-
-// Rejected reports whether the same request would fail in the same way if it were sent
-// again now. Its outcome can be uncertain all the same.
-func Rejected(err error) bool {
-	return errors.Is(err, client.ErrNoSpace) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrClusterChanged) ||
-		errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrClosed)
 }
 
 // NotApplied hides that the outcome of a preparatory write, such as a lease's grant, is uncertain. That would be
@@ -102,7 +96,7 @@ func NotApplied(err error) error {
 }
 
 // notApplied matches what its cause matches, with client.ErrUnavailable in place of client.ErrUncertain. An expired token
-// matches only client.ErrUnavailable: without the hidden *client.Error, client.IsTransient would take it for wrong credentials.
+// does not match client.ErrUnauthenticated, which callers would take for wrong credentials.
 type notApplied struct{ cause error }
 
 func (e notApplied) Error() string {
@@ -110,23 +104,10 @@ func (e notApplied) Error() string {
 }
 
 func (e notApplied) Is(target error) bool {
-	if errors.Is(target, client.ErrUnauthenticated) && client.IsTransient(e.cause) {
+	if errors.Is(target, client.ErrUnauthenticated) && errors.Is(e.cause, errclass.ErrTokenExpired) {
 		return false
 	}
 	return !errors.Is(target, client.ErrUncertain) && (errors.Is(target, client.ErrUnavailable) || errors.Is(e.cause, target))
-}
-
-// Temporary reports whether a request got no response: it is [Unreached], or its
-// outcome is uncertain. Only an idempotent request may be repeated on that.
-func Temporary(err error) bool {
-	return Unreached(err) || errors.Is(err, client.ErrUncertain)
-}
-
-// Unreached reports whether no member served a request: none was reachable, had
-// a leader, or had capacity.
-func Unreached(err error) bool {
-	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoLeader) ||
-		errors.Is(err, client.ErrOverloaded)
 }
 
 // Bounded returns the context of a call that repeats requests but is not long-running: ctx with its own deadline, or

@@ -3,7 +3,6 @@ package retry
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -12,30 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
-
-// What trying again may cure: with an uncertain outcome only for those who can repeat
-// the request.
-func TestTemporary(t *testing.T) {
-	for _, tt := range []struct {
-		err                  error
-		temporary, unreached bool
-	}{
-		{nil, false, false},
-		{client.ErrUnavailable, true, true},
-		{client.ErrNoLeader, true, true},
-		{client.ErrOverloaded, true, true},
-		{client.ErrUncertain, true, false},
-		{fmt.Errorf("get: %w", client.ErrNoLeader), true, true},
-		{fmt.Errorf("put: %w", client.ErrUncertain), true, false},
-		{client.ErrCompacted, false, false},
-		{client.ErrClosed, false, false},
-		{context.Canceled, false, false},
-		{errors.New("no"), false, false},
-	} {
-		require.Equal(t, tt.temporary, Temporary(tt.err), "%v", tt.err)
-		require.Equal(t, tt.unreached, Unreached(tt.err), "%v", tt.err)
-	}
-}
 
 // The pauses double, up to a bound, and nothing is repeated that trying again does not
 // cure.

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/symptom"
 )
 
@@ -351,7 +352,7 @@ func (r *replacement) exchange(ctx context.Context, old client.Member) (uint64, 
 	defer cancel()
 	for {
 		id, err := r.tryExchange(ctx, old)
-		if !isTransient(err) || !backoff.Sleep(ctx, replacePoll) {
+		if !errclass.Outage.Has(err) || !backoff.Sleep(ctx, replacePoll) {
 			return id, err
 		}
 	}
@@ -397,7 +398,7 @@ func (r *replacement) promote(ctx context.Context, id uint64, members []client.M
 		case err == nil:
 			return replaced{id, "has joined as a voter", members}, nil
 		case ctx.Err() != nil, errors.Is(err, errNotStarted):
-		case !isTransient(err) && !isBehind(err):
+		case !errclass.Outage.Has(err) && !isBehind(err):
 			return replaced{}, err
 		case err.Error() != noted:
 			noted = err.Error()
@@ -456,10 +457,4 @@ func (r *replacement) tryPromote(ctx context.Context, id uint64) ([]client.Membe
 
 func indexOfMember(members []client.Member, id uint64) int {
 	return slices.IndexFunc(members, func(m client.Member) bool { return m.ID == id })
-}
-
-// isTransient reports whether a request may succeed when it is repeated.
-func isTransient(err error) bool {
-	kinds := []error{client.ErrUnavailable, client.ErrNoLeader, client.ErrOverloaded, client.ErrUncertain}
-	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 // renewalsPerTTL is how often keep-alive renews a lease within its time to
@@ -148,7 +148,7 @@ func (a *app) keepAlive(ctx context.Context, cl *client.Client, id client.LeaseI
 				return err
 			}
 			pause.Reset(lease.TTL / renewalsPerTTL)
-		case !once && isPassing(err) && ctx.Err() == nil:
+		case !once && (errclass.Outage | errclass.TimedOut).Has(err) && ctx.Err() == nil:
 			a.Notef("%s; trying again", cmdutil.MessageOf(err))
 			pause.Reset(time.Second)
 		default:
@@ -158,13 +158,6 @@ func (a *app) keepAlive(ctx context.Context, cl *client.Client, id client.LeaseI
 			return nil
 		}
 	}
-}
-
-// isPassing reports whether a renewal may succeed later: nobody answered, or those who
-// did could not serve.
-func isPassing(err error) bool {
-	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoLeader) ||
-		errors.Is(err, client.ErrOverloaded) || errors.Is(err, context.DeadlineExceeded)
 }
 
 func newLeaseList(a *app) *cobra.Command {

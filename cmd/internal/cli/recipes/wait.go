@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -70,7 +71,7 @@ func (a *app) limitWait(wait time.Duration, obstacle func(context.Context) error
 
 // expiry returns the error that ends a wait. One that no wait could resolve, such as an invalid name, is no timeout.
 func (l waitLimit) expiry(obstacle error) error {
-	if obstacle == nil || isBlocked(obstacle) || client.IsTransient(obstacle) || errors.Is(obstacle, context.DeadlineExceeded) {
+	if obstacle == nil || isBlocked(obstacle) || errclass.Retryable.Has(obstacle) {
 		return &expiredError{l.wait, obstacle}
 	}
 	return obstacle

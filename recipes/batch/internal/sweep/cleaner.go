@@ -7,9 +7,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -62,7 +62,7 @@ func (c *cleaner) pass(ctx context.Context, from, until time.Time) (overdue int,
 			return overdue, err
 		}
 		gone, err := c.delete(ctx, expiry)
-		if ctx.Err() != nil || retry.Unreached(err) {
+		if ctx.Err() != nil || errclass.Outage.Has(err) {
 			return overdue, err
 		}
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
 )
@@ -96,7 +97,7 @@ func (t *tracker) note(ref store.Ref, id string, err error) {
 	switch {
 	case err == nil:
 		delete(t.problems, ref)
-	case !client.IsTransient(err) || errors.Is(err, client.ErrNoSpace):
+	case !(errclass.Transient &^ errclass.Full).Has(err):
 		t.problems[ref] = layout.TruncateText(fmt.Sprintf("batch %.64q: %v", id, err), problemBytesMax)
 	}
 }

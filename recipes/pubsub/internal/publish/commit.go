@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -124,12 +125,13 @@ func (w *Writer) apply(ctx context.Context, c *commit) (at store.Offset, err err
 	again := func(err error) bool {
 		if errors.Is(err, client.ErrUncertain) {
 			uncertain = err
+			return true
 		}
 		if errors.Is(err, client.ErrLeaseNotFound) {
 			leases++
 			return leases < idsMax
 		}
-		return uncertain != nil && retry.Temporary(err)
+		return uncertain != nil && errclass.Outage.Has(err)
 	}
 	var res *client.TxnResult
 	err = retry.While(ctx, again, func() (err error) {
@@ -202,7 +204,7 @@ func (w *Writer) readSeed(ctx context.Context, c *commit) error {
 // resolve brings the handle up to date after a commit was refused for good, and finds out whether an uncertain attempt
 // had been applied. It returns errRefused if none was, or if that was lost with its cluster.
 func (w *Writer) resolve(ctx context.Context, c *commit, uncertain error) (at store.Offset, err error) {
-	err = retry.While(ctx, retry.Temporary, func() error {
+	err = retry.While(ctx, errclass.Outage.Has, func() error {
 		t, err := w.conf.Topic.Refresh(ctx)
 		if err != nil || uncertain == nil {
 			return cmp.Or(retry.NotApplied(err), errRefused)

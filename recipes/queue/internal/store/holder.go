@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -50,7 +51,7 @@ func LookupFor(attempt int) Lookup {
 // Holders reads unique keys and finds the items of their jobs, all at one revision. A write that relies on the result must
 // compare the configuration of q, which has determined where to search.
 func (q *Queue) Holders(ctx context.Context, lookup Lookup, hashes ...string) (holders []schema.Holder, err error) {
-	again := func(err error) bool { return errors.Is(err, client.ErrCompacted) || retry.Unreached(err) }
+	again := func(err error) bool { return errors.Is(err, client.ErrCompacted) || errclass.Outage.Has(err) }
 	err = retry.While(ctx, again, func() (err error) {
 		holders, err = q.readHolders(ctx, lookup, hashes)
 		return err

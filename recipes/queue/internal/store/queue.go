@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -132,7 +133,7 @@ func (q *Queue) readElse(ctx context.Context, t *schema.Txn, res *schema.Respons
 	switch {
 	case err == nil:
 		res.Revision, res.Results = read.Revision, read.Results
-	case retry.Temporary(err), ctx.Err() != nil:
+	case errclass.Outage.Has(err), ctx.Err() != nil:
 		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
@@ -173,7 +174,7 @@ func (s *Store) Open(ctx context.Context) (q *Queue, err error) {
 		return q, err
 	}
 	again := func(err error) bool {
-		return errors.Is(err, ErrNoQueue) || clusterChanged(err) || errors.Is(err, client.ErrUncertain) && !retry.Rejected(err)
+		return errors.Is(err, ErrNoQueue) || clusterChanged(err) || errors.Is(err, client.ErrUncertain) && errclass.Outage.Has(err)
 	}
 	created := false // possibly
 	err = retry.While(ctx, again, func() error {

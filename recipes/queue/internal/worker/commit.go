@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
@@ -87,8 +88,9 @@ func (c *committer) send(j *job, tx *client.Tx) (revision client.Revision, resen
 		hooksPassed = true
 		return nil
 	})
+	again := func(err error) bool { return errors.Is(err, client.ErrUncertain) && errclass.Outage.Has(err) }
 	commit := func() error {
-		return retry.While(c.ctx, lacksResponse, func() (err error) {
+		return retry.While(c.ctx, again, func() (err error) {
 			revision, err = tx.Commit(c.ctx)
 			if errors.Is(err, client.ErrUncertain) {
 				resent = true
@@ -103,10 +105,6 @@ func (c *committer) send(j *job, tx *client.Tx) (revision client.Revision, resen
 		err = attempt.AwaitSpace(j.ctx, countRepeat, commit)
 	}
 	return revision, resent, err
-}
-
-func lacksResponse(err error) bool {
-	return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err)
 }
 
 // leaseResults gives the puts of results their leases for a round of the commit. After a missing lease the client makes

@@ -51,7 +51,7 @@ func (c *completer) add(requests []*scheduler.Request) {
 // run writes what is queued until ctx ends or an error ends the member.
 func (c *completer) run(ctx context.Context) error {
 	again := func(err error) bool {
-		return retriable(err) && (!errors.Is(err, client.ErrNoSpace) || c.waitForSpace())
+		return retriable.Has(err) && (!errors.Is(err, client.ErrNoSpace) || c.waitForSpace())
 	}
 	for c.wake.Wait(ctx) {
 		refusals := 0

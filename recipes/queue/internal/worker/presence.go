@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -165,7 +166,7 @@ func (p *presence) keyRemainsAfter(err error) bool {
 func (p *presence) deleteKeys(ctx context.Context) error {
 	if p.workerKey == keyUncertain {
 		_, err := p.conf.queue.Write(client.WithReserve(ctx), p.putFenceKey())
-		if isUnanswered(err) {
+		if errclass.Outage.Has(err) {
 			return err
 		}
 		// If the fence was refused, for example because the queue is deleted, the worker key must still be deleted.
@@ -182,17 +183,12 @@ func (p *presence) deleteKeys(ctx context.Context) error {
 func (p *presence) deleteWorkerKey(ctx context.Context) error {
 	key := schema.WorkerKey(p.conf.id)
 	deleted, err := p.conf.tally.WriteWithSuccess(ctx, p.conf.queue, client.OpDelete(key))
-	if deleted || isUnanswered(err) {
+	if deleted || errclass.Outage.Has(err) {
 		return err
 	}
 	// There is no such success, or it was refused, for example by a full store.
 	_, err = p.conf.client.Delete(ctx, key)
 	return err
-}
-
-// isUnanswered reports whether a request has had no response, and may succeed if it is repeated.
-func isUnanswered(err error) bool {
-	return retry.Temporary(err) && !retry.Rejected(err)
 }
 
 // leaveLostSession does the work of leave for a member whose session is lost. The lease can outlast the session, and

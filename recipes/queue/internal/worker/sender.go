@@ -2,9 +2,8 @@ package worker
 
 import (
 	"context"
-	"errors"
 
-	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -116,14 +115,12 @@ type readFunc func(schema.Txn) (*schema.Response, error)
 func (s *sender) read(txn schema.Txn) (*schema.Response, error) {
 	ctx := s.conf.life.requests
 	var response *schema.Response
-	err := retry.While(ctx, retriable, func() (err error) {
+	err := retry.While(ctx, retriable.Has, func() (err error) {
 		response, err = s.conf.do(ctx, txn)
 		return err
 	})
 	return response, err
 }
 
-// retriable reports whether the same member can repeat a request after err. A replaced cluster needs a new member.
-func retriable(err error) bool {
-	return client.IsTransient(err) && !errors.Is(err, client.ErrClusterChanged)
-}
+// retriable are the errors after which the same member can repeat a request. A replaced cluster needs a new member.
+const retriable = errclass.Transient &^ errclass.Replaced
