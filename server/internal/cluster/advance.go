@@ -13,7 +13,7 @@ import (
 
 // errCannotAdvance means that a restored cluster might repeat revisions.
 var errCannotAdvance = errors.New("the restored cluster cannot raise its revision, so fencing tokens could repeat: " +
-	"remove max-cluster-version and run 0.3.0 or later on all members, or restore with a bump-revision below the default")
+	"remove max-cluster-version from all members, or restore with a bump-revision below the default")
 
 // advance takes a restored cluster past its predecessors. The leader calls it before it founds the cluster, so no client
 // has been served. Raising the term takes an election; advance then returns node.ErrNotLeading, and the winner calls it again.

@@ -36,7 +36,7 @@ func (c *Cluster) AwaitFounding() error {
 
 func (c *Cluster) mayPublish() bool { return c.founded() && c.cfg.Store.Applied() > identity.BootIndex }
 
-// founded reports whether the cluster has its identity, or was founded by a release that draws none.
+// founded reports whether the cluster has its identity, or was founded without one.
 func (c *Cluster) founded() bool {
 	r := c.cfg.Guard.Record()
 	return r.Confirmed() || r.ID == 0 && slices.ContainsFunc(c.Members(), identity.HasRun)

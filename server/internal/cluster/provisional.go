@@ -114,13 +114,6 @@ func (c *Cluster) considerPeer(v identity.View) error {
 	return nil
 }
 
-// considerUnlisted decides on a member that has connected to a single founder.
-func (c *Cluster) considerUnlisted(id uint64) {
-	if c.isSingleFounder() {
-		c.decide(identity.Poll{Unlisted: id})
-	}
-}
-
 // decide carries out the decision on a poll, unless an earlier one has admitted or ended the member.
 func (c *Cluster) decide(p identity.Poll) identity.Decision {
 	self := c.self(0).View

@@ -23,7 +23,6 @@ func (c *Cluster) resolveUnknown() {
 		case <-c.stopped.Done():
 			return
 		case id := <-c.unknown:
-			c.considerUnlisted(id)
 			if !c.current().knows(id) && !c.learnMembers() && warned != id {
 				warned = id
 				c.log.Warn("an unknown member connects, and no known member responds: if they were all replaced, "+

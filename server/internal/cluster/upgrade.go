@@ -12,12 +12,15 @@ import (
 // upgradeInterval is how often the members' versions are compared while the cluster is below this member's highest.
 const upgradeInterval = 100 * time.Millisecond
 
-// OfferedVersions is the range that a member offers to its peers: up to what the build supports and the operator
+// requiredVersion is what a peer's build must be able to run: the version of the oldest release that may run beside this one.
+const requiredVersion = state.ClusterVersion5
+
+// OfferedVersions is what a member offers to its peers: up to what the build supports and the operator
 // allows, but never less than the cluster has reached.
 func OfferedVersions(limit int, reached state.ClusterVersion) peer.Versions {
 	latest := int(state.LatestClusterVersion)
 	highest := max(min(cmp.Or(limit, latest), latest), int(reached))
-	return peer.Versions{Min: uint32(state.ClusterVersion1), Max: uint32(highest)}
+	return peer.Versions{Required: uint32(requiredVersion), Max: uint32(highest)}
 }
 
 func (c *Cluster) highestVersion() state.ClusterVersion {

@@ -125,10 +125,6 @@ func (c candidate) ranBefore() error {
 			return fmt.Errorf("%w; to replace cluster %x by a new one, stop all of its members first", startedBefore(m), v.ClusterID)
 		}
 	}
-	if c.poll.Unlisted != 0 && len(c.self.Members) == 1 {
-		return fmt.Errorf("%w: member %x, which was added to its cluster, connects to it, but its data directory is empty or new; %s",
-			ErrStartedBefore, c.poll.Unlisted, replacement(c.self.Members[0]))
-	}
 	return nil
 }
 

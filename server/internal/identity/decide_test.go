@@ -48,12 +48,12 @@ func TestDecide(t *testing.T) {
 		"a late restored founder":  {self: fromSnapshot, poll: views(view(2, 5, 2, 3)), want: Join, as: 1},
 		"join only":                {settings: Settings{JoinOnly: true}, poll: views(with(running(2), replacedFirst)), want: Join, as: 9},
 
-		"emptied":                       {self: empty, poll: views(running(2)), want: Exit, says: "member replace"},
-		"emptied, as only one knows":    {self: empty, poll: views(view(2, 5, 2, 3), running(3)), want: Exit, says: "member replace"},
-		"emptied after a restore":       {self: empty, poll: views(with(running(2), otherClusterID)), want: Exit, says: "stop all of its members"},
-		"restored a second time":        {self: fromSnapshot, poll: views(running(2)), want: Exit, says: "member replace"},
-		"a single founder with callers": {self: single, poll: Poll{Unlisted: 4}, want: Exit, says: "member 4"},
-		"removed":                       {self: empty, poll: views(with(running(2), withoutFirst)), want: Exit, says: "member add a"},
+		"emptied":                    {self: empty, poll: views(running(2)), want: Exit, says: "member replace"},
+		"emptied, as only one knows": {self: empty, poll: views(view(2, 5, 2, 3), running(3)), want: Exit, says: "member replace"},
+		"emptied after a restore":    {self: empty, poll: views(with(running(2), otherClusterID)), want: Exit, says: "stop all of its members"},
+		"emptied single founder":     {self: single, poll: views(running(2)), want: Exit, says: "member replace"},
+		"restored a second time":     {self: fromSnapshot, poll: views(running(2)), want: Exit, says: "member replace"},
+		"removed":                    {self: empty, poll: views(with(running(2), withoutFirst)), want: Exit, says: "member add a"},
 		"join only, and not added": {
 			settings: Settings{JoinOnly: true}, poll: views(with(running(2), withoutFirst)), want: Exit, says: "member add a",
 		},

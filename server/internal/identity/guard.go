@@ -181,7 +181,7 @@ func (g *Guard) Adopt(self Self, other View) error {
 }
 
 // Sign puts the member's ID, or zero, into messages that are about to be sent. It uses the field Vote, which raft
-// reads only in messages to its own storage, and which older releases therefore ignore.
+// reads only in messages to its own storage.
 func (g *Guard) Sign(ms []*raftpb.Message) {
 	id := new(uint64)
 	if r := g.record.Load(); !r.Pending {
@@ -194,13 +194,11 @@ func (g *Guard) Sign(ms []*raftpb.Message) {
 
 // Admit reports whether raft may have a received message (invariant 3). If not, the two members should compare their
 // views, after which one of them may have adopted the other's identity.
-func (g *Guard) Admit(m *raftpb.Message, version state.ClusterVersion) (bool, error) {
+func (g *Guard) Admit(m *raftpb.Message) (bool, error) {
 	own, sender := g.record.Load().ID, ID(m.GetVote())
 	switch {
 	case own == sender, !leadsOrCampaigns(m.GetType()):
 		return true, nil
-	case m.Vote == nil:
-		return version < state.ClusterVersion3, nil
 	case own == 0 && sender == ID(g.logged.Load()):
 		err := g.confirm(sender)
 		return g.Record().ID == sender, err

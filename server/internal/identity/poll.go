@@ -16,9 +16,6 @@ type Poll struct {
 	Loading []error
 	// Untrusted has an error for each peer that runs, and with which the TLS handshake has failed over a certificate.
 	Untrusted []error
-	// Unlisted is a member with the asker's cluster id that has connected, and that the asker does not know, or zero.
-	// Releases before 0.3.0 send no view when they connect.
-	Unlisted uint64
 }
 
 // Add adds a view, unless its member has responded before.

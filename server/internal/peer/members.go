@@ -90,7 +90,7 @@ func Inquire(ctx context.Context, peerURL string, network Network, own Descripti
 		}
 		d.Cluster, d.Member = h.cluster, h.from
 		if _, d.Body, err = c.expect(frameMembers); err == nil && own.Member != 0 {
-			_, _ = c.top.Write(sealed(frameMembers, own.Body)) // releases before 0.3.0 have closed the connection
+			_, _ = c.top.Write(sealed(frameMembers, own.Body)) // the response is complete without it
 		}
 		return err
 	})
