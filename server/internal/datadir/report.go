@@ -3,21 +3,14 @@ package datadir
 // Condition is the overall state of a data directory.
 type Condition string
 
-// The conditions.
+// The conditions. Package server exports and documents them.
 const (
-	// DirFresh: it holds no member.
-	DirFresh Condition = "fresh"
-	// DirHealthy: a member can start on it.
-	DirHealthy Condition = "healthy"
-	// DirInUse: a process has it open, so it was not examined.
-	DirInUse Condition = "in use"
-	// DirEtcd: it is a data directory of etcd.
-	DirEtcd Condition = "etcd"
-	// DirForeign: it holds something else, or parts of two members.
-	DirForeign Condition = "foreign"
-	// DirDamaged: a member's files are corrupt.
-	DirDamaged Condition = "damaged"
-	// DirUnreadable: it could not be read to the end.
+	DirFresh      Condition = "fresh"
+	DirHealthy    Condition = "healthy"
+	DirInUse      Condition = "in use"
+	DirEtcd       Condition = "etcd"
+	DirForeign    Condition = "foreign"
+	DirDamaged    Condition = "damaged"
 	DirUnreadable Condition = "unreadable"
 )
 
