@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 
+	"github.com/latchkey-go/latchkey/internal/clientutil/batchjobs"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -86,15 +86,12 @@ func (p batchPage) DeleteEffect() string {
 // WhyNoRetry says why the batch cannot be retried now, or is empty. A reason that lasts comes before one that passes.
 // Retry can still refuse, because the page reads no dead letters, and only the first failures.
 func (p batchPage) WhyNoRetry() string {
+	lasting := p.retryFacts().WhyNoRetry()
 	switch {
 	case p.Err() == nil:
 		return "The batch has succeeded."
-	case p.Canceled:
-		return "The batch was canceled."
-	case p.Abandoned:
-		return "The batch was abandoned, so jobs may be missing."
-	case p.NoRetry:
-		return "The batch was started without AllowRetry, or a process of release 0.7.0 has changed it."
+	case lasting != "":
+		return "The batch cannot be retried, because " + lasting + "."
 	case !p.Sealed:
 		return "The batch is not sealed: its producer must first add all jobs."
 	case p.Open() && !p.MoreFailures && !slices.ContainsFunc(p.Failures, isDead):
@@ -102,12 +99,16 @@ func (p batchPage) WhyNoRetry() string {
 	case p.Open():
 		return ""
 	}
-	for _, f := range p.Failures {
-		if !isDead(f) {
-			return fmt.Sprintf("The batch cannot succeed: the %s job %s has no dead letter.", f.Reason, strconv.Quote(shorten(f.Key)))
-		}
-	}
 	return p.whyFollowUpBlocks()
+}
+
+func (p batchPage) retryFacts() batchjobs.RetryFacts {
+	facts := batchjobs.RetryFacts{Canceled: p.Canceled, Abandoned: p.Abandoned, WithoutAllowRetry: p.NoRetry}
+	if i := slices.IndexFunc(p.Failures, func(f batch.Failure) bool { return !isDead(f) }); i >= 0 && !p.Open() {
+		f := p.Failures[i]
+		facts.Lost = &batchjobs.LostJob{Queue: f.Queue, Key: f.Key, Reason: string(f.Reason)}
+	}
+	return facts
 }
 
 func isDead(f batch.Failure) bool { return f.Reason == batch.Dead }

@@ -242,7 +242,7 @@ func TestHintsForTheDeadJobsOfAnEndedBatch(t *testing.T) {
 			"$(date) now": `latchkey batch retry albums '\$\(date\) now' runs`,
 			"two\nlines":  `latchkey batch retry albums \$'two\\012lines' runs`,
 			"--all":       "latchkey batch retry -- albums --all runs",
-			"lossy":       `its job "late" is expired: latchkey batch delete albums lossy frees`,
+			"lossy":       `its job "late" of queue "resize" has expired: latchkey batch delete albums lossy frees`,
 		}
 		for id, want := range advice {
 			require.Regexp(t, want, sh.fails(0, "batch", "failures", "--", "albums", id))

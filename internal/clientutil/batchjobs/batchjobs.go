@@ -1,5 +1,6 @@
 // Package batchjobs reads how batches and jobs belong together, for the console and the commands: the jobs that a batch
 // waits for, and the batch that a job is in. Programs have no use for either, so package batch exports neither.
+// It also has the rule by which they and package batch refuse a retry.
 package batchjobs
 
 import (

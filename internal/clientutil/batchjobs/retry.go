@@ -23,3 +23,42 @@ func (r Reader) OpenWithoutRetry(ctx context.Context, set, id string) (bool, err
 	}
 	return !header.Retryable, nil
 }
+
+// RetryFacts are what can rule out every retry of a batch. A caller leaves zero what it has not read.
+type RetryFacts struct {
+	Canceled, Abandoned bool
+	WithoutAllowRetry   bool
+	// Lost is a failed job of an ended batch that has no dead letter.
+	Lost *LostJob
+}
+
+// LostJob is a failed job that cannot run again.
+type LostJob struct {
+	Queue, Key string
+	Reason     string // a batch.Reason
+}
+
+// WhyNoRetry returns why no retry can make the batch succeed, or "".
+func (f RetryFacts) WhyNoRetry() string {
+	switch {
+	case f.Canceled:
+		return "it was canceled"
+	case f.Abandoned:
+		return "it was abandoned"
+	case f.WithoutAllowRetry:
+		return "it was started without AllowRetry"
+	case f.Lost != nil:
+		return fmt.Sprintf("its job %.64q of queue %q %s", f.Lost.Key, f.Lost.Queue, f.Lost.fate())
+	}
+	return ""
+}
+
+func (j LostJob) fate() string {
+	switch j.Reason {
+	case "expired":
+		return "has expired"
+	case "removed":
+		return "was removed"
+	}
+	return "has no dead letter any more"
+}

@@ -64,26 +64,17 @@ func (b namedBatch) mayBeHeld(ctx context.Context, status batch.Status) bool {
 
 // whyNoRetry returns why Retry would refuse the batch, or "". It reads only the first failures, and no dead letter.
 func (b namedBatch) whyNoRetry(ctx context.Context, status batch.Status) string {
-	switch {
-	case status.Canceled:
-		return "it was canceled"
-	case status.Abandoned:
-		return "it was abandoned"
-	case status.Ended.IsZero():
-		return ""
-	case !status.Retryable:
-		return "it was started without AllowRetry, or ended by an earlier release"
+	facts := batchjobs.RetryFacts{Canceled: status.Canceled, Abandoned: status.Abandoned}
+	if status.Ended.IsZero() {
+		return facts.WhyNoRetry()
 	}
-	failures, err := collect(b.set.Failures(ctx, b.id), adviceJobsMax)
-	if err != nil { // the status decides
-		return ""
+	facts.WithoutAllowRetry = !status.Retryable
+	failures, _ := collect(b.set.Failures(ctx, b.id), adviceJobsMax) // after an error, the status decides
+	if i := slices.IndexFunc(failures, func(f batch.Failure) bool { return f.Reason != batch.Dead }); i >= 0 {
+		f := failures[i]
+		facts.Lost = &batchjobs.LostJob{Queue: f.Queue, Key: f.Key, Reason: string(f.Reason)}
 	}
-	for _, f := range failures {
-		if f.Reason != batch.Dead {
-			return fmt.Sprintf("its job %q is %s", f.Key, f.Reason)
-		}
-	}
-	return ""
+	return facts.WhyNoRetry()
 }
 
 // wantsAdvice reports whether a command that succeeds adds advice on a batch. A script may take any text on standard
