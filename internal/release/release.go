@@ -22,7 +22,7 @@ var table string
 
 var (
 	releases = parse(table)
-	// Earlier are the releases whose programs, members and data must work with this one, oldest first.
+	// Earlier are the releases whose data must open with this one, oldest first. The last of them may run beside it.
 	Earlier = releases[:len(releases)-1]
 	// Current is this release.
 	Current = releases[len(releases)-1]

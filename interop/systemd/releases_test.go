@@ -63,8 +63,17 @@ func (c *cluster) update(m *machine) {
 	m.run("test " + m.property("latchkey", "FragmentPath") + " -ef " + packageUnit)
 }
 
-// upgrade updates and restarts one member at a time.
-func (c *cluster) upgrade() {
+// upgrade updates and restarts one member of the last release at a time. It stops the members of an older release together.
+func (c *cluster) upgrade(from release.Release) {
+	if from != release.Earlier[len(release.Earlier)-1] {
+		c.onAll("systemctl stop latchkey")
+		for _, m := range c.members {
+			c.update(m)
+		}
+		c.onAll("systemctl start latchkey")
+		c.check("upgraded")
+		return
+	}
 	for _, m := range c.members {
 		c.update(m)
 		m.run("systemctl restart latchkey")
@@ -91,7 +100,7 @@ func deployedBy(c *cluster, r release.Release) {
 	}
 	c.onAll(start)
 	c.check("founded")
-	c.upgrade()
+	c.upgrade(r)
 
 	c.onAll("rm -f /var/lib/latchkey-backups/*.db")
 	c.reboot("stop")
@@ -120,7 +129,7 @@ func restoredBy(c *cluster, r release.Release) {
 	c.update(c.members[2])
 	c.onAll(start)
 	c.check("restored-by-the-old-manual")
-	c.upgrade()
+	c.upgrade(r)
 
 	c.replaceInPlace()
 	saved = c.save()
@@ -175,7 +184,7 @@ func oldDisksInUse(c *cluster) {
 	c.onAll(start)
 	c.check("founded")
 	saved := c.save()
-	c.upgrade()
+	c.upgrade(earlier("0.5.0"))
 	c.rebootWithLateDisk("latchkey")
 	c.restore(saved)
 	c.onAll(dataIsOnDisk)

@@ -1,5 +1,5 @@
 // Batchprogram makes one call on the set of batches "imports", whose jobs are in the queue "rows". The tests build it
-// against each release that has batches, so it uses only the API of 0.7.0.
+// against this tree and the last release.
 //
 //	batchprogram ENDPOINT NAMESPACE run|work
 //	batchprogram ENDPOINT NAMESPACE start|cancel|wait ID [ROW...]

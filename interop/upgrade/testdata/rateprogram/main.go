@@ -1,5 +1,5 @@
 // Rateprogram takes permits of the key "acme" of the limiter "crm" until its standard input is closed. The tests build it
-// against each release that has rate limits, so it uses only the API of 0.7.0.
+// against this tree and the last release.
 //
 // For each permit, it prints when the call began and ended, in Unix nanoseconds. It fails at the first error other than a refusal.
 package main
