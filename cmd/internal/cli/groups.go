@@ -15,7 +15,7 @@ var groups = []struct {
 	{"Web console:", []string{"console", "demo"}},
 	{"Users:", []string{"user", "role", "auth"}},
 	{"Cluster:", []string{
-		"status", "health", "endpoint", "member", "move-leader", "alarm", "quota", "compact", "defrag",
+		"status", "health", "cluster-health", "endpoint", "member", "move-leader", "alarm", "quota", "compact", "defrag",
 	}},
 	{"A member and its data:", []string{"server", "gateway", "snapshot", "backup", "doctor"}},
 	{"Extras (supported, no new features):", []string{"counter", "render"}},

@@ -14,7 +14,7 @@ import (
 func newEndpointCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "endpoint",
-		Short:   "print the status or hash of each endpoint",
+		Short:   "print the status, health or hash of each endpoint",
 		Long:    "Check each of the endpoints. With --cluster they are taken from the list of members.",
 		Example: "  latchkey endpoint status --output=table\n  latchkey endpoint hashkv --cluster",
 		RunE:    cmdutil.RunGroup,
@@ -22,9 +22,9 @@ func newEndpointCommand(a *app) *cobra.Command {
 	status := newStatusCommand(a)
 	status.Example = "  latchkey endpoint status --cluster --output=table"
 	health := newHealthCommand(a, true)
+	health.Short = "check the health and the alarms of each endpoint"
 	health.Long += "\nUnlike for latchkey health, an endpoint that has an alarm is not healthy even without --cluster."
 	health.Example = "  latchkey endpoint health --cluster"
-	health.Hidden = true // deprecated: health
 	c.AddCommand(status, health, newHashKVCommand(a))
 	return c
 }

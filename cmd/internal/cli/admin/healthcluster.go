@@ -142,7 +142,6 @@ func newClusterHealthCommand(a *app) *cobra.Command {
 degraded if a majority is, and unhealthy otherwise, or if no member returns the member list. The exit code is 0 only
 for a healthy one.`,
 		Example: "  latchkey cluster-health",
-		Hidden:  true, // deprecated: health --cluster
 		Args:    cmdutil.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.checkCluster(cmd.Context())
