@@ -4,14 +4,12 @@ import (
 	"go/ast"
 	"go/types"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
-// A deprecated option is written in terms of another one, so the inventory need not use it.
 func TestInventoryUsesEveryOption(t *testing.T) {
 	used := make(map[string]bool)
 	for _, f := range functionsIn(t, "../inventory") {
@@ -26,7 +24,7 @@ func TestInventoryUsesEveryOption(t *testing.T) {
 	require.NotEmpty(t, recipes)
 	for _, dir := range recipes {
 		for _, f := range functionsIn(t, dir) {
-			if f.Recv == nil && ast.IsExported(optionName(f)) && !strings.Contains(f.Doc.Text(), "Deprecated:") {
+			if f.Recv == nil && ast.IsExported(optionName(f)) {
 				option := filepath.Base(dir) + "." + optionName(f)
 				assert.True(t, used[option], "tests/inventory does not use %s", option)
 			}

@@ -22,8 +22,7 @@ func TestGuidesNameEveryOption(t *testing.T) {
 	for _, s := range sources(t) {
 		dir := path.Dir(s.name)
 		isLibrary := matchesPrefix([]string{"client", "recipes"}, dir) && !isInternal(dir)
-		isConformanceSuite := strings.HasSuffix(dir, "test")
-		if isLibrary && !isConformanceSuite && !s.isTest() {
+		if isLibrary && !s.isTest() {
 			all = append(all, options(s)...)
 		}
 	}
@@ -38,12 +37,12 @@ func TestGuidesNameEveryOption(t *testing.T) {
 	}
 }
 
-// options returns the exported options that a file declares, without the deprecated ones.
+// options returns the exported options that a file declares.
 func options(s source) []option {
 	dir := path.Dir(s.name)
 	var found []option
-	add := func(prefix string, name *ast.Ident, doc *ast.CommentGroup) {
-		if name.IsExported() && !strings.Contains(doc.Text(), "Deprecated:") {
+	add := func(prefix string, name *ast.Ident) {
+		if name.IsExported() {
 			found = append(found, option{dir, prefix + name.Name})
 		}
 	}
@@ -51,12 +50,12 @@ func options(s source) []option {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
 			if n.Recv == nil && returnsOption(n.Type) {
-				add("", n.Name, n.Doc)
+				add("", n.Name)
 			}
 		case *ast.TypeSpec:
 			for _, field := range configFields(n) {
 				for _, name := range field.Names {
-					add("Config.", name, field.Doc)
+					add("Config.", name)
 				}
 			}
 		}
@@ -108,16 +107,10 @@ func TestOptions(t *testing.T) {
 func Plain() RunOption
 func Generic[T any]() Option[T]
 func Both() interface{ GetOption; WatchOption }
-// Deprecated: use Plain.
-func Old() RunOption
 func hidden() Option
 func New(opts ...Option) *T
 func (T) Method() Option
-type Config struct {
-	Field, hidden int
-	// Deprecated: use Field.
-	Old int
-}
+type Config struct{ Field, hidden int }
 type Stats struct{ Count int }
 `))
 	require.NoError(t, err)
