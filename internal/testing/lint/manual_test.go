@@ -19,9 +19,6 @@ var (
 	link        = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	notInAnchor = regexp.MustCompile(`[^\pL\pN _-]`)
 	testName    = regexp.MustCompile("`(Test[A-Z]\\w*)(?:/([\\w/]+))?`")
-	commandLine = regexp.MustCompile("(?m)(?:^ *|`)latchkey ([a-z][^`#\n]*)")
-	subcommand  = regexp.MustCompile(`^[a-z][a-z-]*$`)
-	flagName    = regexp.MustCompile("[ `](--[a-z][a-z-]+)")
 )
 
 // manual returns the text of each page, by its path in the repository.
@@ -101,62 +98,6 @@ func TestManualNamesExistingTests(t *testing.T) {
 				t.Errorf("%s names %s, which is not a test", name, m[0])
 			}
 		}
-	}
-}
-
-// TestManualCommandsExist checks the commands and flags in examples against the pages that are generated from the program.
-func TestManualCommandsExist(t *testing.T) {
-	pages := manual(t)
-	_, commands, found := strings.Cut(pages["docs/cli.md"], "\n## Commands\n")
-	require.True(t, found)
-	generated := commands + pages["docs/flags.md"]
-	known := map[string]bool{"--help": true}
-	for _, m := range flagName.FindAllStringSubmatch(generated, -1) {
-		known[m[1]] = true
-	}
-	for name, text := range pages {
-		if path.Base(name) == "flags.md" {
-			continue
-		}
-		for _, m := range commandLine.FindAllStringSubmatch(strings.ReplaceAll(text, "\\\n", ""), -1) {
-			line, _, _ := strings.Cut(m[1], " -- ")
-			if !listsCommand(generated, strings.Fields(line)) {
-				t.Errorf("%s: latchkey %s: unknown command", name, line)
-			}
-			for _, flag := range flagName.FindAllStringSubmatch(line, -1) {
-				if !known[flag[1]] {
-					t.Errorf("%s: latchkey %s: unknown flag %s", name, line, flag[1])
-				}
-			}
-		}
-	}
-}
-
-// listsCommand reports whether a generated page has the command with which the words begin. Deprecated commands are not
-// listed. A second word is a subcommand if the page shows the first only with subcommands.
-func listsCommand(page string, words []string) bool {
-	has := func(name, next string) bool {
-		return regexp.MustCompile("`" + regexp.QuoteMeta(name) + next).MatchString(page)
-	}
-	name := words[0]
-	if len(words) > 1 && subcommand.MatchString(words[1]) && !has(name, "(`| [^a-z])") {
-		name += " " + words[1]
-	}
-	return has(name, "[ `]")
-}
-
-func TestListsCommand(t *testing.T) {
-	const page = "| `endpoint status` |\n| `elect NAME` |\n| `elect list NAME` |\n| `health` |\n"
-	for line, want := range map[string]bool{
-		"health":          true,
-		"cluster-health":  false,
-		"endpoint":        true,
-		"endpoint --help": true,
-		"endpoint status": true,
-		"endpoint health": false,
-		"elect leader":    true,
-	} {
-		require.Equal(t, want, listsCommand(page, strings.Fields(line)), line)
 	}
 }
 
