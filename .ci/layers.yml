@@ -61,13 +61,13 @@ linters:
           list-mode: strict
           files:
             - ${base-path}/{client,recipes}/**
+            - "!${base-path}/recipes/internal/testing/**"
           allow:
             - $gostd
             - github.com/latchkey-go/latchkey/api
             - github.com/latchkey-go/latchkey/client
             - github.com/latchkey-go/latchkey/internal
             - github.com/latchkey-go/latchkey/recipes
-            - github.com/stretchr/testify # for the conformance suites
             - go.etcd.io/etcd/api/v3
             - golang.org/x/sync/semaphore
             - google.golang.org/genproto/googleapis/rpc
@@ -77,11 +77,23 @@ linters:
           list-mode: lax
           files:
             - ${base-path}/{api,client,internal}/**
-            - "!${base-path}/internal/testing/conformance/exclusion.go" # checks fencing tokens for the recipes' suites
+            - "!${base-path}/internal/testing/**"
           allow:
             - github.com/latchkey-go/latchkey/api
             - github.com/latchkey-go/latchkey/client
             - github.com/latchkey-go/latchkey/internal
+          deny:
+            - pkg: github.com/latchkey-go/latchkey
+        # The server's own tests import these helpers, and the conformance suites also run on etcd.
+        testing-without-server:
+          list-mode: lax
+          files:
+            - ${base-path}/internal/testing/**
+          allow:
+            - github.com/latchkey-go/latchkey/api
+            - github.com/latchkey-go/latchkey/client
+            - github.com/latchkey-go/latchkey/internal
+            - github.com/latchkey-go/latchkey/recipes
           deny:
             - pkg: github.com/latchkey-go/latchkey
         server-without-recipes:

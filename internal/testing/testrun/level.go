@@ -60,7 +60,7 @@ func SkipBelow(t testing.TB, l Level, reason string) {
 func RealTime() bool { return hasIntegrationTag() }
 
 // hasIntegrationTag reads the tag from the binary. A constant in a tagged file would have the go command compile nearly
-// every test twice, because bubble and the exported suites import this package.
+// every test twice, because bubble and the conformance suites import this package.
 var hasIntegrationTag = sync.OnceValue(func() bool {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
