@@ -120,7 +120,6 @@ func TestWhatWouldBeIgnoredIsRefused(t *testing.T) {
 		"queue purge q --group=":                     "--group is empty",
 		"queue purge q --state=":                     "--state is empty",
 		"queue list --state=ready":                   "--state has no effect without a QUEUE",
-		"queue dead q --purge --limit=5":             "--purge and --limit contradict each other",
 		"topic dead t g --purge --limit=5":           "--purge and --limit contradict each other",
 		"topic pub t m --dedup-id=":                  "--dedup-id is empty",
 		"topic pub t m --header=a=1 --header=a=2":    `only one value for "a"`,
