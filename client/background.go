@@ -2,7 +2,7 @@ package client
 
 import "context"
 
-// Go runs f on a goroutine that [Client.Close] waits for. It is for authors of recipes; most programs do not need it.
+// Go runs f on a goroutine that [Client.Close] waits for. It is for the recipes only, and may change in any release.
 //
 // A recipe uses it for work that outlives a call, such as deleting a key after the call's deadline. The context of f
 // ends with the cause [ErrClosed] when the client is closed; f must then return, and must not call Close itself. If the

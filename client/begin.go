@@ -14,8 +14,8 @@ var (
 	errLent     = errors.New("Commit called on a transaction that is committed with the end of its job; return nil from the handler, or call Ack")
 )
 
-// Begin starts an optimistic transaction that the caller commits with [Tx.Commit]. It is for authors of recipes; most
-// programs do not need it.
+// Begin starts an optimistic transaction that the caller commits with [Tx.Commit]. It is for the recipes only, and may
+// change in any release.
 //
 // A recipe uses it to let a user stage writes alongside the recipe's own. Other code should use [Client.Update]. ctx
 // applies to the reads.
@@ -25,14 +25,14 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 	return tx
 }
 
-// Lend returns the same transaction, on which [Tx.Commit] is refused and has no effect. It is for authors of recipes;
-// most programs do not need it.
+// Lend returns the same transaction, on which [Tx.Commit] is refused and has no effect. It is for the recipes only, and
+// may change in any release.
 //
 // A recipe gives it to a handler whose writes must commit only together with its own.
 func (tx *Tx) Lend() *Tx { return &Tx{run: tx.run, ns: tx.ns, lent: true} }
 
-// Commit executes a transaction started by [Client.Begin] and returns its revision. It is for authors of recipes; most
-// programs do not need it. It is a request.
+// Commit executes a transaction started by [Client.Begin] and returns its revision. It is for the recipes only, and may
+// change in any release. It is a request.
 //
 // It returns [ErrConflict] if a key that was read has changed or an If condition is false, the error of a failed guard
 // (see [Tx.Require]), BeforeCommit hook or read, or [ErrClusterChanged]. In these cases nothing was applied and the

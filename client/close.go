@@ -224,15 +224,15 @@ func (co *core) heldKeys(ctx context.Context, sessions []*Session) (keys []strin
 	return keys
 }
 
-// LeaseContext returns the context in which a recipe gives up the session's keys. It is for authors of recipes; most
-// programs do not need it.
+// LeaseContext returns the context in which a recipe gives up the session's keys. It is for the recipes only, and may
+// change in any release.
 //
 // The context ends with [Session.Context], except in [Client.Close], where it lasts until the revocation or the trust
 // deadline.
 func (s *Session) LeaseContext() context.Context { return s.leaseCtx }
 
-// Cleanup makes [Client.Close] wait a limited time for done to be called. It is for authors of recipes; most programs
-// do not need it.
+// Cleanup makes [Client.Close] wait a limited time for done to be called. It is for the recipes only, and may change in
+// any release.
 //
 // A recipe calls Cleanup before it gives up keys, and must call done once. Close waits for up to a second before it
 // ends the sessions, and for up to another second after their functions have returned.
@@ -241,8 +241,8 @@ func (c *Client) Cleanup() (done func()) {
 	return c.core.cleanups.done
 }
 
-// Closing returns a context that ends when [Client.Close] begins. It is for authors of recipes; most programs do not
-// need it.
+// Closing returns a context that ends when [Client.Close] begins. It is for the recipes only, and may change in any
+// release.
 //
 // A recipe uses it with [Client.Cleanup] to write what it has buffered.
 func (c *Client) Closing() context.Context { return c.core.closingCtx }

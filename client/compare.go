@@ -15,8 +15,8 @@ type Compare struct {
 	hold   bool    // see AsHold
 }
 
-// In returns the condition on keys in the namespace of client, whichever namespace the transaction has. It is for
-// authors of recipes; most programs do not need it.
+// In returns the condition on keys in the namespace of client, whichever namespace the transaction has. It is for the
+// recipes only, and may change in any release.
 //
 // The recipes' guards are made with it.
 func (c Compare) In(client *Client) Compare {
@@ -24,7 +24,7 @@ func (c Compare) In(client *Client) Compare {
 	return c
 }
 
-// AsHold marks the condition as proof of ownership. It is for authors of recipes; most programs do not need it.
+// AsHold marks the condition as proof of ownership. It is for the recipes only, and may change in any release.
 //
 // The guards of locks, leaderships, shares and barriers have the mark. If a handler passes such a condition to
 // [Tx.Require] and it is false, the handler's message is delivered again even if it ignores the error: the work is

@@ -18,14 +18,14 @@ const lateRoundsMax = 16
 // contendedPauses separate the rounds of a commit after [Tx.Contends]. Longer pauses would leave the key to newer callers.
 var contendedPauses = backoff.Policy{Min: 5 * time.Millisecond, Max: 40 * time.Millisecond}
 
-// LateWrite builds a write of [Tx.StageLate]. It is for authors of recipes; most programs do not need it.
+// LateWrite builds a write of [Tx.StageLate]. It is for the recipes only, and may change in any release.
 //
 // round counts the commits that late writes have caused to fail so far; what was read in an earlier round is outdated.
 // An error that matches [ErrConflict] is a conflict of the transaction.
 type LateWrite func(ctx context.Context, round int) (conditions []Compare, ops []Op, err error)
 
-// StageLate adds a write that is built when the transaction commits. It is for authors of recipes; most programs do not
-// need it.
+// StageLate adds a write that is built when the transaction commits. It is for the recipes only, and may change in any
+// release.
 //
 // A recipe uses it when its own conditions may go stale while the caller works. If one of those conditions is false or
 // a lease has ended, all late writes are built again and the commit is repeated, without running the transaction again.
@@ -39,8 +39,8 @@ func (tx *Tx) StageLate(ops int, build LateWrite) {
 	tx.run.late.writes = append(tx.run.late.writes, lateWrite{build: build, ns: tx.ns})
 }
 
-// Contends declares that a write of [Tx.StageLate] may lose to other callers many times in a row. It is for authors of
-// recipes; most programs do not need it.
+// Contends declares that a write of [Tx.StageLate] may lose to other callers many times in a row. It is for the recipes
+// only, and may change in any release.
 //
 // The commit then pauses between its rounds, and repeats them until its context's deadline, or for
 // [Config].RequestTimeout if there is none.
@@ -189,8 +189,8 @@ func (r *txRun) evaluate(ctx context.Context, co *core, compares []*pb.Compare) 
 	return resp.Succeeded, explainOps(err, req)
 }
 
-// CheckReads returns [ErrConflict] if a key that the transaction has read has changed since. It is for authors of
-// recipes; most programs do not need it.
+// CheckReads returns [ErrConflict] if a key that the transaction has read has changed since. It is for the recipes
+// only, and may change in any release.
 //
 // After such a change, the transaction cannot commit, and [Client.Update] runs it again whatever its function returns.
 // A recipe calls it before it reports what it has read outside the transaction, which the caller could otherwise find

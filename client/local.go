@@ -5,14 +5,14 @@ import (
 	"sync"
 )
 
-// Local returns the one value of type T that belongs to a client and all its views. It is for authors of recipes; most
-// programs do not need it.
+// Local returns the one value of type T that belongs to a client and all its views. It is for the recipes only, and may
+// change in any release.
 //
 // The value is the zero value at first. A recipe keeps in it what its calls share. T should be unexported, and must be
 // safe for concurrent use.
 func Local[T any](c *Client) *T { return local[T](&c.core.locals) }
 
-// TxLocal is [Local] for one run of a transaction. It is for authors of recipes; most programs do not need it.
+// TxLocal is [Local] for one run of a transaction. It is for the recipes only, and may change in any release.
 func TxLocal[T any](tx *Tx) *T { return local[T](&tx.run.locals) }
 
 // local returns the value of type T in a map from types to pointers.

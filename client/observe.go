@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 )
 
-// Hooks returns Config.Hooks, to which recipes report. It is for authors of recipes; most programs do not need it.
+// Hooks returns Config.Hooks, to which recipes report. It is for the recipes only, and may change in any release.
 func (c *Client) Hooks() hooks.Set { return c.core.cfg.Hooks }
 
 // outcomes classifies errors. The first match counts, so the more specific come first.
@@ -29,7 +29,7 @@ var outcomes = []struct {
 	{context.DeadlineExceeded, hooks.Timeout},
 }
 
-// OutcomeOf classifies a client or context error for hooks. It is for authors of recipes; most programs do not need it.
+// OutcomeOf classifies a client or context error for hooks. It is for the recipes only, and may change in any release.
 //
 // It returns hooks.OK for nil, and hooks.Failed if no more specific outcome applies.
 func OutcomeOf(err error) hooks.Outcome {

@@ -203,8 +203,8 @@ func (s *Session) look() (State, time.Duration) {
 	return State(state), remaining
 }
 
-// Doubt requests an immediate renewal without waiting for it. It is for authors of recipes; most programs do not need
-// it.
+// Doubt requests an immediate renewal without waiting for it. It is for the recipes only, and may change in any
+// release.
 //
 // Call it after an error such as [ErrLeaseNotFound] suggests that the lease is gone. If it is, the session becomes Lost
 // when the response arrives, rather than up to a sixth of a TTL later. [Client.Session] asks the server before it

@@ -39,7 +39,7 @@ var (
 )
 
 // WithReserve returns a context whose writes and lease grants succeed on a full Latchkey store or prefix, as long as a
-// small reserve above the quota lasts. It is for authors of recipes; most programs do not need it.
+// small reserve above the quota lasts. It is for the recipes only, and may change in any release.
 //
 // Use it for locks, and for work that frees more space than it takes, such as claiming a job in order to delete it. It
 // costs nothing while the store has room, and has no effect on etcd.
@@ -47,14 +47,8 @@ func WithReserve(ctx context.Context) context.Context {
 	return reserve.With(ctx, wholeReserve)
 }
 
-// WithoutReserve undoes [WithReserve], for a context that is passed on to code that may add data. It is for authors of
-// recipes; most programs do not need it.
-func WithoutReserve(ctx context.Context) context.Context {
-	return reserve.With(ctx, nil)
-}
-
-// Drains declares that a handler's transaction ends a job or a message. It is for authors of recipes; most programs do
-// not need it.
+// Drains declares that a handler's transaction ends a job or a message. It is for the recipes only, and may change in
+// any release.
 //
 // The commit may then use the reserve (see [WithReserve]), whatever its context. The commit may use only half of a
 // prefix's reserve, so that handlers leave room for workers and locks.

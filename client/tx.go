@@ -78,8 +78,7 @@ func (tx *Tx) Context() context.Context { return tx.run.ctx }
 // Revision returns the revision that all reads of this run see; zero before the first read.
 func (tx *Tx) Revision() Revision { return tx.run.rev }
 
-// In returns the same transaction, using the namespace of c. It is for authors of recipes; most programs do not need
-// it.
+// In returns the same transaction, using the namespace of c. It is for the recipes only, and may change in any release.
 //
 // Recipes use it because their namespace can differ from the caller's. The transaction fails if c is not a view of the
 // same client.

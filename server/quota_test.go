@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/reserve"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -182,14 +183,14 @@ func TestReserveIsBoundedAndOnlyForThoseWhoAsk(t *testing.T) {
 		until(t, ctx, "the cluster version rises", func() bool {
 			return min(cluster.Member(0).ClusterVersion(), cluster.Member(1).ClusterVersion(), cluster.Member(2).ClusterVersion()) >= 2
 		})
-		c, reserve := cluster.Client(), client.WithReserve(ctx)
+		c, claiming := cluster.Client(), client.WithReserve(ctx)
 		putUntilFull(ctx, t, c, "data/")
 
-		lease, err := c.Grant(reserve, time.Minute)
+		lease, err := c.Grant(claiming, time.Minute)
 		require.NoError(t, err)
-		res, err := c.Txn().Then(client.OpPut("claim", []byte("mine"), client.WithLease(lease.ID))).Commit(reserve)
+		res, err := c.Txn().Then(client.OpPut("claim", []byte("mine"), client.WithLease(lease.ID))).Commit(claiming)
 		require.NoError(t, err)
-		for _, plain := range []context.Context{ctx, client.WithoutReserve(reserve)} {
+		for _, plain := range []context.Context{ctx, reserve.Without(claiming)} {
 			_, err = c.Put(plain, "other", nil)
 			require.ErrorIs(t, err, client.ErrNoSpace)
 			_, err = c.Grant(plain, time.Minute)
@@ -201,7 +202,7 @@ func TestReserveIsBoundedAndOnlyForThoseWhoAsk(t *testing.T) {
 				return err == nil && st.Revision == res.Revision
 			})
 		}
-		require.InDelta(t, 4<<20, putUntilFull(reserve, t, c, "more/"), 4*testValueBytes)
+		require.InDelta(t, 4<<20, putUntilFull(claiming, t, c, "more/"), 4*testValueBytes)
 	})
 }
 

@@ -13,6 +13,9 @@ func With(ctx context.Context, claim Claim) context.Context {
 	return context.WithValue(ctx, contextKey{}, claim)
 }
 
+// Without returns a context whose writes make no claim, for code that may add data.
+func Without(ctx context.Context) context.Context { return With(ctx, nil) }
+
 // Of returns the claim of ctx.
 func Of(ctx context.Context) Claim {
 	claim, _ := ctx.Value(contextKey{}).(Claim)

@@ -50,7 +50,7 @@ var noRow = []string{
 	"election.Election.IsLeader", "cache.Cache.Close", "discovery.Provider.Close", "client.Client.Begin", "client.Client.Go", "client.Client.Namespace",
 	"client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
 	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.Tx.StageLate", "client.TxLocal", "client.WithReserve",
-	"client.WithoutReserve", "client.Tx.Drains", "client.Tx.Contends", "queue.Handle", "queue.Retry", "queue.Discard", "queue.Snooze",
+	"client.Tx.Drains", "client.Tx.Contends", "queue.Handle", "queue.Retry", "queue.Discard", "queue.Snooze",
 	"pubsub.Batch.Done", "pubsub.Batch.Fail", "pubsub.Msg.Done", "pubsub.NewMsg", "pubsub.Dead", "pubsub.Discard", "pubsub.Retry", "pubsub.Snooze", "pubsub.Offset.UnmarshalText",
 
 	// They change nothing that could be counted: a renewal, the layout of a file, an alarm that its cause raises again.

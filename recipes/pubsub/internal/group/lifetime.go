@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/reserve"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -32,7 +33,7 @@ type lifetime struct {
 func newLifetime(ctx context.Context) *lifetime {
 	l := &lifetime{started: time.Now()}
 	l.reading, l.stopReading = context.WithCancel(ctx)
-	l.handling, l.stopHandling = context.WithCancelCause(client.WithoutReserve(context.WithoutCancel(ctx)))
+	l.handling, l.stopHandling = context.WithCancelCause(reserve.Without(context.WithoutCancel(ctx)))
 	return l
 }
 
