@@ -18,8 +18,6 @@ func Example() {
 	seats := counter.NewInt64(c, "seats")
 	fmt.Println(seats.Add(ctx, 40))
 	fmt.Println(seats.Add(ctx, -1))
-	swapped, err := seats.CompareAndSwap(ctx, 40, 50)
-	fmt.Println(swapped, err)
 
 	ids := counter.NewSequence(c, "ids", 100)
 	for range 3 {
@@ -28,7 +26,6 @@ func Example() {
 	// Output:
 	// 40 <nil>
 	// 39 <nil>
-	// false <nil>
 	// 1 <nil>
 	// 2 <nil>
 	// 3 <nil>

@@ -160,7 +160,6 @@ func (p *program) addClaims(lease client.LeaseID) {
 func (p *program) useValues() {
 	p.must(errorOf(counter.NewInt64(p.client, "data/1700000000").Add(p.ctx, 1)))
 	p.must(errorOf(counter.NewSequence(p.client, "data/1700000000.1", 10).Next(p.ctx)))
-	p.must(errorOf(counter.NewValue[int](p.client, "data/value").Set(p.ctx, 1)))
 	p.must(errorOf(cache.NewPersistent(p.client, "data/present", 1, cache.WithSession[int](p.session))))
 	cached, err := cache.New(p.client, "data/", cache.WithIndex("none", func(int) []string { return nil }),
 		cache.WithFilter(func(client.Item[int]) bool { return true }), cache.WithLogger[int](p.client.Logger()),

@@ -30,7 +30,7 @@ var noRow = []string{
 	"client.Session.States", "client.Typed.Get", "client.Typed.GetTx", "client.Typed.List", "client.Typed.ListTx",
 	"client.Typed.Watch", "client.Client.Quotas", "client.Client.QuotasOf", "client.Session.HoldersFinishWithin",
 	"client.Session.HoldersDelayRevocation",
-	"counter.Int64.Get", "counter.Int64.Watch", "counter.Value.Get", "counter.Value.Watch",
+	"counter.Int64.Get", "counter.Int64.Watch",
 	"discovery.List", "discovery.Losses", "discovery.NewProvider", "discovery.Provider.Pick", "discovery.Provider.PickKey",
 	"discovery.Provider.Wait", "discovery.Services", "discovery.Watch", "membership.Members",
 	"election.Election.Candidates", "election.Election.Leader", "election.Election.Observe", "election.Leadership.States",

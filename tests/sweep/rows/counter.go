@@ -2,14 +2,12 @@ package rows
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/tests/sweep"
 )
@@ -24,19 +22,6 @@ func counterRows() []sweep.Row {
 		int64Row("Add", 2, add),
 		int64Row("Update", 2, func(ctx context.Context, n *counter.Int64) (int64, error) {
 			return n.Update(ctx, func(v int64) (int64, error) { return v + counterStep, nil })
-		}),
-		int64Row("CompareAndSwap", 2, func(ctx context.Context, n *counter.Int64) (int64, error) {
-			swapped, err := n.CompareAndSwap(ctx, 2, 2+counterStep)
-			if err == nil && !swapped {
-				err = errors.New("not swapped")
-			}
-			return 2 + counterStep, err
-		}),
-		valueRow("Set", func(ctx context.Context, v *counter.Value[string], _ client.Revision) (client.Revision, error) {
-			return v.Set(ctx, "ours")
-		}),
-		valueRow("TrySet", func(ctx context.Context, v *counter.Value[string], rev client.Revision) (client.Revision, error) {
-			return v.TrySet(ctx, "ours", rev)
 		}),
 		sequenceRow("Next/first use", 0), sequenceRow("Next", 2),
 	}
@@ -81,24 +66,6 @@ func int64Row(name string, uses int, call func(context.Context, *counter.Int64) 
 			},
 			Keeps: []string{sweep.Name},
 		}
-	}}
-}
-
-// valueRow calls an operation that sets a value to "ours". It gets the revision of the previous value.
-func valueRow(name string, call func(context.Context, *counter.Value[string], client.Revision) (client.Revision, error)) sweep.Row {
-	return sweep.Row{Name: "counter.Value." + name, Setup: func(t *sweep.Trial) sweep.Op {
-		v := counter.NewValue[string](t.Client, sweep.Name)
-		var rev client.Revision
-		for range 2 {
-			var err error
-			rev, err = v.Set(t.Ctx, "first")
-			require.NoError(t, err)
-			t.RestorePoint()
-		}
-		op := writeOp(t, func(ctx context.Context) error { return errOf(call(ctx, v, rev)) })
-		op.Resolves = true
-		op.Works = func(ctx context.Context) error { return errOf(v.Set(ctx, "last")) }
-		return op
 	}}
 }
 
