@@ -134,7 +134,8 @@ func barrierAndServiceActions(b tab, c *client.Client) {
 	ctx := b.t.Context()
 	b.open("barrier?name=deploy/v42-ready")
 	b.confirm("barrier-reset", "Latch reset")
-	require.Equal(b.t, 4, must(barrier.NewLatch(c, "deploy/v42-ready").Left(ctx))(b))
+	latch := must(barrier.Inspect(ctx, c, "deploy/v42-ready"))(b)
+	require.Equal(b.t, 4, latch.Needed-latch.Arrived)
 
 	party := must(barrier.NewCyclic(c, "manual/barrier", 2).Join(ctx))(b)
 	b.open("barrier?name=manual/barrier")

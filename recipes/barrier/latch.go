@@ -214,19 +214,6 @@ func (l *Latch) readOpen(ctx context.Context) (*client.GetResult, error) {
 	return open, nil
 }
 
-// Left returns how many counts remain; zero means that the latch is open. It returns [client.ErrNotFound] if the latch
-// does not exist. It is a request.
-func (l *Latch) Left(ctx context.Context) (int, error) {
-	if l.err != nil {
-		return 0, l.err
-	}
-	state, err := l.read(ctx)
-	if err != nil {
-		return 0, fmt.Errorf("read latch %q: %w", l.name, err)
-	}
-	return state.left(), nil
-}
-
 // Reset closes the latch and clears its counts, including those in flight. The target stays the same. It returns
 // [client.ErrNotFound] if the latch does not exist. It is a request.
 func (l *Latch) Reset(ctx context.Context) error {

@@ -40,22 +40,6 @@ func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
 	return &Registered{member: m}, nil
 }
 
-// Phase returns the current phase, counted from 0. It is a request.
-func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
-	ctx, cancel := retry.Bounded(ctx, p.client)
-	defer cancel()
-	sw, err := p.watch(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer watches.release(sw)
-	v, err := sw.store.read(ctx, countsOnly)
-	if err != nil || v.rec == nil {
-		return 0, err
-	}
-	return v.rec.Phase, nil
-}
-
 // AwaitAdvance waits until the given phase has ended, and returns the current one. The caller need not be registered.
 // It outlasts outages, with a new session if the client's is lost, and a restore, which can take the phase back. So a
 // party should pass [Registered.Context]. It is a wait.

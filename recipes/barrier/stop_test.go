@@ -200,7 +200,7 @@ func TestPanicOpensNoLatchOrGate(t *testing.T) {
 			defer latch.CountDown(ctx, "a") //nolint:errcheck // only a direct call is refused
 			panic("half done")
 		})
-		require.Equal(t, 1, must(latch.Left(ctx)))
+		require.Zero(t, must(barrier.Inspect(ctx, c, latch.Name())).Arrived)
 		require.Contains(t, warnings(), "during a panic")
 
 		gate := barrier.NewGate(c, "gate")

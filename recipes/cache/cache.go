@@ -128,12 +128,6 @@ func (c *Cache[T]) Len() int { return c.head.Load().view.Len() }
 // cluster was re-created or restored.
 func (c *Cache[T]) Rev() client.Revision { return c.head.Load().view.Rev() }
 
-// Stale returns the time since a member last confirmed that the cache is up to date, or since New before the first
-// sync. When healthy it stays below 30 s plus a round trip, unless [client.Client.ProgressErr] reports an error.
-//
-// It is only an estimate, because that member may itself be behind. Use [Cache.Sync] for a guarantee.
-func (c *Cache[T]) Stale() time.Duration { return time.Since(c.head.Load().heard) }
-
 // Err returns nil while the cache is following its prefix or starting to. Otherwise it returns the reason: an outage,
 // the last attempt's error, [client.ErrClusterChanged] until the new cluster has been read, a codec, filter or index
 // function that has run for 5 s, or [ErrClosed].

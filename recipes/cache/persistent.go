@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
@@ -70,41 +69,9 @@ func (p *Persistent[T]) encode(val T) ([]byte, error) {
 	return bytes.Clone(b), nil // it may be the caller's buffer, and is written again in later sessions
 }
 
-// PersistentState is the known state of a Persistent's key.
-type PersistentState struct {
-	// Rev is the revision at which the key was written last; zero while it is not
-	// known to be in the store.
-	Rev client.Revision
-	// Err is why the key is missing or lacks the latest value: [ErrTaken], the error of a request that is being
-	// retried, the end of a session, or [ErrClosed].
-	Err error
-}
-
-// States yields the state now and after each change. It ends after Close, with a session given by WithSession, or when
-// ctx is done. A slow loop sees only the latest state. It is a wait.
-func (p *Persistent[T]) States(ctx context.Context) iter.Seq[PersistentState] {
-	return func(yield func(PersistentState) bool) {
-		var last *PersistentState
-		for {
-			s := p.key.Status()
-			state := PersistentState{Rev: s.Rev, Err: withClosed(s.Err)}
-			if (last == nil || s.Ended || state.Rev != last.Rev || !errors.Is(state.Err, last.Err)) && !yield(state) || s.Ended {
-				return
-			}
-			last = &state
-			select {
-			case <-s.Changed:
-			case <-p.key.Context().Done():
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
-}
-
 // Rev returns the revision at which the key was last written, or zero if it is not known to be in the store. It is
 // local and can be stale; use a lock where that matters.
-func (p *Persistent[T]) Rev() client.Revision { return p.key.Status().Rev }
+func (p *Persistent[T]) Rev() client.Revision { return p.key.Rev() }
 
 // Set changes the key's value, for this and later sessions, and waits until it is stored. If ctx ends first, or the
 // cluster rejects the write, the Persistent keeps trying in the background, and the error is also

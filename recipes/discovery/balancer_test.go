@@ -20,25 +20,23 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// eastPicker uses only an instance in the zone "east".
-type eastPicker struct{ conn balancer.SubConn }
+// anyPicker uses any one ready connection.
+type anyPicker struct{ conn balancer.SubConn }
 
-func (eastPicker) Build(info base.PickerBuildInfo) balancer.Picker {
-	for conn, ready := range info.ReadySCs {
-		if in, ok := discoverygrpc.FromAddress(ready.Address); ok && in.Zone == "east" {
-			return eastPicker{conn}
-		}
+func (anyPicker) Build(info base.PickerBuildInfo) balancer.Picker {
+	for conn := range info.ReadySCs {
+		return anyPicker{conn}
 	}
 	return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
 }
 
-func (p eastPicker) Pick(balancer.PickInfo) (balancer.PickResult, error) {
+func (p anyPicker) Pick(balancer.PickInfo) (balancer.PickResult, error) {
 	return balancer.PickResult{SubConn: p.conn}, nil
 }
 
 func TestResolverServesBaseBalancers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		balancer.Register(base.NewBalancerBuilder("east", eastPicker{}, base.Config{}))
+		balancer.Register(base.NewBalancerBuilder("any", anyPicker{}, base.Config{}))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		c := servertest.One(t).Client()
@@ -47,11 +45,11 @@ func TestResolverServesBaseBalancers(t *testing.T) {
 		healthpb.RegisterHealthServer(backend, health.NewServer())
 		go func() { _ = backend.Serve(l) }()
 		defer backend.Stop()
-		_, err := discovery.Register(ctx, c, discovery.Instance[int]{Service: "api", Addr: l.Addr().String(), Zone: "east"})
+		_, err := discovery.Register(ctx, c, discovery.Instance[int]{Service: "api", Addr: l.Addr().String()})
 		require.NoError(t, err)
 
 		conn, err := grpc.NewClient("latchkey:///api", grpc.WithResolvers(discoverygrpc.NewBuilder(c)), grpc.WithContextDialer(memnet.Dial),
-			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"east": {}}]}`), grpc.WithTransportCredentials(insecure.NewCredentials()))
+			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"any": {}}]}`), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, conn.Close()) }()
 		_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})

@@ -173,7 +173,7 @@ func (r *Registration[M]) Instance() Instance[M] {
 
 // Registered reports whether the instance was in the store when last checked. It is false while the session is lost or
 // the instance is unhealthy, and after Close. It is a cheap, local call.
-func (r *Registration[M]) Registered() bool { return r.key.Status().Rev != 0 }
+func (r *Registration[M]) Registered() bool { return r.key.Rev() != 0 }
 
 // Context returns a context that lasts as long as the registration. Losing the default session or the key does not end
 // it, because both are restored. Its cause is [ErrClosed] after Close, a [*DuplicateError] if another instance has

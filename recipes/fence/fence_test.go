@@ -17,7 +17,7 @@ import (
 // Guarantee of docs/guarantees.md: Fencing.
 func TestGateRefusesOlderTokens(t *testing.T) {
 	var g fence.Gate
-	require.Zero(t, g.Newest("a"))
+	require.Zero(t, newest(t, &g, "a"))
 	require.NoError(t, g.Admit("a", 5))
 	require.NoError(t, g.Admit("a", 5), "one holder writes twice")
 	require.NoError(t, g.Admit("a", 9))
@@ -27,7 +27,7 @@ func TestGateRefusesOlderTokens(t *testing.T) {
 	require.ErrorAs(t, err, &stale)
 	require.Equal(t, fence.StaleError{Resource: "a", Token: 5, Newest: 9}, *stale)
 	require.NoError(t, g.Admit("b", 1), "resources do not share marks")
-	require.Equal(t, fence.Token(9), g.Newest("a"))
+	require.Equal(t, fence.Token(9), newest(t, &g, "a"))
 }
 
 func TestGateRefusesNoToken(t *testing.T) {
@@ -50,7 +50,7 @@ func TestGateRaiseAndForget(t *testing.T) {
 func TestGateForgetDuringAWrite(t *testing.T) {
 	var g fence.Gate
 	require.NoError(t, g.Do("a", 7, func() error { g.Forget("a"); return nil }))
-	require.Zero(t, g.Newest("a"))
+	require.Zero(t, newest(t, &g, "a"))
 	for range 100 {
 		var wg sync.WaitGroup
 		require.NoError(t, g.Do("a", 7, func() error {
@@ -63,14 +63,6 @@ func TestGateForgetDuringAWrite(t *testing.T) {
 		require.ErrorIs(t, g.Admit("a", 7), fence.ErrStale)
 		g.Forget("a")
 	}
-}
-
-func TestGateNewestDuringAWrite(t *testing.T) {
-	var g fence.Gate
-	require.NoError(t, g.Do("a", 7, func() error {
-		require.Equal(t, fence.Token(7), g.Newest("a"))
-		return nil
-	}))
 }
 
 func TestGateReturnsTheWritesError(t *testing.T) {
@@ -150,4 +142,12 @@ func Example() {
 	// first of 33: <nil>
 	// first of 34: <nil>
 	// second of 33: fencing token is stale: 33 for "report.txt"; the newest is 34
+}
+
+// newest returns the newest token that the gate has seen for a resource.
+func newest(t *testing.T, g *fence.Gate, name string) fence.Token {
+	t.Helper()
+	var stale *fence.StaleError
+	require.ErrorAs(t, g.Admit(name, 0), &stale)
+	return stale.Newest
 }

@@ -86,16 +86,6 @@ func (g *Gate) record(r *resource, t Token) {
 	r.newest, r.forget = max(r.newest, t), false
 }
 
-// Newest returns the newest token that the resource has seen, or zero. It does not wait, and may be called from a write.
-func (g *Gate) Newest(name string) Token {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if r := g.resources[name]; r != nil {
-		return r.newest
-	}
-	return 0
-}
-
 // Forget drops the entry of a resource that no longer exists. If the name is used again, any token is admitted.
 //
 // Forget does not wait, and may be called from a write. While calls for the resource are in progress, older tokens are

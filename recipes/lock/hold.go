@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,7 +27,7 @@ type hold struct {
 	// mode is that of a read-write lock, and otherwise nil.
 	mode *holdMode
 	// permits are those held of a semaphore.
-	permits atomic.Int64
+	permits int64
 
 	// runLease is the lease of the run that OncePer has last recorded under this hold.
 	runLease atomic.Int64
@@ -156,13 +155,6 @@ func (h *handle) Remaining() time.Duration {
 		return 0
 	}
 	return h.hold.claim.Remaining()
-}
-
-// States yields the lock's state now and after each change, and ends after [client.Lost] or when ctx is done.
-// [client.Suspect] means that no renewal was acknowledged for half a TTL, so the holder should prepare to lose the
-// lock. A slow loop sees only the latest state. It is a wait.
-func (h *handle) States(ctx context.Context) iter.Seq[client.State] {
-	return h.hold.claim.States(ctx, h.ctx)
 }
 
 // ReleaseRequested returns a channel that holds the latest unread request from [RequestRelease]. The holder decides

@@ -150,8 +150,10 @@ func acquire(ctx context.Context, c *caller, wait bool) (handle, error) {
 		return s.TryAcquire(ctx, c.permits)
 	case c.kind == rwLock && c.mode == lock.ModeRead:
 		return either(ctx, wait, rw.RLock, rw.TryRLock)
+	case c.kind == rwLock && c.mode == lock.ModeUpgradeable && wait:
+		return rw.ULock(ctx)
 	case c.kind == rwLock && c.mode == lock.ModeUpgradeable:
-		return either(ctx, wait, rw.ULock, rw.TryULock)
+		return nil, lock.ErrHeld // see canTry
 	case c.kind == rwLock:
 		return either(ctx, wait, rw.Lock, rw.TryLock)
 	case len(c.names) == 1:
@@ -161,6 +163,9 @@ func acquire(ctx context.Context, c *caller, wait bool) (handle, error) {
 	}
 	return lock.TryAcquireAll(ctx, c.client, c.names, c.opts...)
 }
+
+// canTry reports whether c can ask without waiting. ULock has no such form.
+func (c *caller) canTry() bool { return c.kind != rwLock || c.mode != lock.ModeUpgradeable }
 
 // fits is the documented rule: whether c may hold beside the others.
 func (c *caller) fits(others []*caller) bool {
@@ -320,7 +325,7 @@ func (w *world) tryTogether() {
 	w.together(func(c *caller) { w.enter(c, false) })()
 	held := w.held()
 	for _, c := range w.callers {
-		if !slices.Contains(held, c) && c.fits(held) {
+		if c.canTry() && !slices.Contains(held, c) && c.fits(held) {
 			w.fail(errRefused)
 		}
 	}
@@ -432,7 +437,7 @@ func (w *world) loseHolder() {
 		return
 	}
 	var held *lock.HeldError
-	switch h, err := w.acquire(w.ctx, w.callers[0], false); {
+	switch h, err := w.acquire(w.ctx, w.callers[0], !c.canTry()); {
 	case !c.delayed && w.ok(err):
 		w.ok(h.Release(w.ctx))
 	case errors.As(err, &held) && held.Delayed:

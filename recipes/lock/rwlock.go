@@ -73,13 +73,6 @@ func (l *RWLock) ULock(ctx context.Context) (*UpgradeableHeld, error) {
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, true))
 }
 
-// TryULock is like ULock, but returns [ErrHeld] instead of waiting. It never queues. It is a request.
-func (l *RWLock) TryULock(ctx context.Context) (*UpgradeableHeld, error) {
-	ctx, cancel := retry.Bounded(ctx, l.target.client)
-	defer cancel()
-	return l.upgradeable(l.enter(ctx, ModeUpgradeable, false))
-}
-
 // Do is [Lock.Do] with the write lock. fn's context does not end at [WriteHeld.Downgrade]. It is a wait.
 func (l *RWLock) Do(ctx context.Context, fn func(ctx context.Context, w *WriteHeld) error) error {
 	w, err := l.Lock(ctx)

@@ -49,7 +49,7 @@ func TestReentrantWriter(t *testing.T) {
 		c, ctx := fixture.Start(t).Client(), t.Context()
 		rw := lock.NewRW(c, "a", lock.WithReentrant())
 		upgrade := func(ctx context.Context) (*lock.WriteHeld, error) {
-			u, err := rw.TryULock(ctx)
+			u, err := rw.ULock(ctx)
 			require.NoError(t, err)
 			_, err = rw.Lock(u.Context())
 			require.ErrorIs(t, err, lock.ErrWouldDeadlock, "it does not write yet")

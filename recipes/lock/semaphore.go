@@ -93,7 +93,7 @@ func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, err
 	if err != nil {
 		return nil, fmt.Errorf("acquire %d permits of semaphore %q: %w", n, s.Name(), err)
 	}
-	return &Permit{handle: h.handle(ctx, s.target), sem: s, shrinking: make(chan struct{}, 1)}, nil
+	return &Permit{handle: h.handle(ctx, s.target), sem: s}, nil
 }
 
 // semCall is what the attempts of one Acquire or TryAcquire share. They run one at a time.
@@ -143,7 +143,7 @@ func (s *Semaphore) barge(ctx context.Context, call *semCall) (*hold, error) {
 func (s *Semaphore) attempt(ctx context.Context, call *semCall, enter func(*semQueue, context.Context) error) (*hold, error) {
 	h := newHold(s.target)
 	h.shared = true
-	h.permits.Store(call.want)
+	h.permits = call.want
 	spec := h.spec(call.session, leasedkey.Key{Name: s.prefix() + ownKey(call.session), Value: s.record(call.want, false).encode()})
 	spec.OnRelease = s.onRelease
 	c, err := leasedkey.Take(ctx, spec)

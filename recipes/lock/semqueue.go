@@ -70,7 +70,7 @@ func (s *Semaphore) carriedPermits(ctx context.Context, session *client.Session)
 			continue
 		}
 		if s.nests || *h.claim.Session().Client() == *session.Client() && holder.EndsWith(ctx, c) {
-			n += h.permits.Load()
+			n += h.permits
 		}
 	}
 	return n

@@ -167,10 +167,6 @@ func (m *Member[M]) Group() string { return m.group }
 // Key returns the member's key, without the client's namespace.
 func (m *Member[M]) Key() string { return prefix(m.group) + m.id }
 
-// Present reports whether the member was in the store when last checked. It is false while the session is lost, and
-// after Leave. It is a cheap, local call.
-func (m *Member[M]) Present() bool { return m.key.Status().Rev != 0 }
-
 // Context returns a context that lasts as long as the membership. Losing the default session or the key does not end
 // it, because both are restored. Its cause is [ErrLeft] after Leave, [ErrDuplicateID] if another member has taken the
 // id, or the error that ended the client or a session given by WithSession.

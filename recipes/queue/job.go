@@ -126,9 +126,6 @@ func (j *RawJob) SetResult(v any) error {
 // Result returns what SetResult has set in this run, or nil.
 func (j *RawJob) Result() json.RawMessage { return j.state().Result }
 
-// Queue returns the name of the job's queue, or "" for a job from [NewJob].
-func (j *RawJob) Queue() string { return j.state().Queue() }
-
 // NewJob returns the first run of a job, to call a handler with in a unit test. It needs no server: Tx is a
 // [client.NewMemoryTx], in which the test can put keys before the call and get them afterwards, and Result returns
 // what the handler has set. What the handler stages, also with [Queue.EnqueueTx], is never committed. Payload is the

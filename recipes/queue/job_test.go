@@ -13,7 +13,7 @@ import (
 
 func TestHandlerWithoutAServer(t *testing.T) {
 	ship := func(_ context.Context, j *queue.Job[string]) error {
-		j.Tx().Put("shipped/"+j.Value, []byte(j.Queue()))
+		j.Tx().Put("shipped/"+j.Value, nil)
 		j.Tx().Delete("open/" + j.Value)
 		open, err := j.Tx().List("open/", client.Prefix())
 		if err != nil {

@@ -90,12 +90,12 @@ func WithBackoff(f func(attempt int) time.Duration) Option {
 // client that enqueues does so at least once a second, and for each refusal.
 func WithMaxLength(n int) Option { return func(o *options) { o.maxLength = n } }
 
-// WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d.
-// Default: no limit. See [DeadLetters.Trim].
+// WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d. If a letter has no time of
+// death, its age counts from when it was enqueued. Default: no limit.
 func WithDeadMaxAge(d time.Duration) Option { return func(o *options) { o.deadAge = d } }
 
-// WithDeadMaxCount makes workers delete the oldest dead letters while there are more than
-// n. Default: no limit. See [DeadLetters.Trim].
+// WithDeadMaxCount makes workers delete the oldest dead letters while there are more than n. Run and Jobs enforce both
+// limits, and so does a Receive that has added a letter. Default: no limit.
 func WithDeadMaxCount(n int) Option { return func(o *options) { o.deadCount = n } }
 
 // AllowKubernetes allows a queue in a cluster that stores Kubernetes objects. A queue writes heavily, and a full store

@@ -67,7 +67,6 @@ var kinds = []kind{
 	{name: "lock.RWLock.RLock", hold: withRW((*lock.RWLock).RLock), next: doWrite},
 	{name: "lock.RWLock.TryRLock", hold: withRW((*lock.RWLock).TryRLock), next: doWrite},
 	{name: "lock.RWLock.ULock", hold: withRW((*lock.RWLock).ULock)},
-	{name: "lock.RWLock.TryULock", hold: withRW((*lock.RWLock).TryULock), next: doWrite},
 	{name: "lock.UpgradeableHeld.Upgrade", hold: withHandle(upgrade), next: doRead},
 	{name: "lock.WriteHeld.Downgrade", hold: withHandle(downgrade), next: doWrite},
 	{name: "lock.Semaphore.Do", traits: function, hold: doPermits},

@@ -102,8 +102,7 @@ func (s *teams) useSharedLocks(c *client.Client) {
 	permit, err := semaphore.Acquire(s.ctx, 2)
 	require.NoError(s, err)
 	s.refusesFenced(permit.Context(), permit.Txn())
-	require.NoError(s, permit.Shrink(s.ctx, 1))
-	require.NoError(s, semaphore.SetLimit(s.ctx, 3))
+	require.NoError(s, semaphore.SetLimit(s.ctx, 4))
 	require.NoError(s, errorOf(semaphore.TryAcquire(s.ctx, 2)))
 }
 

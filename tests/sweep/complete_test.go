@@ -16,12 +16,12 @@ import (
 // noRow are the operations that look as if they could write, and have no row.
 var noRow = []string{
 	// They only read, or wait.
-	"barrier.Gate.Closed", "barrier.Gate.Wait", "barrier.Inspect", "barrier.Latch.Left", "barrier.Latch.Wait",
-	"barrier.Phaser.Phase", "barrier.Phaser.AwaitAdvance",
+	"barrier.Gate.Closed", "barrier.Gate.Wait", "barrier.Inspect", "barrier.Latch.Wait",
+	"barrier.Phaser.AwaitAdvance",
 	"batch.OpenExisting", "batch.Sets", "batch.Set.Failures", "batch.Set.FollowUpJob", "batch.Set.Latest", "batch.Set.List",
 	"batch.Set.Stats", "batch.Set.Status",
 	"cache.New", "cache.Cache.Events", "cache.Cache.Sync", "cache.Cache.WaitRev", "cache.Cache.WaitSynced",
-	"cache.Persistent.States", "cache.Persistent.Wait",
+	"cache.Persistent.Wait",
 	"client.New", "client.Client.Alarms", "client.Client.AskProgress", "client.Client.AuthStatus",
 	"client.Client.ClusterID", "client.Client.Get", "client.Client.KnownMembers", "client.Client.MemberStatus",
 	"client.Client.GetOne", "client.Client.HashKV", "client.Client.Leases", "client.Client.Members", "client.Client.Permissions",
@@ -33,12 +33,12 @@ var noRow = []string{
 	"counter.Int64.Get", "counter.Int64.Watch",
 	"discovery.List", "discovery.Losses", "discovery.NewProvider", "discovery.Provider.Pick", "discovery.Provider.PickKey",
 	"discovery.Provider.Wait", "discovery.Services", "discovery.Watch", "membership.Members",
-	"election.Election.Candidates", "election.Election.Leader", "election.Election.Observe", "election.Leadership.States",
+	"election.Election.Candidates", "election.Election.Leader", "election.Election.Observe",
 	"lock.Inspect", "lock.List", "lock.Watch", "lock.RWLock.Inspect", "lock.Semaphore.Inspect",
-	"lock.Held.Check", "lock.Held.States", "lock.HeldSet.Check", "lock.HeldSet.States", "lock.Permit.Check", "lock.Permit.States",
+	"lock.Held.Check", "lock.HeldSet.Check", "lock.Permit.Check",
 	"lock.WriteHeld.Check",
-	"queue.List", "queue.Queue.Crons", "queue.Queue.Departures", "queue.Queue.EstimateStats", "queue.Queue.Get", "queue.Queue.Items",
-	"queue.Queue.Stats", "queue.Queue.Wait", "queue.DeadLetters.Items", "queue.DeadLetters.Newest", "queue.Queue.CronEntries", "queue.Queue.Resolve",
+	"queue.List", "queue.Queue.Departures", "queue.Queue.EstimateStats", "queue.Queue.Get", "queue.Queue.Items",
+	"queue.Queue.Stats", "queue.Queue.Wait", "queue.DeadLetters.Newest", "queue.Queue.CronEntries", "queue.Queue.Resolve",
 	"queue.Queue.EstimateCounts", "client.Tx.CheckReads",
 	"pubsub.Inspect", "pubsub.List", "pubsub.Match", "pubsub.Merge", "pubsub.Pending.Wait", "pubsub.Topic.Extent", "pubsub.Topic.Groups", "pubsub.Topic.Durables",
 	"pubsub.Topic.DurableLag", "pubsub.Group.Lag", "pubsub.Group.EstimateLag", "pubsub.Group.Dead", "pubsub.Group.DeadCount", "pubsub.Group.DeadPage",
@@ -51,7 +51,7 @@ var noRow = []string{
 	"client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
 	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.Tx.StageLate", "client.TxLocal", "client.WithReserve",
 	"client.Tx.Drains", "client.Tx.Contends", "queue.Handle", "queue.Retry", "queue.Discard", "queue.Snooze",
-	"pubsub.Batch.Done", "pubsub.Batch.Fail", "pubsub.Msg.Done", "pubsub.NewMsg", "pubsub.Dead", "pubsub.Discard", "pubsub.Retry", "pubsub.Snooze", "pubsub.Offset.UnmarshalText",
+	"pubsub.Batch.Done", "pubsub.Batch.Fail", "pubsub.Msg.Done", "pubsub.NewMsg", "pubsub.Discard", "pubsub.Retry", "pubsub.Snooze", "pubsub.Offset.UnmarshalText",
 
 	// They change nothing that could be counted: a renewal, the layout of a file, an alarm that its cause raises again.
 	"client.Client.KeepAliveOnce", "client.Session.Doubt", "client.Client.Defragment", "client.Client.Disarm",

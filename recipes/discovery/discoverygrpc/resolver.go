@@ -33,8 +33,7 @@
 // call uses, and only for instances from this resolver whose weights differ. Endpoints also have gRPC's own weight
 // attribute, which ring_hash reads. Without a service config gRPC uses pick_first, which sends all calls to one instance.
 //
-// Balancers read an instance's other fields with [FromEndpoint], or with [FromAddress] if they use only addresses, like
-// those built on gRPC's balancer/base. A change to those fields does not break a connection.
+// Balancers read an instance's other fields with [FromEndpoint]. A change to those fields does not break a connection.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 package discoverygrpc
@@ -264,41 +263,15 @@ func stateOf(all []discovery.Instance[json.RawMessage]) resolver.State {
 		attrs := attributes.New(instanceKey{}, attribute{in})
 		endpoint := resolver.Endpoint{Addresses: []resolver.Address{{Addr: in.Addr}}, Attributes: attrs}
 		state.Endpoints = append(state.Endpoints, weight.Set(endpoint, weight.EndpointInfo{Weight: in.Weight}))
-		// BalancerAttributes, unlike Attributes, are not part of a connection's identity.
-		//lint:ignore SA1019 balancers built on base have nothing else
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: in.Addr, BalancerAttributes: attrs})
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: in.Addr})
 	}
 	return state
-}
-
-// FromAddress is [FromEndpoint] for balancers that work with addresses. The package
-// balancer/base keeps the address that it saw first, so it does not show later updates
-// of the instance.
-func FromAddress(a resolver.Address) (discovery.Instance[json.RawMessage], bool) {
-	//lint:ignore SA1019 see stateOf
-	return FromEndpoint(resolver.Endpoint{Attributes: a.BalancerAttributes})
 }
 
 // FromEndpoint returns the instance behind an endpoint, or false if the endpoint is not from this package's resolver.
 func FromEndpoint(e resolver.Endpoint) (discovery.Instance[json.RawMessage], bool) {
 	a, ok := e.Attributes.Value(instanceKey{}).(attribute)
 	return a.in, ok
-}
-
-// ErrMetadata means that an instance's metadata does not have the requested type.
-var ErrMetadata = errors.New("metadata has a different type")
-
-// Metadata decodes the metadata of the instance behind an endpoint.
-func Metadata[M any](e resolver.Endpoint) (M, error) {
-	var m M
-	in, ok := FromEndpoint(e)
-	if !ok || len(in.Meta) == 0 {
-		return m, nil
-	}
-	if err := json.Unmarshal(in.Meta, &m); err != nil {
-		return m, fmt.Errorf("%w: %w", ErrMetadata, err)
-	}
-	return m, nil
 }
 
 type instanceKey struct{}

@@ -117,8 +117,8 @@ func TestHandlersOwnErrorsComeBack(t *testing.T) {
 		require.Equal(t, codes.FailedPrecondition, status.Code(err))
 		require.NotErrorIs(t, err, fence.ErrStale)
 		<-s.seen
-		require.Equal(t, fence.Token(3), g.Newest("a"))
-		require.Equal(t, fence.Token(4), g.Newest("b"))
+		require.Equal(t, fence.Token(3), newest(t, &g, "a"))
+		require.Equal(t, fence.Token(4), newest(t, &g, "b"))
 	})
 }
 
@@ -179,6 +179,14 @@ func TestCallWhoseCallerHasLeftIsNotStarted(t *testing.T) {
 		_, err = intercept(ctx, nil, gated, handle)
 		require.Equal(t, codes.DeadlineExceeded, status.Code(err), "also at a free gate")
 		require.Zero(t, started)
-		require.Equal(t, fence.Token(3), g.Newest("a"))
+		require.Equal(t, fence.Token(3), newest(t, &g, "a"))
 	})
+}
+
+// newest returns the newest token that the gate has seen for a resource.
+func newest(t *testing.T, g *fence.Gate, name string) fence.Token {
+	t.Helper()
+	var stale *fence.StaleError
+	require.ErrorAs(t, g.Admit(name, 0), &stale)
+	return stale.Newest
 }

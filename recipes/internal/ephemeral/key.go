@@ -176,21 +176,13 @@ func (k *Key) Value() []byte {
 	return s.value
 }
 
-// Status is what is known about a key.
-type Status struct {
-	Rev     client.Revision // of its last write; zero while it is not known to exist
-	Err     error           // why the store does not match the desired state
-	Ended   bool            // the key is no longer kept
-	Changed <-chan struct{} // closed when the status may have changed, unless by the end of Context
-}
-
-// Status returns the current status. It is a local call.
-func (k *Key) Status() Status {
-	s, changed := k.snapshot()
+// Rev returns the revision of the key's last write, or zero while the key is not known to exist. It is a local call.
+func (k *Key) Rev() client.Revision {
+	s, _ := k.snapshot()
 	if k.ctx.Err() != nil {
-		return Status{Err: context.Cause(k.ctx), Ended: true}
+		return 0
 	}
-	return Status{Rev: s.liveRev(), Err: s.err, Changed: changed}
+	return s.liveRev()
 }
 
 func (s state) liveRev() client.Revision {

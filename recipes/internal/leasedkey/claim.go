@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -219,27 +217,6 @@ func (c *Claim) Remaining() time.Duration {
 		return 0
 	}
 	return c.spec.Session.Remaining()
-}
-
-// States yields how far the claim can be trusted, now and after each change, and
-// ends after client.Lost or when ctx is done. life is what the recipe's handle has
-// for a context: the end of that is a loss, whatever the session is.
-func (c *Claim) States(ctx, life context.Context) iter.Seq[client.State] {
-	return func(yield func(client.State) bool) {
-		both, cancel := ctxjoin.WithCancel(ctx, life)
-		defer cancel()
-		for state := range c.spec.Session.States(both) {
-			if life.Err() != nil {
-				break
-			}
-			if !yield(state) || state == client.Lost {
-				return
-			}
-		}
-		if life.Err() != nil {
-			yield(client.Lost)
-		}
-	}
 }
 
 // Guard returns the conditions that hold while all keys are the ones that this

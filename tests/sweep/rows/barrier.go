@@ -367,8 +367,9 @@ func (p *phaserRig) register(ctx context.Context) (err error) {
 
 // visit makes another process come upon the phaser, which takes any step that is due.
 func (p *phaserRig) visit() {
-	_, err := newPhaserRig(p.t, p.t.NewClient(), "visitor").Phase(p.t.Ctx)
-	require.NoError(p.t, err)
+	ctx, cancel := context.WithTimeout(p.t.Ctx, barrierPause)
+	defer cancel()
+	_, _ = newPhaserRig(p.t, p.t.NewClient(), "visitor").AwaitAdvance(ctx, 0) // the phase need not end
 }
 
 func (p *phaserRig) works(ctx context.Context) error {

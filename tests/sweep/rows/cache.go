@@ -90,11 +90,12 @@ func closePersistentOp(t *sweep.Trial, successorWaits bool) sweep.Op {
 	require.NoError(t, p.Wait(t.Ctx))
 	successor := sync.OnceValue(func() *cache.Persistent[string] { return newPersistent(t, "successor") })
 	if successorWaits {
-		for s := range successor().States(t.Ctx) {
-			require.Zero(t, s.Rev, "the key has two writers")
-			if errors.Is(s.Err, cache.ErrTaken) {
-				break
-			}
+		for taken := false; !taken && t.Ctx.Err() == nil; {
+			ctx, cancel := context.WithTimeout(t.Ctx, 10*time.Millisecond)
+			err := successor().Wait(ctx)
+			cancel()
+			require.Error(t, err, "the key has two writers")
+			taken = errors.Is(err, cache.ErrTaken)
 		}
 	}
 	return sweep.Op{

@@ -111,7 +111,6 @@ func lockAcquireRows() []sweep.Row {
 		lockRW.acquireRow("RWLock.ULock", lockUpgrade, nil),
 		lockRW.acquireRow("RWLock.TryLock", lockRW.try, nil),
 		lockRW.acquireRow("RWLock.TryRLock", lockVia(lock.NewRW, (*lock.RWLock).TryRLock), nil),
-		lockRW.acquireRow("RWLock.TryULock", lockVia(lock.NewRW, (*lock.RWLock).TryULock), nil),
 		lockSem.acquireRow("Semaphore.Acquire", lockSem.acquire, nil),
 		lockSem.acquireRow("Semaphore.Acquire/waiting", lockSem.acquire, lockSem.peer),
 		lockSem.acquireRow("Semaphore.Acquire/barging", barging, lockSem.peer),
@@ -268,16 +267,11 @@ func lockUpgradeOp(t *sweep.Trial, h lockHandle, op *sweep.Op) {
 }
 
 func lockChangeRows() []sweep.Row {
-	allPermits := lockVia(lockSemaphore, func(s *lock.Semaphore, ctx context.Context) (*lock.Permit, error) { return s.Acquire(ctx, lockLimit) })
 	return []sweep.Row{
 		lockRW.heldRow("UpgradeableHeld.Upgrade", lockUpgrade, lockUpgradeOp),
 		lockRW.heldRow("WriteHeld.Downgrade", lockRW.acquire, func(t *sweep.Trial, h lockHandle, op *sweep.Op) {
 			op.Call = func(ctx context.Context) error { _, err := h.(*lock.WriteHeld).Downgrade(ctx); return err }
 			op.Effects = func() int { return lockKeys(t, `"read"`) }
-		}),
-		lockSem.heldRow("Permit.Shrink", allPermits, func(t *sweep.Trial, h lockHandle, op *sweep.Op) {
-			op.Call = func(ctx context.Context) error { return h.(*lock.Permit).Shrink(ctx, 2) }
-			op.Effects = func() int { return lockKeys(t, `"permits":2`) }
 		}),
 	}
 }

@@ -38,7 +38,7 @@ var handles = []handleWay{
 	{name: "AcquireAll", covers: []string{"lock.AcquireAll", "lock.TryAcquireAll"}, traits: delays, take: acquireAll},
 	{name: "RWLock.Lock", covers: []string{"lock.RWLock.Lock", "lock.RWLock.TryLock"}, take: writeLock},
 	{name: "RWLock.RLock", covers: []string{"lock.RWLock.RLock", "lock.RWLock.TryRLock"}, take: readLock, rival: doWrite},
-	{name: "Upgrade", covers: []string{"lock.RWLock.ULock", "lock.RWLock.TryULock", "lock.UpgradeableHeld.Upgrade"}, take: upgrade},
+	{name: "Upgrade", covers: []string{"lock.RWLock.ULock", "lock.UpgradeableHeld.Upgrade"}, take: upgrade},
 	{name: "Downgrade", covers: []string{"lock.WriteHeld.Downgrade"}, take: downgrade},
 	{name: "Semaphore.Acquire", covers: []string{"lock.Semaphore.Acquire", "lock.Semaphore.TryAcquire"}, take: permit},
 	{name: "Campaign", covers: []string{"election.Election.Campaign"}, traits: rejoins, take: campaign},

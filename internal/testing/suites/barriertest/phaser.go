@@ -44,9 +44,9 @@ func testPhaser(t *testing.T, h *harness) {
 	waiting.MustBePending()
 	require.Equal(t, uint64(0), h.arrive(three))
 	require.Equal(t, uint64(1), waiting.MustSucceed())
-	phase, err := q.Phase(h.Ctx)
+	info, err := barrier.Inspect(h.Ctx, h.Client, q.Name())
 	require.NoError(t, err)
-	require.Equal(t, uint64(1), phase)
+	require.Equal(t, uint64(1), info.Generation)
 
 	// One goes: the others are all that is waited for.
 	waiting = h.advance(q, 1)

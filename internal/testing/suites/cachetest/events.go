@@ -56,7 +56,6 @@ func testQuietPrefix(t *testing.T, h *harness) {
 		h.reached(ca, h.put("elsewhere", i))
 	}
 	require.Less(t, time.Since(start), 20*time.Second, "below what one unasked report takes")
-	require.Less(t, ca.Stale(), 30*time.Second)
 	got, _ := ca.Get("a")
 	require.Equal(t, item("a", 1, a, a), got)
 

@@ -44,6 +44,7 @@ func (h *harness) sequences(n int, all ...*counter.Sequence) map[int64]bool {
 	return seen
 }
 
+// Guarantee of docs/guarantees.md: Counters and sequences.
 func testSequence(t *testing.T, h *harness) {
 	one := counter.NewSequence(h.Client, "ids", 10)
 	first, err := one.Next(h.Ctx)

@@ -130,8 +130,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Semaphore/Contended", Run: testSemaphoreContended},
 		{Name: "Semaphore/Handle", Run: testPermitHandle},
 		{Name: "Semaphore/Do", Run: testSemaphoreDo},
-		{Name: "Semaphore/Shrink", Run: testShrink},
-		{Name: "Semaphore/ShrinkTogether", Run: testShrinkTogether},
 		{Name: "Semaphore/LimitConflict", Run: testLimitConflict, Repeats: "Curator trusts that all processes come with the same limit"},
 		{Name: "Semaphore/LimitLeftBehind", Run: testLimitLeftBehind},
 		{Name: "Semaphore/LimitUndecodable", Run: testLimitUndecodable},

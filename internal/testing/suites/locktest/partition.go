@@ -76,11 +76,13 @@ func testBlackhole(t *testing.T, h *harness) {
 		endedAt = time.Now()
 		close(ended)
 	})
+	session, err := c.Session(h.Ctx)
+	require.NoError(t, err)
 	var states []client.State
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		for state := range held.States(h.Ctx) {
+		for state := range session.States(h.Ctx) {
 			states = append(states, state)
 		}
 	}()

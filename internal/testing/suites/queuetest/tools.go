@@ -274,10 +274,10 @@ func testDeadLetterLimits(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	_, err = h.Client.Put(h.Ctx, key, append(kv.Value, "\x12\x07\x80\x80\x80\x80\x80\x80\x08"...))
 	require.NoError(t, err)
-	n, err := h.open(queue.WithDeadMaxAge(time.Hour), queue.WithDeadMaxCount(5)).Dead().Trim(h.Ctx)
-	require.NoError(t, err)
-	require.Equal(t, 1, n)
 	idle := func(context.Context, *queue.Job[string]) error { return nil }
+	h.work(h.open(queue.WithDeadMaxAge(time.Hour), queue.WithDeadMaxCount(5)), 1, idle)
+	h.whenever(func() bool { return h.stats(q).Dead <= 5 })
+	require.ElementsMatch(t, ids[1:], h.listed(q, queue.Filter{State: queue.Dead}))
 	h.work(h.open(queue.WithDeadMaxCount(2)), 1, idle)
 	h.whenever(func() bool { return h.stats(q).Dead <= 2 })
 	require.ElementsMatch(t, ids[4:], h.listed(q, queue.Filter{State: queue.Dead}))

@@ -55,14 +55,6 @@ func (f *attemptFactory) newAttempt(j *job) *Attempt {
 	return a
 }
 
-// Queue returns the name of the job's queue.
-func (a *Attempt) Queue() string {
-	if a.store == nil {
-		return ""
-	}
-	return a.store.Name
-}
-
 // Tx returns the transaction that commits with the job's completion.
 func (a *Attempt) Tx() *client.Tx {
 	switch {
