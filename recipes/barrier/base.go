@@ -34,8 +34,8 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 	if t.OnLoss > Shrink {
 		b.err = fmt.Errorf("barrier %q: %w: %d; use Break, Wait or Shrink", name, ErrPolicy, t.OnLoss)
 	}
-	if t.Recipe == double && t.Action {
-		b.err = fmt.Errorf("barrier %q: %w: WithAction; only a cyclic barrier runs an action", name, ErrOption)
+	if t.Recipe != cyclic && t.Action {
+		b.err = fmt.Errorf("barrier %q: %w: WithAction for NewDouble or NewPhaser; use NewCyclic to run an action", name, ErrOption)
 	}
 	if err := layout.CheckBarrierName(ErrName, name); err != nil {
 		b.err = err

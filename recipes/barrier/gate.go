@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,25 +22,33 @@ type Gate struct {
 	client  *client.Client
 	name    string
 	session *client.Session
-	err     error // what is wrong with the name; each call returns it
+	err     error // what is wrong with the arguments; each call returns it
 }
 
 // NewGate returns the named gate without contacting the cluster. With [WithSession], a gate that it closes opens when
 // the session ends; otherwise only Open opens it. If the name is invalid, every call returns [ErrName].
 //
-// A gate has no parties, so [WithMember], [WithOnLoss] and [WithAction] only log a warning.
+// A gate has no parties, so with [WithMember], [WithOnLoss] or [WithAction] every call returns [ErrOption].
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
-	if o.hasName {
-		warnIgnored(c, name, "WithMember has no effect on a gate, which has no members")
+	err := cmp.Or(layout.CheckGateName(ErrName, name), checkGateOptions(name, o))
+	return &Gate{client: c, name: name, session: o.session, err: err}
+}
+
+// checkGateOptions returns an error for an option that needs parties.
+func checkGateOptions(name string, o options) error {
+	var reason string
+	switch {
+	case o.hasName:
+		reason = "WithMember for NewGate; remove it, because a gate has no parties"
+	case o.hasOnLoss:
+		reason = "WithOnLoss for NewGate; use WithSession to open the gate when its holder is lost"
+	case o.action != nil:
+		reason = "WithAction for NewGate; use NewCyclic to run an action"
+	default:
+		return nil
 	}
-	if o.hasOnLoss {
-		warnIgnored(c, name, "WithOnLoss has no effect on a gate; use WithSession to open it when its holder is lost")
-	}
-	if o.action != nil {
-		warnIgnored(c, name, "WithAction has no effect on a gate; only a cyclic barrier runs an action")
-	}
-	return &Gate{client: c, name: name, session: o.session, err: layout.CheckGateName(ErrName, name)}
+	return fmt.Errorf("gate %q: %w: %s", name, ErrOption, reason)
 }
 
 // Name returns the gate's name, which is its key.

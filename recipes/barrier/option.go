@@ -7,7 +7,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
-	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 const (
@@ -50,7 +49,7 @@ func WithOnLoss(p LossPolicy) Option {
 
 // WithAction makes one party of a cyclic barrier run a after all have arrived and before any continues. All parties
 // must pass the same action, because any of them may be chosen. An error, a panic or runtime.Goexit breaks the barrier.
-// A double barrier refuses the option with [ErrOption]; a phaser and a gate only log a warning.
+// Other kinds of barrier refuse the option with [ErrOption].
 //
 // The action runs once per generation, unless its process dies or loses its session. Another party then runs it again.
 // The first run's context ends with a cause, its transactions ([Trip.Txn]) fail, and its token ([Arrival.Token], or
@@ -68,14 +67,6 @@ func newOptions(o options, opts []Option) options {
 	}
 	o.name = layout.TruncateText(o.name, memberBytesMax)
 	return o
-}
-
-// warnIgnored logs an option that has no effect, once for each client. Released programs pass it, so it cannot be refused.
-// message is a constant.
-func warnIgnored(c *client.Client, name, message string) {
-	if shared.First(c, message) {
-		reporter.For(c, name).Log.Warn(message)
-	}
 }
 
 // lastID makes members' ids unique in the process; a session belongs to one.

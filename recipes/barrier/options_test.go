@@ -90,6 +90,24 @@ func TestOptionsInCombination(t *testing.T) {
 
 }
 
+func TestUnsupportedOptionsAreRefused(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c, ctx := servertest.One(t).Client(), t.Context()
+		action := barrier.WithAction(func(context.Context, *barrier.Trip) error { return nil })
+		_, phaserErr := barrier.NewPhaser(c, "a", action).Register(ctx)
+		for want, err := range map[string]error{
+			"WithAction for NewDouble or NewPhaser": phaserErr,
+			"WithAction for NewGate":                barrier.NewGate(c, "a", action).Hold(ctx),
+			"WithMember for NewGate":                barrier.NewGate(c, "a", barrier.WithMember("m")).Wait(ctx),
+			"WithOnLoss for NewGate":                barrier.NewGate(c, "a", barrier.WithOnLoss(barrier.Break)).Open(ctx),
+		} {
+			require.ErrorIs(t, err, barrier.ErrOption)
+			require.ErrorContains(t, err, want)
+		}
+	})
+}
+
 // The defects are planted between the recipe and the server.
 func TestOptionsInCombinationFindsPlantedDefects(t *testing.T) {
 	t.Parallel()
@@ -225,16 +243,16 @@ func (m *meeting) policy(fallback barrier.LossPolicy) barrier.LossPolicy {
 }
 
 // refuses reports whether the options cannot work, and checks that call then says so before it even looks at its context.
-func (m *meeting) refuses(action, policy bool, call func(context.Context) error) bool {
+func (m *meeting) refuses(option, policy bool, call func(context.Context) error) bool {
 	ended, cancel := context.WithCancel(m.ctx)
 	cancel()
 	switch {
-	case action:
+	case option:
 		m.expect(call(ended), barrier.ErrOption)
 	case policy:
 		m.expect(call(ended), barrier.ErrPolicy)
 	}
-	return action || policy
+	return option || policy
 }
 
 // patiently makes a call that may be repeated after its deadline.
@@ -377,7 +395,7 @@ func (m *meeting) cyclic() {
 
 func (m *meeting) phaser() {
 	policy := m.policy(barrier.Shrink)
-	if m.refuses(false, policy == barrier.Wait || policy > barrier.Shrink, func(ctx context.Context) error {
+	if m.refuses(m.action > 0, policy == barrier.Wait || policy > barrier.Shrink, func(ctx context.Context) error {
 		_, err := barrier.NewPhaser(m.clients[0], "b", m.options()...).Register(ctx)
 		return err
 	}) {
@@ -414,6 +432,9 @@ func (m *meeting) phaser() {
 
 // gate has every caller close the gate, and wait at it until the last one opens it.
 func (m *meeting) gate() {
+	if opts := m.options(); m.refuses(len(opts) > 0, false, barrier.NewGate(m.clients[0], "b", opts...).Hold) {
+		return
+	}
 	m.each(m.callers, func(_ int, c *client.Client, opts []barrier.Option) {
 		g := barrier.NewGate(c, "b", opts...)
 		m.expect(g.Hold(m.ctx), nil)

@@ -19,14 +19,9 @@ type Phaser struct{ base }
 // [ErrName].
 //
 // By default the phaser continues without a lost party ([Shrink]); with [Break] it breaks. [Wait] makes every call
-// return [ErrPolicy]. [WithAction] only logs a warning.
+// return [ErrPolicy], and [WithAction] makes it return [ErrOption].
 func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
-	o := newOptions(options{onLoss: Shrink}, opts)
-	if o.action != nil {
-		warnIgnored(c, name, "WithAction has no effect on a phaser; only a cyclic barrier runs an action")
-		o.action = nil
-	}
-	return &Phaser{newBase(c, name, terms{Recipe: phaser}, o)}
+	return &Phaser{newBase(c, name, terms{Recipe: phaser}, newOptions(options{onLoss: Shrink}, opts))}
 }
 
 // Register makes the caller a party, starting with the current phase. It is a wait.

@@ -32,6 +32,8 @@ var (
 	ErrConflict = errors.New("name is used by another recipe")
 	// ErrName means that the name is invalid. See "Names and keys" in the package documentation.
 	ErrName = errors.New("invalid lock name")
+	// ErrOption means that this kind of lock does not support an option.
+	ErrOption = errors.New("unsupported option")
 
 	// ErrSkipped means that a lock from [Lock.OncePer] has had its run in this period. A [*SkippedError] describes that run.
 	ErrSkipped = errors.New("already ran in this period")

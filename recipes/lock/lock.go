@@ -22,6 +22,7 @@ type Lock struct {
 }
 
 // New returns the named lock without contacting the cluster. If the name is invalid, every call returns [ErrName].
+// With [WithBarging], every call returns [ErrOption].
 func New(c *client.Client, name string, opts ...Option) *Lock {
 	return &Lock{target: newTarget(c, lockRecipe, []string{name}, opts)}
 }

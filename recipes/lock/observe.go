@@ -6,7 +6,6 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 const lostMessage = "lock was lost"
@@ -38,11 +37,4 @@ func (t *target) observed(ctx context.Context, recipe *report.Recipe, acquire fu
 	}
 	callback.UndoOnPanic(acquired, func() { _ = h.handle(ctx, t).finish(ctx) })
 	return h, nil
-}
-
-// warnOnce logs a mistake of the program once for each client, however many names it is made with. message is a constant.
-func (t *target) warnOnce(recipe *report.Recipe, message string) {
-	if shared.First(t.client, string(recipe.Name)+message) {
-		recipe.For(t.client, t.title()).Log.Warn(message)
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 const (
@@ -55,7 +56,8 @@ func WithInfo(info string) Option { return func(o *options) { o.info = info } }
 // Both calls need the option and the same session, and the inner one must not add locks to those that the outer one
 // holds. Otherwise an inner Acquire with the option returns [ErrWouldDeadlock] instead of waiting for its own caller.
 //
-// Passing such a context to another goroutine shares the lock with it. See [NewRW] for read-write locks.
+// Passing such a context to another goroutine shares the lock with it. See [NewRW] for read-write locks. A semaphore
+// refuses the option with [ErrOption].
 func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 
 // WithDelay keeps the lock unavailable for a while after a holder ends without releasing it, because its process died,
@@ -66,7 +68,7 @@ func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 // All contenders must use the option; those without it, and etcd's clients, do not wait. Another process with the
 // holder's [WithOwner] counts as its restart, and skips the delay once the old lease has expired. The holder's own
 // process never does. The option costs three more requests for each acquisition, and one every third of a TTL. A d of
-// zero or less means no delay. On a read-write lock or a semaphore it only logs a warning.
+// zero or less means no delay. A read-write lock and a semaphore refuse a delay with [ErrOption].
 func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = forever.Cap(max(d, 0)) } }
 
 func newOptions(opts []Option) options {
@@ -80,6 +82,26 @@ func newOptions(opts []Option) options {
 	o.digest = layout.IdentityDigest(o.owner, ownerBytesMax)
 	o.owner, o.info = layout.TruncateText(o.owner, ownerBytesMax), layout.TruncateText(o.info, infoBytesMax)
 	return o
+}
+
+// check returns an error for an option that the recipe does not support.
+func (o options) check(recipe *report.Recipe) error {
+	var reason string
+	switch {
+	case o.barging && recipe == lockRecipe:
+		reason = "WithBarging for New or a set of locks; remove it, or use NewSemaphore with a limit of 1"
+	case o.barging && recipe == rwRecipe:
+		reason = "WithBarging for NewRW; remove it, because only a semaphore lets callers overtake"
+	case o.delay > 0 && recipe == rwRecipe:
+		reason = "WithDelay for NewRW; use New, or fence the writes"
+	case o.delay > 0 && recipe == semaphoreRecipe:
+		reason = "WithDelay for NewSemaphore; use New, or write through Permit.Txn"
+	case o.reentrant && recipe == semaphoreRecipe:
+		reason = "WithReentrant for NewSemaphore; remove it, and acquire all permits in one call"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrOption, reason)
 }
 
 // defaultOwner asks the system once: many programs make a Lock for each acquisition.

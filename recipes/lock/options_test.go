@@ -37,7 +37,7 @@ type caller struct {
 	client *client.Client
 	opts   []lock.Option
 
-	ownSession, reentrant, delayed, barging bool // as far as they have an effect on the kind
+	ownSession, reentrant, delayed, barging bool
 
 	names   []string  // of a mutex: one lock, or a set
 	mode    lock.Mode // of a read-write lock
@@ -54,14 +54,51 @@ var options = optiontest.Generator[caller]{
 		c.opts = append(c.opts, lock.WithInfo(strings.Repeat("i", r.IntN(100))))
 	},
 	"WithReentrant": func(_ *rand.Rand, c *caller) {
-		c.opts, c.reentrant = append(c.opts, lock.WithReentrant()), true
+		c.reentrant = c.addIf(c.kind != semaphore, lock.WithReentrant())
 	},
 	"WithDelay": func(r *rand.Rand, c *caller) {
-		c.opts, c.delayed = append(c.opts, lock.WithDelay(optiontest.OrExtreme(r, time.Hour))), c.kind == mutex
+		c.delayed = c.addIf(c.kind == mutex, lock.WithDelay(optiontest.OrExtreme(r, time.Hour)))
 	},
 	"WithBarging": func(_ *rand.Rand, c *caller) {
-		c.opts, c.barging = append(c.opts, lock.WithBarging()), c.kind == semaphore
+		c.barging = c.addIf(c.kind == semaphore, lock.WithBarging())
 	},
+}
+
+// addIf adds an option if the caller's kind supports it, and returns whether it does.
+func (c *caller) addIf(supported bool, opt lock.Option) bool {
+	if supported {
+		c.opts = append(c.opts, opt)
+	}
+	return supported
+}
+
+func TestUnsupportedOptionsAreRefused(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c, ctx := servertest.One(t).Client(), t.Context()
+		errorOf := func(_ any, err error) error { return err }
+		refused := func(want string, errs ...error) {
+			for _, err := range errs {
+				require.ErrorIs(t, err, lock.ErrOption)
+				require.ErrorContains(t, err, want)
+			}
+		}
+		barging, delay := lock.WithBarging(), lock.WithDelay(time.Second)
+		l, names := lock.New(c, "a", barging), []string{"a", "b"}
+		refused("WithBarging for New", errorOf(l.Acquire(ctx)), errorOf(l.TryAcquire(ctx)), errorOf(l.OncePer(time.Hour).Acquire(ctx)),
+			errorOf(lock.AcquireAll(ctx, c, names, barging)), errorOf(lock.TryAcquireAll(ctx, c, names, barging)))
+		for want, opt := range map[string]lock.Option{"WithBarging for NewRW": barging, "WithDelay for NewRW": delay} {
+			rw := lock.NewRW(c, "a", opt)
+			refused(want, errorOf(rw.Lock(ctx)), errorOf(rw.TryRLock(ctx)))
+		}
+		for want, opt := range map[string]lock.Option{"WithDelay for NewSemaphore": delay, "WithReentrant for NewSemaphore": lock.WithReentrant()} {
+			s := lock.NewSemaphore(c, "a", 1, barging, opt)
+			refused(want, errorOf(s.Acquire(ctx, 1)), errorOf(s.TryAcquire(ctx, 1)))
+		}
+
+		require.NoError(t, errorOf(lock.NewRW(c, "a", lock.WithDelay(0)).TryLock(ctx)), "the commands pass no delay in this way")
+		require.NoError(t, errorOf(lock.NewSemaphore(c, "b", 1, lock.WithDelay(0)).TryAcquire(ctx, 1)))
+	})
 }
 
 // Guarantee of recipes/lock: No needless wait.
@@ -400,9 +437,6 @@ func (w *world) use(c *caller, h handle) {
 	case *lock.Permit:
 		all := *c
 		all.permits = c.limit
-		if !c.reentrant {
-			return
-		}
 		if _, err := w.acquire(h.Context(), &all, true); !errors.Is(err, lock.ErrWouldDeadlock) {
 			w.fail(fmt.Errorf("a holder asks for all permits: %w", err))
 		}

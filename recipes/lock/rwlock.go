@@ -21,7 +21,7 @@ import (
 type RWLock struct{ target *target }
 
 // NewRW returns the named read-write lock without contacting the cluster. If the name is invalid, every call returns
-// [ErrName]. WithDelay and WithBarging only log a warning.
+// [ErrName]. With [WithDelay] or [WithBarging], every call returns [ErrOption].
 //
 // With [WithReentrant], a nested RLock shares a read or write lock, and a nested Lock shares a write lock. The
 // lock keeps its mode until the last handle is released. A nested ULock shares nothing. Neither does a call with an

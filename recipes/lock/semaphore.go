@@ -21,31 +21,25 @@ const limitMax = 1 << 40
 type Semaphore struct {
 	target *target
 	limit  int64
-	// nests says that WithReentrant was given, so the program expects nested calls not to wait for their caller.
-	nests bool
 }
 
 // WithBarging makes a semaphore's Acquire take permits whenever enough are free, without joining the queue. It can
 // overtake, and starve, earlier barging callers that want more permits. It never overtakes callers in the queue.
 // A release wakes one barging caller for each session and number of permits, whereas the queue wakes only its head.
-// Default: first come, first served. On a lock it only logs a warning.
+// Default: first come, first served. Other kinds of lock refuse the option with [ErrOption].
 func WithBarging() Option { return func(o *options) { o.barging = true } }
 
 // NewSemaphore returns the named semaphore without contacting the cluster. If the name is invalid, every call returns
-// [ErrName]. Nested calls share no permits: Acquire returns [ErrWouldDeadlock] if the permits that
-// its context holds leave no room for it. WithReentrant extends that to contexts from context.WithoutCancel.
-// WithDelay has no effect. Both options log a warning, as does a nested call that has to wait.
+// [ErrName]. With [WithDelay] or [WithReentrant], every call returns [ErrOption].
+//
+// Nested calls share no permits: Acquire returns [ErrWouldDeadlock] if the permits that its context holds leave no room
+// for it. A nested call that has to wait logs a warning.
 //
 // limit is from 1 to 2^40, or zero to use the stored limit. The first contender stores it, and until the last one
 // leaves, callers with a different limit get [ErrLimitConflict]. A limit left by a crashed program is replaced. A limit
 // set by [Semaphore.SetLimit] overrides the argument, which is logged if they differ.
 func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *Semaphore {
 	s := &Semaphore{target: newTarget(c, semaphoreRecipe, []string{name}, opts), limit: limit}
-	if s.target.opts.reentrant {
-		s.target.warnOnce(semaphoreRecipe, "WithReentrant shares no permits of a semaphore; each nested call takes its own")
-		s.target.opts.reentrant = false
-		s.nests = true
-	}
 	if s.target.err == nil && (limit < 0 || limit > limitMax) {
 		s.target.err = fmt.Errorf("%w: the limit is %d; must be 0 to %d", ErrPermits, limit, int64(limitMax))
 	}

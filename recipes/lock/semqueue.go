@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 const (
@@ -57,19 +58,20 @@ func (q *semQueue) countCarried(ctx context.Context) {
 
 // warnIfNested is called before a wait. It cannot refuse it, because another holder may still release.
 func (q *semQueue) warnIfNested() {
-	if q.carried > 0 {
-		q.sem.target.warnOnce(semaphoreRecipe, "a holder of permits waits for more, which can deadlock; acquire all in one call")
+	const message = "a holder of permits waits for more, which can deadlock; acquire all in one call"
+	if c := q.sem.target.client; q.carried > 0 && shared.First(c, message) {
+		semaphoreRecipe.For(c, q.sem.Name()).Log.Warn(message)
 	}
 }
 
-// carriedPermits returns the permits that a wait with ctx cannot outlast. With WithReentrant, all that ctx carries count.
+// carriedPermits returns the permits that a wait with ctx cannot outlast.
 func (s *Semaphore) carriedPermits(ctx context.Context, session *client.Session) (n int64) {
 	for c := innermost(ctx); c != nil; c = c.outer {
 		h := c.hold
 		if s.target.overlap(h.target) == 0 || h.claim.Context().Err() != nil {
 			continue
 		}
-		if s.nests || *h.claim.Session().Client() == *session.Client() && holder.EndsWith(ctx, c) {
+		if *h.claim.Session().Client() == *session.Client() && holder.EndsWith(ctx, c) {
 			n += h.permits
 		}
 	}

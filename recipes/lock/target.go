@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ type target struct {
 	opts   options
 	scope  lifecycle.Scope
 	record record // of each key
-	err    error  // what is wrong with the names; each call returns it
+	err    error  // what is wrong with the names or the options; each call returns it
 }
 
 func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []Option) *target {
@@ -32,26 +33,10 @@ func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []O
 		t.record.OwnerID = ProcessID()
 	}
 	for _, name := range names {
-		t.err = layout.CheckLockName(ErrName, name)
-		if t.err != nil {
-			break
-		}
+		t.err = cmp.Or(t.err, layout.CheckLockName(ErrName, name))
 	}
-	t.dropUnsupported(recipe)
+	t.err = cmp.Or(t.err, t.opts.check(recipe))
 	return t
-}
-
-// dropUnsupported clears the options that the recipe does not support, and logs them. Released programs pass them, so they
-// cannot be refused.
-func (t *target) dropUnsupported(recipe *report.Recipe) {
-	if t.opts.barging && recipe != semaphoreRecipe {
-		t.warnOnce(recipe, "WithBarging has no effect on a lock; waiters are served in order")
-		t.opts.barging = false
-	}
-	if t.opts.delay > 0 && recipe != lockRecipe {
-		t.warnOnce(recipe, "WithDelay has no effect on a read-write lock or a semaphore; use lock.New, or fence the writes")
-		t.opts.delay = 0
-	}
 }
 
 // title is what errors call the locks.

@@ -12,34 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
-func TestIgnoredOptionsAreLoggedOnce(t *testing.T) {
-	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
-		m := fixture.Start(t)
-		c, warnings := m.WarningClient()
-		lock.New(c, "a", lock.WithDelay(time.Second), lock.WithReentrant())
-		lock.NewRW(c, "a", lock.WithDelay(0), lock.WithReentrant())
-		lock.NewSemaphore(c, "a", 1, lock.WithDelay(0), lock.WithBarging())
-		require.Empty(t, warnings())
-		for want, open := range map[string]func(name string){
-			"WithBarging.* lock=a":        func(name string) { lock.New(c, name, lock.WithBarging()) },
-			"WithBarging.* rwlock=a":      func(name string) { lock.NewRW(c, name, lock.WithBarging()) },
-			"WithDelay.* rwlock=a":        func(name string) { lock.NewRW(c, name, lock.WithDelay(time.Second)) },
-			"WithDelay.* semaphore=a":     func(name string) { lock.NewSemaphore(c, name, 1, lock.WithDelay(time.Second)) },
-			"WithReentrant.* semaphore=a": func(name string) { lock.NewSemaphore(c, name, 1, lock.WithReentrant()) },
-		} {
-			open("a")
-			require.Regexp(t, want, warnings())
-			open("b")
-			require.Empty(t, warnings())
-		}
-		c, warnings = m.WarningClient()
-		_, err := lock.AcquireAll(t.Context(), c, []string{"a", "b"}, lock.WithBarging())
-		require.NoError(t, err)
-		require.Contains(t, warnings(), "WithBarging")
-	})
-}
-
 func TestOverriddenLimitIsLogged(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
