@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/suites/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -310,4 +312,28 @@ func TestHealthyMemberTriesWhatHangsInTwoOthers(t *testing.T) {
 			require.Zero(r, r.lag().Messages)
 		})
 	}
+}
+
+func TestJoinThatArrivesAfterTheLeaveRegistersNothing(t *testing.T) {
+	const prefix = "topic/t:group/g/member/"
+	inGroupBubble(t, 1, func(r *groupRig) {
+		var wire clienttest.Wire
+		var late *clienttest.Call
+		wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+			if late == nil && c.Puts() && strings.Contains(fmt.Sprint(c.Req), prefix) {
+				late = c
+				return clienttest.RequestLost
+			}
+			return clienttest.Arrives
+		})
+		c, _ := r.cluster.ClientWith(wire.Config())
+		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(r, r.open(c).Group("g").Run(ctx, nil), context.DeadlineExceeded)
+		_, err := late.Deliver()
+		require.NoError(r, err)
+		registered, err := r.client.Get(r.Context(), prefix, client.Prefix())
+		require.NoError(r, err)
+		require.Empty(r, registered.KVs)
+	})
 }

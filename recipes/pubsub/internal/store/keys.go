@@ -9,11 +9,10 @@ import (
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
-// nameBytesMax limits the name of a topic, group, durable subscription or service.
+// nameBytesMax limits the name of a topic, group or durable subscription.
 const nameBytesMax = 200
 
-// CheckName checks the name of a topic or service: segments between slashes, without the characters that keys and
-// patterns use.
+// CheckName checks the name of a topic: segments between slashes, without the characters that keys and patterns use.
 func CheckName(name string) error {
 	return layout.CheckName(ErrName, name, layout.RequirePath, layout.RequireRelative, layout.RequireMaxBytes(nameBytesMax),
 		layout.RequireNoneOf(":*"), layout.RequirePrintable)

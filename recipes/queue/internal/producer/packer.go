@@ -105,9 +105,6 @@ func (p *Packer) Send(ctx context.Context, job *Job, outcome *Outcome) (err erro
 	return err
 }
 
-// Hurry ends the lingering of the accepted jobs.
-func (p *Packer) Hurry() { p.packed.Hurry() }
-
 // Flush waits until the accepted jobs have their outcomes, and reports the losses.
 func (p *Packer) Flush(ctx context.Context) error {
 	return p.losses.Report("jobs", func() error { return p.wait(ctx) })
@@ -122,7 +119,7 @@ func (p *Packer) Close(ctx context.Context) error {
 
 // wait sends the accepted jobs, and waits until they have their outcomes.
 func (p *Packer) wait(ctx context.Context) error {
-	p.Hurry()
+	p.packed.Hurry()
 	if cmp.Or(p.single.Flush(ctx), p.packed.Flush(ctx)) != nil {
 		return fmt.Errorf("%w: %w", client.ErrUncertain, retry.GaveUp(ctx, p.enqueuer.store.Client))
 	}

@@ -60,14 +60,6 @@ func (j Job) Packed() bool { return j.claim.item.Chunk > 0 }
 // JournalKey returns the key of the journal that lists the claim.
 func (j Job) JournalKey() string { return j.claim.shard.journal.key }
 
-// Due returns when the job's delay or backoff ended, in ms since 1970, or 0 if it had none.
-func (j Job) Due() int64 {
-	if j.claim.waiter != nil {
-		return j.claim.waiter.due
-	}
-	return schema.DueTime(j.claim.Key)
-}
-
 // RequestStart asks the rates for another call of a running job's handler, ahead of new jobs. Plan.Restart grants it,
 // also while the worker drains or the queue is paused. Settle withdraws it.
 func (j Job) RequestStart() { j.claim.shard.env.restarts = append(j.claim.shard.env.restarts, j) }
