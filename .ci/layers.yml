@@ -21,9 +21,10 @@ linters:
           files:
             - ${base-path}/server/internal/{pbwire,replica,state}/*.go
             - ${base-path}/recipes/queue/internal/{scheduler,schema}/*.go
-            - ${base-path}/internal/{keyrange,layout,pemfile}/*.go
+            - ${base-path}/internal/{charset,keyrange,layout,pemfile}/*.go
           allow:
             - github.com/latchkey-go/latchkey/api/latchkey/v1 # for its messages, which are commands as those of etcd are
+            - github.com/latchkey-go/latchkey/internal/charset
             - github.com/latchkey-go/latchkey/internal/keyrange
             - github.com/latchkey-go/latchkey/internal/layout
             - github.com/latchkey-go/latchkey/recipes/queue/internal/schema
@@ -70,6 +71,7 @@ linters:
             - github.com/latchkey-go/latchkey/recipes
             - go.etcd.io/etcd/api/v3
             - golang.org/x/sync/semaphore
+            - golang.org/x/text # through internal/charset
             - google.golang.org/genproto/googleapis/rpc
             - google.golang.org/grpc
             - google.golang.org/protobuf
