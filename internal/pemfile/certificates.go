@@ -51,14 +51,11 @@ func (f File) Authorities() ([]*x509.Certificate, Problems, error) {
 	var authorities []*x509.Certificate
 	for _, b := range blocks {
 		c, err := x509.ParseCertificate(b.Bytes)
-		if err == nil {
-			authorities = append(authorities, c)
-			continue
-		}
-		problems = append(problems, b.unparsable(err))
-		if b.standard {
+		if err != nil {
+			problems = append(problems, b.unparsable(err))
 			return nil, nil, problems.Explain(errors.New("it holds an invalid certificate"))
 		}
+		authorities = append(authorities, c)
 	}
 	if len(authorities) == 0 {
 		return nil, nil, problems.Explain(errNoCertificate)
@@ -76,8 +73,6 @@ func (f File) chain() ([]Block, Problems, error) {
 		switch {
 		case err == nil:
 			chain = append(chain, b)
-		case !b.standard:
-			problems = append(problems, b.unparsable(err))
 		case len(chain) == 0:
 			problems = append(problems, b.unparsable(err))
 			return nil, nil, problems.Explain(errors.New("its first certificate is invalid"))

@@ -42,10 +42,10 @@ func TestCAFiles(t *testing.T) {
 		"old label":            {strings.ReplaceAll(other, " CERT", " X509 CERT"), 1, 1, "label", "label"},
 		"headers":              {strings.Replace(other, begin, begin+"Comment: x\n\n", 1), 1, 2, "headers", ""},
 		"invalid":              {first, 1, 0, "cannot be parsed", "cannot be parsed"},
-		"invalid after a mark": {bom + first, 1, 1, "cannot be parsed", "cannot be parsed"},
+		"invalid after a mark": {bom + first, 1, 0, "cannot be parsed", "cannot be parsed"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := parse(ca, c.added)
+			f := parse(t, ca, c.added)
 			roots, problems := f.Roots()
 			require.Len(t, roots, c.roots)
 			requireProblem(t, problems, c.forRoots)
@@ -73,13 +73,12 @@ func TestKeyPair(t *testing.T) {
 		"parameters":                  {cert, encode("EC PARAMETERS", "x") + key, 1, "", ""},
 		"cut off":                     {cert + ca[:100], key + key[:100], 1, "no END", "no END"},
 		"invalid issuer":              {cert + first, key, 2, "it is sent", ""},
-		"invalid issuer after a mark": {cert + bom + first, key, 1, "cannot be parsed", ""},
+		"invalid issuer after a mark": {cert + bom + first, key, 2, "it is sent", ""},
 		"old key after a mark":        {cert, bom + read(t, other.Key) + key, 1, "", "not used"},
-		"same key after a mark":       {bom + otherSignature(own.Certificate.Leaf.Raw) + cert, key, 1, "not used", ""},
-		"old leaf after a mark":       {bom + read(t, other.Cert) + cert, key, 1, "not used", ""},
+		"same key after a mark":       {bom + cert + otherSignature(own.Certificate.Leaf.Raw), key, 2, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pair, err := KeyPair("cert.pem", parse(c.cert), parse(c.key))
+			pair, err := KeyPair("cert.pem", parse(t, c.cert), parse(t, c.key))
 			require.NoError(t, err)
 			require.Equal(t, own.Certificate.Leaf.Raw, pair.Certificate.Certificate[0])
 			require.Len(t, pair.Certificate.Certificate, c.length)
@@ -93,10 +92,11 @@ func TestKeyPair(t *testing.T) {
 		"key file: it holds no private key in PEM (the PRIVATE KEY block at line 1":         {cert, key[:100]},
 		"does not match the certificate cert.pem (the CERTIFICATE block at line 1":          {" " + cert + ca, key},
 		"does not match the certificate cert.pem: tls":                                      {ca + cert, key},
+		"does not match the certificate cert.pem: ":                                         {bom + read(t, other.Cert) + cert, key},
 		"may be swapped": {key, cert},
 		"is encrypted":   {cert, "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n"},
 	} {
-		_, err := KeyPair("cert.pem", parse(c.cert), parse(c.key))
+		_, err := KeyPair("cert.pem", parse(t, c.cert), parse(t, c.key))
 		require.ErrorContains(t, err, want)
 	}
 }
@@ -105,7 +105,7 @@ func TestSecondCertificateIsAnUnusedKey(t *testing.T) {
 	a := certtest.New(t)
 	leaf := read(t, a.Issue("own").Cert)
 	for reason, next := range map[string]string{"": read(t, a.File()), "not used": read(t, a.Issue("other").Cert)} {
-		_, problems, err := Key(parse(leaf, next), PublicKey, func(block []byte) ([]byte, error) { return block, nil })
+		_, problems, err := Key(parse(t, leaf, next), PublicKey, func(block []byte) ([]byte, error) { return block, nil })
 		require.NoError(t, err)
 		requireProblem(t, problems, reason)
 	}

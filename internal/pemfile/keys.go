@@ -34,8 +34,6 @@ func (b Block) isEncrypted() bool {
 }
 
 // Key returns the first key of a kind. parse gets one block as PEM. A block that parse accepts is a key under any label.
-//
-// The first key that encoding/pem finds takes precedence, so that programs which share the file agree on the key.
 func Key[K any](f File, kind KeyKind, parse func([]byte) (K, error)) (K, Problems, error) {
 	var none K
 	keys := slices.DeleteFunc(slices.Clone(f.Blocks), func(b Block) bool {
@@ -48,22 +46,15 @@ func Key[K any](f File, kind KeyKind, parse func([]byte) (K, error)) (K, Problem
 	if len(keys) == 0 {
 		return none, nil, f.Damaged.Explain(kind.errNone())
 	}
-	candidates := []Block{keys[0]}
-	if i := slices.IndexFunc(keys, Block.isStandard); i > 0 {
-		candidates = []Block{keys[i], keys[0]}
-	}
-	var failure error
-	for _, b := range candidates {
-		key, err := parse(b.encode())
-		if err == nil {
-			return key, slices.Concat(f.Damaged, unusedKeys(keys, b)), nil
-		}
-		if b.isEncrypted() {
+	first := keys[0]
+	key, err := parse(first.encode())
+	if err != nil {
+		if first.isEncrypted() {
 			err = errEncrypted
 		}
-		failure = fmt.Errorf("the key at line %d: %w", b.Line, err)
+		return none, nil, f.Damaged.Explain(fmt.Errorf("the key at line %d: %w", first.Line, err))
 	}
-	return none, nil, f.Damaged.Explain(failure)
+	return key, slices.Concat(f.Damaged, unusedKeys(keys, first)), nil
 }
 
 // unusedKeys reports the keys that differ from used. The issuers that follow a certificate are no such keys.

@@ -39,18 +39,13 @@ func KeyPair(certName string, certFile, keyFile File) (Pair, error) {
 		return Pair{}, &PairError{InKey: true, Err: keyFile.Damaged.Explain(PrivateKey.errNone())}
 	}
 	var mismatch error
-	for _, leaf := range leafCandidates(chain) {
-		for _, key := range keys {
-			certificate, err := join(chain[leaf:], key)
-			if err == nil {
-				for _, b := range chain[:leaf] {
-					certProblems = append(certProblems, b.problem("it is not used, because the key belongs to a later certificate"))
-				}
-				return Pair{certificate, certProblems, slices.Concat(keyFile.Damaged, unusedKeys(keys, key))}, nil
-			}
-			if mismatch == nil {
-				mismatch = err
-			}
+	for _, key := range keys {
+		certificate, err := join(chain, key)
+		if err == nil {
+			return Pair{certificate, certProblems, slices.Concat(keyFile.Damaged, unusedKeys(keys, key))}, nil
+		}
+		if mismatch == nil {
+			mismatch = err
 		}
 	}
 	if slices.ContainsFunc(keys, Block.isEncrypted) {
@@ -58,15 +53,6 @@ func KeyPair(certName string, certFile, keyFile File) (Pair, error) {
 	}
 	err = certProblems.Explain(fmt.Errorf("it does not match the certificate %s", certName))
 	return Pair{}, &PairError{InKey: true, Err: keyFile.Damaged.Explain(fmt.Errorf("%w: %w", err, mismatch))}
-}
-
-// leafCandidates returns the positions at which the chain may begin, best first. The certificate that crypto/tls takes for the
-// leaf has precedence over the earlier ones, which only Parse finds.
-func leafCandidates(chain []Block) []int {
-	if i := slices.IndexFunc(chain, Block.isStandard); i > 0 {
-		return []int{i, 0}
-	}
-	return []int{0}
 }
 
 func join(chain []Block, key Block) (tls.Certificate, error) {

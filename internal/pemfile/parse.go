@@ -1,14 +1,19 @@
 package pemfile
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/asn1"
 	"encoding/base64"
 	"encoding/pem"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 // File is the content of a PEM file, split into blocks.
@@ -25,41 +30,44 @@ type Block struct {
 	Label string
 	Bytes []byte
 
-	headers  []string
-	standard bool // encoding/pem finds it too
+	headers []string
 }
 
-func (b Block) isStandard() bool { return b.standard }
+const beginMarker = "-----BEGIN"
 
-// Parse splits content into blocks.
-func Parse(content []byte) File {
+// countBlocks counts the BEGIN markers in content, however they are encoded.
+func countBlocks(content []byte) int {
+	return bytes.Count(bytes.ReplaceAll(content, []byte{0}, nil), []byte(beginMarker))
+}
+
+// IsPEM reports whether content has the start of a block, which tells PEM from DER.
+func IsPEM(content []byte) bool { return countBlocks(content) > 0 }
+
+// Parse splits content into blocks. It fails only if the encoding hides a block. Other invalid text is in a damaged
+// block, which is reported, or between blocks, where it means nothing.
+func Parse(content []byte) (File, error) {
+	decoded, err := charset.Decode(content)
+	text := strings.ReplaceAll(string(decoded), charset.Mark, "") // each of several joined files may have one
+	if strings.Count(text, beginMarker) < countBlocks(content) {
+		return File{}, fmt.Errorf("%w; if files were joined, convert each of them first", cmp.Or(err, charset.ErrInvalid))
+	}
+	if !strings.Contains(text, "\n") {
+		text = strings.ReplaceAll(text, "\r", "\n")
+	}
 	var p parser
-	text := normalize(content)
 	number := 0
 	for line := range strings.Lines(text) {
 		number++
 		p.readLine(number, strings.TrimRightFunc(line, unicode.IsSpace))
 	}
 	p.abandon()
-	markStandard(p.file.Blocks, content)
 	p.file.Sum = sha256.Sum256([]byte(text))
-	return p.file
+	return p.file, nil
 }
 
 // WithLabel returns the blocks that have the label.
 func (f File) WithLabel(label string) []Block {
 	return slices.DeleteFunc(slices.Clone(f.Blocks), func(b Block) bool { return b.Label != label })
-}
-
-// markStandard marks the blocks that encoding/pem finds in content.
-func markStandard(blocks []Block, content []byte) {
-	found := make(map[[sha256.Size]byte]bool)
-	for b, rest := pem.Decode(content); b != nil; b, rest = pem.Decode(rest) {
-		found[sha256.Sum256(b.Bytes)] = true
-	}
-	for i := range blocks {
-		blocks[i].standard = found[sha256.Sum256(blocks[i].Bytes)]
-	}
 }
 
 // parser pairs markers.

@@ -121,14 +121,7 @@ func (f *files) readList() (changed bool, _ error) {
 	}
 	f.list.file = latest
 	if changed {
-		var blocks pemfile.File
-		if pemfile.IsPEM(latest.content) {
-			blocks = pemfile.Parse(latest.content)
-		}
-		f.list.revoked, f.list.err = parseRevocation(latest.content, blocks)
-		if f.list.err == nil {
-			tlsfiles.Warn(f.settings.Logger, name, blocks, blocks.Damaged)
-		}
+		f.list.revoked, f.list.err = f.parseList(latest.content)
 	}
 	if f.list.err != nil {
 		if changed {
@@ -137,6 +130,22 @@ func (f *files) readList() (changed bool, _ error) {
 		return false, f.unreadable("crl-file", name, f.list.err)
 	}
 	return changed, nil
+}
+
+// parseList parses the file of revocation lists, and warns about its damaged blocks if it is usable.
+func (f *files) parseList(content []byte) (revocation, error) {
+	if !pemfile.IsPEM(content) {
+		return parseRevocation(content, pemfile.File{})
+	}
+	blocks, err := pemfile.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	revoked, err := parseRevocation(content, blocks)
+	if err == nil {
+		tlsfiles.Warn(f.settings.Logger, f.settings.CRLFile, blocks, blocks.Damaged)
+	}
+	return revoked, err
 }
 
 // caFileInForce reports whether the trusted CAs are those that the CA file holds now.
@@ -243,7 +252,10 @@ func (f *files) parse() (*material, error) {
 	}
 	if s.TrustedCAFile != "" {
 		m.caContent = f.content(s.TrustedCAFile)
-		caFile := pemfile.Parse(m.caContent)
+		caFile, err := pemfile.Parse(m.caContent)
+		if err != nil {
+			return nil, f.unreadable("trusted-ca-file", s.TrustedCAFile, err)
+		}
 		list, problems, err := caFile.Authorities()
 		if err != nil {
 			return nil, f.unreadable("trusted-ca-file", s.TrustedCAFile, err)
@@ -258,9 +270,7 @@ func (f *files) parse() (*material, error) {
 }
 
 func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
-	// Without its byte order mark, a leaf has precedence over later certificates for the same key, which existing files rely on.
-	unmarked := func(name string) []byte { return bytes.ReplaceAll(f.content(name), []byte("\uFEFF"), nil) }
-	c, err := tlsfiles.ParsePair(f.settings.Logger, cert, unmarked(cert), key, unmarked(key))
+	c, err := tlsfiles.ParsePair(f.settings.Logger, cert, f.content(cert), key, f.content(key))
 	unusable, ok := errors.AsType[*pemfile.PairError](err)
 	switch {
 	case !ok:

@@ -95,6 +95,18 @@ func TestInvalidCAKeepsTheOldOnes(t *testing.T) {
 	require.Equal(t, 1, r.logged("the CERTIFICATE block at line 1: it cannot be parsed"))
 }
 
+func TestFileWithAppendedUTF16IsRefused(t *testing.T) {
+	r := newRevoking(t)
+	s := r.settings
+	for _, name := range []string{s.CertFile, s.KeyFile, s.TrustedCAFile, s.CRLFile} {
+		intact := readText(t, name)
+		writeText(t, name, intact+strings.Join(strings.Split(intact, ""), "\x00"))
+		r.requireRevoked(r.bob, true)
+		require.Equal(t, 1, r.logged(fmt.Sprintf("%s: line %d: not valid text", name, strings.Count(intact, "\n")+1)), name)
+		writeText(t, name, intact)
+	}
+}
+
 func TestCommentedOutListIsLogged(t *testing.T) {
 	r := newRevoking(t)
 	inForce := readText(t, r.settings.CRLFile)

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/pem"
 	"log/slog"
 	"math/big"
 	"os"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/pemfile"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
@@ -188,6 +188,7 @@ func TestUnusableList(t *testing.T) {
 	a := certtest.New(t)
 	text, der := readFile(t, a.Revoke("pem", false)), readFile(t, a.Revoke("der", true))
 	const replace = "replace it with the CA's complete list"
+	version1, _ := pem.Decode([]byte(version1List))
 	for name, c := range map[string]struct {
 		content       []byte // nil for no file
 		cause, remedy string
@@ -195,7 +196,7 @@ func TestUnusableList(t *testing.T) {
 		"missing":             {nil, "no such file", "the member's user can read"},
 		"empty":               {[]byte{}, "it is empty", replace},
 		"version 1":           {[]byte(version1List), "version 1", "crlnumber"},
-		"version 1 in DER":    {pemfile.Parse([]byte(version1List)).Blocks[0].Bytes, "version 1", "crlnumber"},
+		"version 1 in DER":    {version1.Bytes, "version 1", "crlnumber"},
 		"certificate":         {readFile(t, a.File()), "it holds no revocation list", replace},
 		"certificate in DER":  {a.Issue("x").Certificate.Leaf.Raw, "it holds a certificate", replace},
 		"half of a list":      {text[:100], "incomplete", replace},
@@ -259,5 +260,5 @@ func TestEveryListInAFileCounts(t *testing.T) {
 }
 
 func parseList(content []byte) (revocation, error) {
-	return parseRevocation(content, pemfile.Parse(content))
+	return new(files).parseList(content)
 }

@@ -54,7 +54,10 @@ func readRoots(log *slog.Logger, name string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client: read the CA file: %w", err)
 	}
-	file := pemfile.Parse(content)
+	file, err := pemfile.Parse(content)
+	if err != nil {
+		return nil, fmt.Errorf("client: CA file %s: %w", name, err)
+	}
 	roots, problems := file.Roots()
 	if len(roots) == 0 {
 		return nil, problems.Explain(fmt.Errorf("client: CA file %s contains no PEM certificate", name))
@@ -82,7 +85,14 @@ func ReadPair(log *slog.Logger, certName, keyName string) (tls.Certificate, erro
 
 // ParsePair is ReadPair for files that were read. Its error is a [*pemfile.PairError].
 func ParsePair(log *slog.Logger, certName string, certPEM []byte, keyName string, keyPEM []byte) (tls.Certificate, error) {
-	certFile, keyFile := pemfile.Parse(certPEM), pemfile.Parse(keyPEM)
+	certFile, err := pemfile.Parse(certPEM)
+	if err != nil {
+		return tls.Certificate{}, &pemfile.PairError{Err: err}
+	}
+	keyFile, err := pemfile.Parse(keyPEM)
+	if err != nil {
+		return tls.Certificate{}, &pemfile.PairError{InKey: true, Err: err}
+	}
 	pair, err := pemfile.KeyPair(certName, certFile, keyFile)
 	if err != nil {
 		return tls.Certificate{}, err

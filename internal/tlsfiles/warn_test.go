@@ -12,7 +12,8 @@ import (
 )
 
 func TestEachLoggerIsWarnedOnce(t *testing.T) {
-	file := pemfile.Parse([]byte("-----BEGIN CERTIFICATE-----\n"))
+	file, err := pemfile.Parse([]byte("-----BEGIN CERTIFICATE-----\n"))
+	require.NoError(t, err)
 	var recorder logtest.Recorder
 	one, other := recorder.Logger(slog.LevelWarn), recorder.Logger(slog.LevelWarn)
 	for _, log := range []*slog.Logger{one, other, one, other} {

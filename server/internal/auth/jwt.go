@@ -100,7 +100,11 @@ func readKeyFile(name string) (keyFile, error) {
 
 // parseKey returns the key in a PEM file, and warns about the file's problems.
 func parseKey[K any](f keyFile, kind pemfile.KeyKind, parse func([]byte) (K, error), log *slog.Logger) (K, error) {
-	blocks := pemfile.Parse(f.content)
+	blocks, err := pemfile.Parse(f.content)
+	if err != nil {
+		var none K
+		return none, fmt.Errorf("%s: %w", f.name, err)
+	}
 	key, problems, err := pemfile.Key(blocks, kind, parse)
 	if err != nil {
 		return key, fmt.Errorf("%s: %w", f.name, err)

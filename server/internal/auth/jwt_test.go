@@ -26,16 +26,17 @@ func TestKeyFiles(t *testing.T) {
 	key, cert, other := read(own.Key), read(own.Cert), read(a.Issue("other").Key)
 	parameters := string(pem.EncodeToMemory(&pem.Block{Type: "EC PARAMETERS", Bytes: []byte{1}}))
 	for name, c := range map[string]struct{ private, public, warning, failure string }{
-		"saved on Windows":     {private: bom + strings.ReplaceAll(key, "\n", "\r\n"), public: bom + cert},
-		"parameters first":     {private: parameters + key, public: cert},
-		"one file":             {private: cert + key, public: key + cert},
-		"a chain":              {private: key, public: bom + cert + read(a.File())},
-		"another label":        {private: strings.ReplaceAll(key, "PRIVATE KEY", "SECRET"), public: cert},
-		"damaged private":      {private: other[:100] + "\n" + key, public: cert, warning: `private block="the PRIVATE KEY block at line 1`},
-		"damaged public":       {private: key, public: cert + cert[:100], warning: `public block="the CERTIFICATE block at line`},
-		"two keys":             {private: key + other, public: cert, warning: "it is not used"},
-		"old key after a mark": {private: bom + other + key, public: cert, warning: "line 1: it is not used"},
-		"nothing usable":       {private: key[:100], public: cert, failure: "private: it holds no private key in PEM (the PRIVATE KEY block"},
+		"saved on Windows":    {private: bom + strings.ReplaceAll(key, "\n", "\r\n"), public: bom + cert},
+		"parameters first":    {private: parameters + key, public: cert},
+		"one file":            {private: cert + key, public: key + cert},
+		"a chain":             {private: key, public: bom + cert + read(a.File())},
+		"another label":       {private: strings.ReplaceAll(key, "PRIVATE KEY", "SECRET"), public: cert},
+		"damaged private":     {private: other[:100] + "\n" + key, public: cert, warning: `private block="the PRIVATE KEY block at line 1`},
+		"damaged public":      {private: key, public: cert + cert[:100], warning: `public block="the CERTIFICATE block at line`},
+		"two keys":            {private: key + other, public: cert, warning: "it is not used"},
+		"two keys and a mark": {private: bom + key + other, public: cert, warning: "because the key at line 1 is"},
+		"UTF-16 appended":     {private: key + strings.Join(strings.Split(other, ""), "\x00"), public: cert, failure: "private: line 6: not valid text"},
+		"nothing usable":      {private: key[:100], public: cert, failure: "private: it holds no private key in PEM (the PRIVATE KEY block"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			private, public := filepath.Join(t.TempDir(), "private"), filepath.Join(t.TempDir(), "public")

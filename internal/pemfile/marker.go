@@ -1,36 +1,10 @@
 package pemfile
 
 import (
-	"bytes"
 	"regexp"
 	"strings"
 	"unicode"
 )
-
-// wideDashes is the start of a marker in UTF-16 of either byte order.
-const wideDashes = "-\x00-\x00-\x00-\x00-"
-
-// narrow converts UTF-16 by dropping its zero bytes. That is exact for ASCII, which is all that a block has, and it
-// also works if only a part of the file is UTF-16, as after PowerShell's ">>".
-var narrow = strings.NewReplacer("\x00", "", "\xff\xfe", "", "\xfe\xff", "")
-
-// normalize returns content as text without byte order marks, whose lines end in LF.
-func normalize(content []byte) string {
-	text := string(content)
-	if strings.Contains(text, wideDashes) {
-		text = narrow.Replace(text)
-	}
-	text = strings.ReplaceAll(text, "\uFEFF", "") // concatenation puts one at the start of each part
-	if !strings.Contains(text, "\n") {
-		text = strings.ReplaceAll(text, "\r", "\n")
-	}
-	return text
-}
-
-// IsPEM reports whether content has the start of a block, which tells PEM from DER.
-func IsPEM(content []byte) bool {
-	return bytes.Contains(content, []byte("-----BEGIN")) || bytes.Contains(content, []byte(wideDashes+"\x00B\x00E\x00G\x00I\x00N"))
-}
 
 // marker is the BEGIN or END of a block, well formed or not.
 type marker struct {
