@@ -114,6 +114,7 @@ func trustCases(s *site) []trustCase {
 	require.NoError(s.t, err)
 	windows := tempFile(s.t, "\ufeff"+strings.ReplaceAll(string(text), "\n", "\r\n"))
 	joined := tempFile(s.t, strings.Repeat(strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\r"), 2))
+	mixed := tempFile(s.t, string(text)+strings.Join(strings.Split(string(text), ""), "\x00"))
 
 	const ok = "^ok$"
 	const untrusted = "^Refused: .*certificate.*LATCHKEY_AGENT_CACERT"
@@ -134,6 +135,7 @@ func trustCases(s *site) []trustCase {
 
 		{"missing file", valid, []string{caVariable + "missing.pem"}, "^constructor: .*LATCHKEY_AGENT_CACERT.*missing.pem"},
 		{"file without a certificate", valid, []string{caOption + tempFile(s.t, "text")}, "^constructor: .*cacert"},
+		{"file with appended UTF-16", valid, []string{caOption + mixed}, "^constructor: .*cacert.*save it as UTF-8"},
 		{"option without TLS", plain, []string{caOption + ca}, "^constructor: .*https://"},
 	}
 }

@@ -74,6 +74,7 @@ function fileRoots(path) {
 
 /** @param {string} text */
 function parse(text) {
+  if (text.includes("\0")) throw new Error("not valid text: save it as UTF-8"); // as in UTF-16, whose blocks would be skipped
   const blocks = text.replace(/\r\n?/g, "\n").match(CERTIFICATE);
   if (!blocks) throw new Error("no certificate found");
   const ca = blocks.map((block) => new X509Certificate(block).toString()); // a context would ignore a damaged one

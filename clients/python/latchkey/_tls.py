@@ -52,7 +52,10 @@ class TLS:
     def _load(self) -> None:
         if not self._cacert:
             return
-        pem = pathlib.Path(self._cacert).read_text(encoding="ascii", errors="ignore")  # drops a byte order mark
+        text = pathlib.Path(self._cacert).read_text(encoding="utf-8-sig", errors="replace")  # comments may have any bytes
+        if "\0" in text:  # as in UTF-16, whose blocks ssl would skip
+            raise ValueError("not valid text: save it as UTF-8")
+        pem = text.encode("ascii", errors="ignore").decode()  # ssl takes only ASCII, which is all that a block has
         pem = pem.replace("-----BEGIN", "\n-----BEGIN")  # files may have been joined without a line break
         if not pem:
             raise ValueError("it is empty")  # ssl would trust the system's roots instead
