@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 // One page of a search reads at most this much.
@@ -65,7 +67,7 @@ func search[T any](r request, rows iter.Seq2[T, error], look func(T) candidate) 
 }
 
 // searchText removes what pasting adds to a text.
-func searchText(q string) string { return strings.TrimSpace(strings.TrimPrefix(q, "\ufeff")) }
+func searchText(q string) string { return charset.TrimSpace(q) }
 
 // matcher returns a function that reports whether any of some texts contains q, in any letter case:
 // as it is, with its JSON escapes decoded, or as a page shows it. An empty q matches everything.

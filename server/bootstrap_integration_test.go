@@ -154,6 +154,7 @@ func TestDiscoveryRefuses(t *testing.T) {
 		{func(c *server.Config) { c.Membership.Discovery.Endpoints = []string{" "} }, "must not contain empty endpoints"},
 		{func(c *server.Config) { c.InitialCluster = "a=http://127.0.0.1:1" }, "multiple discovery or bootstrap flags are set"},
 		{func(c *server.Config) { c.Membership.Discovery.Username = "u" }, "needs a password"},
+		{func(c *server.Config) { c.Membership.Discovery.Password = "\xe9" }, "--discovery-password: not valid text"},
 		{func(c *server.Config) { c.Membership.Discovery.TLS.CA = "/no/such/file" }, "no such file"},
 	} {
 		cfg := f.config("a")

@@ -3,15 +3,18 @@ package server
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/internal/tlsfiles"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 )
@@ -52,6 +55,9 @@ func (d Discovery) validate() error {
 	}
 	if d.Username != "" && d.Password == "" {
 		return errors.New("--discovery-user needs a password, after a colon or by --discovery-password")
+	}
+	if !utf8.ValidString(d.Password) {
+		return fmt.Errorf("--discovery-password: %w", charset.ErrInvalid)
 	}
 	return nil
 }

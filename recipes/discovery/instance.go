@@ -1,11 +1,11 @@
 package discovery
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 
+	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
@@ -60,9 +60,10 @@ type record struct {
 	Withdrawn bool `json:"withdrawn,omitempty"` // the instance cannot serve, and is about to delete its key
 }
 
-// unmarshalStored decodes the value of an instance's key. One that was stored from a file may have a byte order mark.
+// unmarshalStored decodes the value of an instance's key. It may have been stored from a file.
 func unmarshalStored(value []byte, into any) error {
-	return json.Unmarshal(bytes.TrimPrefix(value, []byte("\ufeff")), into)
+	text, _ := charset.Decode(value) // an invalid byte in the metadata must not hide the instance
+	return json.Unmarshal(text, into)
 }
 
 func decodeRecord(value []byte) (record, error) {

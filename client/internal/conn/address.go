@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 // endpointsMax bounds the configured endpoints, and the fallbacks.
@@ -18,12 +20,12 @@ const endpointsMax = 64
 func CleanEndpoints(list []string) ([]string, error) {
 	var names []string
 	for _, entry := range list {
-		parts := strings.Split(strings.TrimPrefix(entry, "\ufeff"), ",")
+		parts := strings.Split(entry, ",")
 		if strings.HasPrefix(entry, "unix") && slices.ContainsFunc(parts, isPathFragment) {
 			parts = []string{entry} // one socket whose path contains a comma
 		}
 		for _, name := range parts {
-			if name = strings.TrimSpace(name); name != "" {
+			if name = charset.TrimSpace(name); name != "" {
 				names = append(names, name)
 			}
 		}

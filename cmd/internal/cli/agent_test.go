@@ -55,7 +55,7 @@ func TestAgentToken(t *testing.T) {
 		require.Equal(t, http.StatusCreated, enqueueAtAgent(t, url, "ab"), "%q", text)
 		require.Zero(t, stop())
 	}
-	for text, want := range map[string]string{"\r\n": "has 0 lines", "a\nb": "has 2 lines", "a b": "no spaces"} {
+	for text, want := range map[string]string{"\r\n": "has 0 lines", "a\nb": "has 2 lines", "a b": "no spaces", "a\x00": file + ": line 1: not valid text"} {
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 		code, _, errOut := s.run("", "agent", "--listen=127.0.0.1:0", "--token-file="+file)
 		require.Equal(t, 2, code)

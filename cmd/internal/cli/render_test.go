@@ -91,7 +91,7 @@ func TestJSONMayHaveAByteOrderMark(t *testing.T) {
 		sh.must("", "service", "drain", "web", "1")
 		require.Contains(t, sh.must("", "service", "list", "web"), "draining")
 
-		meta, err := new(cmdutil.App).TextValue(t.Context(), "\ufeff"+object)
+		meta, err := new(cmdutil.App).TextValue(t.Context(), "--meta", "\ufeff"+object)
 		require.NoError(t, err)
 		require.Equal(t, object, meta)
 	})

@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 // configFileMax bounds a configuration file, in bytes.
@@ -60,7 +61,11 @@ type configFile struct {
 
 // readConfigFile reads YAML, or JSON, which is YAML too.
 func readConfigFile(path string) (map[string]setting, []string, error) {
-	text, err := readBounded(path, configFileMax)
+	content, err := readBounded(path, configFileMax)
+	if err != nil {
+		return nil, nil, err
+	}
+	text, err := charset.Decode(content)
 	if err != nil {
 		return nil, nil, err
 	}

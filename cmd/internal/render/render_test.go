@@ -366,6 +366,7 @@ func TestFieldsReadsAnObjectWithLatin1(t *testing.T) {
 		r.put("k", "{\"a\":\"used\",\"b\":\"caf\xe9\"}")
 		require.NoError(t, New(r.conf).Once(t.Context()))
 		r.after(0, "a=used")
+		require.Equal(t, 1, r.noted("may be garbled: line 1: not valid text"))
 	})
 }
 

@@ -11,9 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
+	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -68,7 +66,8 @@ func splitAddress(addr string) (host string, port int, ok bool) {
 // fields returns the fields of a JSON object: strings as their text, null as nothing, and other values as JSON.
 func fields(object []byte) map[string]Value {
 	var encoded map[string]json.RawMessage
-	_ = json.Unmarshal(jsonText(object), &encoded) // anything but an object has no fields
+	decoded, _ := charset.Decode(object)  // one invalid byte must not hide the other fields
+	_ = json.Unmarshal(decoded, &encoded) // anything but an object has no fields
 	values := make(map[string]Value, len(encoded))
 	for name, value := range encoded {
 		var text Value
@@ -83,7 +82,10 @@ func fields(object []byte) map[string]Value {
 // checkedFields is fields, but refuses a broken object and warns of other text. It never prints the value, which may
 // have a password.
 func (v *view) checkedFields(object []byte) (map[string]Value, error) {
-	text := jsonText(object)
+	text, err := charset.Decode(object)
+	if err != nil {
+		v.warnings["fields got a value that may be garbled: "+err.Error()] = true
+	}
 	if trimmed := bytes.TrimSpace(text); !bytes.HasPrefix(trimmed, []byte("{")) {
 		if len(trimmed) > 0 {
 			v.warnings["fields got a value that does not begin with {, so all its fields are empty"] = true
@@ -96,15 +98,6 @@ func (v *view) checkedFields(object []byte) (map[string]Value, error) {
 		return nil, fmt.Errorf("the value begins with { but is not JSON: line %d: %w", line, err)
 	}
 	return fields(text), nil
-}
-
-// jsonText drops a value's byte order mark, and converts UTF-16 that has one to UTF-8.
-func jsonText(value []byte) []byte {
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), value)
-	if err != nil {
-		return value
-	}
-	return text
 }
 
 // raw returns a Value as it was registered, and anything else as it prints.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -42,8 +43,12 @@ func (d dependency) options() []client.WatchOption {
 }
 
 func (d dependency) concerns(e client.Event) bool {
+	if d.kind != newServices {
+		return true
+	}
 	var instance struct{ Addr string }
-	return d.kind != newServices || json.Unmarshal(jsonText(e.KV.Value), &instance) == nil && instance.Addr != ""
+	text, _ := charset.Decode(e.KV.Value) // as package discovery does
+	return json.Unmarshal(text, &instance) == nil && instance.Addr != ""
 }
 
 // view is one execution of the template: its functions, what they have read, and the result.

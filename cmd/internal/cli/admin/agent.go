@@ -98,9 +98,9 @@ func (a *app) agentToken(file string) (string, error) {
 		defer f.Close()
 		source = "--token-file " + file
 		var lines []string
-		for line, err := range cmdutil.ReadLines(f, agentTokenBytesMax) {
+		for line, err := range cmdutil.ReadLines(source, f, agentTokenBytesMax) {
 			if err != nil {
-				return "", cmdutil.UsageErrorf("%s: %w", source, err)
+				return "", cmdutil.UsageError{Err: err}
 			}
 			if !line.Blank() {
 				lines = append(lines, strings.TrimSpace(string(line.Text)))

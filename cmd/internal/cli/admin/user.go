@@ -52,6 +52,9 @@ runs, and stays in the shell's history: prefer the prompt.`,
 			if none && known {
 				return cmdutil.UsageErrorf("--no-password and a password contradict each other")
 			}
+			if err := cmdutil.CheckText("the password", password); err != nil {
+				return err
+			}
 			if !none && !known || given == cmdutil.StdinArg {
 				var err error
 				if password, err = a.ReadPassword(c.Context(), name); err != nil {

@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 // CleanValue removes what an environment file leaves around a value when no shell has read it: white space, a CR, a byte
 // order mark, and one pair of quotes.
 func CleanValue(value string) string {
-	value = strings.TrimSpace(strings.TrimPrefix(value, byteOrderMark))
+	value = charset.TrimSpace(value)
 	for _, quote := range []string{`"`, "'"} {
 		if len(value) >= 2 && strings.HasPrefix(value, quote) && strings.Index(value[1:], quote) == len(value)-2 {
 			return strings.TrimSpace(value[1 : len(value)-1])

@@ -8,15 +8,15 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"strings"
 
-	"golang.org/x/text/encoding/unicode"
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
-
-const byteOrderMark = "\ufeff"
 
 // StdinArg stands for the standard input where a value is expected.
 const StdinArg = "-"
+
+// StdinName is what errors call the standard input.
+const StdinName = "standard input"
 
 var errStdinTaken = UsageErrorf("standard input can be read only once: give - for one value at most")
 
@@ -94,24 +94,33 @@ func (a *App) Payload(ctx context.Context, arg, noun string) ([]byte, error) {
 	return value, err
 }
 
-// TextValue is Value for text such as a number or JSON. It decodes the standard input as ReadLines does, and drops the
-// white space around it. An argument loses only its byte order mark, as from "$(cat FILE)".
-func (a *App) TextValue(ctx context.Context, arg string) (string, error) {
+// TextValue is Value for text such as a number or JSON, without the white space around it. name is what an error calls
+// the argument.
+func (a *App) TextValue(ctx context.Context, name, arg string) (string, error) {
+	if arg != StdinArg {
+		return charset.TrimSpace(arg), CheckText(name, arg)
+	}
 	value, err := a.Value(ctx, arg)
-	if err != nil || arg != StdinArg {
-		return strings.TrimPrefix(arg, byteOrderMark), err
+	if err != nil {
+		return "", err
 	}
-	var text []byte
-	for line, err := range ReadLines(bytes.NewReader(value), ValueBytesMax) {
-		if err != nil {
-			return "", fmt.Errorf("read standard input: %w", err)
-		}
-		text = append(append(text, line.Text...), '\n')
+	decoded, err := charset.Decode(value)
+	if err != nil {
+		return "", UsageErrorf("%s: %w", StdinName, err)
 	}
-	if text = bytes.TrimSpace(text); len(text) == 0 {
+	text := charset.TrimSpace(string(decoded))
+	if text == "" {
 		return "", UsageErrorf("standard input is empty")
 	}
-	return string(text), nil
+	return text, nil
+}
+
+// CheckText refuses an argument or variable that is not valid text. The error has its name, and not its value.
+func CheckText(name, value string) error {
+	if err := charset.Check([]byte(value)); err != nil {
+		return UsageErrorf("%s: %w", name, err)
+	}
+	return nil
 }
 
 // InputLine is a line of text input, without its line ending.
@@ -131,23 +140,22 @@ func (l InputLine) Wrap(err error) error {
 	return fmt.Errorf("line %d: %w", l.Number, err)
 }
 
-// ReadLines yields each line of r as soon as it is complete. Lines end in LF or CRLF, or in CR if the input has no LF
-// at all. Byte order marks are dropped, and UTF-16 that has one is converted to UTF-8. Other bytes are not changed.
-func ReadLines(r io.Reader, bytesMax int) iter.Seq2[InputLine, error] {
+// ReadLines yields each line of the text in r as soon as it is complete. Lines end in LF or CRLF, or in CR if the input
+// has no LF at all. An error, such as for a line that is not valid text, is the last item. It calls the input name.
+func ReadLines(name string, r io.Reader, bytesMax int) iter.Seq2[InputLine, error] {
 	return func(yield func(InputLine, error) bool) {
-		in := bufio.NewReader(r)
-		if isUTF16(in) {
-			in = bufio.NewReader(unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Reader(in))
-		}
+		in := bufio.NewReader(charset.NewReader(r))
 		var line InputLine
+		fail := func(err error) { yield(line, fmt.Errorf("%s: %w", name, line.Wrap(err))) }
 		for atEnd := false; !atEnd; {
 			text, err := readLine(in, bytesMax)
-			if atEnd = errors.Is(err, io.EOF); err != nil && !atEnd {
+			atEnd = errors.Is(err, io.EOF)
+			if err != nil && !atEnd {
 				line.Number++
-				yield(line, line.Wrap(err))
+				fail(err)
 				return
 			}
-			text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+			text = bytes.TrimPrefix(text, []byte(charset.Mark)) // of a joined file
 			if len(text) == 0 {
 				return
 			}
@@ -156,7 +164,12 @@ func ReadLines(r io.Reader, bytesMax int) iter.Seq2[InputLine, error] {
 				parts = bytes.Split(parts[0], []byte("\r"))
 			}
 			for _, line.Text = range parts {
-				if line.Number++; !yield(line, nil) {
+				line.Number++
+				if err := charset.Check(line.Text); err != nil {
+					fail(err)
+					return
+				}
+				if !yield(line, nil) {
 					return
 				}
 			}
@@ -164,21 +177,11 @@ func ReadLines(r io.Reader, bytesMax int) iter.Seq2[InputLine, error] {
 	}
 }
 
-// isUTF16 looks for the byte order mark of UTF-16. It waits for a second byte only if the first one could begin it.
-// A read error is left to the next read.
-func isUTF16(in *bufio.Reader) bool {
-	if first, _ := in.Peek(1); len(first) == 0 || first[0] < 0xfe {
-		return false
-	}
-	mark, _ := in.Peek(2)
-	return string(mark) == "\xff\xfe" || string(mark) == "\xfe\xff"
-}
-
 // readLine returns the next line with its ending, in memory of its own.
 func readLine(in *bufio.Reader, bytesMax int) (line []byte, err error) {
 	for {
 		part, err := in.ReadSlice('\n')
-		if line = append(line, part...); len(line) > bytesMax+len(byteOrderMark+"\r\n") {
+		if line = append(line, part...); len(line) > bytesMax+len(charset.Mark+"\r\n") {
 			return nil, fmt.Errorf("longer than the limit of %d bytes", bytesMax)
 		}
 		if !errors.Is(err, bufio.ErrBufferFull) {
@@ -191,7 +194,7 @@ func readLine(in *bufio.Reader, bytesMax int) (line []byte, err error) {
 // no such line.
 func (a *App) EachRecord(ctx context.Context, bytesMax int, f func(InputLine) error) error {
 	empty := true
-	for line, err := range ReadLines(a.Stdin(ctx), bytesMax) {
+	for line, err := range ReadLines(StdinName, a.Stdin(ctx), bytesMax) {
 		if err == nil && !line.Blank() {
 			empty = false
 			err = line.Wrap(f(line))

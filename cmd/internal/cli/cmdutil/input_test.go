@@ -23,14 +23,14 @@ func TestReadLines(t *testing.T) {
 		"UTF-16BE":           "\xfe\xff\x00a\x00\n\x00\n\x00 \x00\xe9\x00 ",
 	} {
 		var got []InputLine
-		for line, err := range ReadLines(strings.NewReader(input), 100) {
+		for line, err := range ReadLines(name, strings.NewReader(input), 100) {
 			require.NoError(t, err, name)
 			got = append(got, line)
 		}
 		require.Equal(t, []InputLine{{1, []byte("a")}, {2, nil}, {3, []byte(" é ")}}, emptyToNil(got), name)
 	}
 	a := &App{In: strings.NewReader("a\n\n" + strings.Repeat("x", 200))}
-	require.EqualError(t, a.EachRecord(t.Context(), 100, func(InputLine) error { return nil }), "line 3: longer than the limit of 100 bytes")
+	require.EqualError(t, a.EachRecord(t.Context(), 100, func(InputLine) error { return nil }), "standard input: line 3: longer than the limit of 100 bytes")
 }
 
 func emptyToNil(list []InputLine) []InputLine {

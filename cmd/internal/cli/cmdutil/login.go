@@ -38,8 +38,10 @@ func (a *App) CompleteLogin(c *cobra.Command) error {
 	switch {
 	case l.User == "" && c.Flags().Changed("password"):
 		return UsageErrorf("--password without --user")
-	case l.User == "" || l.Password != "":
+	case l.User == "":
 		return nil
+	case l.Password != "":
+		return CheckText("the password", l.Password)
 	}
 	return a.askLogin(c.Context())
 }

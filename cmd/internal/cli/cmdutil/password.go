@@ -13,7 +13,7 @@ const passwordBytesMax = 4096
 func (a *App) ReadPassword(ctx context.Context, user string) (string, error) {
 	f, ok := a.In.(*os.File)
 	if !ok || !isTerminal(f) {
-		for line, err := range ReadLines(a.Stdin(ctx), passwordBytesMax) {
+		for line, err := range ReadLines(StdinName, a.Stdin(ctx), passwordBytesMax) {
 			if err != nil {
 				return "", fmt.Errorf("read the password: %w", err)
 			}
@@ -48,5 +48,5 @@ func (a *App) askPassword(ctx context.Context, f *os.File, prompt string) (strin
 	if err != nil {
 		return "", fmt.Errorf("read the password: %w", err)
 	}
-	return secret, nil
+	return secret, CheckText("the password", secret)
 }

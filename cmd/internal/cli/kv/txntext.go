@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
@@ -72,7 +71,7 @@ func readTxn(r io.Reader, prompt func(block string), typed bool) (txnText, error
 	var t txnText
 	block, inBlock := 0, 0
 	prompt(txnPrompts[0])
-	for line, err := range cmdutil.ReadLines(r, cmdutil.ValueBytesMax) {
+	for line, err := range cmdutil.ReadLines(cmdutil.StdinName, r, cmdutil.ValueBytesMax) {
 		switch {
 		case err != nil:
 		case line.Blank():
@@ -226,9 +225,6 @@ func cutQuoted(line string) (text, rest string, err error) {
 	quoted, err := strconv.QuotedPrefix(line)
 	if err != nil {
 		return "", "", errors.New("unterminated quote or invalid escape")
-	}
-	if line[0] == '"' && !utf8.ValidString(quoted) { // Unquote would replace these bytes
-		return "", "", errors.New(`text in double quotes is not UTF-8: save the input as UTF-8, or write bytes as \xe9`)
 	}
 	if text, err = strconv.Unquote(quoted); err != nil {
 		return "", "", errors.New("invalid escape in quotes")

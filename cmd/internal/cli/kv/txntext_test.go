@@ -90,7 +90,7 @@ func TestReadTxnErrors(t *testing.T) {
 		{"open quote", "\nput \"a b\n", `line 2: "put \"a b": unterminated quote or invalid escape`},
 		{"fourth block", "\n\n\nput y 1\n", `line 4: "put y 1" follows the third block; each blank line ends a block`},
 		{"nested quotes", "\nput j \"{\"a\":1}\"", `line 2: "put j \"{\"a\":1}\"": a quote inside quotes must be escaped: write '{"a": "b"}' or "{\"a\": \"b\"}"`},
-		{"Latin-1", "\nput j \"\xe9\"", `line 2: "put j \"\xe9\"": text in double quotes is not UTF-8: save the input as UTF-8, or write bytes as \xe9`},
+		{"Latin-1", "\nput j \"\xe9\"", "standard input: line 2: not valid text: save it as UTF-8"},
 		{"open single quote", "\nput 'a\n", `line 2: "put 'a": unterminated quote`},
 	}
 	for _, tt := range tests {

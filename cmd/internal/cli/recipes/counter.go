@@ -36,7 +36,7 @@ made exactly once, even if responses are lost. A NUMBER of - is read from standa
 
 // readInt64 reads a number of the command line, or for "-" of the standard input.
 func (a *app) readInt64(ctx context.Context, arg string) (int64, error) {
-	arg, err := a.TextValue(ctx, arg)
+	arg, err := a.TextValue(ctx, "the number", arg)
 	if err != nil {
 		return 0, err
 	}

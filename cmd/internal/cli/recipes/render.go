@@ -1,11 +1,11 @@
 package recipes
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/render"
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 const renderLong = `Write a file from a Go template, at the start and after each change, and then run the reload command.
@@ -153,6 +154,9 @@ func (a *app) rereadTemplate(ctx context.Context, flags renderFlags) (_ <-chan *
 	}
 }
 
+// lineBreak matches the end of a line, and the mark of a file that was joined there.
+var lineBreak = regexp.MustCompile("\r*\n" + charset.Mark + "?")
+
 // readTemplate reads the template as UTF-8 with LF line endings, however it was saved.
 func (a *app) readTemplate(ctx context.Context, flags renderFlags) (_ *template.Template, err error) {
 	var saved []byte
@@ -168,19 +172,16 @@ func (a *app) readTemplate(ctx context.Context, flags renderFlags) (_ *template.
 	if to, _ := os.Stat(flags.out); os.SameFile(from, to) {
 		return nil, fmt.Errorf("--out %s is the same file", flags.out)
 	}
-	var lines []string
-	for line, err := range cmdutil.ReadLines(bytes.NewReader(saved), len(saved)*2) {
-		if err != nil {
-			return nil, err
-		}
-		lines = append(lines, string(line.Text))
+	decoded, err := charset.Decode(saved)
+	if err != nil {
+		return nil, err
 	}
-	text := strings.Join(lines, "\n")
-	if strings.TrimSpace(text) == "" || strings.Contains(text, "\x00") {
-		return nil, errors.New("it is empty, or is not text")
+	text := string(decoded)
+	if charset.TrimSpace(text) == "" {
+		return nil, errors.New("it is empty")
 	}
-	if end := bytes.TrimRight(saved, "\x00"); bytes.ContainsAny(end[len(end)-1:], "\r\n") { // UTF-16 has a zero after it
-		text += "\n"
+	if !strings.Contains(text, "\n") {
+		text = strings.ReplaceAll(text, "\r", "\n")
 	}
-	return render.Parse(flags.template, text)
+	return render.Parse(flags.template, lineBreak.ReplaceAllString(text, "\n"))
 }

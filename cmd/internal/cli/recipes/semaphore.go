@@ -130,7 +130,7 @@ more are out than that, none are granted until enough were released; with 0, unt
 		Example: "  latchkey semaphore limit builds 8",
 		Args:    cmdutil.Exactly("NAME", "N"),
 		RunE: func(c *cobra.Command, args []string) error {
-			text, err := a.TextValue(c.Context(), args[1])
+			text, err := a.TextValue(c.Context(), "the limit", args[1])
 			if err != nil {
 				return err
 			}

@@ -88,7 +88,7 @@ func (a *app) serviceRegister() *cobra.Command {
 			if o.check && !isHostPort(args[1]) {
 				return cmdutil.UsageErrorf("--check connects to ADDR, so that must be HOST:PORT, not %q", args[1])
 			}
-			if o.meta, err = a.TextValue(c.Context(), o.meta); err != nil {
+			if o.meta, err = a.TextValue(c.Context(), "--meta", o.meta); err != nil {
 				return err
 			}
 			if o.meta != "" && !json.Valid([]byte(o.meta)) {

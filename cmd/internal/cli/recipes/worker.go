@@ -125,7 +125,7 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 	defer stop(nil)
 	w := &worker{recipe: r, timeout: flags.timeout, tempFail: flags.snooze, errOut: a.Notes()}
 	if len(argv) == 0 {
-		if flags.url, err = a.TextValue(ctx, flags.url); err != nil {
+		if flags.url, err = a.TextValue(ctx, "--url", flags.url); err != nil {
 			return err
 		}
 		if w.endpoint, err = push.New(cmdutil.CleanValue(flags.url)); err != nil {
