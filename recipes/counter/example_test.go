@@ -18,6 +18,8 @@ func Example() {
 	seats := counter.NewInt64(c, "seats")
 	fmt.Println(seats.Add(ctx, 40))
 	fmt.Println(seats.Add(ctx, -1))
+	swapped, err := seats.CompareAndSwap(ctx, 40, 50)
+	fmt.Println(swapped, err)
 
 	ids := counter.NewSequence(c, "ids", 100)
 	for range 3 {
@@ -26,6 +28,7 @@ func Example() {
 	// Output:
 	// 40 <nil>
 	// 39 <nil>
+	// false <nil>
 	// 1 <nil>
 	// 2 <nil>
 	// 3 <nil>

@@ -105,6 +105,24 @@ func sum(v, d int64) (int64, error) {
 	return v + d, nil
 }
 
+// errUnchanged ends an update that has nothing to write.
+var errUnchanged = errors.New("value is another")
+
+// CompareAndSwap sets the counter to new if it is old, and returns whether it was. A
+// counter that does not exist is 0. Errors are those of [Int64.Add]. It is a request.
+func (n *Int64) CompareAndSwap(ctx context.Context, old, new int64) (bool, error) {
+	_, err := n.Update(ctx, func(v int64) (int64, error) {
+		if v != old {
+			return 0, errUnchanged
+		}
+		return new, nil
+	})
+	if errors.Is(err, errUnchanged) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // Update sets the counter to the result of f, exactly once, and returns the new value. f may run several times and must
 // have no side effects. An error from f ends the update and is returned wrapped. Other errors are those of [Int64.Add].
 // It is a request.

@@ -121,15 +121,15 @@ func ExampleDoAll() {
 	c, stop := cluster(ctx)
 	defer stop()
 
-	check(lock.DoAll(ctx, c, []string{"account/2", "account/1"}, func(ctx context.Context, _ *lock.HeldSet) error {
-		fmt.Println("holding both accounts")
+	check(lock.DoAll(ctx, c, []string{"account/2", "account/1"}, func(ctx context.Context, set *lock.HeldSet) error {
+		fmt.Println("holding", set.Names())
 		return lock.New(c, "account/2", lock.WithReentrant()).Do(ctx, func(_ context.Context, h *lock.Held) error {
 			fmt.Println("holding", h.Name(), "again")
 			return nil
 		})
 	}, lock.WithReentrant()))
 	// Output:
-	// holding both accounts
+	// holding [account/1 account/2]
 	// holding account/2 again
 }
 

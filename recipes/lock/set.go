@@ -71,6 +71,9 @@ func newSetTarget(c *client.Client, names []string, opts []Option) (*target, err
 // concurrent use.
 type HeldSet struct{ *handle }
 
+// Names returns the names of the locks, sorted, each once.
+func (h *HeldSet) Names() []string { return slices.Clone(h.names) }
+
 // Key returns the key of one of the locks, without the client's namespace, or "" if name is not in the set.
 func (h *HeldSet) Key(name string) string {
 	if !slices.Contains(h.names, name) {

@@ -2,6 +2,7 @@ package rows
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -22,6 +23,13 @@ func counterRows() []sweep.Row {
 		int64Row("Add", 2, add),
 		int64Row("Update", 2, func(ctx context.Context, n *counter.Int64) (int64, error) {
 			return n.Update(ctx, func(v int64) (int64, error) { return v + counterStep, nil })
+		}),
+		int64Row("CompareAndSwap", 2, func(ctx context.Context, n *counter.Int64) (int64, error) {
+			swapped, err := n.CompareAndSwap(ctx, 2, 2+counterStep)
+			if err == nil && !swapped {
+				err = errors.New("not swapped")
+			}
+			return 2 + counterStep, err
 		}),
 		sequenceRow("Next/first use", 0), sequenceRow("Next", 2),
 	}

@@ -22,8 +22,9 @@ func testAllTogether(t *testing.T, h *harness) {
 	names := []string{"b", "a", "c", "a"}
 	set, err := lock.AcquireAll(h.Ctx, h.Client, names, lock.WithInfo("three"))
 	require.NoError(t, err)
+	require.Equal(t, []string{"a", "b", "c"}, set.Names())
 	kvs := h.AwaitKeys("", 3)
-	for i, name := range []string{"a", "b", "c"} {
+	for i, name := range set.Names() {
 		require.Equal(t, set.Key(name), kvs[i].Key)
 		require.Equal(t, set.Token(), fence.Token(kvs[i].CreateRevision))
 		token, ok := fence.FromContext(set.Context(), name)
