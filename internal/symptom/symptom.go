@@ -1,7 +1,7 @@
 // Package symptom gives a type to the failures that reach the client only as text, so that the commands can tell them
 // apart with errors.Is.
 //
-// A member's refusal is a gRPC status whose code it shares with others, and etcd and released members add no details.
+// A member's refusal is a gRPC status whose code it shares with others, and neither etcd nor Latchkey adds details.
 // grpc-go flattens the error of a connection attempt into a status message. The client passes such text to [Matches]
 // or [New]. As with any sentinel, an error that formats its cause with %v loses the match.
 package symptom

@@ -19,7 +19,7 @@ import (
 // durable and never truncated, so a member whose WAL was shorter at its start has lost data.
 //
 // Invariant: a member reports no index to a peer, and exchanges no vote with it, until that peer's first response has
-// passed this check. Older builds ignore the index and respond with none.
+// passed this check.
 
 const (
 	probeInterval = 5 * time.Second // as in etcd
@@ -118,7 +118,7 @@ func (c *Cluster) ping(ctx context.Context, id, applied uint64) (reported uint64
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	response, err := c.cfg.Transport.Call(ctx, id, peer.CallPing, protowire.AppendVarint(nil, applied))
-	reported, _ = protowire.ConsumeVarint(response) // 0 if it is empty
+	reported, _ = protowire.ConsumeVarint(response)
 	return reported, err
 }
 

@@ -13,7 +13,7 @@ const (
 	CallPromote     byte = 3  // member id -> an error code of one byte, then a MemberListResponse
 	CallFingerprint byte = 16 // index of the entry that asked for it -> the fingerprint's bytes, if it is remembered
 	CallHashKV      byte = 17 // revision -> compact revision plus one, hash
-	CallPing        byte = 18 // the caller's applied index -> the highest that it has ever sent; older builds send nothing
+	CallPing        byte = 18 // the caller's applied index -> the highest that it has ever sent
 )
 
 // ParseVarints decodes the body of a call or of its response, which must not have more than most numbers.
