@@ -208,7 +208,7 @@ type Member struct {
 	Partitions int    // how many it owns
 	// Abandoned counts its handlers that have ignored the end of their context and are still running.
 	Abandoned int
-	// Busy means that it has no slot left, and leaves its partitions to the others.
+	// Busy means that it leaves its partitions to the others, because it has no slot left or its handlers time out or hang.
 	Busy bool
 }
 

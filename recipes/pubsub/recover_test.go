@@ -291,29 +291,6 @@ func TestMergeChecksItsTopics(t *testing.T) {
 	})
 }
 
-func TestHealthyMemberTriesWhatHangsInTwoOthers(t *testing.T) {
-	for _, batches := range []int{0, 4} {
-		inGroupBubble(t, 1, func(r *groupRig) {
-			r.batches = batches
-			r.publish("k", "v")
-			var calls counts
-			h := func(context.Context, *pubsub.Msg[string]) error {
-				if calls.add("call", 1) <= 2 {
-					<-r.Context().Done()
-				}
-				return nil
-			}
-			for range 3 {
-				r.join(h, pubsub.WithTimeout(time.Second), pubsub.WithMaxAttempts(3))
-			}
-			time.Sleep(15 * time.Second)
-			require.Equal(r, 3, calls.of("call"))
-			require.Empty(r, r.deadValues())
-			require.Zero(r, r.lag().Messages)
-		})
-	}
-}
-
 func TestJoinThatArrivesAfterTheLeaveRegistersNothing(t *testing.T) {
 	const prefix = "topic/t:group/g/member/"
 	inGroupBubble(t, 1, func(r *groupRig) {

@@ -25,8 +25,9 @@ type world struct {
 	*groupRig
 	plan
 	tasks   *pubsub.Topic[task]
-	reopens bool // each call has a Topic of its own
-	revoked int  // sessions that members have lost
+	reopens bool         // each call has a Topic of its own
+	revoked int          // sessions that members have lost
+	joined  atomic.Int32 // members after the first
 
 	mu      sync.Mutex // protects what follows
 	states  map[task]*taskState
@@ -99,6 +100,7 @@ func (w *world) check(c optiontest.Case) {
 		w.cluster.Elapse(between(c.Rand, 0, 400*time.Millisecond))
 		switch last := members[len(members)-1]; {
 		case len(members) == 1 || c.IntN(3) == 0:
+			w.joined.Add(1)
 			members = append(members, w.member())
 		case c.IntN(2) == 0:
 			w.stop(last)
@@ -279,7 +281,7 @@ func (w *world) begin(ctx context.Context, c *call, m *pubsub.Msg[task]) (end fu
 	}
 	w.checkMessage(m)
 	assert.Equal(w, w.wrapped, ctx.Value(wrappedKey{}) != nil, "middleware")
-	assert.LessOrEqual(w, m.Attempt, w.attempts+1, "attempt; one may be of a member that has not joined again yet")
+	assert.LessOrEqual(w, m.Attempt, w.attempts+1+w.extraAttempts(c.task), "attempt; one may be of a member that has not joined again yet")
 	if deadline, limited := ctx.Deadline(); w.batches == 0 && assert.Equal(w, cmp.Or(w.ownTimeout, w.timeout) > 0, limited) && limited {
 		assert.Equal(w, forever.Cap(cmp.Or(w.ownTimeout, w.timeout)), forever.Cap(time.Until(deadline)), "timeout")
 	}
@@ -331,10 +333,18 @@ func (w *world) mayDie(v task) bool {
 	return v.Does != succeeds && v.Does != commits && (v.Does != failsOnce || w.attempts == 1)
 }
 
+// extraAttempts returns by how many attempts a task may exceed the limit (rule member-extra-attempt).
+func (w *world) extraAttempts(v task) int {
+	if v.Does == timesOut || v.Does == sticks {
+		return int(w.joined.Load())
+	}
+	return 0
+}
+
 // isLastAttempt reports whether a message that always fails may be buried after so many attempts. A marked call that a
 // lost session has interrupted is no failure, but it counts as an attempt until its member joins again (rule crash-mark).
-func (w *world) isLastAttempt(attempt int) bool {
-	return attempt >= w.attempts && attempt <= w.attempts+w.revoked
+func (w *world) isLastAttempt(v task, attempt int) bool {
+	return attempt >= w.attempts && attempt <= w.attempts+w.revoked+w.extraAttempts(v)
 }
 
 // settle waits until the group has no lag, and then until dead letters are trimmed and the subscriber has caught up.
@@ -371,7 +381,7 @@ func (w *world) checkGroup() {
 	for l, err := range w.tasks.Group("g").Dead(w.Context()) {
 		require.NoError(w, errors.Join(err, l.Err))
 		require.True(w, w.mayDie(l.Msg.Value), "%v was buried: %s", l.Msg.Value, l.Error)
-		require.True(w, l.Msg.Value.Does == discards || w.isLastAttempt(l.Msg.Attempt), "%v was buried after %d attempts", l.Msg.Value, l.Msg.Attempt)
+		require.True(w, l.Msg.Value.Does == discards || w.isLastAttempt(l.Msg.Value, l.Msg.Attempt), "%v was buried after %d attempts", l.Msg.Value, l.Msg.Attempt)
 		w.checkMessage(l.Msg)
 		letters++
 	}

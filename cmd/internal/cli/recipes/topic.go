@@ -130,8 +130,8 @@ func newTopicGroups(a *app) *cobra.Command {
 		Use:   "groups TOPIC",
 		Short: "print the consumer groups of a topic and their lag",
 		Long: `Print the consumer groups of a topic, and how many messages they have not handled. In the table and in JSON, also
-who has which partition. Messages that were trimmed before a group had handled them, and consumers with abandoned
-handlers or no free slot, are reported on standard error, and in JSON. So is a stall: for five minutes the group has
+who has which partition. Messages that were trimmed before a group had handled them, and consumers that are busy
+or have abandoned handlers, are reported on standard error, and in JSON. So is a stall: for five minutes the group has
 had messages, and none has succeeded. "stalled" in JSON is its length in seconds.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
 		Args:    cmdutil.Exactly("TOPIC"),
@@ -181,7 +181,7 @@ func (a *app) noteTrouble(group string, lag pubsub.Lag) {
 			a.Notef("group %q: abandoned handlers in member %q: %d", group, m.Process, m.Abandoned)
 		}
 		if m.Busy {
-			a.Notef("group %q: member %q has no free slot", group, m.Process)
+			a.Notef("group %q: member %q is busy: it has no free slot, or its handlers time out or hang", group, m.Process)
 		}
 	}
 }

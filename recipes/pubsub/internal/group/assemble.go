@@ -28,11 +28,10 @@ func newConsumer(ctx context.Context, shared *runState, self *membership, partit
 		life:         c.life,
 	})
 	rules := &rules{
-		topic:     self.topic,
-		partition: partition,
-		crashes:   redelivery.CrashPolicy{MaxCrashes: conf.MaxCrashes},
-		hangs:     &shared.slots.hangs,
-		peers:     self.peers,
+		topic:   self.topic,
+		crashes: redelivery.CrashPolicy{MaxCrashes: conf.MaxCrashes},
+		hangs:   &shared.slots.hangs,
+		peers:   self.peers,
 	}
 	c.dispatcher = newDispatcher(dispatcherConfig{
 		partition: partition,
@@ -91,6 +90,8 @@ func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
 		tracker:     c.tracker,
 		queues:      c.dispatcher,
 		reporter:    reporter,
+		health:      &shared.slots.health,
+		peers:       rules.peers,
 		letters:     c.newLetterWriter(shared, loader),
 		precheck:    c.newPrecheck(shared, rules).await,
 		callHandler: marker.callAsPlanned,
@@ -105,7 +106,6 @@ func (c *consumer) newPrecheck(shared *runState, rules *rules) *precheck {
 		log:           c.conf.Log,
 		started:       c.life.started,
 		sleep:         c.dispatcher.sleep,
-		setLeaving:    c.dispatcher.setLeaving,
 		clearRejoined: func(d *delivery) { c.tracker.clearRejoined(d, rules.peers) },
 	}
 }

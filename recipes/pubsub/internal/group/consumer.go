@@ -197,9 +197,6 @@ func (c *consumer) drain() {
 func (c *consumer) leave(failure error) error {
 	m := c.self
 	key := m.keys.Owner(c.partition)
-	if m.slots.pool.Abandoned() > 0 {
-		m.announce(c.cursor.writing)
-	}
 	if failure == nil {
 		failure = c.cursor.commit(func(next *store.Cursor) []client.Op {
 			next.Open = false
@@ -213,24 +210,5 @@ func (c *consumer) leave(failure error) error {
 		_, err := m.topic.Txn().If(client.CreateRevision(key).Equal(c.token)).Then(client.OpDelete(key)).Commit(ctx)
 		c.released = err == nil
 	}
-	if c.released {
-		c.claimForSuccessor()
-	}
 	return failure
-}
-
-// claimForSuccessor claims the released partition for the member that a message waits for. If that fails, or another
-// member is faster, the next owner decides again.
-func (c *consumer) claimForSuccessor() {
-	m := c.self
-	id := c.dispatcher.successor()
-	lease, listed := m.seen.Load().leases[id]
-	if !listed {
-		return
-	}
-	ctx, cancel := context.WithTimeout(client.WithReserve(m.session.Context()), attempt.Grace)
-	defer cancel()
-	key := m.keys.Owner(c.partition)
-	_, _ = m.topic.Txn().If(client.Missing(key), client.Exists(m.keys.Members+id)).
-		Then(client.OpPut(key, []byte(id), client.WithLease(lease))).Commit(ctx)
 }

@@ -32,7 +32,7 @@ type Letter struct {
 	Attempts  int               `json:"attempts"`
 	Error     string            `json:"error"`
 	At        int64             `json:"at"`
-	// UID is missing if a release before 0.4.0 has buried the message.
+	// UID may be missing in a stored letter.
 	UID string `json:"uid,omitempty"`
 	// Raw is a record with the exact key and headers, if JSON text cannot hold them.
 	Raw []byte `json:"raw,omitempty"`

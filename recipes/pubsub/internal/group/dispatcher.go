@@ -68,7 +68,6 @@ type dispatcher struct {
 	running   map[*Call]time.Time // since when
 	handover  redelivery.Handover
 	resumed   chan struct{} // nil unless the handover has paused the partition; closed when that ends
-	leaving   []*delivery   // wait for another member; their history does not change meanwhile
 }
 
 func newDispatcher(conf dispatcherConfig) *dispatcher {
@@ -147,7 +146,7 @@ func (dp *dispatcher) schedule(q *queue) {
 		return
 	}
 	d := q.waiting[0]
-	if q.batched() || dp.conf.rules.hangsAnywhere(d) { // a batch must fill first, and a message that hangs may need no free slot
+	if q.batched() || dp.conf.rules.hangsHere(d) { // a batch must fill first, and a message that hangs is not called
 		dp.serving.Go(func() { dp.serve(q) })
 		return
 	}
@@ -297,15 +296,11 @@ func (dp *dispatcher) admit(call *Call) bool {
 	return false
 }
 
-// ensureSlot gives a message that has no slot the one in which its earlier call hangs, or else waits for a free one. It
-// returns false if the consumer stops.
+// ensureSlot waits for a free slot, unless the message has one. It returns false if the consumer stops.
 //
-// Such messages alternate with the ready ones. If they went by their offsets, a few with short pauses would take all
-// slots.
+// Messages that wait here alternate with the ready ones. If they went by their offsets, a few with short pauses
+// would take all slots.
 func (dp *dispatcher) ensureSlot(d *delivery) bool {
-	if d.slot == nil {
-		d.slot = dp.conf.slots.hangs.takeSlot(dp.conf.rules.id(d))
-	}
 	if d.slot != nil {
 		return true
 	}
@@ -321,7 +316,7 @@ func (dp *dispatcher) ensureSlot(d *delivery) bool {
 // freeSlot gives up a message's slot, if it has one.
 func (dp *dispatcher) freeSlot(d *delivery) {
 	if d.slot != nil {
-		dp.conf.slots.release(dp.conf.rules.id(d), d.slot)
+		d.slot.Release()
 		d.slot = nil
 	}
 }
@@ -367,7 +362,7 @@ func (dp *dispatcher) handOverLocked(w *window, urgent bool) {
 	}
 	now := time.Now()
 	partition := dp.describePartition(w, now, urgent)
-	switch dp.handover.Step(now, dp.conf.rules.peers(), dp.conf.slots.describe(), partition) {
+	switch dp.handover.Step(now, dp.conf.slots.describe(), partition) {
 	case redelivery.Continue:
 		dp.resumeCalls()
 	case redelivery.Pause:
@@ -386,14 +381,9 @@ func (dp *dispatcher) handOverLocked(w *window, urgent bool) {
 // describePartition returns the state of the partition. The caller holds mu and tracker.mu.
 func (dp *dispatcher) describePartition(w *window, now time.Time, urgent bool) redelivery.Partition {
 	p := redelivery.Partition{
-		OwnedFor:        now.Sub(dp.conf.life.started),
-		Adopted:         dp.conf.adopted,
-		MayHaveTimeouts: !w.opened || len(w.found.TimedOutIn) > 0,
-		Unfinished:      make([]redelivery.Message, len(w.deliveries)),
-		Urgent:          urgent,
-	}
-	for i, d := range w.deliveries {
-		p.Unfinished[i] = dp.conf.rules.describe(d)
+		OwnedFor: now.Sub(dp.conf.life.started),
+		Adopted:  dp.conf.adopted && (!w.opened || len(w.found.Failures) > 0),
+		Urgent:   urgent,
 	}
 	for _, began := range dp.running {
 		p.Running = append(p.Running, now.Sub(began))
@@ -416,28 +406,6 @@ func (dp *dispatcher) resumeCalls() {
 		dp.resumed = nil
 		dp.startable.Notify()
 	}
-}
-
-// setLeaving records whether a message that has timed out here waits for another member (rule timeout-successor).
-func (dp *dispatcher) setLeaving(d *delivery, leaving bool) {
-	dp.mu.Lock()
-	defer dp.mu.Unlock()
-	dp.leaving = slices.DeleteFunc(dp.leaving, func(other *delivery) bool { return other == d })
-	if leaving {
-		dp.leaving = append(dp.leaving, d)
-	}
-}
-
-// successor returns the member that a message of the partition waits for, or "".
-func (dp *dispatcher) successor() string {
-	dp.mu.Lock()
-	defer dp.mu.Unlock()
-	for _, d := range dp.leaving {
-		if id := dp.conf.rules.successorFor(d); id != "" {
-			return id
-		}
-	}
-	return ""
 }
 
 // reportBlocked keeps Cursor.Blocked current, and logs its changes, until the consumer stops. A partition is blocked if

@@ -3,7 +3,6 @@ package group
 import (
 	"sync"
 
-	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -13,67 +12,27 @@ type messageID struct {
 	offset store.Offset
 }
 
-// hangs counts the abandoned calls of each message until they return, and keeps their slot for its next attempt,
-// which may be made by another consumer or in another session.
+// hangs has the messages whose abandoned calls have not returned. It outlives consumers and sessions, as those calls do.
 type hangs struct {
-	mu    sync.Mutex // protects the maps
+	mu    sync.Mutex // protects calls
 	calls map[messageID]int
-	slots map[messageID]*attempt.Slot // only of messages in calls, and not while a call uses them
 }
 
-// add changes the count of a message.
+// add changes the count of a message's hanging calls.
 func (h *hangs) add(id messageID, n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.calls == nil {
 		h.calls = make(map[messageID]int)
-		h.slots = make(map[messageID]*attempt.Slot)
 	}
 	h.calls[id] += n
 	if h.calls[id] == 0 {
-		if slot := h.slots[id]; slot != nil {
-			slot.Release()
-		}
 		delete(h.calls, id)
-		delete(h.slots, id)
 	}
 }
 
-func (h *hangs) count(id messageID) int {
+func (h *hangs) has(id messageID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.calls[id]
-}
-
-// list returns the counts of a topic's messages.
-func (h *hangs) list(t *store.Topic) map[store.Offset]int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	counts := make(map[store.Offset]int)
-	for id, n := range h.calls {
-		if id.topic == t && n > 0 {
-			counts[id.offset] = n
-		}
-	}
-	return counts
-}
-
-// keepSlot keeps a slot for a message that has hanging calls. It returns false if there are none.
-func (h *hangs) keepSlot(id messageID, slot *attempt.Slot) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.calls[id] <= 0 {
-		return false
-	}
-	h.slots[id] = slot
-	return true
-}
-
-// takeSlot returns the slot that keepSlot has kept, or nil.
-func (h *hangs) takeSlot(id messageID) *attempt.Slot {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	slot := h.slots[id]
-	delete(h.slots, id)
-	return slot
+	return h.calls[id] > 0
 }

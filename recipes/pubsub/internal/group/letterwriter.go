@@ -103,8 +103,8 @@ func (w *letterWriter) bury(d *delivery, cause error) {
 	w.tracker.doneByBurial(d, next.Buried)
 }
 
-// storeLetter writes the dead letter of a message together with a cursor. Releases before 0.4.0 could give messages in
-// two partitions the same offset. The letter that comes second then has its record's tag in its key.
+// storeLetter writes the dead letter of a message together with a cursor. Stored messages in two partitions can
+// have the same offset. The letter that comes second then has its record's tag in its key.
 func (w *letterWriter) storeLetter(l Letter, m *store.Message, cursor []byte) error {
 	value, _ := json.Marshal(l) // no field can fail to encode
 	key := w.keys.DeadLetter(l.Offset)
@@ -132,7 +132,7 @@ func (w *letterWriter) storeLetter(l Letter, m *store.Message, cursor []byte) er
 // isLetterOf reports whether a dead letter is an earlier one of the same message, which a group has read again.
 func isLetterOf(kv client.KV, m *store.Message) bool {
 	l, other := ParseLetter(kv.Value)
-	samePartition := l.Partition == m.Partition || l.Partition == 0 // letters of releases before 0.3.0 have none
+	samePartition := l.Partition == m.Partition || l.Partition == 0 // a stored letter may have none
 	return samePartition && other.Key == m.Key && bytes.Equal(other.Payload, m.Payload)
 }
 

@@ -10,10 +10,10 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// errHanging is the result of an attempt that fails without a call, because earlier calls of the message still hang.
+// errHanging is the result of an attempt that fails without a call, because an earlier call of the message still hangs.
 var errHanging = fmt.Errorf("%w: %w, in an earlier attempt", store.ErrTimeout, attempt.ErrAbandoned)
 
-// precheck holds a message back before an attempt, if its earlier calls have crashed the process, timed out or hung.
+// precheck holds a message back before an attempt, after crashes of the process, and after timeouts and hangs.
 // Package redelivery makes the decisions, by the rules that the comments name; precheck does the waiting. It is
 // immutable, and runs on the goroutine that serves the message.
 type precheck struct {
@@ -24,8 +24,6 @@ type precheck struct {
 
 	// sleep frees the message's slot and waits. It returns false if the consumer stops.
 	sleep func(*delivery, time.Duration) bool
-	// setLeaving records whether the message waits for another member. A leaving message starts a handover of the partition.
-	setLeaving func(d *delivery, leaving bool)
 	// A lost session looks like a crash. clearRejoined removes each of the message's crashes whose member has since joined
 	// again.
 	clearRejoined func(*delivery)
@@ -37,10 +35,7 @@ func (p *precheck) await(d *delivery) error {
 	if err := p.applyCrashRules(d); err != nil {
 		return err
 	}
-	if err := p.awaitSuccessor(d); err != nil {
-		return err
-	}
-	return p.applyHangRules(d)
+	return p.applyHealthRules(d)
 }
 
 // applyCrashRules waits until a message's crashes allow a call. If the message has too many crashes, applyCrashRules returns
@@ -83,39 +78,19 @@ func (p *precheck) awaitSurvival(d *delivery) error {
 	return nil
 }
 
-// awaitSuccessor holds back a message that has timed out in this member, while the partition is handed over to a
-// successor: a member in which the message has not timed out (rule timeout-successor). It returns ErrLeft if the
-// consumer stops, as it does for the handover. It returns nil if there is no successor or the handover takes too long:
-// this member then makes the attempt (rule timeout-fallback).
-func (p *precheck) awaitSuccessor(d *delivery) error {
-	if p.rules.successorFor(d) == "" {
-		return nil
-	}
-	p.setLeaving(d, true)
-	limit := redelivery.SuccessorLimit(d.timeout, p.slots.describe().StallTimeout())
-	deadline := time.Now().Add(limit)
-	for p.rules.successorFor(d) != "" && time.Now().Before(deadline) {
-		if !p.sleep(d, memberTick) {
-			return ErrLeft // the message stays leaving, so that the consumer claims the partition for the successor
-		}
-	}
-	p.setLeaving(d, false)
-	return nil
-}
-
-// applyHangRules waits until a message's hanging calls, which were abandoned and have not returned, allow another call in
-// this member. It returns errHanging if the attempt fails without a call (rule hang-fail). It returns ErrLeft if the
-// consumer stops, as it does to pass the message to another member.
-func (p *precheck) applyHangRules(d *delivery) error {
+// applyHealthRules waits until this member may call the handler for a message (rule member-retry). It returns errHanging
+// if the attempt fails without a call. It returns ErrLeft if the consumer stops, as it does when the member has handed
+// the partition over.
+func (p *precheck) applyHealthRules(d *delivery) error {
 	began := time.Now()
-	for p.rules.hangsAnywhere(d) {
-		switch redelivery.AfterHangs(p.rules.peers(), p.slots.describe(), p.rules.describe(d), time.Since(began)) {
+	for d.failures > 0 || p.rules.hangsHere(d) {
+		switch redelivery.BeforeAttempt(p.rules.peers(), p.slots.describe(), p.rules.describe(d), time.Since(began)) {
 		case redelivery.Call:
 			return nil
 		case redelivery.Fail:
 			return errHanging
-		case redelivery.Pass:
-			p.slots.load.pass() // makes the member give up its partitions
+		case redelivery.Rest:
+			p.slots.health.rest()
 		case redelivery.Wait:
 		}
 		if !p.sleep(d, memberTick) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
 // retryQueues is where messages wait for their next attempt. The dispatcher implements it.
@@ -33,8 +34,10 @@ type retrier struct {
 	queues   retryQueues
 	reporter *reporter
 	letters  *letterWriter
+	health   *health
+	peers    func() redelivery.Peers
 
-	// precheck is [precheck.await]. It waits until the message's earlier crashes, timeouts and hangs allow a call. It
+	// precheck is [precheck.await]. It waits until earlier crashes, timeouts and hangs allow a call of the message. It
 	// returns ErrLeft if the consumer stops. Any other error fails the attempt without a call.
 	precheck func(*delivery) error
 	// callHandler is [marker.callAsPlanned]. It calls the handler once, and returns its result. The Call is never nil.
@@ -66,6 +69,11 @@ func (r *retrier) handleBatch(ds []*delivery) bool {
 	if v.Kind != attempt.Snoozed {
 		r.reporter.countRepeat(ds[0], v.Err)
 		r.queues.resize(len(ds) / 2)
+	}
+	if errors.Is(err, attempt.ErrAbandoned) { // so that the next owner calls each message alone, and finds the cause
+		for _, d := range ds[1:] {
+			r.tracker.recordRepeat(d, v.Err)
+		}
 	}
 	r.queues.requeue(ds)
 	return r.queues.sleep(ds[0], v.Delay)
@@ -140,7 +148,7 @@ func (r *retrier) awaitAttempt(d *delivery, pause time.Duration) bool {
 	return pause <= 0 || r.queues.sleep(d, pause)
 }
 
-// attempt calls the handler for one message, unless the message has crashed or hung too often.
+// attempt calls the handler for one message, unless the message has crashed too often or still hangs.
 func (r *retrier) attempt(d *delivery) (*Call, error) {
 	err := r.precheck(d)
 	switch {
@@ -160,7 +168,12 @@ func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 	result := attempt.Result{Err: err, Refused: call.refused(), Starved: call.commitState.starved.Load(), Failures: ds[0].failures}
 	past, _ := r.tracker.history(ds[0])
 	result.Repeats = past.repeats
-	v := r.policy.Judge(result)
+	policy := r.policy
+	if errors.Is(err, store.ErrTimeout) && !ds[0].timedOut { // the member may be at fault (rule member-extra-attempt)
+		policy.MaxAttempts += r.peers().ExtraAttempts() // a sum that overflows is no limit
+	}
+	v := policy.Judge(result)
+	r.health.record(v, ds[0].timeout)
 	if v.Kind == attempt.Done {
 		r.recordSuccess(ds)
 	}

@@ -16,25 +16,17 @@ type load struct {
 	started atomic.Uint64 // calls that have got one
 	slowest atomic.Int64  // duration of the slowest recent call that has returned; zero before the first
 	busy    atomic.Bool
-	passed  atomic.Pointer[time.Time] // when a message that hangs here last waited for its partition to move
 
 	// Owned by the member's goroutine.
 	progress redelivery.Progress
-	warned   bool // that the member is busy
+	warned   bool // that the member has no free slot
+	resting  bool
 }
 
 // returned records a call's duration.
 func (l *load) returned(took time.Duration) {
 	before := time.Duration(l.slowest.Load())
 	l.slowest.Store(int64(redelivery.Slowest(before, took)))
-}
-
-// pass makes the member give up its partitions for redelivery.PassTime.
-func (l *load) pass() { l.passed.Store(new(time.Now())) }
-
-func (l *load) passing() bool {
-	passed := l.passed.Load()
-	return passed != nil && time.Since(*passed) < redelivery.PassTime
 }
 
 // slotPool has the slots of a Run, which all its partitions share, and knows how they are used. It is safe for
@@ -46,34 +38,53 @@ type slotPool struct {
 	timeout time.Duration // of the handler
 	log     *slog.Logger
 
-	load  load
-	hangs hangs
+	load   load
+	hangs  hangs
+	health health
 }
 
 // describe returns the state of the member's slots.
 func (p *slotPool) describe() redelivery.Slots {
+	free := p.pool.Free()
+	hanging := p.pool.Abandoned() // each has a slot of its own
 	return redelivery.Slots{
 		Batches:   p.batches,
 		Timeout:   p.timeout,
-		Healthy:   p.pool.Abandoned() == 0,
+		Busy:      p.load.busy.Load(),
+		InDoubt:   p.health.inDoubt(),
+		Running:   free+hanging < p.size,
+		Hanging:   hanging > 0,
 		Exhausted: p.pool.Exhausted(),
-		Free:      p.pool.Free() > 0,
+		Free:      free > 0,
 		Wanted:    p.load.waiting.Load() > 0,
 		Started:   p.load.started.Load(),
 		Slowest:   time.Duration(p.load.slowest.Load()),
 	}
 }
 
-// checkLoad updates whether the member is busy, that is, leaves its partitions to the other members because all its
-// slots are stuck (rule busy-no-slot).
+// checkLoad updates whether the member is busy, that is, leaves its partitions to the other members. It is busy while all
+// its slots are stuck (rule member-no-slot), and while it rests (rule member-rest).
 func (p *slotPool) checkLoad() {
-	busy := p.load.progress.Update(time.Now(), p.describe())
-	p.load.busy.Store(busy)
-	p.logLoad(busy)
+	slots := p.describe()
+	noSlot := p.load.progress.Update(time.Now(), slots)
+	resting := p.health.update(slots)
+	p.load.busy.Store(noSlot || resting)
+	p.logLoad(noSlot)
+	p.logRest(resting)
 }
 
-// logLoad warns of a busy member, and of its recovery. Slow handlers make a healthy member busy too, so the warning
-// needs an abandoned call or a long stall.
+// logRest warns when a rest begins or ends.
+func (p *slotPool) logRest(resting bool) {
+	if resting && !p.load.resting {
+		p.log.Warn("member rests because its handlers time out or hang, and leaves its partitions to the others", "abandoned", p.pool.Abandoned())
+	} else if !resting && p.load.resting {
+		p.log.Warn("member has ended its rest")
+	}
+	p.load.resting = resting
+}
+
+// logLoad warns of a member without a slot, and of its recovery. Slow handlers take all slots of a healthy member too,
+// so the warning needs an abandoned call or a long stall.
 func (p *slotPool) logLoad(busy bool) {
 	l := &p.load
 	stuck := p.pool.Abandoned() > 0 || time.Since(l.progress.Last()) >= attempt.StallAfter
@@ -91,11 +102,4 @@ func (p *slotPool) acquire(ctx context.Context) *attempt.Slot {
 	p.load.waiting.Add(1)
 	defer p.load.waiting.Add(-1)
 	return p.pool.Acquire(ctx)
-}
-
-// release frees a slot, or keeps it for the message while one of its calls hangs there.
-func (p *slotPool) release(id messageID, slot *attempt.Slot) {
-	if p.batches || !slot.Hung() || !p.hangs.keepSlot(id, slot) { // a loop cannot run a second call
-		slot.Release()
-	}
 }

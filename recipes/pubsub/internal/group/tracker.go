@@ -123,7 +123,7 @@ func (t *tracker) recordAttempt(d *delivery, v attempt.Verdict, failed bool) {
 	if failed {
 		d.failures++
 		d.lastError = text
-		d.timeouts = d.timeouts.AfterFailure(t.runID, v.Err)
+		d.timedOut = d.timedOut || timedOut(v)
 	}
 	d.attempted = true
 	d.retryAt = time.Now().Add(v.Delay).UnixMilli()

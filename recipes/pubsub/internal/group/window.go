@@ -27,8 +27,8 @@ const (
 
 // delivery is a message in a window. The first block of fields is immutable.
 //
-// tracker.mu protects the last block. attempted, suspicion and the history, except for its repeats, are changed only by
-// the goroutine that serves the message's queue, which therefore reads them without the lock.
+// tracker.mu protects the last block. attempted, timedOut, suspicion and the history, except for its repeats, are changed
+// only by the goroutine that serves the message's queue, which therefore reads them without the lock.
 type delivery struct {
 	offset    store.Offset
 	record    sequence.ID
@@ -40,6 +40,8 @@ type delivery struct {
 	// Protected by dispatcher.mu. queue is set once, by dispatch, so the holder of a dispatched message needs no lock.
 	queue    *queue // nil if the message is skipped
 	requeued bool   // it was in a batch that failed
+	// foundRepeated means that an earlier owner has counted a repeat, as it does for each message of a batch that hangs.
+	foundRepeated bool
 
 	// Protected by tracker.mu.
 	// next is after the last commit that ends with this message or the handled ones directly behind it, or zero.
@@ -48,6 +50,7 @@ type delivery struct {
 	handled   bool
 	committed bool // it is handled by a transaction, or buried
 	attempted bool // this consumer has made an attempt
+	timedOut  bool // one of those attempts has timed out
 	history
 	lastError string // of an attempt by this consumer
 	suspicion redelivery.Suspicion
@@ -61,7 +64,6 @@ func compareOffset(d *delivery, o store.Offset) int { return d.offset.Compare(o)
 type history struct {
 	failures int
 	crashes  redelivery.Crashes
-	timeouts redelivery.Timeouts
 	repeats  int   // see attempt.Repeated
 	retryAt  int64 // when the next attempt is due, in Unix milliseconds
 	delay    int64 // in milliseconds, if the handler has chosen retryAt
@@ -86,9 +88,6 @@ func (h history) addTo(c *store.Cursor, o store.Offset) {
 	}
 	if len(h.crashes.Runs) > 0 {
 		c.CrashedIn[o.String()] = h.crashes.Runs
-	}
-	if len(h.timeouts) > 0 {
-		c.TimedOutIn[o.String()] = h.timeouts
 	}
 }
 
@@ -125,11 +124,11 @@ func (w *window) add(d *delivery) bool {
 		d.history = history{
 			failures: c.Failures[o],
 			crashes:  redelivery.Crashes{Count: c.Crashes[o], Runs: c.CrashedIn[o]},
-			timeouts: c.TimedOutIn[o],
 			repeats:  c.Repeats[o],
 			retryAt:  c.Retries[o],
 			delay:    c.Delays[o],
 		}
+		d.foundRepeated = d.repeats > 0
 	}
 	w.deliveries, w.bytes, w.reached = append(w.deliveries, d), w.bytes+size, d.offset
 	return true
@@ -207,7 +206,6 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 	c.Failures, c.Retries = after(w.found.Failures, w.reached), after(w.found.Retries, w.reached)
 	c.Crashes, c.CrashedIn = after(w.found.Crashes, w.reached), after(w.found.CrashedIn, w.reached)
 	c.Repeats, c.Delays = after(w.found.Repeats, w.reached), after(w.found.Delays, w.reached)
-	c.TimedOutIn = after(w.found.TimedOutIn, w.reached)
 	c.Acked = slices.Clone(w.acked)
 	c.Errors = nil
 	for _, d := range w.deliveries {

@@ -46,10 +46,10 @@ func TestWindowTakesAllItsMessagesInLimitedMemory(t *testing.T) {
 	}
 }
 
-// Earlier releases read the same fields, with the same types, and ignore crashed_in.
+// The stored cursor also has a field that is not used, timed_out_in.
 func TestSnapshotKeepsTheHistoryOfReadAndUnreadMessages(t *testing.T) {
 	found, err := store.ParseCursor([]byte(`{"after":"0.0","acked":["8.0"],"failures":{"2.0":1,"9.0":4},"retries":{"2.0":7,"9.0":8},
-		"crashes":{"2.0":2,"9.0":1},"crashed_in":{"2.0":["a"],"9.0":["b"]}}`))
+		"crashes":{"2.0":2,"9.0":1},"crashed_in":{"2.0":["a"],"9.0":["b"]},"timed_out_in":{"2.0":["cbf43926"]}}`))
 	require.NoError(t, err)
 	w := window{found: found, cursor: found, bytesMax: 1 << 20}
 	var ds []*delivery

@@ -16,7 +16,7 @@ const (
 // Crashes is the deaths of members during the marked calls of a message. It is immutable.
 type Crashes struct {
 	Count int
-	// Runs has the Run ids of those members. Earlier releases count a crash without one.
+	// Runs has the Run ids of those members. A stored crash may have none.
 	Runs []string
 }
 

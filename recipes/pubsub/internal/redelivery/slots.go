@@ -13,7 +13,10 @@ type Slots struct {
 	Batches bool          // all calls run in the user's one loop
 	Timeout time.Duration // the member's handler timeout, or zero
 
-	Healthy   bool          // no call hangs
+	Busy      bool          // as last decided, by either rule
+	InDoubt   bool          // see [Health.InDoubt]
+	Running   bool          // a slot is in use by a call that does not hang
+	Hanging   bool          // a call hangs
 	Exhausted bool          // a call hangs in each slot
 	Free      bool          // a slot is free
 	Wanted    bool          // a message waits for a slot
@@ -26,7 +29,7 @@ type Slots struct {
 func Slowest(before, took time.Duration) time.Duration { return max(took, before-before/64, 1) }
 
 // StallTimeout returns how long the member may have no free slot and start no call before it counts as busy. A busy
-// member hands its partitions over to the other members (rule busy-no-slot).
+// member hands its partitions over to the other members (rule member-no-slot).
 func (s Slots) StallTimeout() time.Duration {
 	return max(stallTimeoutMin, s.Timeout, slowFactor*s.Slowest)
 }
@@ -38,7 +41,7 @@ type Progress struct {
 	busy    bool
 }
 
-// Update reports whether the member is busy (rule busy-no-slot): either a call hangs in each slot, or a message waits
+// Update reports whether the member is busy (rule member-no-slot): either a call hangs in each slot, or a message waits
 // for a slot and the member has made no progress for StallTimeout. Progress is a free slot or a new call. A stalled
 // member stays busy until it makes progress, even after it has handed the waiting messages over.
 func (p *Progress) Update(now time.Time, s Slots) (busy bool) {

@@ -33,8 +33,6 @@ type Cursor struct {
 	Repeats map[string]int   `json:"repeats,omitempty"`
 	// CrashedIn lists the Runs of those crashes, as far as they are known. One that joins again has not crashed.
 	CrashedIn map[string][]string `json:"crashed_in,omitempty"`
-	// TimedOutIn lists hashes of the Runs in which an attempt has timed out.
-	TimedOutIn map[string][]string `json:"timed_out_in,omitempty"`
 	// Errors counts those messages by their last error. It has only the most common ones.
 	Errors map[string]int `json:"errors,omitempty"`
 	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when the cursor was first
