@@ -118,6 +118,7 @@ var groups = []group{
 		{name: "ratefleet64", what: "the same on 8 clients", workers: rateCallers, conns: 8, ours: runGrants(manyRateKeys)},
 		{name: "hotrate1", what: "one key, 1 caller", workers: 1, ours: runGrants(1)},
 		{name: "hotrate64", what: "one key, 64 callers on 8 clients", workers: rateCallers, conns: 8, ours: runGrants(1)},
+		{name: "hotratefleet64", what: "one key, 64 callers on 64 clients", workers: rateCallers, conns: rateCallers, ours: runGrants(1)},
 	}},
 }
 

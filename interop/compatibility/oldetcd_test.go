@@ -111,7 +111,7 @@ func writeWithACompactedRead(t *testing.T, endpoints []string) {
 	require.ErrorIs(t, err, client.ErrCompacted)
 }
 
-// takePermitsWithoutClaims keeps a bucket busy, so that the client tries to read its claims.
+// takePermitsWithoutClaims has a role for the bucket alone, so that the swap that reads its claims is denied.
 func takePermitsWithoutClaims(t *testing.T, endpoints []string) {
 	ctx := interoptest.Context(t)
 	admin := clientOf(t, client.Config{Endpoints: endpoints})
@@ -134,10 +134,7 @@ func takePermitsWithoutClaims(t *testing.T, endpoints []string) {
 	config.Endpoints = endpoints
 	config.Username = "worker"
 	config.Password = "secret"
-	limiter := stockLimiter(clientOf(t, config))
-	for i := 0; i < rateStock && !denied.Load(); i++ {
-		require.NoError(t, limiter.Wait(ctx, rateKey))
-	}
+	require.NoError(t, stockLimiter(clientOf(t, config)).Wait(ctx, rateKey))
 	require.True(t, denied.Load(), "the client has not tried to read the claims")
 	root := clientOf(t, client.Config{Endpoints: endpoints, Username: "root", Password: "secret"})
 	require.NoError(t, root.DisableAuth(ctx))

@@ -30,7 +30,7 @@ func runRates(t *testing.T, endpoints []string) {
 	for name, test := range map[string]func(*rateRig){
 		"burst": rateSharesItsBurst, "windows": rateBoundsEveryWindow, "turns": rateGivesTurns, "expiry": rateKeysExpire,
 		"distant": rateServesADistantClient, "grant": rateLoserFetchesItsGrant, "seniority": rateFulfillsTheOldestClaims,
-		"withdrawal": rateClaimEndsWithAWonSwap, "abandoned": rateAbandonedClaimExpires,
+		"withdrawal": rateClaimEndsWithAWonSwap, "abandoned": rateAbandonedClaimEnds,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -182,10 +182,8 @@ func rateFulfillsTheOldestClaims(r *rateRig) {
 	taken := 0
 	remaining := len(ids)
 	for fulfilled := range slices.Chunk(ids, perSwap) {
-		for len(r.stored(c, rateClaimPrefix)) == remaining { // only a busy key's swaps read claims
-			require.NoError(r, limiter.Wait(r.ctx, rateKey))
-			taken++
-		}
+		require.NoError(r, limiter.Wait(r.ctx, rateKey))
+		taken++
 		bucket := r.stored(c, rateBucketKey)[0]
 		for _, id := range fulfilled {
 			taken++
@@ -222,8 +220,8 @@ func rateClaimEndsWithAWonSwap(r *rateRig) {
 	r.requireOnlyBucket(c, otherPermits.Load()+1)
 }
 
-// No client writes after the loser has given up, so only the lease can delete its claim.
-func rateAbandonedClaimExpires(r *rateRig) {
+// No client writes after the loser has given up, so the loser must withdraw its claim. The lease would delete it after a crash.
+func rateAbandonedClaimEnds(r *rateRig) {
 	c := r.connect()
 	before, err := c.Put(r.ctx, "start", nil)
 	require.NoError(r, err)
@@ -243,5 +241,6 @@ func rateAbandonedClaimExpires(r *rateRig) {
 		if ev.Type == client.EventDelete {
 			break
 		}
+		require.NotZero(r, ev.KV.Lease)
 	}
 }

@@ -19,7 +19,7 @@ type call struct {
 
 	// These belong to the goroutine that serves the bucket.
 	finished     bool
-	patientUntil time.Time // until when an Allow waits for the grant for its claim
+	patientUntil time.Time // the end of the one claim for whose grant an Allow waits
 }
 
 func newCall(ctx context.Context, permits int, waits bool) *call {
@@ -41,6 +41,9 @@ func (c *call) isAllow() bool { return !c.waits }
 
 func (c *call) isCanceled() bool { return !c.finished && errors.Is(c.ctx.Err(), context.Canceled) }
 
+// hasWaitedForSeveral reports whether the call is an AllowN that has waited for a grant of several permits.
+func (c *call) hasWaitedForSeveral() bool { return c.permits > 1 && !c.patientUntil.IsZero() }
+
 // canWaitUntil reports whether the call can use permits that are due at a later time.
 func (c *call) canWaitUntil(due time.Time) bool {
 	if !c.waits {
@@ -48,6 +51,13 @@ func (c *call) canWaitUntil(due time.Time) bool {
 	}
 	deadline, limited := c.ctx.Deadline()
 	return !limited || due.Before(deadline)
+}
+
+// awaitGrantUntil lets an Allow wait for the grant for a claim, unless it has waited for an earlier claim.
+func (c *call) awaitGrantUntil(end time.Time) {
+	if c.patientUntil.IsZero() {
+		c.patientUntil = end
+	}
 }
 
 // mustStopRacing reports whether the call is an Allow that has no time for another swap against waiters.

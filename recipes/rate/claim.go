@@ -1,6 +1,11 @@
 package rate
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"time"
+)
 
 // claimsMax limits the claims that one swap fulfills, and so the size of its transaction.
 const claimsMax = 16
@@ -21,7 +26,21 @@ type claim struct {
 	Allow  bool  `json:"allow,omitempty"`
 	Served int64 `json:"served,omitempty"`
 
-	id string // the end of its key
+	id    string    // the end of its key
+	until time.Time // Expires in local time, if the claim is the client's own
+}
+
+// ownClaim is what a client knows of its own claim.
+type ownClaim struct {
+	id    string    // set while the claim or its grant may be stored
+	until time.Time // when the claim that is known to be stored expires
+}
+
+func (o *ownClaim) ensureID() string {
+	if o.id == "" {
+		o.id = fmt.Sprintf("%016x", rand.Uint64())
+	}
+	return o.id
 }
 
 // grant fulfills a claim. Tokens and At are what the bucket had left after the permits were taken.

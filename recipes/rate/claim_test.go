@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -49,6 +50,7 @@ func TestDistantClientGetsATenthOfThePermits(t *testing.T) {
 						add(l, r.clientWith(away(roundTrip)))
 					}
 					l.finishWhole()
+					t.Logf("the distant client got %d of %d permits", l.shares[2], len(l.grants))
 					require.GreaterOrEqual(t, len(l.grants), permits*9/10)
 					require.GreaterOrEqual(t, l.shares[2], len(l.grants)/10, "%v", l.shares)
 					require.Empty(t, r.log.String())
@@ -204,23 +206,55 @@ func TestWaitingAllowKeepsNoPermitsFromSmallerCalls(t *testing.T) {
 	})
 }
 
-func TestAllowStopsWaitingForMorePermitsThanOthersLeave(t *testing.T) {
+func TestAllowSeldomWaitsForMorePermitsThanOthersLeave(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(5, 5, 20*time.Second)
 		l.addAllow(r.clientWith(away(near)))
 		time.Sleep(time.Second)
 		distant := rate.New(r.clientWith(away(far)), name, 5, 5)
-		slow := 0
+		calls, slow := 0, 0
 		for l.ctx.Err() == nil {
 			began := time.Now()
 			_ = distant.AllowN(r.ctx, tenant, 2) // it gets permits when the load has ended
+			calls++
 			if time.Since(began) > 5*far {
 				slow++
 			}
 			time.Sleep(400 * time.Millisecond)
 		}
 		l.finishWhole()
-		require.Equal(t, 1, slow)
+		require.Less(t, slow, calls/3)
+	})
+}
+
+// Each client loses a swap for every permit that another one takes.
+func TestCloseClientsAreRefusedAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(2, 1, 5*time.Second)
+		for range 4 {
+			limiter := rate.New(r.clientWith(away(near)), name, 2, 1)
+			l.start(1, 1, func() error {
+				began := time.Now()
+				err := limiter.Allow(l.ctx, tenant)
+				assert.LessOrEqual(t, time.Since(began), 10*near)
+				return err
+			})
+		}
+		l.finishWhole()
+		require.EqualValues(t, 1+len(l.grants), must(r.c.Get(r.ctx, stored)).Revision, "no claim is stored")
+	})
+}
+
+func TestCanceledCallWithdrawsItsClaim(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		distant := r.outrun(2, 1, 1)
+		allowed := make(chan error, 1)
+		go func() { allowed <- distant.Allow(r.canceledAfter(250*time.Millisecond), tenant) }()
+		time.Sleep(200 * time.Millisecond)
+		require.Len(t, r.keys(), 2)
+		require.ErrorIs(t, <-allowed, context.Canceled)
+		time.Sleep(100 * time.Millisecond)
+		require.Len(t, r.keys(), 1)
 	})
 }
 
@@ -230,16 +264,22 @@ func TestRefusedAllowsWasteNoPermits(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		l := r.load(10, 10, 10*time.Second)
 		l.mayTimeOut = true
+		var timeouts atomic.Int64
 		for i := range 20 {
 			limiter := rate.New(r.clientWith(away(far)), name, 10, 10)
 			random := rand.New(rand.NewPCG(1, uint64(i)))
 			l.start(1, 1, func() error {
 				backoff.Sleep(l.ctx, time.Duration(random.IntN(200))*time.Millisecond)
-				return limiter.Allow(r.within(250*time.Millisecond), tenant)
+				err := limiter.Allow(r.within(250*time.Millisecond), tenant)
+				if errors.Is(err, context.DeadlineExceeded) {
+					timeouts.Add(1)
+				}
+				return err
 			})
 		}
 		l.finishWhole()
 		require.GreaterOrEqual(t, len(l.grants), 100, "%v", l.shares)
+		require.Less(t, timeouts.Load(), int64(40), "calls are refused before their deadlines")
 	})
 }
 
@@ -505,23 +545,6 @@ func TestUncontendedGrantIsOneRequest(t *testing.T) {
 	})
 }
 
-func TestOnlySwapsOfABusyKeyReadClaims(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		var operations atomic.Int64
-		limiter := rate.New(r.clientWith(afterSwap(func(_ context.Context, res *pb.TxnResponse) error {
-			operations.Store(int64(len(res.GetResponses())))
-			return nil
-		})), name, 1, 100)
-		r.makeBusy(limiter)
-		require.EqualValues(t, 1, operations.Load())
-		for _, want := range []int64{2, 1, 1} {
-			time.Sleep(2 * time.Second)
-			require.NoError(t, limiter.Wait(r.ctx, tenant))
-			require.Equal(t, want, operations.Load())
-		}
-	})
-}
-
 // onClaim calls fault once, when the cluster has stored the client's claim and the response is on its way.
 func onClaim(fault func(context.Context) error) grpc.UnaryClientInterceptor {
 	return once(storesClaim, fault)
@@ -649,22 +672,13 @@ func (r *rig) putClaim(id string, lifetime time.Duration) {
 	must(r.c.Put(r.ctx, claims+id, value))
 }
 
-// makeBusy writes the key so often that the limiter's later swaps read claims. It takes nine permits.
-func (r *rig) makeBusy(limiter *rate.Limiter) {
-	for range 9 {
-		require.NoError(r.t, limiter.Wait(r.ctx, tenant))
-	}
-}
-
 func TestWinnerFulfillsClaimsInTheirOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.putClaim("b", time.Minute)
 		r.putClaim("expired", -time.Second)
 		r.putClaim("a", time.Minute)
 		must(r.c.Put(r.ctx, claims+"damaged", []byte(`{"tokens":-5,"least":-5,"at":1}`)))
-		limiter := rate.New(r.c, name, 1, 12)
-		r.makeBusy(limiter)
-		require.NoError(t, limiter.Allow(r.ctx, tenant)) // reads the claims
+		limiter := rate.New(r.c, name, 1, 2)
 		require.NoError(t, limiter.Allow(r.ctx, tenant))
 
 		found := make(map[string]string)
@@ -694,9 +708,8 @@ func TestCanceledCallReturnsNoPermitsBeforeAGrant(t *testing.T) {
 					return ctx.Err()
 				}))
 				limiter := rate.New(c, name, rate.Every(period), 1)
-				r.makeBusy(limiter)
+				require.NoError(t, limiter.Wait(r.ctx, tenant)) // empties the bucket
 				r.putClaim("a", time.Minute)
-				require.NoError(t, limiter.Wait(r.ctx, tenant)) // reads the claim
 				began := time.Now()
 				require.ErrorIs(t, limiter.Wait(ctx, tenant), context.Canceled)
 				time.Sleep(period) // until the canceled call's permit has lapsed
@@ -744,10 +757,12 @@ func TestCanceledCallReturnsNoPermitsOfItsGrant(t *testing.T) {
 func TestClaimIsFulfilledOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limiter := rate.New(r.c, name, 0.5, 10)
-		r.makeBusy(limiter)
+		require.NoError(t, limiter.WaitN(r.ctx, tenant, 9))
+		other := rate.New(r.clientWith(ignoringClaims), name, 100, 1)
+		require.NoError(t, other.Wait(r.ctx, tenant))
 		r.putClaim("a", time.Minute)
-		require.NoError(t, limiter.Wait(r.ctx, tenant)) // reads the claim
-		require.NoError(t, rate.New(r.clientWith(ignoringClaims), name, 100, 1).Wait(r.ctx, tenant))
+		require.ErrorIs(t, limiter.Allow(r.ctx, tenant), rate.ErrLimited) // loses a swap, which reads the claim
+		require.NoError(t, other.Wait(r.ctx, tenant))
 		must(r.c.Delete(r.ctx, claims+"a")) // as if that client had fulfilled it
 		time.Sleep(1100 * time.Millisecond)
 		require.ErrorIs(t, limiter.AllowN(r.ctx, tenant, 10), rate.ErrLimited) // reads only the bucket

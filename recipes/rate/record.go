@@ -43,12 +43,11 @@ type cachedKey struct {
 	seen   time.Time // when the cluster last confirmed value
 	nextID uint32    // of all writes that compare value; at most one of them is applied
 
-	claims          []claim // of other clients, the oldest first; they were read with value
-	stoppedByClaims bool    // they have failed a swap that compared value
-	claimsReadAt    int64   // see clock
-	losses          *losses
-	busyWrites      uint8
-	bucketOnly      bool // the client's role covers no claims and grants
+	claims     []claim         // of other clients, the oldest first; they were read with value
+	claimsRead client.Revision // when that was, or 0
+	own        ownClaim
+	losses     losses
+	bucketOnly bool // the client's role covers no claims and grants
 }
 
 func newCachedKey(c *client.Client, key string) cachedKey {
@@ -100,7 +99,7 @@ func (k *cachedKey) set(value []byte, r record) {
 	if !bytes.Equal(value, k.value) {
 		k.nextID = rand.Uint32()
 		k.claims = nil
-		k.stoppedByClaims = false
+		k.claimsRead = 0
 	}
 	k.value = value
 	k.record = r

@@ -133,8 +133,8 @@ func (r *registry) activate(e *entry) error {
 }
 
 // beginStep updates a bucket's calls, and returns the context of its next step. If no call remains, the bucket becomes
-// idle, and beginStep returns false.
-func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Context, more bool) {
+// idle, and beginStep returns false and the operations that withdraw the bucket's claim.
+func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Context, withdrawal []client.Op, more bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e.inbox.cancelStep()
@@ -143,10 +143,10 @@ func (r *registry) beginStep(life context.Context, e *entry) (ctx context.Contex
 	e.bucket.dropEndedCalls()
 	if len(e.bucket.calls) == 0 {
 		r.deactivate(e)
-		return nil, false
+		return nil, e.bucket.stored.abandonClaim(), false
 	}
 	ctx, e.inbox.cancelStep = context.WithCancel(life)
-	return ctx, true
+	return ctx, nil, true
 }
 
 // deactivate makes a bucket idle. r.mu is held.
@@ -172,8 +172,9 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 	}
 	failures := 0
 	for {
-		ctx, more := r.beginStep(life, e)
+		ctx, withdrawal, more := r.beginStep(life, e)
 		if !more {
+			r.withdraw(life, withdrawal)
 			return
 		}
 		pause, err := e.bucket.step(ctx, clock)
@@ -198,6 +199,16 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 			}
 		}
 	}
+}
+
+// withdraw deletes a claim that no call waits for, so that no permits are taken for it.
+func (r *registry) withdraw(life context.Context, ops []client.Op) {
+	if len(ops) == 0 {
+		return
+	}
+	ctx, cancel := retry.Bounded(life, r.client)
+	defer cancel()
+	_, _ = r.client.Txn().Then(ops...).Commit(ctx) // after a failure, the claim expires
 }
 
 // fail ends a bucket's calls with the error of a request. Waits outlast a transient one.

@@ -104,7 +104,7 @@ func away(roundTrip time.Duration) grpc.UnaryClientInterceptor {
 	}
 }
 
-// ignoringClaims refuses the transactions that read claims. The client then sends those of release 0.7.0.
+// ignoringClaims refuses the transactions that read claims. The client then uses only the bucket.
 func ignoringClaims(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	txn, _ := req.(*pb.TxnRequest)
 	if slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool { return string(op.GetRequestRange().GetKey()) == claims }) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -26,26 +27,25 @@ const (
 )
 
 // swap is a compare-and-swap of a bucket. The client with the shortest round trip wins every race between swaps. So a
-// client that keeps losing stores a claim with each lost swap, and the winner takes that client's permits with its own.
+// client that keeps losing stores a claim with a lost swap, and the winner takes that client's permits with its own.
 // No client waits for another.
 //
 //	           winner                                  loser
-//	writes     the bucket, a grant for each claim      its claim, unless it has a grant
+//	writes     the bucket, a grant for each claim      its claim, if any, unless it has a grant
 //	deletes    those claims, its own claim and grant   its grant
-//	reads      the claims of a busy key                the same, the bucket, its grant
+//	reads      the claims, if it knows of any          the claims, the bucket, its grant
+//
+// A swap also fails if a claim is newer than the copy, so a winner overlooks none. A client with a claim of its own omits
+// that condition, or a crowd of such clients would keep stopping each other.
 //
 // Invariants:
 //
 //  1. A grant is stored with the record that lacks its permits, and is deleted by the request that reads it. So the bound
 //     holds whatever happens to a claim, and beside clients that ignore claims.
-//  2. A client deletes a claim only with a change of the bucket. So comparing the bucket keeps two clients from fulfilling it.
+//  2. A client fulfills a claim only with a change of the bucket. So comparing the bucket keeps two clients from fulfilling it.
 type swap struct {
 	change change
 	claim  *claim // nil unless the client needs one
-	// readsClaims costs a tenth of a swap's time, so it is set only if claims are likely.
-	readsClaims bool
-	// stopsForClaims makes the swap fail if there are any. It needs readsClaims.
-	stopsForClaims bool
 }
 
 // swap sends a swap that compares the copy. The grant is valid if the outcome is granted.
@@ -78,7 +78,7 @@ func (k *cachedKey) swap(ctx context.Context, s swap) (outcome, grant, error) {
 	}
 	result, g, err := k.observeSwap(s, res, value, r)
 	if result == lost {
-		k.addLoss(min(time.Since(sent), lossMax))
+		k.losses.add(time.Since(sent))
 	}
 	return result, g, err
 }
@@ -97,35 +97,40 @@ func (k *cachedKey) commit(ctx context.Context, s swap, value []byte, lease clie
 			return nil, err
 		}
 		ifLost = append(ifLost, op)
-	} else if own := k.losses.storedClaimID(); own != "" {
-		ifLost = append(ifLost, k.fetchOr(own))
+	} else if k.own.id != "" {
+		ifLost = append(ifLost, k.fetchOr(k.own.id))
 	}
-	if s.readsClaims {
+	if !k.bucketOnly {
 		oldest := client.OpGet(k.claimKey(""), client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(claimsMax))
-		ifWon = append(ifWon, oldest)
 		ifLost = append(ifLost, oldest)
+		if k.knowsOfClaims() {
+			ifWon = append(ifWon, oldest)
+		}
 	}
 	err = retry.Do(ctx, func() (err error) {
-		res, err = k.client.Txn().If(k.conditions(s)...).Then(ifWon...).Else(ifLost...).Commit(ctx)
+		res, err = k.client.Txn().If(k.conditions()...).Then(ifWon...).Else(ifLost...).Commit(ctx)
 		return err
 	})
 	return res, err
 }
 
-func (k *cachedKey) conditions(s swap) []client.Compare {
+func (k *cachedKey) knowsOfClaims() bool { return len(k.claims) > 0 || k.own.id != "" }
+
+func (k *cachedKey) conditions() []client.Compare {
 	unchanged := client.Missing(k.key)
 	if k.value != nil {
 		unchanged = client.Value(k.key).Equal(k.value)
 	}
-	switch {
-	case s.stopsForClaims:
-		return []client.Compare{unchanged, client.Missing(k.claimKey(""), client.Prefix())}
-	case s.readsClaims:
-		// This condition always holds, but needs the permission to read claims. etcd before 3.7 checks the permission for a
-		// read only on the member that serves the client, so the other members would apply a swap that it denies.
-		return []client.Compare{unchanged, client.Version(k.claimKey(""), client.Prefix()).Greater(-1)}
+	if k.bucketOnly {
+		return []client.Compare{unchanged}
 	}
-	return []client.Compare{unchanged}
+	// Every swap that reads claims also compares them, if only with a limit that always holds. etcd before 3.7 checks the
+	// permission for a read only on the member that serves the client, so the other members would apply a swap that it denies.
+	limit := k.claimsRead + 1
+	if k.own.id != "" {
+		limit = math.MaxInt64
+	}
+	return []client.Compare{unchanged, client.CreateRevision(k.claimKey(""), client.Prefix()).Less(limit)}
 }
 
 // winnerOps returns what a winner does to claims and grants.
@@ -140,10 +145,25 @@ func (k *cachedKey) winnerOps(ch change, lease client.LeaseID) (ops []client.Op,
 	for _, id := range ch.expired {
 		ops = append(ops, client.OpDelete(k.claimKey(id)))
 	}
-	if own := k.losses.storedClaimID(); own != "" {
-		ops = append(ops, client.OpDelete(k.claimKey(own)), client.OpDelete(k.grantKey(own)))
+	if k.own.id != "" {
+		ops = append(ops, k.withdrawalOps()...)
 	}
 	return ops, nil
+}
+
+// withdrawalOps returns the operations that delete the client's claim and its grant.
+func (k *cachedKey) withdrawalOps() []client.Op {
+	return []client.Op{client.OpDelete(k.claimKey(k.own.id)), client.OpDelete(k.grantKey(k.own.id))}
+}
+
+// abandonClaim forgets the client's claim, and returns the operations that withdraw it, if it has one.
+func (k *cachedKey) abandonClaim() []client.Op {
+	if k.own.id == "" {
+		return nil
+	}
+	ops := k.withdrawalOps()
+	k.own = ownClaim{}
+	return ops
 }
 
 // claimOp returns the operation that fetches the client's grant, or else stores its claim.
@@ -164,10 +184,9 @@ func (k *cachedKey) fetchOr(id string, others ...client.Op) client.Op {
 // omitClaimsAfter returns nil if a swap's error may concern only claims and grants. The next swap then writes none.
 func (k *cachedKey) omitClaimsAfter(err error, s swap) error {
 	denied := errors.Is(err, client.ErrPermissionDenied)
-	usesClaims := s.readsClaims || k.losses.storedClaimID() != ""
 	addsKeys := s.claim != nil || len(s.change.grants) > 0
 	switch {
-	case denied && !usesClaims:
+	case denied && k.bucketOnly:
 		k.bucketOnly = false // the role lacks the bucket too, and may get all keys when it is repaired
 		return err
 	case denied:
@@ -176,33 +195,39 @@ func (k *cachedKey) omitClaimsAfter(err error, s swap) error {
 		return err
 	}
 	k.claims = nil
-	k.losses = nil
+	k.own = ownClaim{}
+	k.losses.reset()
 	return nil
 }
 
 // observeSwap updates the copy from the result of a swap that was to write r as value.
 func (k *cachedKey) observeSwap(s swap, res *client.TxnResult, value []byte, r record) (outcome, grant, error) {
 	compared := k.value
+	hasReadClaims := !k.bucketOnly && (!res.Succeeded || k.knowsOfClaims())
 	isWon := res.Succeeded || hasValue(res.Results[0].Get.KVs, value) // the latter after a lost response
 	if isWon {
-		k.countWrite(r.At)
 		k.set(value, r)
 	} else if err := k.observe(res.Results[0].Get.KVs); err != nil {
 		return lost, grant{}, err
 	}
-	if s.readsClaims {
-		k.claimsReadAt = r.At
+	if hasReadClaims {
+		k.claimsRead = res.Revision
 		k.observeClaims(res.Results[len(res.Results)-1].Get.KVs)
 	}
 	if isWon {
-		k.losses = nil
+		k.own = ownClaim{}
+		k.losses.reset()
 		return won, grant{}, nil
 	}
 	if g, valid := parseGrant(fetchedGrant(res)); valid {
+		k.own = ownClaim{}
+		k.losses.granted()
 		return granted, g, nil
 	}
+	if s.claim != nil {
+		k.own.until = s.claim.until
+	}
 	if bytes.Equal(k.value, compared) {
-		k.stoppedByClaims = true
 		return repeat, grant{}, nil
 	}
 	return lost, grant{}, nil
@@ -227,7 +252,7 @@ func (k *cachedKey) observeClaims(found []client.KV) {
 	k.claims = nil
 	for _, kv := range found {
 		c := parseClaim(strings.TrimPrefix(kv.Key, k.claimKey("")), kv.Value)
-		if own := k.losses.storedClaimID(); own == "" || c.id != own {
+		if k.own.id == "" || c.id != k.own.id {
 			k.claims = append(k.claims, c)
 		}
 	}

@@ -6,25 +6,16 @@ import (
 	"time"
 )
 
-// lossMax is the most that one lost swap counts for. More is due to a pause or an outage.
-const lossMax = time.Second
-
 // take sends a swap for the permits that the calls have planned to take from the current record.
 func (b *bucket) take(ctx context.Context, clock *clock, permits float64, current record, now time.Time) error {
 	s := swap{change: b.divide(current, now)}
-	if b.stored.needsClaim() {
-		s.claim = b.beginClaim(permits, current, now)
-	} else {
-		allowsTakeAll := !b.hasWaits() && s.change.left.Tokens < permits
-		mayTakeClaimed := allowsTakeAll && now.Sub(b.stored.seen) > claimsFreshFor
-		s.stopsForClaims = b.stored.canStopForClaims() && (mayTakeClaimed || b.stored.suspectsCrowd(current.At))
+	if b.needsClaim() {
+		s.claim = b.nextClaim(permits, current, now)
 	}
-	s.readsClaims = s.stopsForClaims || b.stored.expectsClaims(current.At)
 	result, g, err := b.stored.swap(ctx, s)
 	if err != nil {
 		return err
 	}
-	b.stored.losses.noteClaim(s.claim, result)
 	switch result {
 	case won:
 		own := s.change.own
@@ -33,7 +24,7 @@ func (b *bucket) take(ctx context.Context, clock *clock, permits float64, curren
 	case granted:
 		b.hold(b.reservationOf(g, clock))
 	case lost:
-		b.losingFor += min(time.Since(now), lossMax)
+		b.losingFor += b.stored.losses.roundTrip()
 		b.yieldToWaiter(current.At, now)
 	case repeat:
 	}
@@ -81,46 +72,57 @@ func (b *bucket) reservationOf(g grant, clock *clock) reservation {
 	return reservation{permits: g.Permits, due: now.Add(b.settings.timeFor(-g.Tokens) - age)}
 }
 
-// beginClaim returns the claim for permits of the current record. That is nil if no grant could arrive in time, or if the
-// stored claim suffices. If no Wait would take any of the permits, it lets the oldest Allow wait for the grant.
-func (b *bucket) beginClaim(permits float64, current record, now time.Time) *claim {
-	roundTrip := b.stored.losses.roundTrip()
-	usefulFor := grantWithin(roundTrip, longestTimeLeft(b.calls, now))
-	if usefulFor <= 0 {
+func (b *bucket) needsClaim() bool { return !b.stored.bucketOnly && b.stored.losses.needClaim() }
+
+// nextClaim returns the claim for permits of the current record, or nil if the swap is to store none. The claim is for the
+// calls of Wait if they take any of the permits.
+func (b *bucket) nextClaim(permits float64, current record, now time.Time) *claim {
+	waits := waitsOf(b.calls)
+	least, _ := b.settings.plan(waits, current.Tokens, now, b.lastGrant)
+	if least == 0 {
+		return b.claimForAllow(permits, current, now)
+	}
+	timeLeft := longestTimeLeft(waits, now)
+	lifetime := b.stored.losses.claimLifetime(timeLeft)
+	if lifetime == 0 {
 		return nil
 	}
-	c := &claim{id: b.stored.losses.ensureClaimID(), At: current.At, TTL: b.settings.withTTL(current).TTL}
-	lifetime := b.stored.losses.claimLifetime()
-
-	waits := waitsOf(b.calls)
-	c.Least, _ = b.settings.plan(waits, current.Tokens, now, b.lastGrant)
-	if c.Least > 0 {
-		delay := min(b.settings.timeFor(c.Least-current.Tokens)+reserveAhead, longestTimeLeft(waits, now))
-		c.DueBy = c.At + delay.Microseconds()
-	} else {
-		oldest := b.calls[slices.IndexFunc(b.calls, (*call).isAllow)]
-		wait := b.patience.of(oldest, b.stored.losses, b.losingFor, now)
-		oldest.patientUntil = now.Add(wait)
-		lifetime = max(lifetime, wait)
-		if b.mayRefuse(oldest, permits) { // a claim that outlasts the call would waste its permits
-			lifetime = wait
-		}
-		if lifetime <= 0 || b.stored.losses.hasClaimFor(c.At, lifetime) {
-			return nil
-		}
-		c.Least = min(oldest.permits, permits)
-		c.Allow = true
-		c.Served = b.servedAt(c.At, now)
-	}
-	c.Permits = max(permits, c.Least)
-	c.Expires = c.At + min(lifetime, usefulFor).Microseconds()
+	c := b.newClaim(least, max(permits, least), current, now, lifetime)
+	c.DueBy = c.At + min(b.settings.timeFor(least-current.Tokens)+reserveAhead, timeLeft).Microseconds()
 	return c
 }
 
-// mayRefuse reports whether an Allow is likely to be refused when its patience ends: the last writer has left too few
-// tokens, and the bucket does not regain them while a response travels.
-func (b *bucket) mayRefuse(c *call, permits float64) bool {
-	return b.stored.record.Tokens < permits && b.settings.timeFor(c.permits) > b.stored.losses.roundTrip()/2
+// claimForAllow returns a claim for the oldest Allow, and lets that call wait until its first claim ends. It returns nil if a
+// stored claim still lasts, or if the client has lost too little to wait until the bucket has regained the permits.
+func (b *bucket) claimForAllow(permits float64, current record, now time.Time) *claim {
+	oldest := b.calls[slices.IndexFunc(b.calls, (*call).isAllow)]
+	if now.Before(b.stored.own.until) {
+		oldest.awaitGrantUntil(b.stored.own.until)
+		return nil
+	}
+	least := min(oldest.permits, permits)
+	lifetime := b.stored.losses.claimLifetime(oldest.timeLeft(now))
+	refill := b.settings.timeFor(least - max(0, b.stored.record.Tokens))
+	if lifetime == 0 || b.stored.losses.earned() <= refill {
+		return nil
+	}
+	c := b.newClaim(least, permits, current, now, lifetime)
+	c.Allow = true
+	c.Served = b.servedAt(c.At, now)
+	oldest.awaitGrantUntil(c.until)
+	return c
+}
+
+func (b *bucket) newClaim(least, permits float64, current record, now time.Time, lifetime time.Duration) *claim {
+	return &claim{
+		Permits: permits,
+		Least:   least,
+		At:      current.At,
+		Expires: current.At + lifetime.Microseconds(),
+		TTL:     b.settings.withTTL(current).TTL,
+		id:      b.stored.own.ensureID(),
+		until:   now.Add(lifetime),
+	}
 }
 
 // yieldToWaiter refuses the calls of Allow if a swap was lost to a waiter. The swap began at the clock's time at and the local
@@ -136,14 +138,14 @@ func (b *bucket) yieldToWaiter(at int64, began time.Time) {
 	tokensThen := b.settings.tokensAt(found, max(found.At, at))
 	tokensNow := b.settings.tokensAt(found, max(found.At, at+now.Sub(began).Microseconds()))
 	b.refuse(tokensNow, 0, now) // first, because this gives the exact RetryAfter
-	roundTrip := b.stored.losses.roundTrip()
+	roundTrip := b.stored.losses.last
 	outOfTime := slices.ContainsFunc(b.calls, func(c *call) bool { return c.mustStopRacing(now, roundTrip) })
-	waitNeedsClaim := b.hasWaits() && b.stored.needsClaim()
+	waitNeedsClaim := b.hasWaits() && b.needsClaim()
 	if outOfTime || waitNeedsClaim {
 		b.refuse(tokensThen, 0, now)
 	}
-	if !b.hasWaits() {
+	if !b.hasWaits() { // waiters precede Allow at any distance, so a claim would not help
 		b.losingFor = 0
-		b.stored.losses.forgive()
+		b.stored.losses.reset()
 	}
 }
