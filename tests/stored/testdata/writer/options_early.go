@@ -1,0 +1,11 @@
+//go:build !v0.3.0
+
+package main
+
+import "github.com/latchkey-go/latchkey/recipes/pubsub"
+
+var (
+	discard         = pubsub.Dead
+	withBackoff     = pubsub.Backoff
+	withConcurrency = pubsub.Concurrency
+)
