@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -26,16 +27,43 @@ type site struct {
 	member   *fixture.Member
 	client   *client.Client
 	troubles atomic.Int64
+	// lost receives a value when the client's write of lostNumber is lost.
+	lost chan struct{}
+}
+
+// lostNumber is a number whose first write never reaches the member.
+const lostNumber = 777778
+
+type lossyConn struct {
+	net.Conn
+	loseOnce *sync.Once
+	lost     chan<- struct{}
+}
+
+func (c lossyConn) Write(b []byte) (int, error) {
+	isLost := false
+	if bytes.Contains(b, strconv.AppendInt(nil, lostNumber, 10)) {
+		c.loseOnce.Do(func() { isLost = true })
+	}
+	if isLost {
+		c.lost <- struct{}{}
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
 }
 
 func newSite(t *testing.T) *site {
 	bubble.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // a bubble's clock counts as not set
-	s := &site{t: t, member: fixture.Start(t)}
+	s := &site{t: t, member: fixture.Start(t), lost: make(chan struct{}, 1)}
+	var loseOnce sync.Once
 	var err error
 	s.client, err = client.New(client.Config{
 		Endpoints: []string{"member.invalid:2379"}, Logger: slog.New(slog.DiscardHandler),
-		Dialer: func(ctx context.Context, _ string) (net.Conn, error) { return s.member.Dial(ctx) },
-		Hooks:  hooks.Set{Trouble: func(hooks.Recipe, string, hooks.Result) { s.troubles.Add(1) }},
+		Dialer: func(ctx context.Context, _ string) (net.Conn, error) {
+			conn, err := s.member.Dial(ctx)
+			return lossyConn{conn, &loseOnce, s.lost}, err
+		},
+		Hooks: hooks.Set{Trouble: func(hooks.Recipe, string, hooks.Result) { s.troubles.Add(1) }},
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = s.client.Close() })
@@ -101,6 +129,22 @@ func (s *site) requireJump(last int64) int64 {
 // Guarantee of docs/guarantees.md: Counters and sequences.
 func TestSequenceAfterARecovery(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, *site){
+		"a reservation in flight": func(t *testing.T, s *site) {
+			s.set(lostNumber - 2)
+			ids := counter.NewSequence(s.client, "ids", 1)
+			s.next(ids)
+			snapshot := s.snapshot()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour) // so that the request outlasts the restore
+			defer cancel()
+			done := make(chan error, 1)
+			go func() {
+				_, err := ids.Next(ctx)
+				done <- err
+			}()
+			<-s.lost
+			s.restore(snapshot, 0)
+			require.NoError(t, <-done)
+		},
 		"any order of snapshots": func(_ *testing.T, s *site) {
 			s.nextOfNewProcess()
 			older := s.snapshot()

@@ -79,7 +79,7 @@ func (s *Sequence) reserve(ctx context.Context) error {
 		if errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrLeaseNotFound) {
 			return true
 		}
-		return errclass.Outage.Has(err)
+		return (errclass.Outage | errclass.Replaced).Has(err)
 	}
 	return retry.While(ctx, again, func() error {
 		var stored, start int64
