@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 )
 
 const (
@@ -56,9 +57,5 @@ func (p *Pager) adapt(kvs []client.KV) {
 
 // mayBeTooLarge reports whether a member has refused a response, or has not sent it in time.
 func mayBeTooLarge(err error) bool {
-	if errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrOverloaded) {
-		return true
-	}
-	outage := errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoLeader)
-	return errors.Is(err, context.DeadlineExceeded) && !outage
+	return errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrOverloaded) || errclass.TimedOut.Has(err)
 }
