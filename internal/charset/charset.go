@@ -22,7 +22,7 @@ const Mark = "\ufeff"
 // ErrInvalid quotes nothing of the input, which may be a secret. The caller adds the input's name.
 var ErrInvalid = errors.New("not valid text: save it as UTF-8")
 
-// NewReader returns r as UTF-8 without its mark, and holds back no complete line. What is not valid in r is not valid
+// NewReader returns r as UTF-8 without its mark, without waiting for more than the next character. What is not valid in r is not valid
 // in the result either, so the caller must [Check] what it reads.
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
 

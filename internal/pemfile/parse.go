@@ -48,7 +48,9 @@ func IsPEM(content []byte) bool { return countBlocks(content) > 0 }
 func Parse(content []byte) (File, error) {
 	decoded, err := charset.Decode(content)
 	text := strings.ReplaceAll(string(decoded), charset.Mark, "") // each of several joined files may have one
-	if strings.Count(text, beginMarker) < countBlocks(content) {
+	hidesPEM := strings.Count(text, beginMarker) < countBlocks(content)
+	hidesDER := err != nil && bytes.ContainsRune(content, asn1.TagOID) && !strings.ContainsRune(text, asn1.TagOID)
+	if hidesPEM || hidesDER {
 		return File{}, fmt.Errorf("%w; if files were joined, convert each of them first", cmp.Or(err, charset.ErrInvalid))
 	}
 	if !strings.Contains(text, "\n") {

@@ -93,6 +93,7 @@ func TestEncodingThatHidesABlockIsRefused(t *testing.T) {
 		"UTF-32":                "\xff\xfe\x00\x00" + le(le(first)),
 		"UTF-16 appended":       first + le(bom+second),
 		"appended to UTF-16":    le(bom+first) + second,
+		"DER after UTF-16":      le(bom+first) + "\x30\x06\x06\x03\x55\x04\x03\xd8\x05\x01",
 		"amid UTF-16":           le(bom+first) + second + le(bom+first),
 		"both byte orders":      le(bom+first) + wide(binary.BigEndian, bom+second),
 	} {
