@@ -74,6 +74,7 @@ var work = []struct {
 	{"registrations", "0.1.0", expireRegistrations},
 }
 
+// Guarantee of server: Upgrades.
 func TestDataOfEachRelease(t *testing.T) {
 	for _, r := range release.Earlier {
 		t.Run(r.Version, func(t *testing.T) {
