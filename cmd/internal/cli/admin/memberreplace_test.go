@@ -115,7 +115,7 @@ func TestReplacementResumes(t *testing.T) {
 					f := newFakeMembers()
 					f.failOnce(failing, c.applied, c.err)
 					err := f.replace(t, "c", nil)
-					require.Equal(t, isTransient(c.err), err == nil, "%v", err)
+					require.Equal(t, client.IsTransient(c.err), err == nil, "%v", err)
 					if len(f.members) == 2 {
 						require.ErrorContains(t, err, "member replace c --peer-urls=http://c:2380")
 					}
