@@ -238,6 +238,38 @@ func TestAllMembersWorkAfterASharedOutage(t *testing.T) {
 	}
 }
 
+// Attempts without a call take the timeout. With only their backoff, they would all fail while the first call hangs.
+func TestShortHangBuriesNothing(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 1, func(r *groupRig) {
+		outage, end := context.WithTimeout(r.Context(), 30*time.Second)
+		defer end()
+		r.join(func(ctx context.Context, _ *pubsub.Msg[string]) error {
+			<-outage.Done()
+			return ctx.Err()
+		}, pubsub.WithTimeout(10*time.Second), pubsub.WithMaxAttempts(4), backoffOf(100*time.Millisecond))
+		r.publish("k", "v")
+		r.awaitNoLag(35 * time.Second)
+		require.Empty(r, r.deadValues())
+	})
+}
+
+// The consumers have no slot left, but their restart must not meet the message again.
+func TestMessageThatHangsInEveryBatchLoopIsBuried(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.batches = 8
+		r.publish("k", "hangs")
+		var calls counts
+		for i := range 2 {
+			r.join(r.hanging(&calls, i), pubsub.WithTimeout(time.Second), pubsub.WithMaxAttempts(5))
+		}
+		r.awaitNoLag(time.Minute)
+		require.Equal(r, 2, calls.of("hangs"))
+		require.Equal(r, []string{"hangs"}, r.deadValues())
+	})
+}
+
 // The peer has claimed both partitions for the member, because a message has timed out in the peer. The even assignment
 // would give it the second one straight back.
 func TestMemberRetriesInAPartitionThatAPeerHasClaimedForIt(t *testing.T) {

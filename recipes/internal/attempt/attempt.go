@@ -5,9 +5,10 @@
 //	                     ▲    └──► context ends ──► grace ──► abandoned
 //	                     └──────────── the next attempt ◄─────────┘
 //
-// A slot belongs to a job or message, not to one call. While [Slot.Hung] holds, the caller leaves the job to another
-// process. If there is none, or the job hangs there too, the caller makes the next attempts in the same slot. A job that
-// always hangs thus costs one slot in each of two processes, and one that hung once is still retried.
+// A slot belongs to a job or message, not to one call. While [Slot.Hung] holds, a queue's worker leaves the job to
+// another process. If there is none, or the job hangs there too, the worker makes the next attempts in the same slot. A job
+// that always hangs thus costs one slot in each of two processes, and one that hung once is still retried. A consumer
+// group makes no second call in a slot.
 //
 // [Policy.Judge] turns the handler's error and the [Refusal] of its transaction into a [Verdict].
 //

@@ -76,7 +76,7 @@ func (p *slotPool) checkLoad() {
 // logRest warns when a rest begins or ends.
 func (p *slotPool) logRest(resting bool) {
 	if resting && !p.load.resting {
-		p.log.Warn("member rests because its handlers time out or hang, and leaves its partitions to the others", "abandoned", p.pool.Abandoned())
+		p.log.Warn("member rests because its handlers time out or hang, and offers its partitions to other members", "abandoned", p.pool.Abandoned())
 	} else if !resting && p.load.resting {
 		p.log.Warn("member has ended its rest")
 	}

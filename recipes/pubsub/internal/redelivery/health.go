@@ -85,12 +85,11 @@ func BeforeAttempt(p Peers, s Slots, m Message, waited time.Duration) Action {
 // afterHang is BeforeAttempt for a message that hangs in this member.
 func afterHang(p Peers, s Slots, m Message, waited time.Duration) Action {
 	switch {
-	case s.Batches: // another message of the batch may be the cause; the member is exhausted, and so is busy anyway
+	case s.Batches && m.Failures == 0: // another message of the batch may be the cause; the member is exhausted, and so is busy
 		return Wait
 	case p.anotherIsAvailable():
 		return Rest
-	case m.Timeout > 0 && (m.Failures > 0 || waited >= m.Timeout):
-		// Calls are also abandoned after a lost session or a drain. The message is at fault only once a timeout has passed.
+	case m.Timeout > 0 && waited >= m.Timeout: // as long as a call would take, or a short outage would use up all attempts
 		return Fail
 	}
 	return Wait
