@@ -245,6 +245,18 @@ func TestCloseClientsAreRefusedAtOnce(t *testing.T) {
 	})
 }
 
+// Waiters wake together for each permit, so most of them lose twice in a row.
+func TestCloseWaitersStoreNoClaims(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		l := r.load(1, 1, 20*time.Second)
+		for range 10 {
+			l.add(r.clientWith(away(near)), 1, 1)
+		}
+		l.finishWhole()
+		require.Less(t, must(r.c.Get(r.ctx, stored)).Revision, client.Revision(2*len(l.grants)))
+	})
+}
+
 func TestCanceledCallWithdrawsItsClaim(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		distant := r.outrun(2, 1, 1)

@@ -6,6 +6,9 @@ const (
 	// lossesMin is how many swaps in a row a client loses before it stores a claim. One loss shows only that its copy of the
 	// key was old.
 	lossesMin = 2
+	// losingMin is how long those swaps must have taken. A claim costs several writes, and a client close to the cluster
+	// wins a race sooner than that.
+	losingMin = 50 * time.Millisecond
 	// claimRoundTrips is how long a claim lasts for each lost swap, including the one that stores it. That suffices for an
 	// equally distant client to read and fulfill it.
 	claimRoundTrips = 4
@@ -32,10 +35,10 @@ func (l *losses) add(elapsed time.Duration) {
 // reset makes the client race again before it stores another claim.
 func (l *losses) reset() { l.count = 0 }
 
-// granted shortens the next claim. The client still needs one, because it has not won a swap.
-func (l *losses) granted() { l.count = min(l.count, lossesMin) }
-
-func (l *losses) needClaim() bool { return l.count >= lossesMin }
+// needClaim stays true after a grant, because the client has not won a swap.
+func (l *losses) needClaim() bool {
+	return l.count >= lossesMin && time.Duration(l.count)*l.roundTrip() >= losingMin
+}
 
 // roundTrip disregards one slow swap, which may include a pause of the process. It is 0 until two swaps are lost.
 func (l *losses) roundTrip() time.Duration { return min(l.last, l.previous) }

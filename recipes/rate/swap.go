@@ -221,7 +221,6 @@ func (k *cachedKey) observeSwap(s swap, res *client.TxnResult, value []byte, r r
 	}
 	if g, valid := parseGrant(fetchedGrant(res)); valid {
 		k.own = ownClaim{}
-		k.losses.granted()
 		return granted, g, nil
 	}
 	if s.claim != nil {
