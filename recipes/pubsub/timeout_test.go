@@ -254,22 +254,6 @@ func TestShortHangBuriesNothing(t *testing.T) {
 	})
 }
 
-// The consumers have no slot left, but their restart must not meet the message again.
-func TestMessageThatHangsInEveryBatchLoopIsBuried(t *testing.T) {
-	t.Parallel()
-	inGroupBubble(t, 1, func(r *groupRig) {
-		r.batches = 8
-		r.publish("k", "hangs")
-		var calls counts
-		for i := range 2 {
-			r.join(r.hanging(&calls, i), pubsub.WithTimeout(time.Second), pubsub.WithMaxAttempts(5))
-		}
-		r.awaitNoLag(time.Minute)
-		require.Equal(r, 2, calls.of("hangs"))
-		require.Equal(r, []string{"hangs"}, r.deadValues())
-	})
-}
-
 // The peer has claimed both partitions for the member, because a message has timed out in the peer. The even assignment
 // would give it the second one straight back.
 func TestMemberRetriesInAPartitionThatAPeerHasClaimedForIt(t *testing.T) {

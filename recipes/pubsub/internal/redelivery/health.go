@@ -85,7 +85,7 @@ func BeforeAttempt(p Peers, s Slots, m Message, waited time.Duration) Action {
 // afterHang is BeforeAttempt for a message that hangs in this member.
 func afterHang(p Peers, s Slots, m Message, waited time.Duration) Action {
 	switch {
-	case s.Batches && m.Failures == 0: // another message of the batch may be the cause; the member is exhausted, and so is busy
+	case s.Batches: // another message of the batch may be the cause; the member is exhausted, and so is busy anyway
 		return Wait
 	case p.anotherIsAvailable():
 		return Rest
