@@ -6,8 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
@@ -83,15 +81,4 @@ func (t *Task[T]) Cancel(cancel context.CancelFunc) {
 	t.MustBePending()
 	cancel()
 	require.ErrorIs(t.env.T, t.MustFail(), context.Canceled)
-}
-
-// AwaitKeysOrDone waits until there are exactly n keys under prefix or the call has returned.
-func (t *Task[T]) AwaitKeysOrDone(prefix string, n int) {
-	t.env.T.Helper()
-	ctx, cancel := ctxjoin.WithCancel(t.env.Ctx, t.returned)
-	defer cancel()
-	_, err := t.env.WatchUntil(ctx, prefix, func(kvs []client.KV) bool { return len(kvs) == n })
-	if t.returned.Err() == nil {
-		require.NoError(t.env.T, err, "waiting for the keys under %q", prefix)
-	}
 }
