@@ -80,9 +80,6 @@ const problems = {
   "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 };
 
-/** How every release of the agent begins the refusal of something that it lacks. */
-const UNKNOWN_TO_AGENT = /^(no route for|unknown parameter) /;
-
 /**
  * Returns the error for one of the agent's problem documents.
  * @param {{type: string, status: number, detail: string, id?: string}} problem
@@ -90,9 +87,6 @@ const UNKNOWN_TO_AGENT = /^(no route for|unknown parameter) /;
 export function fromProblem({ type, status, detail, id = "" }) {
   const name = type.replace("urn:latchkey:", "");
   if (name === "duplicate") return new Duplicate(detail, id);
-  if (UNKNOWN_TO_AGENT.test(detail)) {
-    return new Refused(`${detail}; upgrade the agent if it is older than this client, or else check its URL`);
-  }
   const Kind = problems[name] ?? (status >= 500 ? Uncertain : Refused);
   return new Kind(detail);
 }

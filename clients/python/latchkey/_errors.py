@@ -102,7 +102,6 @@ _PROBLEMS: dict[str, type[LatchkeyError]] = {
     "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Busy, "unavailable": Unavailable,
     "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 }
-_UNKNOWN_TO_AGENT = ("no route for ", "unknown parameter ")  # how every release begins those refusals
 
 
 def from_problem(problem: dict[str, Any]) -> LatchkeyError:
@@ -112,6 +111,4 @@ def from_problem(problem: dict[str, Any]) -> LatchkeyError:
         duplicate = Duplicate(problem["detail"])
         duplicate.id = problem.get("id", "")
         return duplicate
-    if problem["detail"].startswith(_UNKNOWN_TO_AGENT):
-        return Refused(f"{problem['detail']}; upgrade the agent if it is older than this client, or else check its URL")
     return _PROBLEMS.get(name, Uncertain if problem["status"] >= 500 else Refused)(problem["detail"])
