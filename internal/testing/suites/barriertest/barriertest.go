@@ -109,10 +109,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Cyclic/LeaveEndsAwait", Run: testCyclicLeaveEndsAwait},
 		{Name: "Network/Cut", Run: testNetworkCut},
 	},
-	Retired: []string{
-		"Gate/OpenGivenUp", "Latch/RetryCountsOnceP27", "Answers/EveryOneDropped",
-		"Answers/LeaveWhileStoreIsFull", "Action/StoreFull", "Resume/StoreFull",
-	},
 }
 
 // policies are all there are.

@@ -45,7 +45,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Sequence/KeyDeleted", Run: testSequenceKeyDeleted},
 		{Name: "Sequence/Errors", Run: testSequenceErrors},
 	},
-	Retired: []string{"Int64/EveryAnswerDropped", "Int64/GivenUp", "Sequence/LostAnswers"},
 }
 
 // harness adds this suite's helpers to the environment of a case.

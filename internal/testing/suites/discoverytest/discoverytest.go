@@ -35,7 +35,6 @@ func Run(t *testing.T, endpoints []string, only ...string) {
 var suite = conformance.Suite[harness]{
 	Name:    "discoverytest",
 	Timeout: caseTimeout,
-	Retired: []string{"Answers/EveryOneDropped", "Peers/CuratorProtectedCreate"},
 	Serial: []conformance.Case[harness]{
 		{Name: "Register/Life", Run: testLife},
 		{Name: "Register/Format", Run: testFormat},

@@ -114,9 +114,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Orphan/CURATOR-79", Run: testCancelInFlight},
 		{Name: "Observe/Network", Run: testObserveNetwork},
 	},
-	Retired: []string{
-		"Orphan/etcd-21128", "Answers/EveryOneDropped",
-	},
 }
 
 // Short forms of the types that cases use most.

@@ -154,9 +154,4 @@ var suite = conformance.Suite[harness]{
 		{Name: "Semaphore/UndecidedPredecessor", Run: testUndecidedPredecessor},
 		{Name: "Semaphore/DeadTry", Run: testSemaphoreDeadTry},
 	},
-	Retired: []string{
-		"Cancel/Anywhere", "Answers/EveryOneDropped", "All/EveryAnswerDropped", "Delay/CancelAnywhere",
-		"RW/CancelAnywhere", "Semaphore/CancelAnywhere", "Semaphore/EveryAnswerDropped", "RW/EveryAnswerDropped",
-		"Operate/AnswersLost",
-	},
 }
