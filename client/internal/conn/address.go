@@ -25,7 +25,8 @@ func CleanEndpoints(list []string) ([]string, error) {
 			parts = []string{entry} // one socket whose path contains a comma
 		}
 		for _, name := range parts {
-			if name = charset.TrimSpace(name); name != "" {
+			name = charset.TrimSpace(name)
+			if name != "" {
 				names = append(names, name)
 			}
 		}

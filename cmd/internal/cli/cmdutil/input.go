@@ -181,7 +181,8 @@ func ReadLines(name string, r io.Reader, bytesMax int) iter.Seq2[InputLine, erro
 func readLine(in *bufio.Reader, bytesMax int) (line []byte, err error) {
 	for {
 		part, err := in.ReadSlice('\n')
-		if line = append(line, part...); len(line) > bytesMax+len(charset.Mark+"\r\n") {
+		line = append(line, part...)
+		if len(line) > bytesMax+len(charset.Mark+"\r\n") {
 			return nil, fmt.Errorf("longer than the limit of %d bytes", bytesMax)
 		}
 		if !errors.Is(err, bufio.ErrBufferFull) {
