@@ -30,3 +30,10 @@ func TestTelemetryIsLinkedOnlyOnRequest(t *testing.T) {
 	require.Equal(t, prom, links("observe/metrics", "server"))
 	require.Equal(t, otel, links("observe/tracing"))
 }
+
+// The image has no database of time zones, and the console needs those of cron entries.
+func TestCommandHasTimeZones(t *testing.T) {
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", Module+"/cmd/latchkey").Output()
+	require.NoError(t, err)
+	require.Contains(t, strings.Fields(string(out)), "time/tzdata")
+}
