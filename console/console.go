@@ -65,7 +65,7 @@
 //   - Batches: open batches that no Run has swept for a minute, an unsealed batch that has gained no job for 5 minutes,
 //     or a dead follow-up. A Wait sweeps its own batch but runs no follow-up, so it does not end the first finding. A
 //     console that has just started also reports a slow producer's batch as unsealed, until it sees the next job.
-//   - Cron: an entry whose first missed tick is between 5 minutes and 24 hours old.
+//   - Cron: an entry whose first missed tick is between 5 minutes and 24 hours old, or whose schedule cannot be read.
 //   - Locks: a lock that has waiters and has been held for a minute.
 //   - Elections and services: no leader or no instance because of failures, as [sampler.Vacancy] defines them.
 //

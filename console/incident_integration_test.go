@@ -17,8 +17,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// nextDeploy returns a time at which the job of a cron tick runs. A deploy that stops all replicas at the tick itself
-// may miss it, which is rightly logged.
+// nextDeploy returns a time at which the job of a cron tick runs.
 func nextDeploy() time.Time {
 	return time.Now().Truncate(time.Minute).Add(time.Minute + 5*time.Second)
 }

@@ -99,11 +99,9 @@ func listCrons(ctx context.Context, q *rawQueue, r request) (listing[cronRow], e
 	rows := make([]cronRow, len(entries))
 	for i, e := range entries {
 		rows[i].CronEntry = e
-		if schedule, err := queue.ParseSchedule(e.Schedule); err == nil {
-			rows[i].Next = schedule.Next(time.Now())
-			if due := e.Due(); time.Since(due) > cronSlack {
-				rows[i].Missed = due
-			}
+		rows[i].Next = queue.CronEntry{Schedule: e.Schedule, Since: time.Now()}.Due()
+		if due := e.Due(); !due.IsZero() && time.Since(due) > cronSlack {
+			rows[i].Missed = due
 		}
 	}
 	return paginate(r, rows, func(c cronRow) string { return c.Name }), err

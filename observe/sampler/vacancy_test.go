@@ -128,7 +128,11 @@ func TestMissedCrons(t *testing.T) {
 		return queue.CronEntry{Name: name, Schedule: schedule, Since: now.Add(-since), Last: now.Add(-last)}
 	}
 	const year = 365 * 24 * time.Hour
-	require.Equal(t, []MissedCron{{"missed", now.Add(-5 * time.Minute)}, {"never fired", now.Add(-time.Hour)}}, inUTC(missedCrons([]queue.CronEntry{
+	want := []MissedCron{
+		{"missed", now.Add(-5 * time.Minute)}, {"never fired", now.Add(-time.Hour)},
+		{"refused and missed", now.Add(-12 * time.Hour)}, {"unknown zone", time.Time{}},
+	}
+	require.Equal(t, want, inUTC(missedCrons([]queue.CronEntry{
 		entry("on time", "@every 1m", year, 0),
 		entry("in a deploy", "@every 1m", year, 5*time.Minute),
 		entry("missed", "@every 1m", year, 6*time.Minute),
@@ -137,6 +141,9 @@ func TestMissedCrons(t *testing.T) {
 		entry("new schedule", "@every 1m", time.Minute, time.Hour),
 		entry("removed", "@every 1m", year, 25*time.Hour),
 		entry("no stored schedule", "", year, time.Hour),
+		entry("refused and on time", "0 0 1-7 * */7", year, 12*time.Hour),
+		entry("refused and missed", "0 0 1-7 * */7", year, 36*time.Hour),
+		entry("unknown zone", "TZ=Nowhere/Else @daily", year, time.Hour),
 	}, now)))
 }
 

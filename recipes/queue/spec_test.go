@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -18,10 +19,7 @@ func TestScheduleNext(t *testing.T) {
 		{"0 0 29 2 *", "2026-01-01T00:00:00Z", "2028-02-29T00:00:00Z"},
 		{"30 6 * * mon-fri", "2026-01-02T06:30:00Z", "2026-01-05T06:30:00Z"}, // a Friday
 		{"0 12 13 * fri", "2026-01-01T00:00:00Z", "2026-01-02T12:00:00Z"},    // either
-		{"0 12 */2 * 5", "2026-01-01T13:00:00Z", "2026-01-02T12:00:00Z"},     // either, as a step is a restriction
-		{"0 12 */2 * 5", "2026-01-02T13:00:00Z", "2026-01-03T12:00:00Z"},
-		{"0 12 10 * */3", "2026-01-01T13:00:00Z", "2026-01-03T12:00:00Z"},
-		{"0 12 */1 * 5", "2026-01-02T13:00:00Z", "2026-01-09T12:00:00Z"}, // the weekday alone
+		{"0 12 */1 * 5", "2026-01-02T13:00:00Z", "2026-01-09T12:00:00Z"},     // the weekday alone
 		{"0 0 * * 7", "2026-01-01T00:00:00Z", "2026-01-04T00:00:00Z"},
 		{"10/20 0 1 jan,jul *", "2026-01-01T00:10:00Z", "2026-01-01T00:30:00Z"},
 		{"@monthly", "2026-01-31T00:00:00Z", "2026-02-01T00:00:00Z"},
@@ -77,12 +75,49 @@ func TestScheduleOverAYear(t *testing.T) {
 	}
 }
 
-func TestScheduleErrors(t *testing.T) {
-	for _, spec := range []string{
-		"", "* * * *", "* * * * * *", "60 * * * *", "* 24 * * *", "* * 0 * *", "* * * 13 *", "* * * * 8", "5-1 * * * *",
-		"*/0 * * * *", "a * * * *", "0 0 30 2 *", "@every 10ms", "@every x", "@fortnightly", "TZ=Nowhere/Else * * * * *", "1- * * * *",
+// The days are those on which a crontab or robfig/cron fires.
+func TestScheduleDays(t *testing.T) {
+	const mondays, odd = "1 8", "1 3 5 7 9"
+	const all = "1 2 3 4 5 6 7 8 9"
+	for fields, want := range map[string]string{
+		"? * MON": mondays, "*/1 * mon": mondays, "*/01 * 1": mondays, "*,3 * 1": mondays, "?/1 ? 1": mondays,
+		"*/2 * *": odd, "*/2 * ?": odd, "1/2 * *": odd, "1-31/2 * */1": odd,
+		"1-31 * mon": all, "3 * 0-6": all, "3 * 1-7": all, "? * ?": all, "1,* * 0-7": all,
+		"1-31/2 * mon": "1 3 5 7 8 9", "2,*/4 * sun": "1 2 5 7 9", "* * */2": "2 4 6 7 9",
+		"* * 1/2": "1 3 5 8", "* * fri/1": "5 6", "* * 1-7/2": "1 3 5 7 8", "* * 6-7": "6 7", "* 2/3 7/2": "7",
 	} {
-		_, err := queue.ParseSchedule(spec)
-		require.Error(t, err, "%q", spec)
+		s, err := queue.ParseSchedule("0 0 " + fields)
+		require.NoError(t, err, fields)
+		var days []string
+		monday := time.Date(2027, 2, 1, 0, 0, 0, 0, time.UTC)
+		for tick := s.Next(monday.Add(-time.Second)); tick.Before(monday.AddDate(0, 0, 9)); tick = s.Next(tick) {
+			days = append(days, tick.Format("2"))
+		}
+		require.Equal(t, want, strings.Join(days, " "), fields)
+	}
+}
+
+func TestScheduleErrors(t *testing.T) {
+	for reason, specs := range map[string][]string{
+		"must have 5":       {"", "* * * *", "* * * * * *", "0 0 * * * backup.sh"},
+		"invalid value":     {"60 * * * *", "* 24 * * *", "* * 0 * *", "* * * 13 *", "* * * * 8", "a * * * *", "1- * * * *", "0 0 L * ?"},
+		"three letters":     {"0 0 * * monday"},
+		"invalid range":     {"5-1 * * * *", "* * * * sat-mon"},
+		"invalid step":      {"*/0 * * * *"},
+		"no date matches":   {"0 0 30 2 *", "0 0 30 2 ?"},
+		"at least 1s":       {"@every 10ms"},
+		`"@every 24h"`:      {"@every x", "@every 1d"},
+		"unknown shorthand": {"@fortnightly", "@reboot"},
+		"IANA name":         {"TZ=Nowhere/Else * * * * *"},
+
+		"a crontab fires if both match":        {"0 0 1-7 * */7", "0 0 */100,1-7 * MON", "0 0 */2 * 0-6", "0 0 */2 * */2", "0 0 */2 * 7"},
+		"robfig/cron fires if both match":      {"0 0 1,* * MON", "0 0 13 * 5,*/1"},
+		`write day "1-31/2" and weekday "mon"`: {"TZ=UTC 0 0 */2 * MON"},
+	} {
+		for _, spec := range specs {
+			s, err := queue.ParseSchedule(spec)
+			require.ErrorContains(t, err, reason, "%q", spec)
+			require.Nil(t, s)
+		}
 	}
 }

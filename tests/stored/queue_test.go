@@ -143,7 +143,8 @@ func continueCron(t *testing.T, m *member) {
 	require.Equal(t, "often", entries[0].Name)
 	require.Equal(t, last, entries[0].Last.UTC())
 
-	next := time.Now().UTC().Truncate(period).Add(period)
+	missed := time.Now().UTC().Truncate(period)
+	next := missed.Add(period)
 	running := within(t, time.Until(next)+period+time.Second)
 	err = q.Cron(running, queue.Cron[time.Time]{Name: "often", Schedule: "@every 3s", Job: time.Time.UTC})
 	require.NoError(t, err)
@@ -153,7 +154,7 @@ func continueCron(t *testing.T, m *member) {
 		return nil
 	}, queue.WithConcurrency(1))
 	require.NoError(t, err)
-	require.ElementsMatch(t, []time.Time{last, next, next.Add(period)}, ticks)
+	require.ElementsMatch(t, []time.Time{last, missed, next, next.Add(period)}, ticks)
 }
 
 // followUp is what a batch's follow-up was given.

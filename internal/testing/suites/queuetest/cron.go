@@ -87,12 +87,14 @@ func testCronCatchUp(t *testing.T, h *harness) {
 		queue.Cron[string]{Name: "clock", Schedule: "@every 1s"},
 	)
 	h.whenever(func() bool { return len(h.jobsOf(q, "clock")) > 0 })
-	for _, name := range []string{"default", "short", "fired", "new"} {
+	for _, name := range []string{"short", "fired", "new"} {
 		require.Empty(t, h.jobsOf(q, name), name)
 	}
-	jobs := h.jobsOf(q, "long")
-	require.Len(t, jobs, 1)
-	require.Equal(t, missed.Format(time.RFC3339), jobs[0].Header["tick"])
+	for _, name := range []string{"default", "long"} {
+		jobs := h.jobsOf(q, name)
+		require.Len(t, jobs, 1, name)
+		require.Equal(t, missed.Format(time.RFC3339), jobs[0].Header["tick"])
+	}
 }
 
 func testCronSkip(t *testing.T, h *harness) {
