@@ -28,7 +28,7 @@ type Key struct {
 	Value []byte
 }
 
-// Spec describes a claim. Changed, OnRelease and Removed are optional.
+// Spec describes a claim. StopTime, Changed, OnRelease and Removed are optional.
 type Spec struct {
 	Client  *client.Client
 	Session *client.Session
@@ -41,15 +41,19 @@ type Spec struct {
 	// Delayed says that another key excludes others for longer than the lease after a crash, and that they check the lease
 	// when these keys are deleted. The keys of a holder that counts as crashed then stay until the lease ends.
 	Delayed bool
+	// StopTime is how long the holder has after Abort or Evict. Default: the session's.
+	StopTime time.Duration
 	// Lost returns the recipe's error for a loss.
 	Lost func(Loss) error
 	// Released is the cause of the claim's context after a release.
 	Released error
 	// Changed is called when the i-th key was written, by Rewrite or by another client. It runs on the goroutine that
-	// watches the key, must not block, and may see several writes as one.
+	// watches the key, and in Rewrite before that writes over the value. It must not block, and may see several writes as one,
+	// or one twice.
 	Changed func(c *Claim, i int, kv client.KV)
-	// OnRelease returns operations for the transaction that deletes the keys. They are omitted after a loss, and if the
-	// cluster refuses them. It is called for each attempt, after the claim's context has ended, and may make bounded reads.
+	// OnRelease returns operations for the transaction that deletes the keys. They are omitted if the cluster refuses
+	// them, and after a loss, except after Evict without Delayed. It is called for each attempt, after the claim's context has
+	// ended, and may make bounded reads.
 	OnRelease func(c *Claim) []client.Op
 	// Removed is called after released keys have been deleted. Release does not wait for it. ctx ends with the lease.
 	Removed func(ctx context.Context)
@@ -92,10 +96,11 @@ type Claim struct {
 	mu   sync.Mutex // protects end, and the fields of this block
 	lost error      // the cause of ctx, if that is a loss
 	gone bool       // the loss has deleted all keys, or has ended their session
-	// finished reports that the holder needs no more time to stop: to the session, and after Abort to the removal. It may be
-	// called repeatedly.
+	// finished reports that the holder needs no more time to stop: to the session, and after Abort or Evict to the removal.
+	// It may be called repeatedly.
 	finished func()
-	stopping context.Context // set by Abort: ends when the keys may be deleted
+	stopping context.Context // set by Abort and Evict: ends when the keys may be deleted
+	evicted  bool
 
 	writing chan struct{}     // holds one element: the right to rewrite a key
 	written []client.Revision // of each key, the last change by Rewrite; owned by the holder of that right
@@ -254,23 +259,6 @@ func (c *Claim) Lose(reason error) {
 		return
 	}
 	c.lose(reason, false)
-}
-
-// Abort is Lose for keys that still exclude others, as after a failure in this process. They stay until the holder has
-// released them or has had the stop time.
-func (c *Claim) Abort(reason error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return
-	}
-	if c.granted.Load() {
-		stopping, cancel := context.WithTimeout(context.Background(), c.spec.Session.StopTime())
-		context.AfterFunc(stopping, c.finished)
-		c.stopping = stopping
-		c.finished = cancel
-	}
-	c.loseLocked(reason, false)
 }
 
 // lose ends the claim as lost, and starts the removal. Before the keys are known to exist, Run does that instead. gone says

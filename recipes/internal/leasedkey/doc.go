@@ -34,8 +34,9 @@
 //  4. Release waits for the removal as a request. If it gives up, the removal continues, and the client's next Take or Try
 //     on the name waits for it.
 //
-// A claim that fails, is given up or is lost has the same removal. If the session ends first, the removal passes the keys to
-// [lifecycle.Remains], which deletes a waiter's at once, and a holder's after it has released them.
+// A claim that fails, is given up or is lost has the same removal. After [Claim.Abort] and [Claim.Evict], a holder's keys
+// stay for its stop time first. If the session ends first, the removal passes the keys to [lifecycle.Remains], which deletes a
+// waiter's at once, and a holder's after it has released them.
 //
 // # Invariants
 //
@@ -45,7 +46,8 @@
 //     only if they have the session's lease. For 30 s after a create without a response, a goroutine (the sweep) deletes a
 //     key that appears late.
 //  4. The claim's context ends when the session ends, when a key is deleted or detached from the lease, and on release.
-//  5. The removal of a claim that no caller waits for is recorded in lifecycle before the caller can learn of its end.
+//  5. The removal of a claim that no caller waits for is recorded in lifecycle before the caller can learn of its end. That
+//     of an evicted holder is recorded when it has stopped.
 //  6. A claim is never lost for lack of watches. It polls its keys, and further claims of the session get client.ErrLimit.
 //  7. This process deletes the keys of a granted claim, or revokes their lease, only after Release or the session's stop
 //     time, unless another client has taken all that they stand for.
@@ -61,5 +63,5 @@
 // # Goroutines
 //
 // A claim owns the goroutines of [Claim.Go], among them one that watches each key, and its removal waits for them. The
-// client owns those that outlive a caller: Run's, the removal, and the sweep for a late key.
+// client owns those that outlive a caller: Run's, the removal, the wait for an evicted holder, and the sweep for a late key.
 package leasedkey

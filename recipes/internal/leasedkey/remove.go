@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/errclass"
-	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -27,7 +26,7 @@ func (c *Claim) remove(context.Context) {
 	case c.Token() != 0:
 		c.watch.Stop()
 		if !gone {
-			c.outcome = c.delete(lost == nil)
+			c.outcome = c.delete(lost == nil || c.evicted && !c.spec.Delayed)
 		}
 		left = gone || c.outcome != nil
 	case c.uncertain:
@@ -49,14 +48,6 @@ func (c *Claim) remove(context.Context) {
 	c.workers.Wait()
 	if c.outcome == nil && c.spec.Removed != nil {
 		c.spec.spawn(func() { c.spec.Removed(c.spec.Session.LeaseContext()) })
-	}
-}
-
-// awaitHolder waits until the holder of an aborted claim has released it, or has had the stop time.
-func (c *Claim) awaitHolder() {
-	<-c.stopping.Done()
-	if errors.Is(c.stopping.Err(), context.DeadlineExceeded) {
-		c.spec.Client.Logger().Warn(loglimit.OverrunWarning, "key", c.Key(0), "stop_time", c.spec.Session.StopTime())
 	}
 }
 

@@ -65,6 +65,9 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 			case seen == kvs[0].ModRevision:
 				return ErrStale
 			default:
+				if err := c.heed(i, kvs[0]); err != nil {
+					return err
+				}
 				seen = kvs[0].ModRevision
 			}
 		}
@@ -73,6 +76,16 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 		return errors.Join(err, retry.Why(ctx))
 	}
 	return err
+}
+
+// heed passes a value that is about to be overwritten to the recipe, and returns the loss if the claim is lost.
+func (c *Claim) heed(i int, kv client.KV) error {
+	if c.spec.Changed == nil {
+		return nil
+	}
+	c.spec.Changed(c, i, kv)
+	_, lost := c.loss()
+	return lost
 }
 
 // resolveRefusal finds out whether etcd has applied a write that it refused for its quota. A caller that cannot know
