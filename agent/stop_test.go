@@ -10,8 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -223,4 +226,27 @@ func TestDrainGrantsNoLockToACallerThatIsNoHandler(t *testing.T) {
 		s.do(204, "POST release/"+await(t, handler, 200).next().Receipt, "")
 		s.do(204, "POST complete/"+job.Receipt, "")
 	})
+}
+
+func TestBrokenLockWaitsForTheReceiptOrTheStopTime(t *testing.T) {
+	for _, sendsReceipt := range []bool{true, false} {
+		eachHold(t, func(t *testing.T, h contest) {
+			if h.kind != "lock" {
+				return
+			}
+			var breaking sync.WaitGroup
+			defer breaking.Wait()
+			free := time.Now().Add(h.agent.stopTime())
+			breaking.Go(func() { assert.NoError(t, lock.Break(t.Context(), h.c, "a/b", fence.Token(h.first.Token))) })
+			h.awaitLoss()
+			if sendsReceipt {
+				h.Elapse(time.Second)
+				free = time.Now()
+				require.Empty(t, h.waiter)
+				require.Contains(t, h.agent.refused(errLost, "POST release/"+h.first.Receipt, "").Detail, "broken")
+			}
+			h.succession()
+			require.WithinRange(t, time.Now(), free, free.Add(200*time.Millisecond))
+		})
+	}
 }

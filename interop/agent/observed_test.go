@@ -114,7 +114,7 @@ func (o *observedAgent) run(command string) int {
 	case "break": // LOCK TOKEN
 		token, err := strconv.ParseInt(words[2], 10, 64)
 		require.NoError(s.t, err)
-		require.NoError(s.t, lock.Break(s.ctx, o.client, words[1], fence.Token(token)))
+		require.NoError(s.t, lock.Break(s.ctx, o.client, words[1], fence.Token(token), lock.AtOnce()))
 	case "enqueue-with-timeout": // QUEUE
 		q, err := queue.Open[int](s.ctx, o.client, words[1])
 		require.NoError(s.t, err)

@@ -2,7 +2,7 @@ package lock
 
 import (
 	"encoding/json"
-	"sync"
+	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -22,6 +22,8 @@ type Contender struct {
 	Permits int64
 	// Request is the latest release request, or nil.
 	Request *Request
+	// BrokenBy names the caller of [Break] while the contender has its time to stop, and is empty otherwise.
+	BrokenBy string
 }
 
 // Request asks a holder to release its lock.
@@ -34,27 +36,38 @@ type Request struct {
 
 // record is the value of a key. etcd's clients leave it empty and never read it.
 type record struct {
-	Owner   string   `json:"owner,omitempty"`
-	OwnerID string   `json:"id,omitempty"`
-	Info    string   `json:"info,omitempty"`
-	Request *Request `json:"request,omitempty"`
-	Broken  string   `json:"broken,omitempty"`  // by whom
-	Mode    string   `json:"mode,omitempty"`    // of a read-write lock
-	Permits int64    `json:"permits,omitempty"` // of a semaphore
-	Limit   int64    `json:"limit,omitempty"`   // that the contender of a semaphore came with
-	Waits   bool     `json:"waits,omitempty"`   // set once the contender finds too few free permits
-	Tries   bool     `json:"tries,omitempty"`   // with Waits: it leaves at once unless it gets the permits
+	Owner   string     `json:"owner,omitempty"`
+	OwnerID string     `json:"id,omitempty"`
+	Info    string     `json:"info,omitempty"`
+	Request *Request   `json:"request,omitempty"`
+	Broken  breakState `json:"broken,omitzero"`
+	Mode    string     `json:"mode,omitempty"`    // of a read-write lock
+	Permits int64      `json:"permits,omitempty"` // of a semaphore
+	Limit   int64      `json:"limit,omitempty"`   // that the contender of a semaphore came with
+	Waits   bool       `json:"waits,omitempty"`   // set once the contender finds too few free permits
+	Tries   bool       `json:"tries,omitempty"`   // with Waits: it leaves at once unless it gets the permits
 }
 
-// plainRecord is the value of nearly all keys: that of a lock without options.
-var plainRecord = sync.OnceValue(func() []byte { return record{Owner: defaultOwner(), OwnerID: ProcessID()}.marshal() })
+// encodedRecord is a record with its value.
+type encodedRecord struct {
+	record record
+	value  []byte
+}
+
+// plainRecord caches the value of nearly all keys: that of a lock without options, with the stop time that was used last.
+var plainRecord atomic.Pointer[encodedRecord]
 
 // encode returns the value, which must not be written to.
 func (r record) encode() []byte {
-	if r == (record{Owner: defaultOwner(), OwnerID: ProcessID()}) {
-		return plainRecord()
+	if r != (record{Owner: defaultOwner(), OwnerID: ProcessID(), Broken: r.Broken}) {
+		return r.marshal()
 	}
-	return r.marshal()
+	cached := plainRecord.Load()
+	if cached == nil || cached.record != r {
+		cached = &encodedRecord{record: r, value: r.marshal()}
+		plainRecord.Store(cached)
+	}
+	return cached.value
 }
 
 func (r record) marshal() []byte {
@@ -65,14 +78,18 @@ func (r record) marshal() []byte {
 	return b
 }
 
-func contenderOf(kv client.KV) Contender {
+// recordOf decodes a key's value. One that is no record says nothing about its owner.
+func recordOf(kv client.KV) record {
 	var r record
-	// A value that is no record says nothing about its owner, and that is all
-	// it is for.
 	_ = json.Unmarshal(kv.Value, &r)
+	return r
+}
+
+func contenderOf(kv client.KV) Contender {
+	r := recordOf(kv)
 	return Contender{
 		Key: kv.Key, Lease: kv.Lease, Token: fence.Token(kv.CreateRevision),
-		Owner: r.Owner, OwnerID: r.OwnerID, Info: r.Info, Request: r.Request, Permits: r.Permits,
+		Owner: r.Owner, OwnerID: r.OwnerID, Info: r.Info, Request: r.Request, Permits: r.Permits, BrokenBy: r.Broken.By,
 	}
 }
 

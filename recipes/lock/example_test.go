@@ -144,8 +144,9 @@ func ExampleRequestRelease() {
 	check(lock.RequestRelease(ctx, c, "jobs/nightly", lock.Request{Reason: "deploy"}))
 	fmt.Println("asked:", (<-held.ReleaseRequested()).Reason)
 
+	// Break returns when the holder has released the lock, or has had its stop time.
+	context.AfterFunc(held.Context(), func() { _ = held.Release(ctx) })
 	check(lock.Break(ctx, c, "jobs/nightly", held.Token()))
-	<-held.Context().Done()
 	fmt.Println("broken:", errors.Is(context.Cause(held.Context()), lock.ErrBroken))
 	// Output:
 	// asked: deploy

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/grace"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -22,6 +23,8 @@ type hold struct {
 	target *target
 	claim  *leasedkey.Claim // set before the hold is known to others
 	mark   mark
+	// record is the value of its keys, apart from the fields of a read-write lock or semaphore.
+	record record
 	// shared says that the token is no fencing token: it is a reader's or a permit's.
 	shared bool
 	// mode is that of a read-write lock, and otherwise nil.
@@ -40,13 +43,18 @@ type hold struct {
 	handles  int          // that are not released; only counted if the lock is reentrant
 }
 
-func newHold(t *target) *hold { return &hold{target: t, requests: make(chan Request, 1), handles: 1} }
+// newHold returns the hold for a call with ctx in the session s.
+func newHold(ctx context.Context, t *target, s *client.Session) *hold {
+	h := &hold{target: t, record: t.record, requests: make(chan Request, 1), handles: 1}
+	h.record.Broken.StopTime = max(s.StopTime(), grace.FromContext(ctx))
+	return h
+}
 
 // spec says what the claim of this hold is.
 func (h *hold) spec(s *client.Session, keys ...leasedkey.Key) leasedkey.Spec {
 	spec := leasedkey.Spec{
 		Client: h.target.client, Session: s, Scope: h.target.scope, Keys: keys, Set: len(h.target.names) > 1,
-		Lost: h.target.lost, Released: ErrReleased, Changed: h.changed,
+		StopTime: h.record.Broken.StopTime, Lost: h.target.lost, Released: ErrReleased, Changed: h.changed,
 	}
 	if h.target.opts.delay > 0 {
 		spec.OnRelease, spec.Removed = h.onRelease, h.revokeMark
@@ -79,8 +87,13 @@ func (h *hold) changed(c *leasedkey.Claim, _ int, kv client.KV) {
 	if json.Unmarshal(kv.Value, &r) != nil {
 		return // nothing that a client of ours has written
 	}
-	if r.Broken != "" {
-		c.Lose(fmt.Errorf("%w by %s", ErrBroken, r.Broken))
+	if r.Broken.By != "" {
+		reason := fmt.Errorf("%w by %s", ErrBroken, r.Broken.By)
+		if r.Broken.StopTime > 0 {
+			c.Evict(reason)
+		} else {
+			c.Lose(reason)
+		}
 	}
 	if r.Request != nil {
 		h.request(*r.Request)
@@ -139,8 +152,8 @@ func (h *handle) index(name string) int {
 
 // Context returns a context that lasts while the lock is held. After Release its cause is [ErrReleased]. After a loss
 // the cause is a [*LostError], and the holder has the session's stop time before another process can get the lock, unless
-// an operator has broken it or revoked the lease. It carries the values of Acquire's context, but not its deadline or
-// cancellation. Except for a reader or a permit, it also carries the token; see [fence.FromContext].
+// an operator has used [AtOnce], deleted the key or revoked the lease. It carries the values of Acquire's context, but not its
+// deadline or cancellation. Except for a reader or a permit, it also carries the token; see [fence.FromContext].
 func (h *handle) Context() context.Context { return h.ctx }
 
 // Valid reports whether the lock can be relied on now. It is a cheap, local call; make it right before each side
@@ -167,7 +180,7 @@ func (h *handle) ReleaseRequested() <-chan Request {
 }
 
 // Txn starts a transaction that commits only while the lock is held, however late it arrives. Otherwise Commit returns
-// [ErrLost]. A false If condition is a result, not an error.
+// [ErrLost]. A false If condition is a result, not an error. A holder that stops after [Break] still holds the lock.
 func (h *handle) Txn() *client.GuardedTxn { return h.hold.claim.Txn() }
 
 // Check asks the cluster whether the lock is still held. It returns nil if it was held at some point during the call,

@@ -71,74 +71,32 @@ func ask(ctx context.Context, c *client.Client, name string, of Contender, r Req
 	return edit(ctx, c, of, "request", r)
 }
 
-// Break removes the holder or waiter with token t from a lock, read-write lock or semaphore. The holder's context ends
-// with [ErrBroken] once it learns of this. Until then it may continue, so a resource that does not check tokens can see
-// two holders. Try [RequestRelease] first. On a full store, the holder's cause is [ErrDeleted]. It is a request.
-//
-// Errors include [ErrNotHeld] if no contender has the token, [ErrName] and [ErrConflict].
-func Break(ctx context.Context, c *client.Client, name string, t fence.Token) error {
-	ctx, cancel := retry.Bounded(ctx, c)
-	defer cancel()
-	victim, err := find(ctx, c, name, t)
-	found := err == nil
-	// The owner is told by a last change of the value. That a client of etcd does
-	// not understand it is no reason not to go on. A writer's transactions are
-	// refused from that change on.
-	for n := 0; err == nil && n < editTries; n++ {
-		if err = edit(ctx, c, victim, "broken", defaultOwner()); err == nil || !errors.Is(err, client.ErrConflict) {
-			break
-		}
-		victim, err = find(ctx, c, name, t)
-	}
-	if told := err == nil; told || errors.Is(err, ErrUnreachable) || errors.Is(err, client.ErrNoSpace) {
-		told = told || errors.Is(err, client.ErrUncertain)
-		err = retry.Do(ctx, func() error {
-			_, err := c.Txn().
-				If(client.CreateRevision(victim.Key).Equal(client.Revision(t))).
-				Then(client.OpDelete(victim.Key), client.OpDelete(requestKey(name, t))).
-				Else(client.OpDelete(requestKey(name, t))).
-				Commit(ctx)
-			return err
-		})
-		if err != nil && told && !errors.Is(err, client.ErrUncertain) { // the owner deletes its key itself
-			err = fmt.Errorf("%w: %w", client.ErrUncertain, err)
-		}
-	}
-	if found && errors.Is(err, ErrNotHeld) {
-		return nil // the key is gone, possibly after an attempt whose response was lost
-	}
-	if err != nil {
-		return fmt.Errorf("break lock %q: %w", name, err)
-	}
-	return nil
-}
-
-// find returns the contender with the token.
-func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Contender, error) {
+// find returns the key of the contender with the token.
+func find(ctx context.Context, c *client.Client, name string, t fence.Token) (client.KV, error) {
 	if err := layout.CheckLockName(ErrName, name); err != nil {
-		return Contender{}, err
+		return client.KV{}, err
 	}
 	if t == 0 { // as a filter, it would match every key
-		return Contender{}, ErrNotHeld
+		return client.KV{}, ErrNotHeld
 	}
 	rev := client.Revision(t)
 	res, err := c.Get(ctx, name+"/", client.Prefix(), client.MinCreateRevision(rev), client.MaxCreateRevision(rev))
 	if err != nil {
-		return Contender{}, err
+		return client.KV{}, err
 	}
 	for _, kv := range res.KVs {
 		switch k, recipe := leasedkey.Judge(name+"/", kv); {
 		case k == leasedkey.Contender, recipe == layout.Semaphore:
-			return contenderOf(kv), nil
+			return kv, nil
 		case recipe == layout.RWLock:
 			if _, ok, err := NewRW(c, name).rwKeyOf(kv); ok || err != nil {
-				return contenderOf(kv), err
+				return kv, err
 			}
 		case k != leasedkey.Nested:
-			return Contender{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
+			return client.KV{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
 		}
 	}
-	return Contender{}, ErrNotHeld
+	return client.KV{}, ErrNotHeld
 }
 
 // edit sets a field of the record in a contender's key.

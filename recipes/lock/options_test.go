@@ -36,6 +36,8 @@ type caller struct {
 	kind   kind
 	client *client.Client
 	opts   []lock.Option
+	// breakOpts are those with which its hold is broken.
+	breakOpts []lock.BreakOption
 
 	ownSession, reentrant, delayed, barging bool
 
@@ -59,6 +61,7 @@ var options = optiontest.Generator[caller]{
 	"WithDelay": func(r *rand.Rand, c *caller) {
 		c.delayed = c.addIf(c.kind == mutex, lock.WithDelay(optiontest.OrExtreme(r, time.Hour)))
 	},
+	"AtOnce": func(_ *rand.Rand, c *caller) { c.breakOpts = append(c.breakOpts, lock.AtOnce()) },
 	"WithBarging": func(_ *rand.Rand, c *caller) {
 		c.barging = c.addIf(c.kind == semaphore, lock.WithBarging())
 	},
@@ -274,7 +277,7 @@ func (w *world) check() error {
 			}
 		}
 	})
-	for _, phase := range []func(){w.tryTogether, w.waitTogether, w.churn, w.loseHolder} {
+	for _, phase := range []func(){w.tryTogether, w.waitTogether, w.churn, w.breakHolder, w.loseHolder} {
 		if phase(); w.ctx.Err() != nil {
 			break
 		}
@@ -456,6 +459,34 @@ func (w *world) use(c *caller, h handle) {
 		if _, err := w.acquire(h.Context(), &inner, true); !errors.Is(err, lock.ErrWouldDeadlock) {
 			w.fail(fmt.Errorf("a holder adds a lock to its set: %w", err))
 		}
+	}
+}
+
+// breakHolder breaks a holder that releases when it is notified.
+func (w *world) breakHolder() {
+	c := w.callers[0]
+	h, err := w.acquire(w.ctx, c, true)
+	if !w.ok(err) {
+		return
+	}
+	name := "a"
+	if c.kind == mutex {
+		name = c.names[0]
+	}
+	info, err := lock.Inspect(w.ctx, w.admin, name)
+	if !w.ok(err) {
+		return
+	}
+	var breaking sync.WaitGroup
+	breaking.Go(func() { w.ok(lock.Break(w.ctx, w.admin, name, info.Holders[0].Token, c.breakOpts...)) })
+	<-h.Context().Done()
+	if err := h.Release(w.ctx); !errors.Is(err, lock.ErrBroken) {
+		w.fail(errors.Join(errors.New("the holder was not told of the break"), err))
+	}
+	breaking.Wait()
+	if c.delayed || len(c.breakOpts) > 0 { // a delay's key stays, and after AtOnce a semaphore's limit
+		_, err := w.admin.Delete(w.ctx, "", client.Prefix())
+		w.ok(err)
 	}
 }
 

@@ -95,7 +95,7 @@ func (h *holdMode) now() Mode {
 // WriteHeld is a read-write lock held for writing. It adds Downgrade to the methods of [Held].
 //
 // Its transactions and guard succeed only while it is exclusive: a transaction sent before Downgrade that arrives after
-// it fails.
+// it fails. They also fail as soon as [Break] is called, unlike those of other holders.
 type WriteHeld struct {
 	*Held
 	lock    *RWLock
@@ -156,7 +156,7 @@ func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
 		return nil, fmt.Errorf("downgrade lock %q: %w: another handle shares it for writing; release that first", w.Name(), ErrMode)
 	}
 	w.end(ErrDowngraded)
-	if err := w.hold.claim.Rewrite(ctx, 0, w.lock.record(ModeRead).encode()); err != nil {
+	if err := w.hold.claim.Rewrite(ctx, 0, w.hold.recordIn(ModeRead).encode()); err != nil {
 		return nil, fmt.Errorf("downgrade lock %q: %w", w.Name(), err)
 	}
 	w.mode.become(w.alone, ModeRead)
@@ -235,7 +235,7 @@ func (u *UpgradeableHeld) waitsForItself(ctx context.Context) bool {
 func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision, written bool, err error) {
 	ctx, cancel := ctxjoin.WithCancelCause(ctx, u.ctx)
 	defer cancel(nil)
-	w := &upgrade{lock: u.lock, claim: u.hold.claim}
+	w := &upgrade{lock: u.lock, claim: u.hold.claim, value: u.hold.recordIn(ModeUpgraded).encode()}
 	if err := w.write(ctx); err != nil {
 		return 0, false, err
 	}
@@ -245,7 +245,7 @@ func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision,
 
 // revert undoes an upgrade. It tries for as long as the lock is held.
 func (u *UpgradeableHeld) revert(context.Context) {
-	if err := u.hold.claim.Rewrite(u.hold.claim.Context(), 0, u.lock.record(ModeUpgradeable).encode()); err != nil {
+	if err := u.hold.claim.Rewrite(u.hold.claim.Context(), 0, u.hold.recordIn(ModeUpgradeable).encode()); err != nil {
 		u.hold.claim.Abort(err)
 		return
 	}
@@ -256,12 +256,13 @@ func (u *UpgradeableHeld) revert(context.Context) {
 type upgrade struct {
 	lock    *RWLock
 	claim   *leasedkey.Claim
+	value   []byte          // of the upgraded key
 	since   client.Revision // the upgrade; zero until it is known
 	sharers []rwKey         // who had the lock at that revision
 }
 
 func (w *upgrade) write(ctx context.Context) error {
-	return w.claim.Rewrite(ctx, 0, w.lock.record(ModeUpgraded).encode())
+	return w.claim.Rewrite(ctx, 0, w.value)
 }
 
 // Reads reads all contenders. Readers who came later are among them, and so are

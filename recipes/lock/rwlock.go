@@ -170,11 +170,11 @@ func (l *RWLock) claim(ctx context.Context, s *client.Session, m Mode, wait bool
 	}
 	var err error
 	for err == nil {
-		h := newHold(l.target)
+		h := newHold(ctx, l.target, s)
 		h.mode = &holdMode{mode: m}
 		h.shared = m == ModeRead
 		var c *leasedkey.Claim
-		spec := h.spec(s, l.newKey(s, m))
+		spec := h.spec(s, l.newKey(h, s, m))
 		spec.OnRelease = l.onRelease
 		if c, err = leasedkey.Take(ctx, spec); err != nil {
 			break
@@ -256,19 +256,20 @@ func (l *RWLock) upgradeable(h *Held, err error) (*UpgradeableHeld, error) {
 	return &UpgradeableHeld{Held: h, lock: l, mode: h.hold.mode}, nil
 }
 
-func (l *RWLock) record(m Mode) record {
-	r := l.target.record
+// recordIn returns the value of a read-write lock's key in the mode m.
+func (h *hold) recordIn(m Mode) record {
+	r := h.record
 	r.Mode = m.String()
 	return r
 }
 
 // newKey returns a key that no other call uses: a session may have several.
-func (l *RWLock) newKey(s *client.Session, m Mode) leasedkey.Key {
+func (l *RWLock) newKey(h *hold, s *client.Session, m Mode) leasedkey.Key {
 	dir := layout.WritersDir
 	if m == ModeRead {
 		dir = layout.ReadersDir
 	}
-	return leasedkey.Key{Name: l.Name() + dir + ownKey(s), Value: l.record(m).encode()}
+	return leasedkey.Key{Name: l.Name() + dir + ownKey(s), Value: h.recordIn(m).encode()}
 }
 
 // ownKey names a contender of a session that may have several.

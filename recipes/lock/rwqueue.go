@@ -2,7 +2,6 @@ package lock
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -69,7 +68,7 @@ func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wai
 	if err != nil || b == nil {
 		return nil, err
 	}
-	if b.mode == ModeUpgraded && q.mode == ModeRead && v.Token < b.changed {
+	if b.mode == ModeUpgraded && !b.broken && q.mode == ModeRead && v.Token < b.changed {
 		if has, err := q.hadIt(ctx, *b); err != nil || has {
 			return nil, err
 		}
@@ -212,8 +211,8 @@ func (l *RWLock) rwKeyOf(kv client.KV) (rwKey, bool, error) {
 	if part == layout.ReadSegment {
 		p.mode = ModeRead
 	}
-	var r record
-	_ = json.Unmarshal(kv.Value, &r) // what is no record says nothing
+	r := recordOf(kv)
+	p.broken = r.Broken.By != ""
 	if m := slices.Index(modeNames[:], r.Mode); m >= 0 {
 		p.mode = Mode(m)
 	}

@@ -33,6 +33,7 @@ type rwKey struct {
 	mode    Mode
 	created client.Revision // the position in the queue
 	changed client.Revision // when it got its mode
+	broken  bool            // changed is that of Break's notice instead
 	stored  *client.KV      // for a HeldError
 }
 

@@ -135,17 +135,17 @@ func (s *Semaphore) barge(ctx context.Context, call *semCall) (*hold, error) {
 
 // attempt gets the permits by enter, with a new key.
 func (s *Semaphore) attempt(ctx context.Context, call *semCall, enter func(*semQueue, context.Context) error) (*hold, error) {
-	h := newHold(s.target)
+	h := newHold(ctx, s.target, call.session)
 	h.shared = true
 	h.permits = call.want
-	spec := h.spec(call.session, leasedkey.Key{Name: s.prefix() + ownKey(call.session), Value: s.record(call.want, false).encode()})
+	spec := h.spec(call.session, leasedkey.Key{Name: s.prefix() + ownKey(call.session), Value: s.record(h, false).encode()})
 	spec.OnRelease = s.onRelease
 	c, err := leasedkey.Take(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
 	h.claim = c
-	q := &semQueue{sem: s, claim: c, call: call, want: call.want}
+	q := &semQueue{sem: s, hold: h, claim: c, call: call, want: call.want}
 	if err := c.Run(ctx, func(ctx context.Context) error { return enter(q, ctx) }); err != nil {
 		return nil, err
 	}
@@ -235,9 +235,11 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 	return info, nil
 }
 
-// record is the value of a contender's key.
-func (s *Semaphore) record(permits int64, waits bool) record {
-	r := s.target.record
-	r.Permits, r.Waits, r.Limit = permits, waits, s.limit
+// record is the value of the key of h.
+func (s *Semaphore) record(h *hold, waits bool) record {
+	r := h.record
+	r.Permits = h.permits
+	r.Waits = waits
+	r.Limit = s.limit
 	return r
 }

@@ -34,6 +34,7 @@ const (
 // its cost does not grow with the length of the queue.
 type semQueue struct {
 	sem   *Semaphore
+	hold  *hold
 	claim *leasedkey.Claim
 	call  *semCall
 	want  int64
@@ -164,7 +165,7 @@ func (q *semQueue) say(ctx context.Context, waits bool, only ...client.Compare) 
 	if q.waits == waits && !q.dirty {
 		return nil
 	}
-	err := q.claim.Rewrite(ctx, 0, q.sem.record(q.want, waits).encode(), only...)
+	err := q.claim.Rewrite(ctx, 0, q.sem.record(q.hold, waits).encode(), only...)
 	if err == nil {
 		q.waits, q.dirty = waits, false
 	} else if errors.Is(err, client.ErrUncertain) {

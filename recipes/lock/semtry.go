@@ -75,7 +75,7 @@ func (q *semQueue) held(all []ticket, limit semLimit) error {
 
 // race creates a provisional key and decides it. To clients that do not know such keys, it is a waiter's.
 func (q *semQueue) race(ctx context.Context) error {
-	r, provisional := &semRace{q: q}, q.sem.record(q.want, true)
+	r, provisional := &semRace{q: q}, q.sem.record(q.hold, true)
 	provisional.Tries, q.waits = true, true
 	v, created, err := q.claim.Create(ctx, leasedkey.Entry{Value: provisional.encode(), Then: r.Reads(0)})
 	if err != nil {

@@ -67,11 +67,11 @@ func (t *target) lost(loss leasedkey.Loss) error {
 	return &LostError{Name: t.title(), Token: fence.Token(loss.Token), Reason: loss.Reason, At: loss.At}
 }
 
-// keys are the ones that a claim of the locks wants.
-func (t *target) keys(s *client.Session) []leasedkey.Key {
+// keys are the ones that the claim of h wants.
+func (t *target) keys(h *hold, s *client.Session) []leasedkey.Key {
 	keys := make([]leasedkey.Key, len(t.names))
 	for i, name := range t.names {
-		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: t.record.encode()}
+		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: h.record.encode()}
 	}
 	return keys
 }
@@ -110,8 +110,8 @@ func (t *target) await(ctx context.Context, s *client.Session) (*hold, error) {
 	if h, err := t.reenter(ctx, s); err != nil || h != nil {
 		return h, err
 	}
-	h := newHold(t)
-	c, err := leasedkey.Take(ctx, h.spec(s, t.keys(s)...))
+	h := newHold(ctx, t, s)
+	c, err := leasedkey.Take(ctx, h.spec(s, t.keys(h, s)...))
 	if err != nil {
 		return nil, err
 	}
@@ -127,8 +127,8 @@ func (t *target) try(ctx context.Context) (*hold, error) {
 	if h, _ := t.reenter(ctx, s); h != nil { // what would deadlock is found held below
 		return h, nil
 	}
-	h := newHold(t)
-	c, err := leasedkey.Try(ctx, h.spec(s, t.keys(s)...))
+	h := newHold(ctx, t, s)
+	c, err := leasedkey.Try(ctx, h.spec(s, t.keys(h, s)...))
 	if err != nil {
 		return nil, t.wrap(err)
 	}

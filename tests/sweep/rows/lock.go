@@ -92,7 +92,8 @@ func lockRows() []sweep.Row {
 		lockMutex.releaseRow("Held.Release"), lockDelayed.releaseRow("Held.Release/delay"), lockSets.releaseRow("HeldSet.Release"),
 		lockRW.releaseRow("Held.Release/write lock"), lockSem.releaseRow("Permit.Release"),
 		lockMutex.requestRow(""), lockRW.requestRow("/read-write lock"),
-		lockMutex.breakRow(""), lockRW.breakRow("/read-write lock"), lockSetLimitRow(),
+		lockMutex.breakRow(""), lockRW.breakRow("/read-write lock"), lockMutex.breakRow("/at once", lock.AtOnce()),
+		lockSetLimitRow(),
 	)
 }
 
@@ -384,14 +385,16 @@ func (k lockKind) requestRow(situation string) sweep.Row {
 	}}
 }
 
-func (k lockKind) breakRow(situation string) sweep.Row {
+func (k lockKind) breakRow(situation string, opts ...lock.BreakOption) sweep.Row {
 	return sweep.Row{Name: "lock.Break" + situation, OwnsChildren: true, Setup: func(t *sweep.Trial) sweep.Op {
 		held, err := k.acquire(t.Ctx, t.NewClient(), lock.WithOwner(lockSubject))
 		require.NoError(t, err)
 		info, err := lock.Inspect(t.Ctx, t.Other, sweep.Name)
 		require.NoError(t, err)
 		op := k.op(t, &held)
-		op.Call = func(ctx context.Context) error { return lock.Break(ctx, t.Client, sweep.Name, info.Holders[0].Token) }
+		op.Call = func(ctx context.Context) error {
+			return lock.Break(ctx, t.Client, sweep.Name, info.Holders[0].Token, opts...)
+		}
 		op.Effects = func() int { return 1 - lockKeys(t, "") }
 		return op
 	}}

@@ -70,6 +70,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Reentrant/Set", Run: testReentrantSet},
 		{Name: "Operate/RequestRelease", Run: testRequestRelease, Repeats: "Consul 985, 1843: nobody can ask a holder to let go"},
 		{Name: "Operate/Break", Run: testBreak},
+		{Name: "Operate/BreakOnAFullStore", Run: testBreakStoreFull},
 		{Name: "Operate/RWLock", Run: testOperateRWLock},
 		{Name: "Operate/Semaphore", Run: testOperateSemaphore},
 		{Name: "Operate/ForeignKey", Run: testOperateOnForeignKey},

@@ -169,7 +169,7 @@ func testDelaySameOwner(t *testing.T, h *harness) {
 	}
 	session, first := start("worker-7")
 	held := h.acquire(first)
-	require.NoError(t, lock.Break(h.Ctx, h.Client, "job", held.Token()))
+	require.NoError(t, lock.Break(h.Ctx, h.Client, "job", held.Token(), lock.AtOnce()))
 	require.ErrorIs(t, h.AwaitDone(held.Context()), lock.ErrBroken)
 	h.restart()
 	_, again := start("worker-7")

@@ -43,7 +43,7 @@ func testRequestRelease(t *testing.T, h *harness) {
 	h.release(next)
 }
 
-// A holder that is broken learns by whom; the next one has the lock at once.
+// A holder that is broken learns by whom; the next one has the lock when it has released it.
 func testBreak(t *testing.T, h *harness) {
 	operator := h.NewClient(client.Config{})
 	held := h.acquire(lock.New(h.Client, "job"))
@@ -61,14 +61,16 @@ func testBreak(t *testing.T, h *harness) {
 	require.True(t, held.Valid())
 	last.MustBePending()
 
-	require.NoError(t, lock.Break(h.Ctx, operator, "job", held.Token()))
+	breaking := conformance.Start(h.Env, func() (any, error) { return nil, lock.Break(h.Ctx, operator, "job", held.Token()) })
 	cause := h.AwaitDone(held.Context())
 	require.ErrorIs(t, cause, lock.ErrLost)
 	require.ErrorIs(t, cause, lock.ErrBroken)
 	require.ErrorContains(t, cause, "by ")
+	last.MustBePending()
+	require.ErrorIs(t, held.Release(h.Ctx), lock.ErrBroken)
+	breaking.MustSucceed()
 	next := last.MustSucceed()
 	require.Greater(t, next.Token(), held.Token())
-	require.ErrorIs(t, held.Release(h.Ctx), lock.ErrBroken)
 	require.ErrorIs(t, lock.Break(h.Ctx, operator, "job", held.Token()), lock.ErrNotHeld)
 	require.True(t, next.Valid(), "a token is broken, not whoever holds the lock")
 	h.release(next)

@@ -40,7 +40,7 @@ func testOperateRWLock(t *testing.T, h *harness) {
 	_, err = writer.Txn().Then(client.OpPut("written", nil)).Commit(h.Ctx)
 	require.NoError(t, err, "that it was asked does not end it")
 	next := h.wlock(h.rw(), 2)
-	require.NoError(t, lock.Break(h.Ctx, operator, "job", writer.Token()))
+	require.NoError(t, lock.Break(h.Ctx, operator, "job", writer.Token(), lock.AtOnce()))
 	gone(h, next.MustSucceed())
 	<-writer.Context().Done()
 	require.ErrorIs(t, writer.Release(h.Ctx), lock.ErrBroken)

@@ -94,6 +94,15 @@ func testUpgradeStoreFull(t *testing.T, h *harness) {
 	gone(h, got(h, writer, err))
 }
 
+// A holder that cannot be notified loses its key at once.
+func testBreakStoreFull(t *testing.T, h *harness) {
+	held := h.acquire(lock.New(h.Client, "job"))
+	var w clienttest.Wire
+	refuse(&w, math.MaxInt)
+	require.NoError(t, lock.Break(h.Ctx, h.NewClient(w.Config()), "job", held.Token()))
+	require.ErrorIs(t, h.AwaitDone(held.Context()), lock.ErrDeleted)
+}
+
 // What a waiter reads does not grow with the queue.
 func testSemaphoreLongQueue(t *testing.T, h *harness) {
 	const waiters, limit = 100, 2

@@ -316,7 +316,7 @@ func testRWHandle(t *testing.T, h *harness) {
 	kv, err := h.Client.GetOne(h.Ctx, r.Key())
 	require.NoError(t, err)
 	require.Equal(t, s.ID(), kv.Lease)
-	require.JSONEq(t, `{"owner": "me", "mode": "read"}`, string(kv.Value))
+	require.JSONEq(t, fmt.Sprintf(`{"owner": "me", "mode": "read", "broken": {"stop_time": %d}}`, s.StopTime()), string(kv.Value))
 	require.Greater(t, r.Remaining(), 10*time.Second)
 	_, fenced := fence.FromContext(r.Context(), "job")
 	require.False(t, fenced, "a reader's token could fence out an upgraded writer")
