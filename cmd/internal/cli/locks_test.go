@@ -4,6 +4,7 @@ package cli
 
 import (
 	"os"
+	"path/filepath"
 	"strconv"
 	"syscall"
 	"testing"
@@ -45,6 +46,33 @@ func TestLocksCommand(t *testing.T) {
 	for _, verb := range []string{"break", "request-release"} {
 		code, _, errOut = sh.run("", "locks", verb, "jobs/a")
 		require.Equal(t, cmdutil.ExitError, code, errOut)
+	}
+}
+
+// The session's stop time is a third of the TTL, which is less than the command needs.
+func TestBrokenCommandHasItsWholeGrace(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	finished := filepath.Join(t.TempDir(), "finished")
+	lines, _ := sh.begin("lock", "jobs/a", "--ttl=6s", "--grace=1m", "--", "/bin/sh", "-c",
+		"trap 'sleep 3; touch "+finished+"; exit 0' TERM; echo running; "+clitest.Busy)
+	require.True(t, lines.Scan())
+	sh.must("", "locks", "break", "jobs/a", "--timeout=2s")
+	require.FileExists(t, finished)
+	for lines.Scan() {
+	}
+}
+
+func TestBreakNowDoesNotWaitForTheCommand(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	fifo := clitest.FIFO(t)
+	lines, _ := sh.begin("lock", "jobs/a", "--grace=1h", "--", "/bin/sh", "-c", "trap '' TERM; echo running; read x <"+fifo)
+	require.True(t, lines.Scan())
+	sh.must("", "locks", "break", "jobs/a", "--now")
+	require.Empty(t, sh.must("", "locks", "list"))
+	require.NoError(t, os.WriteFile(fifo, []byte("\n"), 0o600))
+	for lines.Scan() {
 	}
 }
 

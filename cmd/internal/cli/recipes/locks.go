@@ -176,20 +176,30 @@ func (a *app) requestRelease(ctx context.Context, cl *client.Client, name string
 
 func (a *app) locksBreak() *cobra.Command {
 	var token uint64
+	var now bool
 	c := &cobra.Command{
 		Use:   "break NAME",
 		Short: "take a lock away from its holder",
-		Long: `Take a lock away from its holder, or from the waiter with the token. The next waiter gets it at once. The old holder
-is told, but may keep working until it notices. Ask first: latchkey locks request-release.`,
-		Example: "  latchkey locks break jobs/nightly\n  latchkey locks break jobs/nightly --token=4711",
-		Args:    cmdutil.Exactly("NAME"),
+		Long: `Take a lock away from its holder, or from the waiter with the token, and return when its key is gone. The holder is
+notified. The next holder starts when it has released the lock, or after its own stop time: 2 s for a program by default,
+and --grace under latchkey lock. --timeout does not limit that wait, and interrupting it does not undo the break.
+
+With --now, the next holder starts at once, and may run beside the old one. Ask first: latchkey locks request-release.`,
+		Example: `  latchkey locks break jobs/nightly
+  latchkey locks break jobs/nightly --token=4711
+  latchkey locks break jobs/nightly --now`,
+		Args: cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.WithClient(func(cl *client.Client) error {
 				victim, err := contenderWith(c.Context(), cl, args[0], fence.Token(token))
 				if err != nil {
 					return err
 				}
-				if err := lock.Break(c.Context(), cl, args[0], victim.Token); err != nil {
+				var opts []lock.BreakOption
+				if now {
+					opts = append(opts, lock.AtOnce())
+				}
+				if err := lock.Break(c.Context(), cl, args[0], victim.Token, opts...); err != nil {
 					return err
 				}
 				return a.Print(contenderAnswer(args[0], victim, "lock %s: %s (token %d) has lost it\n"))
@@ -197,6 +207,7 @@ is told, but may keep working until it notices. Ask first: latchkey locks reques
 		},
 	}
 	c.Flags().Uint64Var(&token, "token", 0, "token of the holder or waiter to remove (the holder's)")
+	c.Flags().BoolVar(&now, "now", false, "give the holder no time to stop")
 	return a.AddGlobals(c)
 }
 
@@ -228,6 +239,8 @@ type contenderJSON struct {
 	Request *lock.Request `json:"request,omitempty"`
 	Mode    string        `json:"mode,omitempty"`    // of a read-write lock
 	Permits int64         `json:"permits,omitempty"` // of a semaphore
+	// BrokenBy is set while the contender stops after a break.
+	BrokenBy cmdutil.Text `json:"broken_by,omitempty"`
 }
 
 type lockJSON struct {
@@ -240,7 +253,7 @@ type lockJSON struct {
 func contenderJSONOf(c lock.Contender) contenderJSON {
 	return contenderJSON{
 		Token: c.Token, Owner: cmdutil.Text(c.Owner), Info: cmdutil.Text(c.Info), Lease: cmdutil.HexID(c.Lease), Key: cmdutil.Text(c.Key), Request: c.Request,
-		Permits: c.Permits,
+		Permits: c.Permits, BrokenBy: cmdutil.Text(c.BrokenBy),
 	}
 }
 
@@ -284,6 +297,9 @@ func locksAnswer(infos []lock.Info) cmdutil.Answer {
 func lockAnswer(info lock.Info) cmdutil.Answer {
 	t := &cmdutil.Table{Header: []string{"STATE", "OWNER", "TOKEN", "LEASE", "INFO", "REQUEST"}}
 	row := func(state string, c lock.Contender) {
+		if c.BrokenBy != "" {
+			state = "stops"
+		}
 		t.Add(state, c.Owner, strconv.FormatUint(uint64(c.Token), 10), cmdutil.HexID(c.Lease).String(), c.Info, requestText(c.Request))
 	}
 	for _, c := range info.Holders {
