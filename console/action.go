@@ -75,7 +75,7 @@ func merged(tables ...map[string]action) map[string]action {
 var generalActions = map[string]action{
 	"lock-request": {label: "Request release", page: "lock", plan: planRelease},
 	"lock-break": {label: "Break", page: "lock", run: breakLock,
-		question: "Take {name} away from token {token}? Its owner may still be working; only fencing stops its writes."},
+		question: "Take {name} away from token {token}? Its owner is notified, and has its stop time before the next holder starts."},
 	"election-step-down": {label: "Step down", page: "election", run: stepDown,
 		question: "Ask the leader of {name} in term {term} to step down?"},
 	"election-hand-over": {label: "Hand over", page: "election", target: candidateTarget, run: stepDown,

@@ -158,6 +158,8 @@
 //   - An action stops at its first error, after 10 minutes, or when its page is closed. The result and the log say how
 //     many rows it had changed. If a response from the cluster is lost, the result says that the outcome is unknown,
 //     and more rows may have changed than it counts.
+//   - Breaking a lock waits for the holder for the client's RequestTimeout and a second. The rest of a longer stop time
+//     passes in the background.
 //   - A redrive of messages waits while the topic has no room for their copies. It stops when no letter has found room
 //     for the client's RequestTimeout, and keeps the other letters.
 //   - Other jobs that a Producer has packed into the same key are not affected. Deleting only some jobs of a key takes

@@ -23,6 +23,10 @@ import (
 // stepDownTimeout is how long a leader has to step down, and a named successor to take over.
 const stepDownTimeout = 15 * time.Second
 
+// breakSlack is how much longer than a request's timeout the console waits for lock.Break, which by then has notified the
+// holder or has failed.
+const breakSlack = time.Second
+
 func (v *visitor) locks(ctx context.Context, r request) (listing[sampler.Line], error) {
 	names, err := v.sampler.Names(ctx)
 	lines := names.Locks
@@ -94,12 +98,39 @@ func requestRelease(ctx context.Context, v *visitor, p url.Values) (string, erro
 	return "Release requested.", lock.RequestRelease(ctx, v.client, p.Get("name"), lock.Request{By: v.requester()})
 }
 
+// breakLock responds when the key is gone, or else when the holder has been notified. The rest of a long stop time passes in
+// the background.
 func breakLock(ctx context.Context, v *visitor, p url.Values) (string, error) {
 	token, err := number(p, "token")
 	if err != nil {
 		return "", err
 	}
-	return "Lock broken.", lock.Break(ctx, v.client, p.Get("name"), fence.Token(token))
+	name := p.Get("name")
+	ctx, cancel := context.WithTimeout(ctx, v.client.RequestTimeout()+breakSlack)
+	defer cancel()
+	result := make(chan error) // unbuffered, so an error is either shown or logged
+	err = v.client.Go(func(context.Context) {
+		err := lock.Break(v.ctx, v.client, name, fence.Token(token))
+		select {
+		case result <- err:
+		case <-ctx.Done():
+			if err != nil {
+				v.client.Logger().Warn("a broken lock may stay until its lease ends", "lock", visible(name), "err", visible(err.Error()))
+			}
+		}
+	})
+	if err != nil {
+		return "", err
+	}
+	select {
+	case err := <-result:
+		return "Lock broken.", err
+	case <-ctx.Done():
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return "", fmt.Errorf("%w: %w", client.ErrUncertain, ctx.Err())
+	}
+	return "The holder was notified and is stopping. The lock passes on when it has released it, or after its stop time.", nil
 }
 
 func (v *visitor) elections(ctx context.Context, r request) (listing[sampler.Line], error) {
