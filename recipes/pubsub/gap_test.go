@@ -3,13 +3,19 @@ package pubsub_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/suites/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -262,6 +268,156 @@ func TestGapOfADurableNameThatResumes(t *testing.T) {
 	})
 }
 
+// notFiltered skips the messages with the key "filtered".
+var notFiltered = pubsub.WithFilter(func(key string, _ pubsub.Header) bool { return key != "filtered" })
+
+// runDurable runs the subscription "d" for some minutes. It goes on to the next message whenever body returns true.
+func (r *groupRig) runDurable(p *process, first pubsub.Start, body func(*pubsub.Msg[string], error) bool) *process {
+	topic := r.open(p.Client)
+	return r.start(p, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+		defer cancel()
+		for m, err := range topic.Subscribe(ctx, pubsub.Durable("d", first), notFiltered) {
+			if m == nil || !body(m, err) {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// requireGapOnce requires that the subscription "d" resumes with a gap, and the next time without.
+func (r *groupRig) requireGapOnce() {
+	for _, want := range []string{"gap end", "end"} {
+		r.publish("k", "end")
+		require.Equal(r, []string{want}, untilEnd(r.T, r.topic.Subscribe(r.Context(), pubsub.Durable("d"))))
+	}
+}
+
+// Guarantee of recipes/pubsub: Reported gaps.
+func TestDurableNameKeepsItsGapUntilItIsSeen(t *testing.T) {
+	skip := func(*pubsub.Msg[string], error) bool { return true }
+	lose := func(r *groupRig) {
+		r.publish("k", "lost")
+		r.trimAll()
+		r.compact()
+	}
+	filtered := func(r *groupRig) { r.publish("filtered", "filtered") }
+	undecodable := func(r *groupRig) {
+		numbers, err := pubsub.Open[int](r.Context(), r.client, "t")
+		require.NoError(r, err)
+		_, err = numbers.Publish(r.Context(), 1)
+		require.NoError(r, err)
+	}
+	cases := map[string]struct {
+		next func(*groupRig) // publishes what follows the gap
+		body func(*pubsub.Msg[string], error) bool
+	}{
+		"filtered":    {filtered, skip},
+		"redriven":    {func(r *groupRig) { require.NoError(r, r.group.Redrive(r.Context(), r.letters()[0])) }, skip},
+		"undecodable": {undecodable, skip},
+		"undecodable, Done": {undecodable, func(m *pubsub.Msg[string], _ error) bool {
+			m.Done()
+			return false
+		}},
+		"undecodable, Tx": {undecodable, func(m *pubsub.Msg[string], _ error) bool {
+			return m.Tx(context.Background(), func(*client.Tx) error { return nil }) == nil
+		}},
+	}
+	ends := map[string]func(*groupRig, *process){
+		"cancel": func(_ *groupRig, p *process) { p.stop() },
+		"Close":  func(r *groupRig, p *process) { require.NoError(r, p.Close()) },
+		"crash":  (*groupRig).kill,
+	}
+	for name, c := range cases {
+		for how, end := range testrun.Sample(ends, "crash") {
+			for _, during := range []string{"deploy", "outage"} {
+				t.Run(name+"/"+how+"/"+during, func(t *testing.T) {
+					inGroupBubble(t, 2, func(r *groupRig) {
+						r.buryAll(1, "dead", pubsub.Retention{Age: time.Hour})
+						p := r.runDurable(r.process(), pubsub.Latest(), c.body)
+						bubble.Sleep(time.Second)
+						if during == "outage" {
+							p.cut(3 * time.Minute)
+							lose(r)
+						} else {
+							p.stop()
+							<-p.done
+							lose(r)
+							p = r.runDurable(r.process(), pubsub.Latest(), c.body)
+						}
+						c.next(r)
+						bubble.Sleep(3 * time.Minute)
+						end(r, p)
+						<-p.done
+
+						lag, err := r.topic.DurableLag(r.Context(), "d")
+						require.NoError(r, err)
+						require.Zero(r, lag.Messages, "the gap holds back no message")
+						require.EqualValues(r, 1, lag.Trimmed)
+						r.requireGapOnce()
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestNewDurableNameKeepsTheGapAtItsStart(t *testing.T) {
+	inGroupBubble(t, 2, func(r *groupRig) {
+		first := r.publishOne("first")
+		r.publish("k", "lost")
+		r.trimAll()
+		p := r.runDurable(r.process(), pubsub.After(first), nil)
+		bubble.Sleep(time.Second / 2)
+		r.kill(p)
+		r.requireGapOnce()
+	})
+}
+
+// No pass counts the losses of a name that does not exist yet.
+func TestGapWhileADurableNameIsCreated(t *testing.T) {
+	inGroupBubble(t, 2, func(r *groupRig) {
+		var once sync.Once
+		c, _ := r.cluster.ClientWith(conformance.Intercept(func(_ context.Context, req, _ any, send func() error) error {
+			if (&clienttest.Call{Req: req}).Puts() && strings.Contains(fmt.Sprint(req), "durable/d") {
+				once.Do(func() {
+					r.publish("k", "lost")
+					r.publish("filtered", "filtered")
+					r.keepLast()
+				})
+			}
+			return send()
+		}))
+		p := r.runDurable(&process{Client: c}, pubsub.Latest(), nil)
+		bubble.Sleep(time.Second)
+		p.stop()
+		<-p.done
+		r.requireGapOnce()
+	})
+}
+
+func TestHandledMessageEndsTheGapOfADurableName(t *testing.T) {
+	bodies := map[string]func(*pubsub.Msg[string], error) bool{
+		"next": func(*pubsub.Msg[string], error) bool { return true },
+		"Tx": func(m *pubsub.Msg[string], _ error) bool {
+			return m.Tx(context.Background(), func(*client.Tx) error { return nil }) != nil
+		},
+	}
+	for name, body := range bodies {
+		t.Run(name, func(t *testing.T) {
+			inGroupBubble(t, 2, func(r *groupRig) {
+				first := r.publishOne("first")
+				r.publish("k", "lost", "kept")
+				r.keepLast()
+				<-r.runDurable(r.process(), pubsub.After(first), body).done
+				r.publish("k", "end")
+				require.Equal(r, []string{"end"}, untilEnd(r.T, r.topic.Subscribe(r.Context(), pubsub.Durable("d"))))
+			})
+		})
+	}
+}
+
 // The loops share a reader, which has met the gap while one loop is still before it.
 func TestGapKeepsItsPlaceForASlowLoop(t *testing.T) {
 	inGroupBubble(t, 2, func(r *groupRig) {
@@ -307,8 +463,7 @@ func TestGapOutlastsSkippedMessages(t *testing.T) {
 		r.publish("k", "decoded", "end")
 
 		var got []string
-		filter := pubsub.WithFilter(func(key string, _ pubsub.Header) bool { return key != "filtered" })
-		for m, err := range r.topic.Subscribe(r.Context(), pubsub.After(first), filter) {
+		for m, err := range r.topic.Subscribe(r.Context(), pubsub.After(first), notFiltered) {
 			if _, undecodable := errors.AsType[*pubsub.DecodeError](err); undecodable {
 				continue
 			}
@@ -352,12 +507,24 @@ func TestGapAfterARestore(t *testing.T) {
 		subscribed := collect(t, topic.Subscribe(ctx, pubsub.Latest()))
 		merged := collect(t, pubsub.Merge(ctx, pubsub.Latest(), topic))
 		publish("first")
+		filtering, stop := context.WithCancel(ctx)
+		var durable sync.WaitGroup
+		durable.Go(func() {
+			none := pubsub.WithFilter(func(string, pubsub.Header) bool { return false })
+			for _, err := range topic.Subscribe(filtering, pubsub.Durable("d"), none) {
+				assert.ErrorIs(t, err, context.Canceled)
+			}
+		})
+		time.Sleep(time.Second)
 		restore := snapshot(ctx, t, cl, c)
 		restore(-1)
 		publish("restored")
+		stop()
+		durable.Wait()
 		publish("end")
 		want := []string{"first", "gap restored", "end"}
 		require.Equal(t, want, subscribed())
 		require.Equal(t, want, merged())
+		require.Equal(t, []string{"gap end"}, untilEnd(t, topic.Subscribe(ctx, pubsub.Durable("d"))))
 	})
 }

@@ -82,6 +82,9 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 			msg.Gap = gap.report(before.Gap, err)
 			if durable != nil {
 				msg.cursor = durable
+				if gap.pending {
+					durable.KeepGap()
+				}
 			}
 			defer endLoop(log, beginLoop(ctx, t.handle.Client, t.Name(), m), m, err)
 			return yield(msg, err)

@@ -22,6 +22,8 @@ type Cursor struct {
 	After Offset `json:"after"`
 	// Acked are the handled messages beyond After, in order.
 	Acked []Offset `json:"acked,omitempty"`
+	// Gap means that a durable subscription may have missed messages, and has not handled one that reports this.
+	Gap bool `json:"gap,omitempty"`
 	// Failures counts the failed attempts of unhandled messages, and Crashes the attempts during which their process
 	// died. Retries has the times of their next attempts, in Unix milliseconds. The keys are offsets.
 	Failures map[string]int   `json:"failures,omitempty"`

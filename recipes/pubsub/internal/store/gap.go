@@ -104,7 +104,8 @@ func (t *Topic) ResumeDurable(ctx context.Context, name string, cur Cursor) (Pla
 		}
 		skipSwept(&place.Position, &state.History)
 		place.Trimmed = state.History.Swept
-		place.Gap, err = t.durableHasGap(ctx, name, cur, &state)
+		lost, err := t.durableHasGap(ctx, name, cur, &state)
+		place.Gap = cur.Gap || lost
 		return err
 	})
 	return place, err

@@ -51,6 +51,11 @@ func (s Start) String() string {
 	return "latest"
 }
 
+// TakesWhatIsLeft reports whether a start asks only for the retained messages, so that no trimming before it is a gap.
+func (s Start) TakesWhatIsLeft() bool {
+	return s.Kind == Earliest || s.Offset.Revision == 0 && s.Time.IsZero()
+}
+
 // Pin fixes the meaning of Latest by reading a key, or by the time if the cluster cannot be reached.
 func (s Start) Pin(ctx context.Context, c *client.Client, key string) Start {
 	switch s.Kind {

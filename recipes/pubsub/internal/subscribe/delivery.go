@@ -19,6 +19,7 @@ type Delivery struct {
 	ctx     context.Context // of the subscription
 	refusal attempt.Refusal
 	repeats atomic.Int64
+	endsGap atomic.Bool // once the message is handled, the program has seen every gap so far
 
 	// The cursor's lock protects these.
 	committed bool
@@ -37,9 +38,12 @@ func (m *Delivery) Commit(ctx context.Context, fn attempt.TxFunc) error {
 // Done marks the message as handled, unless its transaction was refused.
 func (m *Delivery) Done() {
 	if m.refusal.Err() == nil {
-		m.cursor.done(m.offset)
+		m.cursor.done(m.offset, m.endsGap.Load())
 	}
 }
+
+// KeepGap keeps the cursor's gap beyond the message, which a program may skip unseen. Call it before the program gets that.
+func (m *Delivery) KeepGap() { m.endsGap.Store(false) }
 
 func (m *Delivery) repeat(cause error) {
 	m.cursor.repeated(m.ctx, m.offset, int(m.repeats.Add(1)), cause)
@@ -49,6 +53,7 @@ func (m *Delivery) repeat(cause error) {
 // so there is no last attempt.
 func (s *subscription) yieldDurable(m *store.Message, before Skipped) error {
 	d := &Delivery{cursor: s.durable, offset: m.Offset, ctx: s.ctx}
+	d.endsGap.Store(!s.gaps.pending())
 	policy := attempt.Policy{Backoff: attempt.RepeatDelay}
 	for failures := 0; ; failures++ {
 		if !s.yield(m, before, d) {
@@ -56,6 +61,7 @@ func (s *subscription) yieldDurable(m *store.Message, before Skipped) error {
 		}
 		v := policy.Judge(attempt.Result{Refused: d.refusal.Err(), Failures: failures, Repeats: failures})
 		if v.Kind == attempt.Done {
+			s.durable.done(m.Offset, d.endsGap.Load())
 			return nil
 		}
 		if errors.Is(v.Err, store.ErrTaken) {

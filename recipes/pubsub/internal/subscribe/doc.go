@@ -13,4 +13,6 @@
 //     It is stored within durablePause, also if no message follows.
 //  4. A gapless subscription yields no message and no progress beyond a message that it may have skipped.
 //  5. If a loop may have missed a message because of trimming, a later message reports a gap.
+//  6. A durable cursor has Gap from before it passes a gap until it passes the last message that reports that gap. So the
+//     cursor need not wait for such a message, and the next loop with that name reports the gap if this one has not.
 package subscribe

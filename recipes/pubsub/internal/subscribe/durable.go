@@ -28,12 +28,12 @@ type Cursor struct {
 	topic       *store.Topic
 	name, owner string
 	repeats     *attempt.Repeats
-	beganAtGap  bool // the name is new, and messages after its first start may be missing
+	start       *store.Place // where a new name begins; nil if it existed, or begins with whatever is left
 
 	mu        chan struct{} // a mutex that a context can interrupt; protects what follows, and is held during writes
 	slot      *store.Slot
 	cur       store.Cursor
-	dirty     int          // messages that were handled or repeated since the cursor was stored
+	dirty     int          // messages that were handled or repeated, and gaps, since the cursor was stored
 	uncertain *uncertainTx // nil when the outcome of all transactions is known
 }
 
@@ -43,36 +43,48 @@ type uncertainTx struct {
 	next, fence store.Cursor // what it writes, and what is written instead
 }
 
-// takeOver makes the caller the owner of a durable name, which it creates if necessary.
-func takeOver(ctx context.Context, t *store.Topic, name string, first store.Start) (*Cursor, error) {
+// takeOver makes the caller the owner of a durable name, which it creates if necessary. The same write stores a gap that
+// only the caller or the first start knows of (invariant 6).
+func takeOver(ctx context.Context, t *store.Topic, name string, first store.Start, gap bool) (*Cursor, error) {
 	if err := store.CheckSegment(name); err != nil {
 		return nil, fmt.Errorf("durable name: %w", err)
 	}
 	for tries := 1; ; tries++ {
-		d, err := tryTakeOver(ctx, t, name, first)
+		d, err := tryTakeOver(ctx, t, name, first, gap)
 		if !errors.Is(err, store.ErrTaken) || tries == takeOversMax {
 			return d, err
 		}
 	}
 }
 
-func tryTakeOver(ctx context.Context, t *store.Topic, name string, first store.Start) (*Cursor, error) {
+func tryTakeOver(ctx context.Context, t *store.Topic, name string, first store.Start, gap bool) (*Cursor, error) {
 	slot, cur, _, err := t.OpenSlot(ctx, t.Keys.Durables+name)
 	if err != nil {
 		return nil, err
 	}
-	var start store.Place
+	d := &Cursor{topic: t, name: name, owner: uuid.New().String(), mu: make(chan struct{}, 1), slot: slot}
 	if cur == nil {
-		start, err = t.Resolve(ctx, first)
+		start, err := t.Resolve(ctx, first)
 		if err != nil {
 			return nil, err
 		}
 		cur = new(start.Cursor())
+		cur.Gap = start.Gap
+		if !first.TakesWhatIsLeft() {
+			d.start = &start
+		}
 	}
-	cur.Owner = uuid.New().String()
-	d := &Cursor{topic: t, name: name, owner: cur.Owner, mu: make(chan struct{}, 1), slot: slot, cur: *cur, beganAtGap: start.Gap}
+	d.cur = *cur
+	d.cur.Owner = d.owner
+	d.cur.Gap = cur.Gap || gap
 	d.repeats = &attempt.Repeats{Consumer: store.Recipe.For(t.Client, t.Name).With("durable", name)}
 	return d, d.save(ctx)
+}
+
+// trimmedWhileCreated reports whether a pass has overtaken the start of a new name before its cursor was stored. Such a pass
+// counts no loss for the name.
+func (d *Cursor) trimmedWhileCreated(resumed store.Place) bool {
+	return d.start != nil && resumed.Trimmed > max(d.start.Trimmed, d.start.Position.Revision)
 }
 
 // awaitTakeOver reports whether another subscription has taken the name, or it was deleted. It returns false when ctx
@@ -116,7 +128,7 @@ func (d *Cursor) settle(ctx context.Context) error {
 		return err
 	}
 	if m := d.uncertain.of; done {
-		advance(&d.cur, m.offset)
+		advance(&d.cur, m.offset, m.endsGap.Load())
 		m.committed = true
 		m.inDoubt = true
 	}
@@ -178,22 +190,35 @@ func (d *Cursor) reached(at sequence.Position) {
 	d.cur.Revision, d.cur.From = at.Revision, at.From
 }
 
-// done marks a message as handled.
-func (d *Cursor) done(o store.Offset) {
+// noteGap records a gap. Call it before the cursor moves past the gap (invariant 6).
+func (d *Cursor) noteGap() {
 	d.mu <- struct{}{}
 	defer d.unlock()
-	if advance(&d.cur, o) {
+	if !d.cur.Gap {
+		d.cur.Gap = true
 		d.dirty++
 	}
 }
 
-// advance is Cursor.Advance, and forgets the repeats of the message.
-func advance(cur *store.Cursor, o store.Offset) bool {
+// done marks a message as handled. endsGap is that of its Delivery, and false if it had none.
+func (d *Cursor) done(o store.Offset, endsGap bool) {
+	d.mu <- struct{}{}
+	defer d.unlock()
+	if advance(&d.cur, o, endsGap) {
+		d.dirty++
+	}
+}
+
+// advance is Cursor.Advance, and forgets the repeats of the message and the gap that it ends.
+func advance(cur *store.Cursor, o store.Offset, endsGap bool) bool {
 	if !cur.Advance(o) {
 		return false
 	}
 	cur.Repeats = nil
 	cur.Errors = nil
+	if endsGap {
+		cur.Gap = false
+	}
 	return true
 }
 
@@ -244,7 +269,7 @@ func (d *Cursor) commit(ctx context.Context, m *Delivery, fn attempt.TxFunc) err
 	fence, next := d.cur, d.cur
 	fence.Seq++
 	next.Seq += 2
-	advance(&next, o)
+	advance(&next, o, m.endsGap.Load())
 	if err := d.slot.Update(ctx, next.Encode(), fence.Encode(), fn); err != nil {
 		d.cur.Seq += 2
 		if errors.Is(err, client.ErrUncertain) {

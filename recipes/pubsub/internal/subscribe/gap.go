@@ -23,6 +23,9 @@ func (g *gaps) add(until client.Revision) {
 	*g = gaps{trimmed: max(g.trimmed, until), next: true, beyond: true}
 }
 
+// pending reports whether a later message has to report a gap.
+func (g *gaps) pending() bool { return g.next || g.beyond }
+
 // take returns whether the message that the loop gets next, at an offset, reports a gap.
 func (g *gaps) take(o store.Offset) bool {
 	gap := g.next

@@ -129,9 +129,7 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 	if err != nil {
 		return err
 	}
-	if s.feed != nil {
-		s.at.Gap = true // the former cluster may have had more messages
-	}
+	s.at.Gap = s.at.Gap || s.changedCluster()
 	s.gaps = gapsAt(s.at)
 	s.feed = s.source.feedOf(t)
 	defer s.source.conf.KeepTrimmed(s.ctx, t, store.Consumer{Name: s.from.Name, Durable: true})()
@@ -146,15 +144,24 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 	return err
 }
 
+// changedCluster reports whether an earlier attempt has read another cluster, which may have had more messages.
+func (s *subscription) changedCluster() bool { return s.feed != nil }
+
 // beginDurable takes the durable name, and finds the place of its cursor. A new name begins at first.
 func (s *subscription) beginDurable(t *store.Topic, first store.Start) (err error) {
-	s.durable, err = takeOver(s.ctx, t, s.from.Name, first)
+	s.durable, err = takeOver(s.ctx, t, s.from.Name, first, s.changedCluster())
 	if err != nil {
 		return err
 	}
 	s.at, err = t.ResumeDurable(s.ctx, s.from.Name, s.durable.cur)
-	s.at.Gap = s.at.Gap || s.durable.beganAtGap
-	return err
+	if err != nil {
+		return err
+	}
+	s.at.Gap = s.at.Gap || s.durable.trimmedWhileCreated(s.at)
+	if s.at.Gap {
+		s.durable.noteGap()
+	}
+	return nil
 }
 
 // runDurable is run, and stores the cursor meanwhile and afterwards.
@@ -315,7 +322,7 @@ func (s *subscription) deliver(messages []*store.Message, at sequence.Position) 
 			}
 		}
 		if s.durable != nil {
-			s.durable.done(m.Offset)
+			s.durable.done(m.Offset, false)
 			if err := s.durable.flush(s.ctx, durableMessages); err != nil {
 				return err
 			}
@@ -348,8 +355,12 @@ func (s *subscription) beforeBatch(skipped client.Revision) error {
 // noteGap records a gap up to the revision to which a reader has skipped, unless the subscription has read that far or
 // knows of the gap.
 func (s *subscription) noteGap(skipped client.Revision) {
-	if skipped > max(s.at.Position.Revision, s.gaps.trimmed) {
-		s.gaps.add(skipped)
+	if skipped <= max(s.at.Position.Revision, s.gaps.trimmed) {
+		return
+	}
+	s.gaps.add(skipped)
+	if s.durable != nil {
+		s.durable.noteGap()
 	}
 }
 
