@@ -147,16 +147,18 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // then skips the redriven copy, and logs that.
 //
 // The copy counts against [MaxBytes], with about 500 bytes of overhead, and against [MaxMessages]. It is published at once
-// unless those limits could then trim a message that this group has not handled. In that case Redrive waits for the group
-// until ctx's deadline, or for the client's RequestTimeout without one. It then keeps the letter, and returns an error that
-// matches [context.DeadlineExceeded] and names the limit. A letter above the limit fits once the group has handled everything.
-// That holds for concurrent calls in any process. It does not protect other groups and durable subscriptions.
+// unless those limits could then trim a message that any group or durable subscription still needs, even a stopped one. None
+// needs the copies for another group. While the copy does not fit, Redrive waits until ctx's deadline, or for the client's
+// RequestTimeout without one. It then keeps the letter, and returns an error that matches [context.DeadlineExceeded] and names
+// the limit and the consumer that is behind. A letter above the limit fits once all have handled everything. That holds for
+// concurrent calls for any group and in any process. It needs permission to read all of the topic's keys.
 //
 // Once others have published between a client's redrives, each further copy leaves room for one more message, up to an eighth of
-// each limit. If the group falls behind by more than that, or by [MaxAge], the retention can still trim a copy.
+// each limit. If a consumer falls behind by more than that, or by [MaxAge], the retention can still trim what it needs.
 //
-// Under a size limit each call makes one more read, and a client's first call several. Near the limit it reads the keys of the
-// group's backlog, like [Group.Lag], and keeps about 100 bytes for each until it has not redriven for a minute or two.
+// Under a size limit each call makes one more read, however large the backlog is. A client's first call also reads the cursors
+// of all consumers. Near the limit it reads the keys of the backlog's oldest messages, about 1/32 of the limit at a time. It keeps
+// about 100 bytes for each key until it has not redriven for a minute or two.
 //
 // On a full store or prefix, Redrive uses the reserve. Once that is used up, and on a full etcd, the error is
 // [client.ErrNoSpace].

@@ -31,8 +31,8 @@ type Lag struct {
 	Partitions []PartitionLag
 	// Trimmed counts the messages that retention has deleted before they were handled, since the group or durable
 	// subscription was created. Neither catching up nor Seek resets it. It goes by the stored cursors, so a running
-	// consumer may still handle some of them, if it had begun to read them. A redriven message counts for every group
-	// and durable subscription, although only its own group gets it.
+	// consumer may still handle some of them, if it had begun to read them. A redriven message counts only for its
+	// own group.
 	Trimmed int64
 	// TrimmedUnknown means that Trimmed is only a lower bound: messages beyond the cursors were trimmed without a
 	// stored count, as on a full store. It can also be set for an idle group or durable subscription that has lost

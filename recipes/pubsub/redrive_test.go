@@ -313,22 +313,31 @@ func TestRedriveKeepsPaceWithASlowGroup(t *testing.T) {
 
 func TestCostOfARedriveDoesNotGrowWithTheBacklog(t *testing.T) {
 	cases := []struct {
-		limits         pubsub.Retention
-		requests, keys int64 // for each letter
+		limits          pubsub.Retention
+		others, backlog int   // stopped consumers of each kind, and the messages that they need
+		requests, keys  int64 // for each letter
 	}{
-		{pubsub.Retention{}, 2, 1},
-		{pubsub.Retention{Age: time.Hour}, 2, 1},
-		{pubsub.Retention{Bytes: 1 << 30}, 3, 8},
+		{pubsub.Retention{}, 1, 10, 2, 1},
+		{pubsub.Retention{Age: time.Hour}, 1, 10, 2, 1},
+		{pubsub.Retention{Bytes: 1 << 30}, 0, 0, 3, 8},
+		{pubsub.Retention{Bytes: 1 << 30}, 70, 300, 3, 8}, // more consumers than a transaction has operations
+		{pubsub.Retention{Messages: 400}, 1, 300, 3, 8},
 	}
 	for _, c := range testrun.Size(cases[2:], cases, cases) {
-		t.Run(fmt.Sprint(c.limits), func(t *testing.T) {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			inGroupBubble(t, 2, func(r *groupRig) {
 				const warmUp, n = 10, 40
 				letters := r.buryAll(warmUp+n, "dead", c.limits)
+				for i := range c.others {
+					for _, kind := range otherConsumers {
+						kind.catchUp(r, fmt.Sprint("other", i))
+					}
+				}
+				r.publishKeys(c.backlog, "new")
 				var traffic fixture.Traffic
 				counted, _ := r.cluster.ClientWith(traffic.Config())
 				r.group = r.open(counted).Group("g")
-				r.redriveUntilRefused(letters[:warmUp])
+				require.Equal(r, warmUp, r.redriveUntilRefused(letters[:warmUp]))
 				views := []*pubsub.Group[string]{r.group, r.open(counted).Group("g")}
 				requests, keys := traffic.Requests.Load(), traffic.Keys.Load()
 				for i, l := range letters[warmUp:] {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -111,4 +112,21 @@ func testReplayOfATrimmedOriginal(t *testing.T, h *harness) {
 	require.Equal(t, "cb", r.consume("none"))
 	require.NoError(t, r.group.Delete(h.Ctx))
 	require.Equal(t, "cb", r.consume("none"))
+}
+
+// testRedriveBesideAnotherGroup: a copy waits for a group that a Seek has created, until that has moved on.
+//
+// Guarantee of recipes/pubsub: Redrives.
+func testRedriveBesideAnotherGroup(t *testing.T, h *harness) {
+	r := newReplay(h)
+	other := r.topic.Group("other")
+	require.NoError(t, other.Seek(h.Ctx, pubsub.Earliest()))
+	require.NoError(t, r.topic.SetRetention(h.Ctx, pubsub.Retention{Messages: 4}))
+	ctx, cancel := context.WithTimeout(h.Ctx, time.Second)
+	defer cancel()
+	require.ErrorIs(t, r.group.Redrive(ctx, h.letters(r.group)[0]), context.DeadlineExceeded)
+
+	require.NoError(t, other.Seek(h.Ctx, pubsub.Latest()))
+	r.redrive()
+	require.Equal(t, "b", r.consume("none"))
 }

@@ -81,7 +81,7 @@ func (w *Writer) newCommit(t *store.Topic, drafts []*Draft) *commit {
 	for i := range c.records {
 		r, messages := &c.records[i], parts[c.records[i].partition]
 		r.value = store.EncodeRecord(messages, now)
-		r.note = store.Note{Messages: int64(len(messages)), Bytes: int64(len(r.value)), Last: messages[len(messages)-1].Offset.Index}.String()
+		r.note = store.NewNote(messages, len(r.value)).String()
 		c.bytes += len(r.value)
 	}
 	return c

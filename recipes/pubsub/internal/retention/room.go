@@ -16,7 +16,7 @@ import (
 // Redrives leave at most 1/marginShare of each size limit to other publishers.
 const marginShare = 8
 
-// ErrNoRoom means that a redriven copy would let a pass cut a message that its group has not handled.
+// ErrNoRoom means that a redriven copy would let a pass cut a message that a consumer needs.
 var ErrNoRoom = errors.New("topic has no room for the copy, so the dead letter is kept")
 
 // RequireRoom lets a transaction that publishes a copy for a group commit only if the copy fits, and returns ErrNoRoom if it
@@ -30,25 +30,31 @@ func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message)
 	}
 	record := store.EncodeRecord([]*store.Message{m}, time.Now().UnixMilli())
 	size := int64(len(record) + h.RecordOverhead())
-	backlog, err := measure(tx.Context(), h, group, false)
-	if err == nil && !backlog.exact && r.reached(r.needed(backlog, size)) {
-		backlog, err = measure(tx.Context(), h, group, true)
-	}
+	fits := func(backlog measurement) bool { return backlog.empty || !r.reached(r.needed(backlog, size)) }
+	keys := h.Keys.Group(group)
+	backlog, err := measure(tx.Context(), h, keys, fits)
 	switch {
 	case errors.Is(err, store.ErrNoTopic):
-		return nil // the commit conflicts: the topic's settings or the group's letters were deleted too
+		return nil // the commit conflicts: the topic's settings were deleted too
+	case errors.Is(err, client.ErrPermissionDenied):
+		return fmt.Errorf("the dead letter is kept, because a redrive must read all groups and durable subscriptions of a topic "+
+			"with a size limit; grant read and write access to the prefix %q: %w", h.Client.Prefix()+h.Keys.Prefix, err)
 	case errors.Is(err, context.DeadlineExceeded) && h.Client.Trouble() == nil:
-		return fmt.Errorf("the group's backlog was not measured in time, so the dead letter is kept; redrive with a longer timeout: %w", err)
+		return fmt.Errorf("the topic's backlog was not measured in time, so the dead letter is kept; redrive with a longer timeout: %w", err)
 	case err != nil:
 		return err
 	}
 	with := r.needed(backlog, size)
-	if backlog.unhandled && r.reached(with) {
-		return r.noRoom(with)
+	if !fits(backlog) {
+		return r.noRoom(with, group, backlog.laggard)
 	}
-	keys := h.Keys.Group(group)
-	tx.If(client.ModRevision(keys.Name).Equal(backlog.group.Placed))
-	r.limitOtherCopies(tx, keys.Redriven, backlog.group.Redriven, with, size)
+	read := backlog.redrives
+	tx.If(h.Keys.NonePlacedAfter(read.Revision)...)
+	if r.reached(store.Segment{Messages: 1, Bytes: size}) { // the copy alone would push out a new message
+		tx.If(client.CreateRevision(h.Keys.Log, client.Prefix()).Less(read.Revision + 1))
+	}
+	r.limitOtherCopies(tx, h.Keys.Redriven, read.Topic, with, size)
+	r.limitOtherCopies(tx, keys.Redriven, read.Group, with, size) // another writer may use only this key
 	return nil
 }
 
@@ -60,14 +66,22 @@ func (r limits) needed(backlog measurement, size int64) store.Segment {
 	return with
 }
 
-// noRoom returns the error for a size that reaches a limit.
-func (r limits) noRoom(size store.Segment) error {
+// noRoom returns the error for a redrive to a group, whose copy would make the backlog reach a limit.
+func (r limits) noRoom(size store.Segment, group string, behind store.Laggard) error {
 	limit := fmt.Sprintf("%d bytes", r.Bytes)
 	if r.Messages > 0 && size.Messages >= r.Messages {
 		limit = fmt.Sprintf("%d messages", r.Messages)
 	}
-	return fmt.Errorf("%w: the limit of %s could trim a message that the group has not handled; "+
-		"let the group catch up or raise the limit, then redrive again", ErrNoRoom, limit)
+	advice := "let the group catch up or raise the limit, then redrive again"
+	switch {
+	case behind.Durable:
+		advice = "let the subscription catch up or raise the limit, then redrive again; if the subscription is unused, delete it"
+	case behind.Failing:
+		advice += "; the group keeps retrying that message, so repair the cause or make it a dead letter"
+	case behind.Name != group:
+		advice += "; if that group is unused, delete it"
+	}
+	return fmt.Errorf("%w: the limit of %s could trim a message that %s has not handled; %s", ErrNoRoom, limit, behind.Consumer, advice)
 }
 
 // limitOtherCopies makes a commit conflict if more copies have been committed since the key was read than fit beside used.

@@ -71,6 +71,9 @@ func (t topicStore) countLosses(ctx context.Context, s *store.State) error {
 			if e.Revision <= p.Loss.Until {
 				continue // counted already (invariant 2)
 			}
+			if !p.Gets(e) {
+				continue
+			}
 			n, err := t.Unhandled(ctx, p.Cursor(e.Lane), e.Lane, e)
 			if err != nil {
 				return err

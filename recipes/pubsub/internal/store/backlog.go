@@ -1,11 +1,7 @@
 package store
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -13,49 +9,53 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
-const (
-	// newKeysMax limits the new records of a partition that Backlog.Update reads without pages.
-	newKeysMax = 256
-	// recentSeeds is by how many revisions the id of a new record usually is behind at most.
-	recentSeeds = 128
-)
+// countedMessagesMax is the size from which a counted segment takes no new records. It bounds what Narrow reads at a time.
+const countedMessagesMax = 1024
 
-// Backlog follows the records of a topic from the oldest one that a group has not handled. Its first Update takes their sizes
-// from the history as far as that has counted them, and reads the keys of the rest. Each later Update reads only the keys of
-// the new records. The zero value is ready. It is not safe for concurrent use.
+// Backlog follows the records of a topic from the oldest one that any consumer needs. Its size is an upper bound, which
+// Narrow lowers. The zero value is ready. It is not safe for concurrent use.
+//
+//	records: keys in memory | counted: only sizes, from the history at first | end
+//
+// Only a new consumer or a Seek moves a cursor back, and Update then starts again. So an outdated cursor only makes the
+// backlog seem larger, and no Update has to read all consumers.
 type Backlog struct {
-	topic   *Topic            // nil until the start was found
-	placed  client.Revision   // of GroupKeys.Name, which a Seek and a new group write
-	counted counted           // instead of records, unless the size is exact
-	end     sequence.Position // after records
-	records []sequence.Entry  // of all partitions, in the order of commits, without values
-	total   Note              // of records
-	keys    int64             // stored from end.From on, at end.Revision; zero if that is not known
-	others  others
+	topic     *Topic // nil until the start was found
+	sizing    sizing
+	consumers roster
+	trimmed   client.Revision
+
+	records     []sequence.Entry // of all partitions, in the order of commits, without values
+	countedFrom sequence.Position
+	counted     []Segment         // after records
+	size        Segment           // of records and counted
+	end         sequence.Position // after both
+	keys        int64             // stored from end.From on, at end.Revision; zero if that is not known
+	others      others
 }
 
-// counted is the size of whole segments of the history and of all later records, which may include handled messages.
-type counted struct {
-	messages, bytes int64
-	overhead        int64 // what bytes includes for each record
+// sizing is what the sizes of a backlog depend on.
+type sizing struct {
+	overhead    int64 // bytes for each record
+	limitsBytes bool  // otherwise the bytes may be wrong
 }
 
-// others notices records that were published between a backlog's updates, and are not its group's redriven copies.
+// others notices records that were published between a backlog's updates, and are not redriven copies.
 type others struct {
 	seen        bool
 	copiesSince int64           // after the update that set seen
 	revision    client.Revision // of the last update
-	copies      int64           // the version of GroupKeys.Redriven at that revision
+	copies      int64           // the version of Keys.Redriven at that revision
 }
 
-func (o *others) update(s *GroupState) {
+func (o *others) update(s *news) {
 	var published int64
 	for _, e := range s.added {
 		if e.Revision > o.revision {
 			published++
 		}
 	}
-	copies := max(s.Redriven.Version-o.copies, 0)
+	copies := max(s.Topic.Version-o.copies, 0)
 	if o.seen {
 		o.copiesSince += copies
 	}
@@ -63,37 +63,24 @@ func (o *others) update(s *GroupState) {
 		o.seen = true
 	}
 	o.revision = s.end.Revision
-	o.copies = s.Redriven.Version
+	o.copies = s.Topic.Version
 }
 
-// GroupState is what Backlog.Update has read of a group, at a revision up to which the backlog is complete.
-type GroupState struct {
-	Placed   client.Revision // of GroupKeys.Name
-	Redriven client.KV       // zero if the key is missing
-
-	end     sequence.Position
-	trimmed client.Revision
-	cursors []Cursor
-	added   []sequence.Entry // the new records
-	partial bool             // a limit has cut added short
-	keys    int64            // stored from the backlog's end.From on
-}
-
-// Update brings the backlog up to date. With exact, it replaces the history's sizes by reading all keys. It returns ErrNoGroup
-// if the group has no cursors.
-func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys, exact bool) (*GroupState, error) {
+// Update adds the new records and consumers, usually in one request. It returns the counters of a group's redrives.
+func (b *Backlog) Update(ctx context.Context, t *Topic, group GroupKeys) (Redrives, error) {
 	if b.topic != nil && (b.topic.Epoch != t.Epoch || b.topic.Created != t.Created) {
 		*b = Backlog{}
 	}
-	s, err := b.readAllNew(ctx, t, keys)
+	s, err := b.readAllNew(ctx, t, group)
 	if err != nil {
-		return nil, err
+		return Redrives{}, err
 	}
 	b.others.update(s)
 	b.keys = 0
+	current := sizing{overhead: int64(t.handle.RecordOverhead()), limitsBytes: t.Retention().Bytes > 0}
 	switch {
-	case b.topic == nil, b.placed != s.Placed, exact && !b.Exact():
-		err = b.restart(ctx, t, keys, s, exact)
+	case b.topic == nil, len(s.placed) > 0, b.sizing != current:
+		err = b.restart(ctx, t, group, s, current)
 	case s.partial:
 		err = b.scan(ctx)
 	default:
@@ -103,136 +90,87 @@ func (b *Backlog) Update(ctx context.Context, t *Topic, keys GroupKeys, exact bo
 		b.add(s.added, s.end)
 	}
 	if err != nil {
-		return nil, err
+		return Redrives{}, err
 	}
-	b.dropHandled(s)
-	return s, nil
+	b.consumers.revision = s.end.Revision
+	b.trimmed = s.trimmed
+	b.dropUnneeded()
+	return s.Redrives, nil
+}
+
+// Narrow brings the size closer to the exact one: it reads the keys of the oldest counted segment, or the cursors of
+// consumers that seem to need the oldest record. Call it only while Exact is false.
+func (b *Backlog) Narrow(ctx context.Context) error {
+	var err error
+	if len(b.records) == 0 {
+		err = b.expand(ctx)
+	} else {
+		err = b.consumers.read(ctx, b.topic, b.consumers.needing(b.records[0], consumersPerRead))
+	}
+	b.dropUnneeded()
+	return err
 }
 
 // CopiesBesideOthers returns how many copies were redriven since an Update first found a new message of another publisher.
 func (b *Backlog) CopiesBesideOthers() int64 { return b.others.copiesSince }
 
-// Exact reports whether the size from Behind is exact. Otherwise it is an upper bound.
-func (b *Backlog) Exact() bool { return b.counted.messages == 0 }
+// Empty reports whether no consumer needs any record.
+func (b *Backlog) Empty() bool { return len(b.records) == 0 && len(b.counted) == 0 }
 
-// Behind returns the size of what was committed after the oldest unhandled message, with overhead bytes for each record.
-// It returns false if the group has handled everything.
-func (b *Backlog) Behind(overhead int64) (size Segment, unhandled bool) {
-	if !b.Exact() {
-		size = Segment{Messages: b.counted.messages, Bytes: b.counted.bytes}
-		if overhead != b.counted.overhead {
-			size.Bytes += overhead * b.counted.messages // a record has at least one message
-		}
-		return size, true
+// Exact reports whether the size from Behind is exact, as of the last Update.
+func (b *Backlog) Exact() bool {
+	_, known := b.Laggard()
+	return known || b.Empty()
+}
+
+// Laggard returns a consumer that still needed the oldest record at the last Update or later, if one is known.
+func (b *Backlog) Laggard() (Laggard, bool) {
+	if len(b.records) == 0 {
+		return Laggard{}, false
 	}
-	size = Segment{Messages: b.total.Messages, Bytes: b.total.Bytes + overhead*int64(len(b.records))}
+	return b.consumers.laggard(b.records[0])
+}
+
+// Behind returns the size of what was committed after the oldest record that a consumer needs.
+func (b *Backlog) Behind() Segment {
+	size := b.size
 	for _, e := range b.records {
 		if e.Revision != b.records[0].Revision {
 			break
 		}
-		note := NoteOf(e)
-		size.Messages -= note.Messages
-		size.Bytes -= note.Bytes + overhead
+		size.shrink(b.sizeOf(e))
 	}
-	return size, len(b.records) > 0
+	return size
 }
 
-// readAllNew is read for all new records. Their ids are above the floor, but a search from there costs the server a step for
-// each record of the last two passes. So it searches the recent ids first. That has found all if it explains the number of
-// keys, which no pass lowers without raising the floor.
-func (b *Backlog) readAllNew(ctx context.Context, t *Topic, keys GroupKeys) (*GroupState, error) {
-	if recent := sequence.Bound(b.end.Revision - recentSeeds); b.keys > 0 && recent > b.end.From {
-		s, err := b.read(ctx, t, keys, recent)
-		if err != nil || s.end.From == b.end.From && s.keys == b.keys+int64(len(s.added)) {
-			return s, err
-		}
-	}
-	return b.read(ctx, t, keys, b.end.From)
+func (b *Backlog) sizeOf(e sequence.Entry) Segment {
+	note := NoteOf(e)
+	return Segment{Messages: note.Messages, Bytes: note.Bytes + b.sizing.overhead}
 }
 
-// read reads the group's state and, if the backlog has a start, the keys of the new records from an id on, in one request.
-func (b *Backlog) read(ctx context.Context, t *Topic, keys GroupKeys, from string) (*GroupState, error) {
-	gets := []client.Op{
-		client.OpGet(t.Keys.Floor), client.OpGet(t.Keys.Counted),
-		client.OpGet(keys.Name), client.OpGet(keys.Redriven), client.OpGet(keys.Cursors, client.Prefix()),
-	}
-	fixed := len(gets)
-	if b.topic != nil {
-		for _, lane := range t.Log.Lanes {
-			all := client.Range(lane + sequence.Bound(math.MaxInt64))
-			gets = append(gets,
-				client.OpGet(lane+b.end.From, all, client.CountOnly()),
-				client.OpGet(lane+from, all, client.MinCreateRevision(b.end.Revision+1), client.KeysOnly(), client.Limit(newKeysMax)))
-		}
-	}
-	res, err := t.Commit(ctx, gets...)
-	if err != nil {
-		return nil, err
-	}
-	s, err := parseGroupState(res)
-	if err != nil {
-		return nil, err
-	}
-	if len(s.cursors) != t.Partitions {
-		return nil, ErrNoGroup
-	}
-	lanes := res.Results[fixed:]
-	for p := range len(lanes) / 2 {
-		counted, found := lanes[2*p].Get, lanes[2*p+1].Get
-		s.keys += counted.Count
-		s.partial = s.partial || found.More
-		for _, kv := range found.KVs {
-			if e, ok := t.Log.Entry(p, kv); ok {
-				s.added = append(s.added, e)
-			}
-		}
-	}
-	slices.SortFunc(s.added, func(a, b sequence.Entry) int { return cmp.Compare(a.Revision, b.Revision) })
-	return s, nil
+func (s *Segment) grow(by Segment) {
+	s.Messages += by.Messages
+	s.Bytes += by.Bytes
 }
 
-// parseGroupState parses the results of read that precede the records.
-func parseGroupState(res *client.TxnResult) (*GroupState, error) {
-	floor, name := firstKV(res.Results[0]), firstKV(res.Results[2])
-	s := &GroupState{
-		Placed:   name.ModRevision,
-		Redriven: firstKV(res.Results[3]),
-		end:      sequence.Position{Revision: res.Revision, From: string(floor.Value)},
-	}
-	for _, kv := range res.Results[1].Get.KVs {
-		var counted Counted
-		if err := json.Unmarshal(kv.Value, &counted); err != nil {
-			return nil, fmt.Errorf("history: %w", err)
-		}
-		s.trimmed = counted.Until
-	}
-	for _, kv := range res.Results[4].Get.KVs {
-		cur, err := ParseCursor(kv.Value)
-		if err != nil {
-			return nil, err
-		}
-		s.cursors = append(s.cursors, cur)
-	}
-	return s, nil
+func (s *Segment) shrink(by Segment) {
+	s.Messages -= by.Messages
+	s.Bytes -= by.Bytes
 }
 
-// firstKV returns the first key of a read, or the zero KV.
-func firstKV(res client.OpResult) client.KV {
-	if len(res.Get.KVs) == 0 {
-		return client.KV{}
+// restart reads all consumers, finds the oldest record that one has not handled, and measures the topic from there on.
+func (b *Backlog) restart(ctx context.Context, t *Topic, group GroupKeys, s *news, sizing sizing) error {
+	consumers := roster{revision: s.end.Revision}
+	if err := consumers.read(ctx, t, append(b.consumers.names(), s.placed...)); err != nil {
+		return err
 	}
-	return res.Get.KVs[0]
-}
-
-// restart finds the oldest unhandled record, and measures the topic from there on.
-func (b *Backlog) restart(ctx context.Context, t *Topic, keys GroupKeys, s *GroupState, exact bool) error {
-	all := slices.Repeat([]int64{1}, t.Partitions) // any partition may have unhandled messages
-	first, err := t.firstUnhandled(ctx, &Progress{Revision: s.end.Revision, Cursors: s.cursors}, all)
+	first, err := consumers.firstUnhandled(ctx, t)
 	if err != nil {
 		return err
 	}
+	empty := Backlog{topic: t, sizing: sizing, consumers: consumers, end: s.end, others: b.others}
 	if first.Revision == 0 {
-		*b = Backlog{topic: t, placed: s.Placed, end: s.end, others: b.others}
+		*b = empty
 		return nil
 	}
 	state, err := t.State(ctx)
@@ -240,15 +178,13 @@ func (b *Backlog) restart(ctx context.Context, t *Topic, keys GroupKeys, s *Grou
 		return err
 	}
 	earlier := state.History.before(func(s Segment) bool { return s.Until < first.Revision })
-	start := sequence.Position{Revision: first.Revision - 1, From: earlier.Floor}
-	*b = Backlog{topic: t, placed: s.Placed, end: start, others: b.others}
-	if !exact {
-		b.addCounted(&state.History)
-	}
-	if b.Exact() {
+	*b = empty
+	b.end = sequence.Position{Revision: first.Revision - 1, From: earlier.Floor}
+	b.addHistory(&state.History)
+	if b.Empty() {
 		return b.scan(ctx)
 	}
-	rest, err := b.read(ctx, t, keys, b.end.From) // a scan would also page through the last segment
+	rest, err := b.read(ctx, t, group, b.end.From) // a scan would also page through the last segment
 	if err != nil {
 		return err
 	}
@@ -259,9 +195,13 @@ func (b *Backlog) restart(ctx context.Context, t *Topic, keys GroupKeys, s *Grou
 	return nil
 }
 
-// addCounted moves the end of an empty backlog past the segments that have counts.
-func (b *Backlog) addCounted(h *History) {
-	b.counted.overhead = h.Overhead
+// addHistory moves the end of an empty backlog past the segments that have counts. The first of them may also count
+// records from before the backlog's start.
+func (b *Backlog) addHistory(h *History) {
+	if b.sizing.limitsBytes && h.Overhead != b.sizing.overhead {
+		return // the next pass counts them again
+	}
+	b.countedFrom = b.end
 	for _, s := range h.Segments {
 		if s.Until <= b.end.Revision {
 			continue
@@ -269,8 +209,8 @@ func (b *Backlog) addCounted(h *History) {
 		if s.Messages == 0 {
 			return
 		}
-		b.counted.messages += s.Messages
-		b.counted.bytes += s.Bytes
+		b.counted = append(b.counted, s)
+		b.size.grow(s)
 		b.end = s.End()
 	}
 }
@@ -286,33 +226,67 @@ func (b *Backlog) scan(ctx context.Context) error {
 	return nil
 }
 
-// add appends the records up to a position.
+// add appends the records up to a position. After counted segments, it keeps only their size.
 func (b *Backlog) add(records []sequence.Entry, end sequence.Position) {
-	for _, e := range records {
-		note := NoteOf(e)
-		if !b.Exact() { // an upper bound drops no record, so it needs only their sizes
-			b.counted.messages += note.Messages
-			b.counted.bytes += note.Bytes + b.counted.overhead
-			continue
-		}
-		e.Note = strings.Clone(e.Note) // the rest of the key is not kept
-		b.total.Messages += note.Messages
-		b.total.Bytes += note.Bytes
-		b.records = append(b.records, e)
-	}
 	b.end = end
+	if len(b.counted) == 0 {
+		b.keep(records)
+		return
+	}
+	if b.counted[len(b.counted)-1].Messages >= countedMessagesMax {
+		b.counted = append(b.counted, Segment{})
+	}
+	last := &b.counted[len(b.counted)-1]
+	last.Until = end.Revision
+	last.Floor = end.From
+	for _, e := range records {
+		size := b.sizeOf(e)
+		last.grow(size)
+		b.size.grow(size)
+	}
 }
 
-// dropHandled drops the leading records that are handled or trimmed.
-func (b *Backlog) dropHandled(s *GroupState) {
+// keep appends to b.records.
+func (b *Backlog) keep(records []sequence.Entry) {
+	for _, e := range records {
+		e.Note = strings.Clone(e.Note) // the rest of the key is not kept
+		b.size.grow(b.sizeOf(e))
+		b.records = append(b.records, e)
+	}
+}
+
+// expand replaces the oldest counted segment by its records.
+func (b *Backlog) expand(ctx context.Context) error {
+	var records []sequence.Entry
+	for e, err := range b.topic.Records(ctx, AllPartitions, b.countedFrom, b.counted[0].Until) {
+		if err != nil {
+			return err
+		}
+		records = append(records, e)
+	}
+	b.dropCounted()
+	b.keep(records)
+	return nil
+}
+
+// dropCounted drops the oldest counted segment.
+func (b *Backlog) dropCounted() {
+	b.size.shrink(b.counted[0])
+	b.countedFrom = b.counted[0].End()
+	b.counted = slices.Delete(b.counted, 0, 1)
+}
+
+// dropUnneeded drops the leading records that are trimmed or that no consumer needs, and the trimmed segments.
+func (b *Backlog) dropUnneeded() {
 	for len(b.records) > 0 {
 		e := b.records[0]
-		if e.Revision > s.trimmed && s.cursors[e.Lane].Unhandled(e) > 0 {
+		if e.Revision > b.trimmed && len(b.consumers.needing(e, 1)) > 0 {
 			return
 		}
-		note := NoteOf(e)
-		b.total.Messages -= note.Messages
-		b.total.Bytes -= note.Bytes
+		b.size.shrink(b.sizeOf(e))
 		b.records = b.records[1:]
+	}
+	for len(b.counted) > 0 && b.counted[0].Until <= b.trimmed {
+		b.dropCounted()
 	}
 }

@@ -33,6 +33,7 @@ type Keys struct {
 	Counted       string
 	AgeGuard      string
 	Timed         string
+	Redriven      string // orders the redrives to a topic with a size limit
 	DurableLosses string // + name
 	Dedup         string // + hash
 	Windows       string // + lease
@@ -47,7 +48,7 @@ func KeysOf(name string) Keys {
 	return Keys{
 		Settings: layout.TopicSettings.Key(name), Prefix: p, Log: p + layout.TopicLog, Floor: p + layout.TopicFloor,
 		History: p + "segments", Counted: p + "counted", AgeGuard: p + "fresh", Timed: p + "timed", DurableLosses: p + "lost/",
-		Dedup: p + layout.TopicDedup, Windows: p + layout.TopicWindows,
+		Dedup: p + layout.TopicDedup, Windows: p + layout.TopicWindows, Redriven: p + "redriven",
 		Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + layout.TopicGroups,
 	}
 }
@@ -65,7 +66,7 @@ type GroupKeys struct {
 	Cursors     string
 	DeadLetters string
 	Loss        string
-	Redriven    string // orders the redrives to a topic with a size limit
+	Redriven    string // like Keys.Redriven, for this group alone
 	// Members, Moved and Owners are the only keys from Members up to MembershipEnd, so one watch sees just them.
 	Members, Moved, Owners, MembershipEnd string
 }

@@ -3,16 +3,31 @@ package store
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
 // Consumer names a group or a durable subscription.
 type Consumer struct {
 	Name    string
 	Durable bool
+}
+
+func (c Consumer) String() string {
+	if c.Durable {
+		return fmt.Sprintf("durable subscription %q", c.Name)
+	}
+	return fmt.Sprintf("group %q", c.Name)
+}
+
+// Gets reports whether a record may be for the consumer, by its key: it is not a copy that was redriven for another.
+func (c Consumer) Gets(e sequence.Entry) bool {
+	only := NoteOf(e).Only
+	return only == "" || !c.Durable && only == groupHash(c.Name)
 }
 
 // Loss is the record of the messages that were trimmed before a consumer had handled them.
@@ -39,26 +54,24 @@ func (p *Progress) Cursor(partition int) *Cursor { return &p.Cursors[partition%l
 
 // Progress reads a consumer's state. It returns ErrNoGroup if the consumer does not exist.
 func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
-	p, group := &Progress{Consumer: c}, t.Keys.Group(c.Name)
-	cursors, want := client.OpGet(group.Cursors, client.Prefix()), t.Partitions
-	if p.lossKey = group.Loss; c.Durable {
-		cursors, want, p.lossKey = client.OpGet(t.Keys.Durables+c.Name), 1, t.Keys.DurableLosses+c.Name
+	p := &Progress{Consumer: c, lossKey: t.Keys.Group(c.Name).Loss}
+	if c.Durable {
+		p.lossKey = t.Keys.DurableLosses + c.Name
 	}
-	res, err := t.Commit(ctx, cursors, client.OpGet(p.lossKey))
+	res, err := t.Commit(ctx, append(t.getCursors([]Consumer{c}), client.OpGet(p.lossKey))...)
 	if err != nil {
 		return nil, err
 	}
 	kvs := res.Results[0].Get.KVs
-	if len(kvs) != want {
+	p.Cursors, err = t.parseCursors(c, kvs)
+	if err != nil {
+		return nil, err
+	}
+	if p.Cursors == nil {
 		return nil, ErrNoGroup
 	}
-	p.Revision, p.Cursors = res.Revision, make([]Cursor, want)
+	p.Revision = res.Revision
 	p.Created = kvs[0].CreateRevision
-	for i, kv := range kvs {
-		if p.Cursors[i], err = ParseCursor(kv.Value); err != nil {
-			return nil, err
-		}
-	}
 	var mod client.Revision
 	for _, kv := range res.Results[1].Get.KVs {
 		// A loss may be left from a deleted durable name, and is then older than the cursor.
@@ -68,6 +81,33 @@ func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
 	}
 	p.same = []client.Compare{client.CreateRevision(kvs[0].Key).Equal(kvs[0].CreateRevision), client.ModRevision(p.lossKey).Equal(mod)}
 	return p, nil
+}
+
+// getCursors returns one read for each consumer.
+func (t *Topic) getCursors(consumers []Consumer) (gets []client.Op) {
+	for _, c := range consumers {
+		if c.Durable {
+			gets = append(gets, client.OpGet(t.Keys.Durables+c.Name))
+		} else {
+			gets = append(gets, client.OpGet(t.Keys.Group(c.Name).Cursors, client.Prefix()))
+		}
+	}
+	return gets
+}
+
+// parseCursors parses a result of getCursors. It returns nil if the consumer does not exist.
+func (t *Topic) parseCursors(c Consumer, kvs []client.KV) (cursors []Cursor, _ error) {
+	if !c.Durable && len(kvs) != t.Partitions {
+		return nil, nil
+	}
+	for _, kv := range kvs {
+		cur, err := ParseCursor(kv.Value)
+		if err != nil {
+			return nil, err
+		}
+		cursors = append(cursors, cur)
+	}
+	return cursors, nil
 }
 
 // SaveLoss replaces p.Loss in the store. It returns client.ErrConflict if that has changed or the consumer was deleted.

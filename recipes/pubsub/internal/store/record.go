@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"maps"
 	"slices"
 	"strconv"
@@ -167,16 +168,42 @@ func DecodeBatch(entries []sequence.Entry) []*Message {
 type Note struct {
 	Messages, Bytes int64
 	Last            uint64 // index of the last message in its commit
+	// Only is the hash of the group whose redriven copy the record is. It is empty otherwise, and a stored copy may lack it.
+	Only string
 }
 
-func (n Note) String() string { return fmt.Sprintf("%x-%x-%x", n.Messages, n.Bytes, n.Last) }
+// NewNote returns the note of a record that has some messages and is so many bytes long.
+func NewNote(messages []*Message, bytes int) Note {
+	last := messages[len(messages)-1]
+	n := Note{Messages: int64(len(messages)), Bytes: int64(bytes), Last: last.Offset.Index}
+	if group, redriven := last.Header[HeaderGroup]; redriven && len(messages) == 1 {
+		n.Only = groupHash(group)
+	}
+	return n
+}
+
+// groupHash returns Note.Only for a group. A collision only makes a group seem to get another's copies.
+func groupHash(name string) string {
+	h := fnv.New32a()
+	h.Write([]byte(name))
+	return strconv.FormatUint(uint64(h.Sum32()), 16)
+}
+
+func (n Note) String() string {
+	text := fmt.Sprintf("%x-%x-%x", n.Messages, n.Bytes, n.Last)
+	if n.Only != "" {
+		text += "-" + n.Only
+	}
+	return text
+}
 
 // NoteOf returns the note of a record. A record without one counts as one message.
 func NoteOf(e sequence.Entry) (n Note) {
-	parts := append(strings.Split(e.Note, "-"), "", "")
+	parts := append(strings.Split(e.Note, "-"), "", "", "")
 	n.Messages, _ = strconv.ParseInt(parts[0], 16, 64)
 	n.Bytes, _ = strconv.ParseInt(parts[1], 16, 64)
 	n.Last, _ = strconv.ParseUint(parts[2], 16, 64)
+	n.Only = parts[3]
 	n.Messages = max(n.Messages, 1)
 	return n
 }
