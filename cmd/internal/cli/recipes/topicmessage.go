@@ -200,7 +200,7 @@ func newTopicSub(a *app) *cobra.Command {
 		Short: "print messages as they come",
 		Long: `Print the messages of a topic, from now on or from another position, until the command is interrupted. In the simple
 form a message is its bytes and a newline; the table has the offset, the time and the key as well, and JSON, one object
-to a line, everything.
+to a line, everything. If messages may be missing before one, a note says so, and its JSON has "gap": true.
 
 With --match TOPIC is a pattern, as of topic list, and the messages of all topics that match come in the order of their
 commits.
@@ -288,6 +288,9 @@ func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, st
 		if err != nil {
 			return err
 		}
+		if m.Gap {
+			a.Notef("messages before offset %s may be missing, because they were trimmed or the cluster was restored", m.Offset)
+		}
 		if err := a.Print(messageAnswer(m, a.Output)); err != nil {
 			return err
 		}
@@ -319,12 +322,13 @@ type messageJSON struct {
 	Key       cmdutil.Text            `json:"key,omitempty"`
 	Header    map[string]cmdutil.Text `json:"header,omitempty"`
 	Value     cmdutil.Text            `json:"value"`
+	Gap       bool                    `json:"gap,omitempty"`
 }
 
 func messageAnswer(m *pubsub.Msg[[]byte], output string) cmdutil.Answer {
 	out := messageJSON{
 		Topic: m.Topic, Offset: m.Offset, Partition: m.Partition, Time: m.Time.UTC().Format("2006-01-02T15:04:05.000Z"),
-		Key: cmdutil.Text(m.Key), Value: cmdutil.Text(m.Value),
+		Key: cmdutil.Text(m.Key), Value: cmdutil.Text(m.Value), Gap: m.Gap,
 	}
 	for name, value := range m.Header {
 		if out.Header == nil {
