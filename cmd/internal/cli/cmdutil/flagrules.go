@@ -21,7 +21,7 @@ var (
 	// needsValue are the flags that narrow a deletion or add a guarantee. Their default, such as an unset shell variable
 	// gives, would silently do neither.
 	needsValue = []string{
-		"locks break --token", "queue purge --group", "queue purge --state",
+		"locks break --token", "queue purge --group", "queue purge --state", "topic delete --durable",
 		"--unique", "--dedup-id", "topic sub --durable", "topic sub --group", "render --check",
 	}
 	// contradictions are pairs of flags of which only one can take effect.

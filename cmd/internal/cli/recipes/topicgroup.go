@@ -156,28 +156,50 @@ func (a *app) withGroup(ctx context.Context, topic, group string, f func(*pubsub
 }
 
 func newTopicDelete(a *app) *cobra.Command {
-	return a.AddGlobals(&cobra.Command{
+	var durable string
+	c := &cobra.Command{
 		Use:   "delete TOPIC [GROUP]",
-		Short: "delete a topic, or one of its groups",
+		Short: "delete a topic, or one of its groups or durable subscriptions",
 		Long: `Delete a topic with all its messages and groups. With GROUP, delete only that group with its cursors and dead letters;
-consumers that are still running create it again.`,
-		Example: "  latchkey topic delete orders billing\n  latchkey topic delete orders",
+consumers that are still running create it again. With --durable, delete only the position of that subscription.`,
+		Example: "  latchkey topic delete orders billing\n  latchkey topic delete orders --durable=audit\n  latchkey topic delete orders",
 		Args:    cmdutil.Between(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
+			if len(args) == 2 && durable != "" {
+				return cmdutil.UsageErrorf("GROUP contradicts --durable")
+			}
 			if len(args) == 2 {
 				return a.withGroup(ctx, args[0], args[1], func(g *pubsub.Group[[]byte]) error {
 					return a.printCount("deleted", 1, g.Delete(ctx))
 				})
 			}
 			return a.WithClient(func(cl *client.Client) error {
-				if _, err := openTopic(ctx, cl, args[0]); err != nil {
+				t, err := openTopic(ctx, cl, args[0])
+				if err != nil {
 					return err
+				}
+				if durable != "" {
+					return a.printCount("deleted", 1, deleteDurable(ctx, t, durable))
 				}
 				return a.printCount("deleted", 1, pubsub.Delete(ctx, cl, args[0]))
 			})
 		},
-	})
+	}
+	c.Flags().StringVar(&durable, "durable", "", "delete only the durable subscription with this name")
+	return a.AddGlobals(c)
+}
+
+// deleteDurable deletes a durable subscription, which must exist.
+func deleteDurable(ctx context.Context, t *pubsub.Topic[[]byte], name string) error {
+	names, err := t.Durables(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(names, name) {
+		return fmt.Errorf("durable subscription %q of topic %q not found", name, t.Name())
+	}
+	return t.DeleteDurable(ctx, name)
 }
 
 type deadLetter = pubsub.DeadLetter[[]byte]
@@ -216,11 +238,9 @@ func newTopicRedrive(a *app) *cobra.Command {
 		Long: `Publish dead letters again, for their group only, and delete them: those named, or all.
 
 The copies count against the topic's limits, with about 500 bytes of overhead each. If a copy would push out a message
-that the group has not handled, the command waits for the group, up to --timeout for each letter. Then it fails, says
-how many it has redriven, and keeps the others. Run it again when the group has caught up, with a longer --timeout if
-the group is slow.
-
-The copies can push out what other groups have not handled, so let those catch up first.`,
+that any group or durable subscription still needs, the command waits, up to --timeout for each letter. Then it fails,
+says how many it has redriven and who is behind, and keeps the others. Run it again when that consumer has caught up,
+with a longer --timeout if it is slow. Or raise the limit, or delete an unused consumer with latchkey topic delete.`,
 		Example: "  latchkey topic redrive orders billing",
 		Args:    cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
