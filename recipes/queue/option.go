@@ -11,10 +11,9 @@ import (
 )
 
 const (
-	defaultMaxAttempts = 20
-	defaultMaxCrashes  = 5
-	backoffMin         = time.Second
-	backoffMax         = 10 * time.Minute
+	defaultMaxCrashes = 5
+	backoffMin        = time.Second
+	backoffMax        = 10 * time.Minute
 )
 
 // Option is an option of Open.
@@ -25,7 +24,7 @@ type options struct {
 	lanes       int
 	codec       any
 	session     *client.Session
-	maxAttempts int
+	maxAttempts *int // nil if it is not set
 	maxCrashes  int
 	backoff     func(attempt int) time.Duration
 	maxLength   int
@@ -54,9 +53,12 @@ func WithCodec[T any](c client.Codec[T]) Option { return func(o *options) { o.co
 // WithSession makes workers and producers use s instead of the client's default session. Run returns when s is lost.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithMaxAttempts sets the number of failed attempts after which a job becomes a dead letter. Default 20. [Attempts]
-// overrides it for a job.
-func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = n } }
+// WithMaxAttempts sets the number of failed attempts after which a job becomes a dead letter. The later jobs of its
+// [Group] then run without it. [Attempts] overrides the limit for a job.
+//
+// Default: no limit for a job in a Group, and 20 for other jobs. With a [WithGroupLimit] above 1, groups have no order to
+// keep, so the default is 20 for all jobs.
+func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = &n } }
 
 // WithMaxCrashes sets the number of worker crashes after which a job becomes a dead letter. Default 5. The first crash
 // only makes a job a suspect, so 1 acts as 2.
@@ -72,7 +74,7 @@ func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n }
 
 // WithBackoff sets how long a job waits after its n-th failed attempt, from 1.
 // Default, also for nil: [Backoff]. If f panics, that is logged, and the job waits for up to 10 s,
-// longer after each failure.
+// longer after each failure. For a job without a limit of attempts, n stops at 20, so a doubling cannot overflow.
 func WithBackoff(f func(attempt int) time.Duration) Option {
 	if f == nil {
 		f = Backoff
@@ -111,10 +113,7 @@ func MustExist() Option { return func(o *options) { o.mustExist = true } }
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 func newOptions(opts []Option) (options, error) {
-	o := options{
-		maxAttempts: defaultMaxAttempts, maxCrashes: defaultMaxCrashes, backoff: Backoff,
-		log: slog.New(slog.DiscardHandler),
-	}
+	o := options{maxCrashes: defaultMaxCrashes, backoff: Backoff, log: slog.New(slog.DiscardHandler)}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -127,9 +126,10 @@ func newOptions(opts []Option) (options, error) {
 		return o, fmt.Errorf("%w: %d priorities; must be 1 to %d", ErrOption, o.lanes, store.LanesMax)
 	case o.deadAge < 0 || o.deadCount < 0:
 		return o, fmt.Errorf("%w: dead letters' age %v and count %d must not be negative", ErrOption, o.deadAge, o.deadCount)
-	case o.maxAttempts < 1 || o.maxCrashes < 1 || o.maxLength < 0:
-		return o, fmt.Errorf("%w: max attempts %d and max crashes %d must be at least 1, and max length %d at least 0",
-			ErrOption, o.maxAttempts, o.maxCrashes, o.maxLength)
+	case o.maxAttempts != nil && *o.maxAttempts < 1:
+		return o, fmt.Errorf("%w: max attempts %d must be at least 1", ErrOption, *o.maxAttempts)
+	case o.maxCrashes < 1 || o.maxLength < 0:
+		return o, fmt.Errorf("%w: max crashes %d must be at least 1, and max length %d at least 0", ErrOption, o.maxCrashes, o.maxLength)
 	}
 	return o, nil
 }

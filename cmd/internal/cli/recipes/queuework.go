@@ -23,7 +23,10 @@ attempt it is and its group in LATCHKEY_JOB_ID, LATCHKEY_JOB_ATTEMPT and LATCHKE
 
 ` + workerLong + `
 
-The command is stopped if the job is cancelled or times out, or the worker's lease is about to expire because no member
+Without --attempts, a job in a group is retried until it succeeds, and the group's later jobs wait. After a minute the
+worker reports the group as blocked; "queue bury" makes the job a dead letter. Other jobs get 20 attempts.
+
+The command is stopped if the job is cancelled, is buried or times out, or the worker's lease is about to expire because no member
 can be reached.
 
 ` + stoppingLong + `
@@ -63,7 +66,7 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&flags.url, "url", "", urlUsage)
 	f.IntVar(&flags.concurrency, "concurrency", 1, "how many commands or requests run at once")
-	f.IntVar(&flags.attempts, "attempts", 20, "how often a job may fail, unless the job has its own limit")
+	f.IntVar(&flags.attempts, "attempts", 0, "how often a job may fail, unless it has its own limit (no limit in a group, otherwise 20)")
 	f.IntVar(&flags.max, "max", 0, "exit after this many jobs; 0 for no limit")
 	f.IntVar(&flags.prefetch, "prefetch", 0, "how many jobs it claims at most, running ones included (adaptive)")
 	f.Float64Var(&flags.rate, "rate", 0, "how many jobs this worker starts per second at most (no limit)")
@@ -79,8 +82,12 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 }
 
 func (f workFlags) queueOptions() []queue.Option {
-	return append(beside(f.kubernetes), queue.WithCodec[[]byte](bytesCodec{}), queue.WithMaxAttempts(f.attempts),
+	opts := append(beside(f.kubernetes), queue.WithCodec[[]byte](bytesCodec{}),
 		queue.WithDeadMaxAge(f.deadAge), queue.WithDeadMaxCount(f.deadCount))
+	if f.attempts != 0 {
+		opts = append(opts, queue.WithMaxAttempts(f.attempts))
+	}
+	return opts
 }
 
 func (f workFlags) runOptions() []queue.RunOption {

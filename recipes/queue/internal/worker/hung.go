@@ -13,8 +13,8 @@ import (
 //
 // Such a job is left to the other workers if it has hung in none of them, because this process may be at fault. If there
 // are no others, or the job has hung in one of them too, the member keeps the claim and makes the next attempts in the
-// slot that the handler already occupies. So a job that always hangs costs one slot in each of two workers, and still
-// becomes a dead letter in the end.
+// slot that the handler already occupies. So a job that always hangs costs one slot in each of two workers, and its
+// attempts are still counted.
 type hungRetries struct {
 	loop *mailbox
 	read readFunc

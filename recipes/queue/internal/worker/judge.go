@@ -1,32 +1,55 @@
 package worker
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 )
 
+// defaultMaxAttempts is the limit of a job that has no order to keep, unless the user has set one.
+const defaultMaxAttempts = 20
+
 // judge decides what becomes of a job after an attempt. It runs on the job's goroutine, and takes two steps: verdict
 // applies the retry policy, which queues share with topics, and endAfter turns the verdict into what the scheduler stores.
 type judge struct {
-	policy attempt.Policy // of the queue; a job may have its own limit of attempts
+	maxAttempts *int // see Config.MaxAttempts
+	ordered     bool // the jobs of a group run one at a time, in order
+	backoff     func(failures int) time.Duration
+	log         *slog.Logger
 	// admitLetter returns an error if the store has no room for the job's dead letter.
 	admitLetter func(j *job, dead attempt.Verdict) error
 	// countRepeat counts an attempt that is repeated without counting a failure.
 	countRepeat func(j *job, cause error)
 }
 
+// policyFor returns a job's retry policy. The limit of attempts is the job's own, or else the worker's. If neither is set,
+// a job of an ordered group has no limit, because the group's later jobs would pass its dead letter.
+func (g *judge) policyFor(j *job) attempt.Policy {
+	policy := attempt.Policy{Backoff: g.backoff, Log: g.log}
+	switch {
+	case j.item.Attempts > 0:
+		policy.MaxAttempts = j.item.Attempts
+	case g.maxAttempts != nil:
+		policy.MaxAttempts = *g.maxAttempts
+	case j.item.Group == "" || !g.ordered:
+		policy.MaxAttempts = defaultMaxAttempts
+	default:
+		// A backoff such as min(time.Second<<n, time.Minute) would overflow, and then retry without a pause forever.
+		policy.Backoff = func(failures int) time.Duration { return g.backoff(min(failures, defaultMaxAttempts)) }
+	}
+	return policy
+}
+
 // verdict applies the retry policy to the result of an attempt.
 func (g *judge) verdict(j *job, result attempt.Result) attempt.Verdict {
 	result.Failures = j.item.Failures
 	result.Repeats = j.item.Repeats
-	policy := g.policy
-	policy.MaxAttempts = cmp.Or(j.item.Attempts, policy.MaxAttempts)
+	policy := g.policyFor(j)
 	if j.interrupted(result.Err) {
 		policy.MaxAttempts = 0 // no limit: an interrupted attempt is never the last one
 	}
