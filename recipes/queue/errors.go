@@ -20,7 +20,7 @@ var (
 	// error also matches client.ErrUncertain.
 	// It and pubsub.ErrLost match each other.
 	ErrClaimLost = worker.ErrClaimLost
-	// ErrCancelled is the cause of a job's context after Cancel.
+	// ErrCancelled is the cause of a job's context after Cancel or Bury.
 	ErrCancelled = worker.ErrCancelled
 	// ErrTimeout is the cause of a job's context when its handler has taken longer than [WithTimeout] or [Timeout]
 	// allows.

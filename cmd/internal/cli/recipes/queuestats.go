@@ -7,7 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/cmdline"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -16,16 +18,19 @@ func newQueueStatsCommand(a *app) *cobra.Command {
 		Use:   "stats QUEUE",
 		Short: "count jobs and workers",
 		Long: `Count jobs and workers. If for five minutes jobs have been due, running, snoozed or waiting for a retry, and none has
-succeeded, "stalled" says for how many seconds.`,
+succeeded, "stalled" says for how many seconds.
+
+A group is blocked if its job has been failing for a minute. "blocked" counts such groups. The 20 that have been blocked
+longest follow, each with its error and the command that buries its job.`,
 		Example: `  latchkey queue stats mail --output=json`,
 		Args:    oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
+			return a.withClientAndQueue(c.Context(), args[0], func(cl *client.Client, q *queue.Queue[[]byte]) error {
 				st, err := q.Stats(c.Context())
 				if err != nil {
 					return err
 				}
-				return a.Print(statsAnswer(st))
+				return a.Print(statsAnswer(st, blockedGroupsOf(st, cl.Prefix(), q.Name())))
 			})
 		},
 	}
@@ -43,6 +48,36 @@ type workerJSON struct {
 	Abandoned   int       `json:"abandoned,omitempty"`
 }
 
+// blockedGroupJSON is a blocked group in JSON.
+type blockedGroupJSON struct {
+	Group    string    `json:"group"`
+	Job      queue.ID  `json:"job"`
+	Attempts int       `json:"attempts"`
+	Error    string    `json:"error"`
+	Since    time.Time `json:"since"`
+	Bury     string    `json:"bury"` // the command
+}
+
+func blockedGroupsOf(st queue.Stats, namespace, name string) (groups []blockedGroupJSON) {
+	for _, g := range st.BlockedGroups {
+		groups = append(groups, blockedGroupJSON{
+			Group: g.Group, Job: g.Job, Attempts: g.Attempts, Error: g.Error, Since: g.Since.UTC(),
+			Bury: cmdline.Latchkey(namespace, "queue bury", name, string(g.Job)),
+		})
+	}
+	return groups
+}
+
+// blockedText describes each blocked group in two lines.
+func blockedText(groups []blockedGroupJSON) string {
+	var text strings.Builder
+	for _, g := range groups {
+		fmt.Fprintf(&text, "group %q is blocked since %s, after %d attempts: %q\n  %s\n",
+			g.Group, g.Since.Format(time.RFC3339), g.Attempts, g.Error, cmdutil.Printable(g.Bury))
+	}
+	return text.String()
+}
+
 // stalledSeconds returns for how long a queue or group has been stalled, or 0.
 func stalledSeconds(since time.Time) int64 {
 	if since.IsZero() {
@@ -51,7 +86,7 @@ func stalledSeconds(since time.Time) int64 {
 	return int64(time.Since(since).Seconds())
 }
 
-func statsAnswer(st queue.Stats) cmdutil.Answer {
+func statsAnswer(st queue.Stats, blocked []blockedGroupJSON) cmdutil.Answer {
 	workers := make([]workerJSON, 0, len(st.Workers))
 	for _, w := range st.Workers {
 		workers = append(workers, workerJSON{
@@ -85,6 +120,11 @@ func statsAnswer(st queue.Stats) cmdutil.Answer {
 	addTrouble("expired", st.Expired)
 	addTrouble("abandoned", int64(st.Abandoned))
 	addTrouble("stalled", stalledSeconds(st.StalledSince))
+	addTrouble("blocked", int64(st.BlockedGroupCount))
+	if len(blocked) > 0 {
+		out["blocked_groups"] = blocked
+		lines += blockedText(blocked)
+	}
 	t.Add(row...)
 	return cmdutil.Answer{Simple: func(w *cmdutil.Printer) { fmt.Fprint(w, lines) }, Table: t, JSON: out}
 }

@@ -47,6 +47,7 @@ func RunFull(t *testing.T, endpoints []string) {
 	require.True(t, h.remove(q), "the old job has stayed")
 	require.False(t, h.remove(q))
 	require.Equal(t, len(jobs), h.stats(q).Ready)
+	h.buryOnFullStore(q, jobs[0])
 	require.NoError(t, q.Cancel(h.Ctx, jobs[0]))
 	require.NoError(t, q.Cancel(h.Ctx, dead[0]))
 	n, err := q.Purge(h.Ctx, queue.Filter{State: queue.Dead})
@@ -56,6 +57,19 @@ func RunFull(t *testing.T, endpoints []string) {
 	require.NoError(t, err)
 	require.Equal(t, len(jobs)-1, n)
 	require.NoError(t, queue.Delete(h.Ctx, h.Client, q.Name()))
+}
+
+// buryOnFullStore checks that a job is buried, or else stays if the store has no reserve.
+func (h *harness) buryOnFullStore(q *queue.Queue[string], id queue.ID) {
+	want := queue.Dead
+	if err := q.Bury(h.Ctx, id); err != nil {
+		require.ErrorIs(h.T, err, client.ErrNoSpace)
+		require.ErrorContains(h.T, err, "cancel the job")
+		want = queue.Ready
+	}
+	job, err := q.Get(h.Ctx, id)
+	require.NoError(h.T, err)
+	require.Equal(h.T, want, job.State)
 }
 
 // enqueueUntilRefused builds a backlog, and checks that every way to add to it is refused.

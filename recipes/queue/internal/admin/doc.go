@@ -1,4 +1,4 @@
-// Package admin reads and changes a queue's jobs from outside the fleet: it lists, counts, cancels, reschedules and purges.
+// Package admin reads and changes a queue's jobs from outside the fleet: it lists, counts, cancels, buries, reschedules and purges.
 //
 // A job's state is in two places: its item, and the entry of a journal if a worker has claimed it or given it back. The
 // entry also says which jobs of a chunk have ended.

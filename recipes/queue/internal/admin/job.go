@@ -64,7 +64,9 @@ func jobOf(kv client.KV, claims map[string]*claim, now int64) Job {
 	case c == nil || c.Create != it.Create:
 		j.State = stateAt(j.Due, now)
 	default:
-		it.Failures, it.Crashes, it.LastError = it.Failures+c.Failures, it.Crashes+c.Crashes, cmp.Or(c.LastError, it.LastError)
+		it.Failures += c.Failures
+		it.Crashes += c.Crashes
+		it.LastError = cmp.Or(c.LastError, c.Failing.Error, it.LastError)
 		it.History = cmp.Or(c.History, it.History)
 		if j.claim, j.State, j.Due = c, c.state(now), c.due(); j.State == Running {
 			j.Worker = schema.Record(c.journal)

@@ -26,6 +26,8 @@ type Stats struct {
 	Recent                        store.Report
 	Crashes                       int
 	CrashedJob                    string
+	BlockedGroups                 []BlockedGroup
+	BlockedGroupCount             int
 }
 
 // Stats counts the jobs exactly, at one revision if possible.
@@ -38,7 +40,8 @@ func (a *Admin) EstimateStats(ctx context.Context) (_ Stats, estimated bool, _ e
 	return a.readWithBoundedCost(ctx, readStats)
 }
 
-// EstimateCounts is like EstimateStats, but reads no item's value. Oldest, StalledSince, Crashes and CrashedJob stay zero.
+// EstimateCounts is like EstimateStats, but reads no item's value. Oldest, StalledSince, Crashes, CrashedJob and
+// BlockedGroups stay zero.
 func (a *Admin) EstimateCounts(ctx context.Context) (_ Stats, estimated bool, _ error) {
 	return a.readWithBoundedCost(ctx, readCounts)
 }
@@ -103,7 +106,7 @@ func readCounts(ctx context.Context, from source, p precision) (_ Stats, estimat
 }
 
 // readStats returns all fields of Stats. It takes the steps of readCounts, and also reads some items' values to find
-// the most crashed job, the oldest job and a stall.
+// the most crashed job, the oldest job, the jobs of blocked groups and a stall.
 func readStats(ctx context.Context, from source, p precision) (_ Stats, estimated bool, _ error) {
 	v, err := readView(ctx, from)
 	if err != nil {
@@ -134,6 +137,10 @@ func readStats(ctx context.Context, from source, p precision) (_ Stats, estimate
 	stats.Crashes = crashed.crashes
 	stats.CrashedJob = crashed.id
 	stats.Oldest = oldest.waitingSince()
+	stats.BlockedGroups, err = describeBlocked(ctx, v)
+	if err != nil {
+		return Stats{}, ready.estimated, err
+	}
 	stall := stallFinder{view: v, stats: stats, runnable: oldest.jobs, lastFailure: totals.lastFailure}
 	stats.StalledSince, err = stall.find(ctx)
 	if err != nil {
@@ -159,5 +166,7 @@ func newStats(v *view, ready, delayed int, totals counters) Stats {
 		Paused:  v.fleet.paused,
 		Config:  v.fleet.config,
 		Workers: v.fleet.workers,
+
+		BlockedGroupCount: len(blockingClaims(v)),
 	}
 }

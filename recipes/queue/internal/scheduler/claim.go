@@ -78,7 +78,8 @@ func (c *claim) skip() {
 // entry returns the claim's entry in this worker's journal, as if some parts had not ended.
 func (c *claim) entry(unended schema.Parts) schema.Entry {
 	e := c.Entry
-	e.Note, e.Done = schema.Note{}, e.Done&^unended
+	e.Note = schema.Note{Failing: e.Failing}
+	e.Done &^= unended
 	return e
 }
 

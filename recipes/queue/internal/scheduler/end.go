@@ -29,6 +29,7 @@ type End struct {
 	Hung      bool           // an abandoned call of this Retry is still running
 	TimedOut  int64          // after how many ms the last attempt has timed out; 0 if it has not
 	Error     string         // of the last failure
+	Summary   string         // of this attempt's failure, for Failing.Error; empty keeps the previous one
 	History   schema.History // with the failed attempts of this run
 	Result    []byte         // to keep for Item.Result seconds; nil for none
 	Awaited   bool           // a caller waits until the end is stored
@@ -71,6 +72,7 @@ func (j Job) Settle(e End) (finished bool) {
 		c.NotBefore, c.LastError = e.At, cmp.Or(e.StoredError(), c.LastError)
 		c.Started = c.Started || c.retried || c.item.Expires > 0
 		if n := e.failures(); n > 0 {
+			c.noteFailure(e.Summary)
 			c.Failures, c.Tried, c.History = c.Failures+n, withTried(j.Item().Tried, s.env.fleet.self), e.History
 		}
 		c.Repeats = max(c.Repeats, e.Repeats)
@@ -206,12 +208,7 @@ func (s *Shard) endOps(j Job, e End) (ops []schema.Op) {
 		}
 		return append(ops, schema.Put(schema.DueKey(s.number, due, j.record()), it.Encode()))
 	case Dead:
-		it.Tried = ""
-		it.Hung = ""
-		it.Repeats = 0
-		it.Postponed = 0
-		it.Died = now
-		ops = append(ops, schema.Put(schema.DeadKey(it.Job), it.Encode()))
+		ops = append(ops, schema.PutLetter(it, now))
 	}
 	if e.Result != nil {
 		ops = append(ops, schema.Op{Kind: schema.OpPut, Key: schema.ResultKey(it.Job), Value: e.Result, TTL: it.Result})

@@ -66,13 +66,14 @@ func (j Job) RequestStart() { j.claim.shard.env.restarts = append(j.claim.shard.
 
 // StoreFailures adds n failed attempts to the journal while the job keeps its claim, so that they survive its
 // worker. It returns false if the claim's count would also apply to other jobs of its chunk.
-func (j Job) StoreFailures(n int, lastError string, history schema.History) bool {
+func (j Job) StoreFailures(n int, last End, history schema.History) bool {
 	c := j.claim
 	if c.over || c.left() > 1 || c.running.Len() > 1 || c.Done.Has(j.part) {
 		return false
 	}
+	c.noteFailure(last.Summary)
 	c.Failures += n
-	c.LastError = cmp.Or(End{Error: lastError}.StoredError(), c.LastError)
+	c.LastError = cmp.Or(last.StoredError(), c.LastError)
 	c.History = history
 	c.Tried = withTried(j.Item().Tried, c.shard.env.fleet.self)
 	c.shard.journal.dirty = true

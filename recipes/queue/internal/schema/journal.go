@@ -45,7 +45,7 @@ type Entry struct {
 	Note
 }
 
-// Note is the state that only a parked journal stores.
+// Note is the state that a parked journal stores. The journal of a worker has only its Failing.
 type Note struct {
 	NotBefore int64 // ms since 1970: the end of the backoff
 	Started   bool  // the job has run, so it does not expire
@@ -54,6 +54,7 @@ type Note struct {
 	History   History
 	Repeats   int    // see Item.Repeats
 	Hung      string // see Item.Hung
+	Failing   Failing
 }
 
 // noteSuffix marks an entry that has the Note of the previous entry in place of Done. It names no item.
@@ -62,12 +63,16 @@ const noteSuffix = "#"
 func (n Note) encode() string {
 	b := appendNumber(appendNumber(nil, max(0, n.NotBefore)), withFlag(0, n.Started))
 	b = appendString(appendString(b, n.LastError), n.Tried)
-	extended := n.Repeats > 0 || n.Hung != ""
+	failing := n.Failing.Since > 0
+	extended := n.Repeats > 0 || n.Hung != "" || failing
 	if n.History != "" || extended {
 		b = appendString(b, string(n.History)) // may be absent
 	}
 	if extended {
 		b = appendString(appendNumber(b, int64(n.Repeats)), n.Hung) // may be absent
+	}
+	if failing {
+		b = appendString(appendNumber(b, n.Failing.Since), n.Failing.Error) // may be absent
 	}
 	return string(b)
 }
@@ -76,7 +81,7 @@ func decodeNote(s string) Note {
 	r := reader{rest: []byte(s)}
 	return Note{
 		NotBefore: r.number(), Started: r.number() == 1, LastError: r.string(), Tried: r.string(), History: History(r.string()),
-		Repeats: int(r.number()), Hung: r.string(),
+		Repeats: int(r.number()), Hung: r.string(), Failing: Failing{Since: r.number(), Error: r.string()},
 	}
 }
 

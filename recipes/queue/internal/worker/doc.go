@@ -42,7 +42,7 @@
 //	spacepolicy.go, room.go              what is left unstored when the store is nearly full
 //	memory.go, delayed.go                what the client keeps from member to member
 //	upkeep.go, starts.go                 periodic work
-//	recorder.go                          the log, the hooks and the stored counters
+//	recorder.go, blocked.go              the log, the hooks and the stored counters
 //
 // # The path of a job
 //

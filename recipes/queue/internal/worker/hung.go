@@ -85,7 +85,7 @@ func countFailureInSlot(j *job, retry *scheduler.End) {
 	if retry.Unstored {
 		return // the store is full
 	}
-	accepted := j.claim.StoreFailures(j.pendingFailures, retry.Error, j.item.History)
+	accepted := j.claim.StoreFailures(j.pendingFailures, *retry, j.item.History)
 	if accepted {
 		j.pendingFailures = 0
 	}

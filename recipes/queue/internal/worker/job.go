@@ -72,19 +72,6 @@ func (j *job) awaitRateLimits(loop *mailbox, stillWanted func() bool) (admitted 
 	return admitted
 }
 
-// resultErrorMax limits the bytes of a dead job's error in its result.
-const resultErrorMax = 4 << 10
-
-// storedResult is the value of a job's result key. Its format is that of queue.Result.
-type storedResult struct {
-	Value json.RawMessage `json:"value,omitempty"`
-	// Dead is also set for an expired job, so a result without Dead is a success.
-	Dead    bool      `json:"dead,omitempty"`
-	Error   string    `json:"error,omitempty"`
-	Expired bool      `json:"expired,omitempty"`
-	Ended   time.Time `json:"ended"`
-}
-
 // keepsResult reports whether the job's producer has asked for a stored result. Item.Result is the result's TTL.
 func (j *job) keepsResult() bool {
 	return j.item.Result != 0
@@ -96,13 +83,11 @@ func (j *job) encodeResult(value json.RawMessage, failure error) []byte {
 	if !j.keepsResult() {
 		return nil
 	}
-	result := storedResult{Value: value, Ended: time.Now()}
+	result := schema.Outcome{Value: value, Ended: time.Now()}
 	if failure != nil {
-		text := failure.Error()
 		result.Dead = true
-		result.Error = text[:min(len(text), resultErrorMax)]
+		result.Error = failure.Error()
 		result.Expired = j.expired
 	}
-	encoded, _ := json.Marshal(result) // cannot fail: the value is valid JSON
-	return encoded
+	return result.Encode()
 }

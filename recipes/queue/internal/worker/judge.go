@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
 // defaultMaxAttempts is the limit of a job that has no order to keep, unless the user has set one.
@@ -27,6 +29,11 @@ type judge struct {
 	countRepeat func(j *job, cause error)
 }
 
+// holdsUpGroup reports whether later jobs have to wait until the job has ended.
+func (g *judge) holdsUpGroup(j *job) bool {
+	return g.ordered && j.item.Group != ""
+}
+
 // policyFor returns a job's retry policy. The limit of attempts is the job's own, or else the worker's. If neither is set,
 // a job of an ordered group has no limit, because the group's later jobs would pass its dead letter.
 func (g *judge) policyFor(j *job) attempt.Policy {
@@ -36,7 +43,7 @@ func (g *judge) policyFor(j *job) attempt.Policy {
 		policy.MaxAttempts = j.item.Attempts
 	case g.maxAttempts != nil:
 		policy.MaxAttempts = *g.maxAttempts
-	case j.item.Group == "" || !g.ordered:
+	case !g.holdsUpGroup(j):
 		policy.MaxAttempts = defaultMaxAttempts
 	default:
 		// A backoff such as min(time.Second<<n, time.Minute) would overflow, and then retry without a pause forever.
@@ -81,12 +88,16 @@ func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.
 		g.countRepeat(j, verdict.Err)
 	}
 	countsFailure := verdict.Kind == attempt.Failed && !interrupted
-	return scheduler.End{
+	retry := scheduler.End{
 		Kind:      scheduler.Retry,
 		Error:     verdict.Err.Error(),
 		At:        time.Now().Add(verdict.Delay).UnixMilli(),
 		NoFailure: !countsFailure,
 	}
+	if countsFailure && g.holdsUpGroup(j) {
+		retry.Summary = schema.ShortError(report.Text(verdict.Err))
+	}
+	return retry
 }
 
 // keepsDelay reports whether an interrupted handler has asked for a delay, with an error other than the interruption itself.

@@ -19,6 +19,7 @@ const memoryAge = time.Hour
 // memory is the [scheduler.Memory] of all workers that a client has for a queue, such as its calls of Receive.
 type memory struct {
 	refusals atomic.Int64 // retries that had no room; see urgentRetries
+	blocking loggedJobs   // see blockedLog
 
 	mu      sync.Mutex // protects the fields below
 	retries map[scheduler.ItemID][]scheduler.UnstoredRetry

@@ -91,7 +91,7 @@ const omittedError = "see the worker's log"
 
 // fitDetails gives the job its new history, if the history and the attempt's error have room. Otherwise it leaves both out.
 func (p *spacePolicy) fitDetails(j *job, end *scheduler.End, history schema.History) {
-	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()))}
+	details := space.Record{Kind: space.Detail, Size: int64(len(history) + len(end.StoredError()) + len(end.Summary))}
 	if end.Kind == scheduler.Dead {
 		details.Kind = space.Letter
 		details.Prefixes = []string{schema.DeadPrefix}
@@ -101,6 +101,7 @@ func (p *spacePolicy) fitDetails(j *job, end *scheduler.End, history schema.Hist
 		j.item.History = history
 		return
 	}
+	end.Summary = ""
 	// An empty end.Error leaves the previous attempt's error in the store. If this attempt's error differs, the previous
 	// error would mislead, so a short placeholder replaces it.
 	previous := j.item.LastError
@@ -186,7 +187,7 @@ func (p *spacePolicy) admitLetter(j *job, dead attempt.Verdict) error {
 		letter.Size += j.space.retryBytes // the job leaves its chunk and needs a key, as for a retry
 	}
 	if j.keepsResult() {
-		letter.Size += scheduler.KeyBytes + int64(min(len(dead.Err.Error()), resultErrorMax))
+		letter.Size += scheduler.KeyBytes + int64(min(len(dead.Err.Error()), schema.OutcomeErrorMax))
 	}
 	if letter.Size == 0 {
 		return nil // the letter only replaces the job's key

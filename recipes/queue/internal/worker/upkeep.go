@@ -44,6 +44,7 @@ type upkeepConfig struct {
 	room          *roomGauge
 	reportStall   func(now time.Time)
 	reportExpired func()
+	logBlocked    func(now time.Time)
 }
 
 // upkeep does a member's periodic work. The loop calls run every upkeepInterval.
@@ -73,6 +74,7 @@ func (u *upkeep) run(now time.Time) {
 	u.conf.memory.prune(now)  // forgets old unstored retries
 	u.conf.room.upkeep()      // measures a nearly full store again
 	u.conf.reportExpired()
+	u.conf.logBlocked(now)
 	u.sweep(now)
 	u.removeOldShards()
 }
