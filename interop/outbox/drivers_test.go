@@ -54,6 +54,8 @@ func TestDrivers(t *testing.T) {
 			"mysql, parseTime":         databaseSQL("mysql", "&parseTime=true&clientFoundRows=true"),
 			"mysql, latin1":            databaseSQL("mysql", "&charset=latin1"),
 			"mysql, ANSI":              databaseSQL("mysql", "&sql_mode='ANSI,TRADITIONAL,ONLY_FULL_GROUP_BY,NO_BACKSLASH_ESCAPES'"),
+			"mysql, empty is NULL":     databaseSQL("mysql", "&sql_mode='EMPTY_STRING_IS_NULL,STRICT_TRANS_TABLES'"),
+			"mysql, ORACLE":            databaseSQL("mysql", "&sql_mode='ORACLE,EMPTY_STRING_IS_NULL'"),
 			"GORM":                     gormWith(gormmysql.Open, &gorm.Config{}),
 			"GORM, PrepareStmt":        gormWith(gormmysql.Open, &gorm.Config{PrepareStmt: true}),
 			"Bun":                      bunWith("mysql", mysqldialect.New()),
@@ -81,7 +83,7 @@ func useEveryStatement(r *rig, connect library) {
 	for _, value := range append([]string{"damaged"}, awkwardTexts...) {
 		require.NoError(r, transact(func(tx outbox.Tx) error { return b.add(r.ctx, tx, value) }))
 	}
-	r.exec("UPDATE latchkey_outbox SET data = '' WHERE id = ?", r.waiting()[0])
+	r.exec("UPDATE latchkey_outbox SET data = 'x' WHERE id = ?", r.waiting()[0])
 	require.EqualValues(r, 1+len(awkwardTexts), r.stats(b).Waiting)
 
 	r.drain(b)

@@ -10,14 +10,18 @@ import (
 const checkTables = `SELECT o.id, o.seq, o.destination, o.data, o.created_at, o.refused, s.id
 	FROM latchkey_outbox o, latchkey_outbox_source s WHERE 1 = 0`
 
-// dialect has the statements for one kind of database. The comments give their parameters and results.
+// noSource stands for the identity of a database that has none yet.
+const noSource = "-"
+
+// dialect has the statements for one kind of database. The comments give their parameters and results. No literal or
+// parameter is an empty string, which MariaDB's sql_mode EMPTY_STRING_IS_NULL turns into NULL.
 type dialect struct {
 	name string
 
 	probe        string // destination; only this kind of database accepts it
 	unsafe       string // → name and value of each setting that an outbox cannot work with; may be empty
 	insert       string // id, destination, data
-	poll         string // destination → the table's bytes; NULL if no row waits, else the database's identity or ''
+	poll         string // destination → the table's bytes; NULL if no row waits, else the database's identity or noSource
 	createSource string // identity
 	oldest       string // destination, identity, most rows, most bytes → id, data
 	refuse       string // reason, id
@@ -34,7 +38,7 @@ var postgreSQL = dialect{
 	probe:  `SELECT id FROM latchkey_outbox WHERE destination = $1 LIMIT 0`,
 	insert: `INSERT INTO latchkey_outbox (id, destination, data) VALUES ($1, $2, $3)`,
 	poll: `SELECT pg_relation_size('latchkey_outbox'), (
-			SELECT coalesce((SELECT id FROM latchkey_outbox_source), '') FROM latchkey_outbox
+			SELECT coalesce((SELECT id FROM latchkey_outbox_source), '` + noSource + `') FROM latchkey_outbox
 			WHERE destination = $1 AND refused IS NULL ORDER BY seq LIMIT 1
 		)`,
 	createSource: `INSERT INTO latchkey_outbox_source (one, id) VALUES (1, $1) ON CONFLICT DO NOTHING`,
@@ -64,7 +68,7 @@ var mySQL = dialect{
 	insert: `INSERT INTO latchkey_outbox (id, destination, data) VALUES (?, ?, ?)`,
 	// The statements name their indexes, so the table's size does not matter.
 	poll: `SELECT 0, (
-			SELECT coalesce((SELECT id FROM latchkey_outbox_source), '') FROM latchkey_outbox FORCE INDEX (latchkey_outbox_next)
+			SELECT coalesce((SELECT id FROM latchkey_outbox_source), '` + noSource + `') FROM latchkey_outbox FORCE INDEX (latchkey_outbox_next)
 			WHERE destination = ? AND waiting = 1 LIMIT 1
 		)`,
 	createSource: `INSERT IGNORE INTO latchkey_outbox_source (one, id) VALUES (1, ?)`,

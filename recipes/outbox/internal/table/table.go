@@ -3,6 +3,7 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -112,7 +113,7 @@ func (t *Table) Poll(ctx context.Context) (source string, _ error) {
 			return "", err
 		}
 		t.plans.observe(found.tableBytes)
-		if !found.source.Valid || found.source.String != "" {
+		if !found.source.Valid || found.source.String != noSource {
 			return found.source.String, nil
 		}
 		if err := exec(ctx, t.db, t.sql.createSource, rand.Text()); err != nil {
@@ -153,7 +154,7 @@ func (t *Table) Delete(ctx context.Context, ids []string) error {
 
 // Refuse sets a row aside. The reason is stored as printable ASCII, which every encoding has.
 func (t *Table) Refuse(ctx context.Context, id, reason string) error {
-	reason = strings.Map(printable, reason)
+	reason = strings.Map(printable, cmp.Or(reason, "no reason given"))
 	reason = reason[:min(len(reason), reasonBytesMax)]
 	return exec(ctx, t.db, t.plans.label(t.sql.refuse), reason, id)
 }
