@@ -1,6 +1,6 @@
 // Jobs and messages as a program sees them.
 import { Discard, describe } from "./errors.js";
-import { findRounded } from "./json.js";
+import { decodeText, findRounded } from "./json.js";
 
 /**
  * @typedef {{data?: string, data_base64?: string}} Payload
@@ -62,7 +62,7 @@ function decodeOrDiscard(id, data) {
 
 /** @param {string} id @param {Buffer} data */
 function decode(id, data) {
-  const text = data.toString();
+  const text = decodeText(data);
   const value = JSON.parse(text);
   const rounded = findRounded(text);
   if (rounded) throw new RangeError(`${id} has the integer ${rounded}, which JavaScript would round: send it as a string, or parse "data"`);

@@ -2,6 +2,22 @@
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
 
+const UTF8 = new TextDecoder("utf-8", { fatal: true });
+const ENCODING_BY_MARK = new Map([["fffe", "utf-16le"], ["feff", "utf-16be"]]);
+
+/**
+ * Returns the text of a payload without its byte order mark. It is UTF-8, or UTF-16 that begins with a mark.
+ * @param {Buffer} data
+ */
+export function decodeText(data) {
+  const encoding = ENCODING_BY_MARK.get(data.toString("hex", 0, 2));
+  try {
+    return (encoding ? new TextDecoder(encoding, { fatal: true }) : UTF8).decode(data);
+  } catch (cause) {
+    throw new SyntaxError("not valid text: save it as UTF-8", { cause });
+  }
+}
+
 /**
  * Returns a copy, so that the caller may reuse its buffer.
  * @param {unknown} value

@@ -286,6 +286,15 @@ const scenarios = {
       await agent.enqueue(queue, data);
       assert.deepEqual((await take(queue, 1))[0].data, data);
     }
+    const marked = '\ufeff"Jos\u00e9"\r\n';
+    for (const data of [Buffer.from(marked), Buffer.from(marked, "utf16le"), Buffer.from(marked, "utf16le").swap16()]) {
+      const id = await agent.enqueue(queue, data);
+      assert.equal((await agent.get(queue, id)).value, "Jos\u00e9");
+      assert.equal((await take(queue, 1))[0].value, "Jos\u00e9");
+    }
+    const invalid = await agent.enqueue(queue, Buffer.from('"Jos\u00e9"', "latin1"));
+    await take(queue, 1, (job) => job.value);
+    assert.match((await agent.get(queue, invalid)).lastError, /save it as UTF-8/);
 
     await assert.rejects(agent.publish(name, 1, { headers: { "a:b": "v" } }), /"a:b" must have no colon/);
     await assert.rejects(agent.publish(name, 1, { headers: { "a\ud800": "v" } }), /must have no lone surrogate/);

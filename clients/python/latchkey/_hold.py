@@ -17,7 +17,7 @@ from ._clock import Instant
 from ._completion import Completion
 from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
-from ._info import parse_data, parse_time
+from ._info import parse_data, parse_time, parse_value
 from ._process import current_process
 from ._promise import Promise
 from ._watchdog import watchdog
@@ -345,7 +345,7 @@ class Item:
     def value(self) -> Any:
         """The data, decoded as JSON. It raises Discard if they are not JSON."""
         try:
-            return json.loads(self.data)
+            return parse_value(self.data)
         except ValueError as error:
             raise Discard(f"the data of {self.id} are not JSON: {error}") from error
 

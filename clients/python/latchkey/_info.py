@@ -34,7 +34,7 @@ class JobInfo:
     @property
     def value(self) -> Any:
         """The data, decoded as JSON. It raises ValueError if they are not JSON."""
-        return None if self.data is None else json.loads(self.data)
+        return None if self.data is None else parse_value(self.data)
 
 
 def parse_info(body: bytes) -> JobInfo:
@@ -68,3 +68,12 @@ def parse_time(text: str) -> datetime.datetime:
     """Reads a time of the agent, which is in UTC and has up to nine decimals."""
     whole, _, fraction = text.removesuffix("Z").partition(".")
     return datetime.datetime.fromisoformat(f"{whole}.{fraction:0<6.6}+00:00")
+
+
+def parse_value(data: bytes) -> Any:
+    """Decodes a payload. Given bytes, json.loads would accept the invalid UTF-8 of a surrogate."""
+    try:
+        text = data.decode(json.detect_encoding(data))
+    except UnicodeDecodeError as error:
+        raise ValueError(f"not valid text: save it as UTF-8: {error}") from error
+    return json.loads(text)

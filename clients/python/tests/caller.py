@@ -304,6 +304,14 @@ def values():
     for data in (b"", b"\xff\x00", b"x" * 500_000):
         agent.enqueue(queue, data)
         expect.assertEqual(take(queue, 1)[0].data, data)
+    for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+        added = agent.enqueue(queue, '\ufeff"Jos\u00e9"\r\n'.encode(encoding))
+        expect.assertEqual(agent.get(queue, added).value, "Jos\u00e9")
+        expect.assertEqual(take(queue, 1)[0].value, "Jos\u00e9")
+    for data in (b'"Jos\xe9"', b'"\xed\xa0\x80"'):
+        added = agent.enqueue(queue, data)
+        take(queue, 1, lambda job: job.value)
+        expect.assertIn("save it as UTF-8", agent.get(queue, added).last_error)
 
     for refused, rule in (("a:b", "colon"), ("a\ud800", "surrogate")):
         with expect.assertRaisesRegex(ValueError, f"header .* must have no {rule}"):
