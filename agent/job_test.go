@@ -43,7 +43,7 @@ func TestGetFollowsAJobToItsResult(t *testing.T) {
 		s.do(204, "GET wait/q?wait=1s&id="+id, "")
 
 		waiter := s.waiter("GET wait/q?id=" + id)
-		s.do(204, "POST complete/"+receipt+"?result=body", "{\r\n\"pages\": 12345678901234567890}\n")
+		s.do(204, "POST complete/"+receipt+"?result=body", "\ufeff{\r\n\"pages\": 12345678901234567890}\n")
 		for _, done := range []fields{await(t, waiter, 200).next(), s.getJobOf(id), s.do(200, "GET wait/q?wait=0&id="+id, "").next()} {
 			require.Equal(t, "done", done.State)
 			require.Equal(t, `{"pages":12345678901234567890}`, string(done.Result)) //nolint:testifylint // JSONEq would round the number

@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
-	"unicode/utf8"
 
+	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -97,10 +97,11 @@ func (a *Agent) release(r *request) error { return a.finish(r, verdict{event: ev
 func (a *Agent) complete(r *request) error {
 	v := verdict{event: eventCompleted}
 	if r.query.Has("result") {
-		if !json.Valid(r.body) || !utf8.Valid(r.body) {
+		result, err := charset.Decode(r.body)
+		if err != nil || !json.Valid(result) {
 			return errInvalid.errorf("with result=body, the body %.200q must be JSON in UTF-8", r.body)
 		}
-		v.result = r.body
+		v.result = result
 	}
 	due, err := r.due()
 	if err != nil {

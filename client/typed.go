@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 )
 
 // Codec turns values into bytes and back. It must be safe for concurrent use. Decode may keep or change its input.
@@ -18,15 +18,19 @@ type Codec[T any] interface {
 	Decode(b []byte) (T, error)
 }
 
-// JSON returns the codec of encoding/json: the default of typed values.
+// JSON returns the codec of encoding/json: the default of typed values, queues and topics.
+//
+// It also reads JSON that begins with a byte order mark, in UTF-8 or UTF-16. It refuses what encoding/json would replace
+// with U+FFFD: invalid UTF-8 in JSON or in a string to encode, and an escape of half a surrogate pair. Keep bytes that
+// are not text in a []byte.
 func JSON[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}
 
-func (jsonCodec[T]) Encode(v T) ([]byte, error) { return json.Marshal(v) }
+func (jsonCodec[T]) Encode(v T) ([]byte, error) { return userjson.Marshal(v) }
 
 func (jsonCodec[T]) Decode(b []byte) (v T, err error) {
-	err = json.Unmarshal(b, &v)
+	err = userjson.Unmarshal(b, &v)
 	return v, err
 }
 

@@ -6,6 +6,9 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 )
 
 func (t *Typed[T]) usesJSON() bool {
@@ -32,11 +35,12 @@ func (t *Typed[T]) warnOfLoss(tx *Tx, key string, written []byte) {
 
 // droppedField returns an error that names a field which was stored, and is not written because T lacks it.
 func droppedField[T any](stored, written []byte) error {
-	unknown := checkFields[T](stored)
+	text, _ := charset.Decode(stored) // what is not valid is not readable, below
+	unknown := checkFields[T](text)
 	if unknown == nil || checkFields[T](written) != nil { // a MarshalJSON method can write a field that T lacks
 		return nil
 	}
-	if readable := json.Unmarshal(stored, new(T)) == nil; !readable {
+	if readable := userjson.Unmarshal(stored, new(T)) == nil; !readable {
 		return nil // the caller has replaced the value
 	}
 	return unknown
@@ -59,7 +63,8 @@ var longInteger = regexp.MustCompile(`^-?[0-9]{16,}$`)
 // each number that matches long, that decoding has rounded and that was left as it was. encoding/json decodes a number in an any
 // as a float64.
 func keepLongNumbers[T any](stored, updated []byte, long *regexp.Regexp) []byte {
-	if !longNumber.Match(stored) {
+	stored, err := charset.Decode(stored)
+	if err != nil || !longNumber.Match(stored) {
 		return updated
 	}
 	v, err := jsonCodec[T]{}.Decode(stored)

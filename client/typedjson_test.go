@@ -53,6 +53,23 @@ func TestPutTxLogsARoundedNumber(t *testing.T) {
 	require.Empty(t, log)
 }
 
+func TestMarkedValueLosesNothingInSilence(t *testing.T) {
+	value, log := putBack[struct{ ID any }](t, "\ufeff"+`{"ID":9007199254740993,"Mail":"b"}`)
+	require.Contains(t, value, "900719925474099")
+	require.Contains(t, log, `unknown field \"Mail\"`)
+	require.Contains(t, log, "rounded a long stored number")
+
+	_, log = putBack[struct{ ID int }](t, "\ufeff"+`{"ID":1}`)
+	require.Empty(t, log)
+}
+
+func TestJSONCodecRefusesInvalidText(t *testing.T) {
+	_, err := JSON[string]().Decode([]byte("\"Jos\xe9\""))
+	require.ErrorContains(t, err, "UTF-8")
+	_, err = JSON[string]().Encode("Jos\xe9")
+	require.ErrorContains(t, err, "UTF-8")
+}
+
 func TestPutTxDoesNotLogFloatsOfOtherLanguages(t *testing.T) {
 	_, log := putBack[[]float64](t, `[3.3333333333333335e-05,1798431830123456.0,0.10000000000000001]`)
 	require.Empty(t, log)

@@ -1,7 +1,7 @@
 // Package charset turns bytes into text. It is pure.
 //
 // Text is UTF-8, or UTF-16 that begins with a byte order mark. It has no NUL, which is how UTF-16 without a mark and
-// UTF-32 show. No other encoding is guessed. Payloads are bytes, and do not come here.
+// UTF-32 show. No other encoding is guessed. Payloads are bytes, and come here only when they are read as JSON.
 package charset
 
 import (
@@ -27,8 +27,11 @@ var ErrInvalid = errors.New("not valid text: save it as UTF-8")
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
 
 // Decode is [NewReader] and [Check] for a whole input. Its error names the first line that is not valid. It returns the
-// text even then, for a caller that uses only a part of it.
+// text even then, for a caller that uses only a part of it. The text may share the memory of content.
 func Decode(content []byte) ([]byte, error) {
+	if Check(content) == nil { // saves a copy of each job and message
+		return bytes.TrimPrefix(content, []byte(Mark)), nil
+	}
 	text, _, err := transform.Bytes(newDecoder(), content)
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package batch_test
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -36,9 +38,24 @@ func TestCreateContinuesABatchWhoseDataIsEscapedDifferently(t *testing.T) {
 		require.Equal(t, errCrash, raw.Create(r.ctx, "a", json.RawMessage(`"caf\ufffd"`), crash))
 		require.ErrorIs(t, r.create("a", "cafe"), batch.ErrExists)
 		require.NoError(t, r.create("a", "caf\xe9"))
+		require.ErrorContains(t, r.create("new", "caf\xe9"), "invalid UTF-8")
 
 		require.Equal(t, errCrash, raw.Create(r.ctx, "b", json.RawMessage(`9007199254740992`), crash))
 		require.ErrorIs(t, raw.Create(r.ctx, "b", json.RawMessage(`9007199254740993`), crash), batch.ErrExists)
+	})
+}
+
+func TestBatchWhoseStoredDataIsNotUTF8Ends(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		require.NoError(t, r.create("a", "the data"))
+		for _, kv := range must(r.c.Get(r.ctx, "", client.Prefix())).KVs {
+			if before, after, found := strings.Cut(string(kv.Value), "the data"); found {
+				must(r.c.Put(r.ctx, kv.Key, []byte(before+"caf\xe9"+after)))
+			}
+		}
+		r.run()
+		must(r.set.Wait(r.ctx, "a"))
+		require.NoError(t, r.log.Await(r.ctx, "save it as UTF-8"))
 	})
 }
 

@@ -71,7 +71,7 @@
 //   - The store is full: if it has no reserve left (see [docs/capacity.md]), Register and Update get [client.ErrNoSpace],
 //     and existing registrations wait for space.
 //   - Permission is denied: Watch ends. Registrations, providers and resolvers log the error and retry.
-//   - A value does not decode: its key is listed in the snapshot's Invalid and reported to OnTrouble.
+//   - A value does not decode, as with metadata that is not UTF-8: its key is listed in the snapshot's Invalid and reported to OnTrouble.
 //
 // # Withdrawn instances
 //

@@ -1,12 +1,16 @@
 package discovery
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
@@ -60,19 +64,28 @@ type record struct {
 	Withdrawn bool `json:"withdrawn,omitempty"` // the instance cannot serve, and is about to delete its key
 }
 
-// unmarshalStored decodes the value of an instance's key. It may have been stored from a file.
+// unmarshalStored decodes the value of an instance's key. It may have been stored from a file. The text is checked where it is
+// used, so that an invalid byte in the metadata does not hide the instance from a reader that only needs its address.
 func unmarshalStored(value []byte, into any) error {
-	text, _ := charset.Decode(value) // an invalid byte in the metadata must not hide the instance
-	return json.Unmarshal(text, into)
+	text, textErr := charset.Decode(value)
+	if err := json.Unmarshal(text, into); err != nil {
+		return cmp.Or(textErr, err)
+	}
+	return nil
 }
 
 func decodeRecord(value []byte) (record, error) {
 	var r record
-	err := unmarshalStored(value, &r)
-	if err == nil && r.Addr == "" {
-		err = errors.New("record has no address")
+	if err := unmarshalStored(value, &r); err != nil {
+		return r, err
 	}
-	return r, err
+	if r.Addr == "" {
+		return r, errors.New("record has no address")
+	}
+	if strings.ContainsRune(r.Addr+r.Zone+r.Version, utf8.RuneError) {
+		return r, userjson.Unmarshal(value, new(record))
+	}
+	return r, nil
 }
 
 func (r record) state() State {
@@ -91,7 +104,7 @@ func (r *record) setState(s State) {
 
 // recordOf makes the record of an instance.
 func recordOf[M any](in Instance[M], by string) (record, error) {
-	meta, err := json.Marshal(in.Meta)
+	meta, err := userjson.Marshal(in.Meta)
 	if err != nil {
 		return record{}, fmt.Errorf("encode the metadata: %w", err)
 	}
@@ -108,10 +121,19 @@ func instanceOf[M any](service, id string, r record) (Instance[M], error) {
 	if len(r.Metadata) == 0 {
 		return in, nil
 	}
-	if err := json.Unmarshal(r.Metadata, &in.Meta); err != nil {
+	if err := unmarshalMeta(r.Metadata, &in.Meta); err != nil {
 		return in, fmt.Errorf("decode the metadata: %w", err)
 	}
 	return in, nil
+}
+
+// unmarshalMeta refuses text that is not valid, unless the reader's type does not decode it.
+func unmarshalMeta(meta json.RawMessage, into any) error {
+	switch into.(type) {
+	case *json.RawMessage, *struct{}:
+		return json.Unmarshal(meta, into)
+	}
+	return userjson.Unmarshal(meta, into)
 }
 
 // newDirectory returns the decoder of a service's keys.

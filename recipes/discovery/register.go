@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/clientutil/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -100,7 +101,7 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
-	value, err := json.Marshal(rec)
+	value, err := userjson.Marshal(rec)
 	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -151,7 +152,7 @@ func (m *Member[M]) taken(kv client.KV) error {
 }
 
 func (m *Member[M]) encode(meta M) (json.RawMessage, error) {
-	encoded, err := json.Marshal(meta)
+	encoded, err := userjson.Marshal(meta)
 	if err != nil {
 		return nil, fmt.Errorf("member %q: encode the metadata: %w", m.Key(), err)
 	}
@@ -262,7 +263,7 @@ func decodePeer[M any](id string, value []byte) (Peer[M], error) {
 	r, err := decodeRecord(value)
 	p := Peer[M]{ID: id, Shares: r.Shares}
 	if err == nil && len(r.Meta) > 0 {
-		err = json.Unmarshal(r.Meta, &p.Meta)
+		err = userjson.Unmarshal(r.Meta, &p.Meta)
 	}
 	return p, err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
 )
@@ -112,7 +113,7 @@ func (j *RawJob) SetResult(v any) error {
 	if j == nil {
 		j = &RawJob{}
 	}
-	b, err := json.Marshal(v)
+	b, err := userjson.Marshal(v)
 	if err == nil && len(b) > resultBytesMax {
 		err = store.TooLarge("the result", len(b), resultBytesMax, "bytes")
 	}
@@ -131,7 +132,7 @@ func (j *RawJob) Result() json.RawMessage { return j.state().Result }
 // what the handler has set. What the handler stages, also with [Queue.EnqueueTx], is never committed. Payload is the
 // JSON of v, if it has one.
 func NewJob[T any](v T) *Job[T] {
-	payload, _ := json.Marshal(v)
+	payload, _ := userjson.Marshal(v)
 	raw := &RawJob{ID: "test", Payload: payload, Attempt: 1, Enqueued: time.Now(), attempt: &worker.Attempt{}}
 	return &Job[T]{Value: v, RawJob: raw}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
@@ -38,7 +39,7 @@ func Handle[T any](m *Mux, kind string, h Handler[T], codec ...client.Codec[T]) 
 
 // NewTask returns a task of a kind.
 func NewTask(kind string, v any) (Task, error) {
-	b, err := json.Marshal(v)
+	b, err := userjson.Marshal(v)
 	if err != nil {
 		return Task{}, fmt.Errorf("encode %s: %w", kind, err)
 	}

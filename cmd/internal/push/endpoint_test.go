@@ -62,6 +62,7 @@ func TestRequestIsACloudEvent(t *testing.T) {
 		"Authorization": {"Basic YW5uOnBAc3M="}, "User-Agent": {"latchkey"},
 		"Content-Type": {"application/json"}, "Content-Length": {"12"}, "Body": {`{"to":"ada"}`},
 	}, r.Header)
+	require.Equal(t, "application/json", contentType([]byte("\ufeff{}")))
 	require.Equal(t, "text/plain; charset=utf-8", contentType([]byte("hello")))
 	require.Equal(t, "application/octet-stream", contentType([]byte("\"\xff\"")))
 }

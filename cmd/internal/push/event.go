@@ -1,6 +1,7 @@
 package push
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 // headerPrefix keeps an event's own headers apart from those of the request.
@@ -74,7 +77,7 @@ func contentType(data []byte) string {
 	switch {
 	case !utf8.Valid(data):
 		return "application/octet-stream"
-	case json.Valid(data):
+	case json.Valid(bytes.TrimPrefix(data, []byte(charset.Mark))):
 		return "application/json"
 	}
 	return "text/plain; charset=utf-8"

@@ -370,6 +370,21 @@ func TestFieldsReadsAnObjectWithLatin1(t *testing.T) {
 	})
 }
 
+func TestGarbledTextFailsTheTemplate(t *testing.T) {
+	const object = "{\"a\":\"caf\xe9\"}"
+	for _, template := range []string{
+		`{{(fields (key "k")).a}}`, `{{quote (fields (key "k")).a}}`, `{{range service "web"}}{{.Meta.a}}{{end}}`,
+	} {
+		t.Run(template, func(t *testing.T) {
+			inRig(t, template, func(t *testing.T, r *rig) {
+				r.put("k", object)
+				r.put("web/1", `{"Addr":"a:1","Metadata":`+object+`}`)
+				require.ErrorContains(t, New(r.conf).Once(t.Context()), "save it as UTF-8")
+			})
+		})
+	}
+}
+
 func TestNextProcessKeepsALostService(t *testing.T) {
 	inRig(t, allServices, func(t *testing.T, r *rig) {
 		once := func() { require.NoError(t, New(r.conf).Once(t.Context())) }

@@ -85,6 +85,7 @@ func (v *view) checkedFields(object []byte) (map[string]Value, error) {
 	text, err := charset.Decode(object)
 	if err != nil {
 		v.warnings["fields got a value that may be garbled: "+err.Error()] = true
+		v.garbled = fmt.Errorf("fields got a value with an invalid byte: %w", err)
 	}
 	if trimmed := bytes.TrimSpace(text); !bytes.HasPrefix(trimmed, []byte("{")) {
 		if len(trimmed) > 0 {
@@ -98,6 +99,12 @@ func (v *view) checkedFields(object []byte) (map[string]Value, error) {
 		return nil, fmt.Errorf("the value begins with { but is not JSON: line %d: %w", line, err)
 	}
 	return fields(text), nil
+}
+
+// hasReplacement reports whether text has U+FFFD, also as a Value prints it.
+func hasReplacement(text []byte) bool {
+	const replacement = "\ufffd"
+	return bytes.Contains(text, []byte(replacement)) || bytes.Contains(text, []byte(Value(replacement).String()))
 }
 
 // raw returns a Value as it was registered, and anything else as it prints.

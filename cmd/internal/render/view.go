@@ -63,6 +63,7 @@ type view struct {
 	named     map[string]bool       // the services that the template has asked for
 	leaders   map[string]Value
 	warnings  map[string]bool
+	garbled   error     // why a field that the template could use has U+FFFD in the place of its text
 	due       time.Time // of the next rendering if nothing changes; zero for never
 
 	text    []byte
@@ -82,6 +83,9 @@ func execute(ctx context.Context, conf *Config, services map[string]*lastSeen) *
 		v.fail(err)
 	}
 	v.text = out.Bytes()
+	if v.err == nil && v.garbled != nil && hasReplacement(v.text) {
+		v.fail(fmt.Errorf("the file would have garbled text: %w", v.garbled))
+	}
 	return v
 }
 
@@ -141,6 +145,9 @@ func (v *view) service(ctx context.Context, name string) ([]Instance, error) {
 	ids := make(map[Value]bool)
 	for _, registered := range s.Instances {
 		ids[Value(registered.ID)] = true
+		if err := charset.Check(registered.Meta); err != nil {
+			v.garbled = fmt.Errorf("the metadata of instance %q of service %q: %w", registered.ID, name, err)
+		}
 		if in, ok := newInstance(registered); !ok {
 			v.warnings[fmt.Sprintf("skipping instance %q of service %q: address %.300q is not HOST:PORT", registered.ID, name, registered.Addr)] = true
 		} else if registered.State == discovery.Up {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
 
@@ -23,15 +24,23 @@ func Text(err error) string {
 		return ""
 	}
 	if e, ok := errors.AsType[*client.DecodeError](err); ok {
-		return fmt.Sprintf("value of key %q does not decode (%T)", e.Key, e.Err)
+		return fmt.Sprintf("value of key %q does not decode (%s)", e.Key, codecCause(e.Err))
 	}
 	if e, ok := errors.AsType[undecodable](err); ok {
-		return fmt.Sprintf("payload does not decode (%T)", innermost(e))
+		return fmt.Sprintf("payload does not decode (%s)", codecCause(innermost(e)))
 	}
 	if e, ok := errors.AsType[*callback.PanicError](err); ok {
 		return strings.Replace(err.Error(), "\n\n"+string(e.Stack), "", 1)
 	}
 	return err.Error()
+}
+
+// codecCause describes a codec's error without quoting the payload.
+func codecCause(err error) string {
+	if errors.Is(err, charset.ErrInvalid) {
+		return charset.ErrInvalid.Error()
+	}
+	return fmt.Sprintf("%T", err)
 }
 
 // ErrorAttrs returns the attribute "error", and for a panic also "stack".
