@@ -329,9 +329,10 @@ func TestDurableNameKeepsItsGapUntilItIsSeen(t *testing.T) {
 		"Close":  func(r *groupRig, p *process) { require.NoError(r, p.Close()) },
 		"crash":  (*groupRig).kill,
 	}
+	losses := []string{"outage", "deploy"}
 	for name, c := range cases {
 		for how, end := range testrun.Sample(ends, "crash") {
-			for _, during := range []string{"deploy", "outage"} {
+			for _, during := range testrun.Size(losses[:1], losses, losses) {
 				t.Run(name+"/"+how+"/"+during, func(t *testing.T) {
 					inGroupBubble(t, 2, func(r *groupRig) {
 						r.buryAll(1, "dead", pubsub.Retention{Age: time.Hour})

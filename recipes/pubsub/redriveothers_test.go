@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/internal/testing/suites/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
@@ -252,4 +256,72 @@ func TestRedrivesOfTwoGroupsShareTheRoom(t *testing.T) {
 		})
 		require.ErrorContains(r, err, `group "other" has not handled`)
 	})
+}
+
+// roomModel is a topic as a list of messages, each of which is a commit.
+type roomModel struct {
+	log     []string       // "g" for a copy, and "" for a message that everyone gets
+	trimmed int            // of log
+	handled map[string]int // of log, by consumer
+}
+
+// behind returns how many messages follow the oldest one that a consumer needs.
+func (m *roomModel) behind() int {
+	for i := m.trimmed; i < len(m.log); i++ {
+		for name, handled := range m.handled {
+			if i >= handled && (m.log[i] == "" || m.log[i] == name) {
+				return len(m.log) - i - 1
+			}
+		}
+	}
+	return 0
+}
+
+// Guarantee of recipes/pubsub: Redrives.
+func TestRedriveAgreesWithAModel(t *testing.T) {
+	const (
+		limit      = 64
+		margin     = limit / 8
+		partitions = 3
+		floors     = partitions + 1 // keys among the records
+	)
+	kinds := map[string]string{"g": "group", "other": "group", "d": "durable subscription"}
+	for seed := range uint64(testrun.Size(1, 10, 50)) {
+		inGroupBubble(t, partitions, func(r *groupRig) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			letters := r.buryAll(150, "dead", pubsub.Retention{Messages: limit})
+			model := roomModel{log: make([]string, len(letters)), handled: map[string]int{"g": len(letters)}}
+			for step, l := range letters {
+				name := slices.Sorted(maps.Keys(kinds))[random.IntN(len(kinds))]
+				switch random.IntN(20) {
+				case 0, 1, 2:
+					otherConsumers[kinds[name]].catchUp(r, name)
+					model.handled[name] = len(model.log)
+				case 3, 4:
+					n := random.IntN(limit / 2)
+					r.publishKeys(n, "new")
+					model.log = append(model.log, make([]string, n)...)
+					r.lostByTrim()
+				case 5:
+					require.NoError(r, r.topic.Group("other").Seek(r.Context(), pubsub.Earliest()))
+					model.handled["other"] = 0
+				case 6:
+					r.group = r.open(r.cluster.Client()).Group("g")
+				}
+				keys, err := r.client.Get(r.Context(), "topic/t:log/", client.Prefix(), client.CountOnly())
+				require.NoError(r, err)
+				model.trimmed = len(model.log) - int(keys.Count-floors)
+				ctx, cancel := context.WithTimeout(r.Context(), time.Millisecond)
+				err = r.group.Redrive(ctx, l)
+				cancel()
+				if err != nil {
+					require.ErrorContains(r, err, "no room")
+					require.GreaterOrEqual(r, model.behind()+1+margin, limit, "seed %d, step %d", seed, step)
+					continue
+				}
+				require.Less(r, model.behind()+1, limit, "seed %d, step %d", seed, step)
+				model.log = append(model.log, "g")
+			}
+		})
+	}
 }
