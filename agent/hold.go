@@ -47,7 +47,7 @@ type line struct {
 	Stopping string      `json:"stopping,omitempty"` // why the hold will end soon
 	Paused   bool        `json:"paused,omitempty"`   // the next line comes only when the caller has read this one
 	Cause    string      `json:"cause,omitempty"`
-	Canceled bool        `json:"canceled,omitempty"` // the cause of the loss is that the job was canceled or replaced
+	Canceled bool        `json:"canceled,omitempty"` // the cause of the loss is that the job was canceled, replaced or buried
 	Token    fence.Token `json:"token,omitempty"`
 	Receipt  string      `json:"receipt,omitempty"`
 	*item

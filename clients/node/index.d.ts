@@ -176,7 +176,7 @@ export interface EnqueueOptions extends AddOptions {
   until?: "done" | "start";
   /** Cancels the job that has the key, in place of Duplicate. The new job has a new id, and inherits nothing. */
   replace?: boolean;
-  /** The number of failures that make the job a dead letter. Infinity means no limit. */
+  /** The number of failures that make the job a dead letter. Infinity means no limit. Default: 20, and no limit with a group. */
   attempts?: number;
   /** How long `get` and `wait` find the job's outcome after its end. */
   keepResult?: number;

@@ -57,6 +57,19 @@ func TestEachEndOfAJobIsCounted(t *testing.T) {
 	})
 }
 
+func TestBuriedJobCountsAsDead(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a", items(1)...)
+		r.run()
+		time.Sleep(time.Second)
+		id := collect(r.q.Items(r.ctx, queue.Filter{}))[0].ID
+		require.NoError(t, r.q.Bury(r.ctx, id))
+		require.ErrorIs(t, r.followUp().Err(), batch.ErrFailed)
+		dead := batch.Failure{Queue: "resize", Key: "0", Job: id, Reason: batch.Dead, Error: "buried by an operator"}
+		require.Equal(t, []batch.Failure{dead}, collect(r.set.Failures(r.ctx, "a")))
+	})
+}
+
 func TestReplacedJobsCountAsRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		jobs := items(40) // more than one transaction can replace

@@ -83,7 +83,8 @@ class Agent(BaseAgent):
         - delay or at makes the job wait. at needs a time zone.
         - key is the job's unique key. While another job has the key, the call raises Duplicate, or with replace=True cancels
           that job. The key is free when the job is done or dead, or with until="start" when the job starts.
-        - attempts is the number of failures that make the job a dead letter; math.inf means no limit.
+        - attempts is the number of failures that make the job a dead letter; math.inf means no limit. The default is
+          20, and no limit for a job with a group.
         - keep_result is how long get and wait find the job's outcome after its end.
 
         A job has one unique key, so key excludes idempotency_key. A request with a key is not sent again if it may have been

@@ -142,7 +142,7 @@ func TestWorkerReportsAReplacedJobAsNoFailure(t *testing.T) {
 		defer stop()
 		<-started
 		sh.must("", "queue", "push", "mail", "b", "--unique=k", "--replace", "--delay=1h")
-		require.NotContains(t, readUntil(t, lines, "was canceled or replaced"), "failed")
+		require.NotContains(t, readUntil(t, lines, "was canceled, replaced or buried"), "failed")
 	})
 }
 

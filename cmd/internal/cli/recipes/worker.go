@@ -240,7 +240,7 @@ func (w *worker) attempt(ctx, handler context.Context, joined membership, t task
 		noteRepeat(w.errOut, w.noun, t, err)
 		return err
 	case w.errCanceled != nil && errors.Is(context.Cause(handler), w.errCanceled):
-		fmt.Fprintf(w.errOut, "latchkey: %s %s was canceled or replaced\n", w.noun, t.name())
+		fmt.Fprintf(w.errOut, "latchkey: %s %s was canceled, replaced or buried\n", w.noun, t.name())
 		return err
 	case status.RetryAfter > 0:
 		return snooze(status.RetryAfter)
