@@ -46,11 +46,9 @@ func (rawCodec) Decode(b []byte) ([]byte, error) { return b, nil }
 // Typed is a set of keys under a prefix whose values are of type T. It is safe for concurrent use, immutable, and holds
 // nothing open.
 //
-// Locks, semaphores and elections may have names under the prefix. Reads and watches skip their keys, and a write that
-// would delete one or take it off its lease fails with [ErrInvalid]. So does a write whose key and value cannot be told from
+// Locks, semaphores, elections and barriers may have names under the prefix. Reads and watches skip their keys, and a write
+// that would delete one or take it off its lease fails with [ErrInvalid]. So does a write whose key and value cannot be told from
 // theirs: what a write has acknowledged, reads return. See [Recipes among typed values].
-//
-// A barrier's record is not skipped, so name barriers outside the prefix.
 //
 // [Recipes among typed values]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md#recipes-among-typed-values
 type Typed[T any] struct {

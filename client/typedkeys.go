@@ -12,8 +12,8 @@ import (
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
-// This file keeps the keys of locks and elections out of typed reads, and typed writes away from them. A write is
-// refused if reads skip its key as it is stored, or would skip it afterwards.
+// This file keeps the keys of locks, elections and barriers out of typed reads, and typed writes away from them. A write
+// is refused if reads skip its key as it is stored, or would skip it afterwards.
 
 const (
 	// checksAtOnce is how many keys one request reads for a transaction's check; a server allows 128 by default.
@@ -80,7 +80,7 @@ func (t *Typed[T]) found(kv KV, read keyReader) (Item[T], error) {
 		return Item[T]{}, err
 	}
 	if hidden {
-		return Item[T]{}, fmt.Errorf("get %q: %w: it belongs to a lock or an election", kv.Key, ErrNotFound)
+		return Item[T]{}, fmt.Errorf("get %q: %w: it belongs to a lock, an election or a barrier", kv.Key, ErrNotFound)
 	}
 	return t.item(kv)
 }
@@ -89,7 +89,7 @@ func (t *Typed[T]) found(kv KV, read keyReader) (Item[T], error) {
 func (t *Typed[T]) refusal(stored KV, put *pb.PutRequest, read keyReader) error {
 	hidden, err := t.hides(stored, "", read)
 	if hidden {
-		return fmt.Errorf("write %q: %w: the key belongs to a lock or an election", stored.Key, ErrInvalid)
+		return fmt.Errorf("write %q: %w: the key belongs to a lock, an election or a barrier", stored.Key, ErrInvalid)
 	}
 	if err != nil || put == nil {
 		return err
@@ -105,7 +105,7 @@ func (t *Typed[T]) checkVisible(key string, value []byte, lease LeaseID) error {
 	}
 	f := t.filter()
 	if f.Hides(layout.KV{Key: key, Value: value, Lease: int64(lease)}) {
-		return fmt.Errorf("write %q: %w: the key and its value cannot be told from those of a lock or an election, "+
+		return fmt.Errorf("write %q: %w: the key and its value cannot be told from those of a lock, an election or a barrier, "+
 			"which typed reads skip; use another key, or add a field to the value", key, ErrInvalid)
 	}
 	return nil

@@ -18,12 +18,12 @@ type Codec[T any] interface {
 	Decode(b []byte) (T, error)
 }
 
-// RecipeFilter separates the keys of locks, semaphores and elections from a program's own data under one prefix, so that
-// typed reads and caches can skip the recipes' keys. It is not safe for concurrent use.
+// RecipeFilter separates the keys of locks, semaphores, elections, barriers, gates and latches from a program's own data under
+// one prefix, so that typed reads and caches can skip the recipes' keys. It is not safe for concurrent use.
 //
 // A key is a recipe's only if both its name and its value have the recipe's format, because programs also name their own
 // keys after a lease. For example, "jobs/<lease>" is a lock if its value is {"owner":"a"}, but data if its value is
-// {"port":80}. Three cases need more evidence:
+// {"port":80}. Four cases need more evidence:
 //
 //  1. A candidate in an election has a value that the program chose. The filter recognizes the candidate by its record,
 //     the key "<name>.prio/<lease>", which is created and deleted together with the candidate's key.
@@ -31,6 +31,9 @@ type Codec[T any] interface {
 //     Either is data if decoding and encoding the value gives the same bytes.
 //  3. The type T may look like a lock's value: T has the field "owner", and a lock has all of T's other fields too. A value
 //     in a lock's format is then data if decoding and encoding the value gives the same bytes.
+//  4. A latch's values are a number, an id or empty. Each is data if the codec decodes it.
+//
+// A gate's key has any name, so its value alone decides.
 type RecipeFilter[T any] struct {
 	// Prefix precedes the Key of each KV, and includes the client's namespace.
 	Prefix string
@@ -59,14 +62,16 @@ func (f *RecipeFilter[T]) Forget(key string) {
 
 // Hides reports whether kv is a recipe's key. It may call the codec.
 func (f *RecipeFilter[T]) Hides(kv KV) bool {
+	if IsGate(kv.Value) {
+		return true
+	}
 	if kv.Lease == 0 {
-		resemblesLimit := strings.HasSuffix(kv.Key, LimitSuffix) && limitValue.Match(kv.Value)
-		return resemblesLimit && !f.roundTrips(kv.Value) // case 2
+		return f.hidesUnleased(kv)
 	}
 	parent, last := Split(f.Prefix + kv.Key)
 	namedAfterLease := parent != "" && LeaseDigits(last) == ID(kv.Lease)
 	if namedAfterLease {
-		return f.isLock(kv.Value) || IsCandidateRecord(f.Prefix, kv) || f.isCandidate(kv)
+		return f.isLock(kv.Value) || IsCandidateRecord(f.Prefix, kv) || f.isCandidate(kv) || isParty(f.Prefix+kv.Key, kv.Value)
 	}
 	for _, kind := range leasedSuffixes {
 		if strings.HasSuffix(kv.Key, kind.suffix) {
@@ -77,6 +82,19 @@ func (f *RecipeFilter[T]) Hides(kv KV) bool {
 		return unhealthyFormat.matches(kv.Value)
 	}
 	return isRequestKey(f.Prefix, kv.Key) && requestFormat.matches(kv.Value)
+}
+
+// hidesUnleased is Hides for a key without a lease.
+func (f *RecipeFilter[T]) hidesUnleased(kv KV) bool {
+	if strings.HasSuffix(kv.Key, LimitSuffix) && limitValue.Match(kv.Value) {
+		return !f.roundTrips(kv.Value) // case 2
+	}
+	key := f.Prefix + kv.Key
+	if resemblesLatchKey(key, kv.Value) {
+		_, err := f.Codec.Decode(bytes.Clone(kv.Value))
+		return err != nil // case 4
+	}
+	return isBarrierKey(key, kv.Value)
 }
 
 // MayHide reports whether Hides is true for kv, or would become true if a candidate's record for kv were stored under the

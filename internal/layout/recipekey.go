@@ -10,8 +10,8 @@ import (
 // down as leader, "<name>.req/<term>/<id>".
 var requestKey = regexp.MustCompile(regexp.QuoteMeta(RequestsDir) + `[0-9]+(/[0-9a-f-]{36})?$`)
 
-// MayBeRecipeKey reports, from the name alone, whether prefix+key may belong to a lock, a semaphore or an election.
-// [RecipeFilter.Hides] decides with the value.
+// MayBeRecipeKey reports, from the name alone, whether prefix+key may belong to a lock, a semaphore, an election, a
+// barrier or a latch. [RecipeFilter.Hides] decides with the value.
 //
 // If the key is named after a lease, MayBeRecipeKey also returns that lease. The key is then a recipe's only while it is
 // attached to that lease. For example:
@@ -22,7 +22,7 @@ var requestKey = regexp.MustCompile(regexp.QuoteMeta(RequestsDir) + `[0-9]+(/[0-
 //	"jobs/nightly"    0            false
 func MayBeRecipeKey(prefix, key string) (lease int64, possible bool) {
 	_, last := Split(key)
-	if strings.HasSuffix(last, LimitSuffix) || isRequestKey(prefix, key) || isUnhealthyKey(prefix, key) {
+	if strings.HasSuffix(last, LimitSuffix) || isRequestKey(prefix, key) || isUnhealthyKey(prefix, key) || mayBeBarrierKey(prefix, key) {
 		return 0, true
 	}
 	for _, kind := range leasedSuffixes {

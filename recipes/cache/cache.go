@@ -42,7 +42,7 @@ type Cache[T any] struct {
 	schema *schema[T]
 	window window[T]
 	head   atomic.Pointer[state[T]] // written by run only; never nil
-	// recipes recognizes the keys of locks and elections. Only run and its calls of decode use it.
+	// recipes recognizes the keys of locks, elections and barriers. Only run and its calls of decode use it.
 	recipes layout.RecipeFilter[T]
 	// decoding is when the call of the codec, filters and indexes that is running began;
 	// nil between calls.

@@ -166,7 +166,7 @@ func (c *Cache[T]) apply(ctx context.Context, u follow.Update) error {
 	return nil
 }
 
-// entry returns what the cache keeps of a key: nil for that of a lock or an election. It calls the user's functions.
+// entry returns what the cache keeps of a key: nil for that of a lock, an election or a barrier. It calls the user's functions.
 func (c *Cache[T]) entry(kv client.KV) *entry[T] {
 	if c.recipes.Hides(recipeKV(kv)) {
 		return nil
