@@ -31,7 +31,7 @@
 //   - Namespaces: the overview and /metrics cover all namespaces, including those that are created later. A prefix
 //     without a queue or topic is not listed as a namespace, but can be opened as one. The root's pages list locks,
 //     elections, barriers and services under their full names: the lock "db" in "shop/" is "shop/db" there.
-//   - Gates: a closed gate is an ordinary empty key, so it is listed under Keys and not under Barriers.
+//   - Gates: a closed gate is an ordinary key, so it is listed under Keys and not under Barriers.
 //   - Outages: the overview and the Cluster page work without a quorum, even if the console starts during the outage.
 //     /metrics responds with 503 while the cluster is unreachable or has no quorum.
 //

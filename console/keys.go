@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
 const (
@@ -157,6 +158,9 @@ type keyPage struct {
 	Leaf   string // the last segment of the key
 	client.KV
 }
+
+// IsGate reports whether the key is a closed gate that names its holder.
+func (p keyPage) IsGate() bool { return layout.IsGate(p.Value) }
 
 func (v *visitor) key(ctx context.Context, r request) (keyPage, error) {
 	kv, err := v.client.GetOne(ctx, r.Get("key"))

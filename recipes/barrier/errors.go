@@ -24,6 +24,8 @@ var (
 	ErrLeft = errors.New("left the barrier")
 	// ErrFull accompanies the context's error if the context ended while the barrier had no free slot.
 	ErrFull = errors.New("barrier is full")
+	// ErrHeld means that another client holds the gate. A [*HeldError] names it.
+	ErrHeld = errors.New("gate is held by another client")
 	// ErrBusy means that another goroutine is waiting with the same handle.
 	ErrBusy = errors.New("handle is in use by another goroutine")
 	// ErrConflict means that the name is in use by another recipe, or with other settings, such as another number of
@@ -68,7 +70,7 @@ func (e *BrokenError) Is(target error) bool {
 type LostError struct {
 	Name string
 	// Reason is ErrDeleted, or the end of the session: client.ErrSessionLost with its
-	// reason, or client.ErrSessionClosed.
+	// reason, or client.ErrSessionClosed. For the former holder of a gate it can also be a *HeldError.
 	Reason error
 	At     time.Time // when this process learned of it
 }
@@ -83,6 +85,24 @@ func (e *LostError) Is(target error) bool { return target == ErrLost }
 
 // Unwrap returns the reason.
 func (e *LostError) Unwrap() error { return e.Reason }
+
+// HeldError names the client that holds a gate. It matches [ErrHeld].
+type HeldError struct {
+	Name string
+	// Holder is the holder's host name and process id. For a holder that has not stored those, it is "lease ID" or empty.
+	Holder string
+}
+
+// Error returns the holder.
+func (e *HeldError) Error() string {
+	if e.Holder == "" {
+		return ErrHeld.Error()
+	}
+	return fmt.Sprintf("%v: %q", ErrHeld, e.Holder)
+}
+
+// Is reports whether target is ErrHeld.
+func (e *HeldError) Is(target error) bool { return target == ErrHeld }
 
 // ConflictError has the settings with which the name is in use, and the caller's. It matches [ErrConflict].
 type ConflictError struct {

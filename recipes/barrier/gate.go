@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -17,7 +18,8 @@ import (
 )
 
 // Gate blocks all waiters until it is opened. It is closed while its key exists, so it works with etcd's
-// recipe.Barrier. It has no state of its own and is safe for concurrent use.
+// recipe.Barrier. It has one holder: the client that has closed it. A Gate has no state of its own and is safe for
+// concurrent use.
 type Gate struct {
 	client  *client.Client
 	name    string
@@ -54,42 +56,43 @@ func checkGateOptions(name string, o options) error {
 // Name returns the gate's name, which is its key.
 func (g *Gate) Name() string { return g.name }
 
-// Hold closes the gate. If another session holds it, such as this process's before a restart, Hold takes it over
-// without opening it. From then on it opens with this Gate's session or, without one, only by Open. A gate that was
-// closed without a session is left unchanged. It is a request.
+// Hold closes the gate, and makes this client its holder. While another client holds the gate and lives, Hold returns a
+// [*HeldError]. The holder itself can call it again. It is a request.
 //
-// When the session or the client is closed, the gate stays closed until this client calls Open, at most for the stop time.
+// A holder lives until its lease ends: at once after [client.Client.Close], and a TTL after a crash. Hold then takes the gate
+// over without opening it. A holder whose session has expired in an outage becomes the holder again when it reconnects, unless
+// another has taken over. With [WithSession], the hold ends with that session. So does the gate, unless it was closed
+// without a session too.
+//
+// When that session or its client is closed, the gate stays closed until this client calls Open, at most for the stop time.
 // After a loss of the session, the limit is a TTL. The client keeps the lease that long even if another has opened the gate.
 //
-// Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, and [ErrLost] if the session
-// has ended.
+// Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, [ErrLost] if the session of
+// WithSession has ended, and [ErrConflict] if the key has other data.
 func (g *Gate) Hold(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
 	}
-	var opts []client.PutOption
-	var lease client.LeaseID
-	if g.session != nil {
-		if err := g.session.Err(); err != nil {
-			return &LostError{Name: g.name, Reason: err, At: time.Now()}
-		}
-		lease = g.session.ID()
-		opts = append(opts, client.WithLease(lease))
+	if g.session != nil && g.session.Err() != nil {
+		return &LostError{Name: g.name, Reason: g.session.Err(), At: time.Now()}
 	}
+	session := g.session // with which the holder lives
+	permanent := false
 	// Not a plain transaction, which could be repeated as well: one that arrives late
 	// would close a gate that was opened since, and no caller would know.
-	permanent := false // the gate was closed without a session
-	err := g.client.Update(ctx, func(tx *client.Tx) error {
-		kv, err := tx.Get(g.name)
-		permanent = err == nil && kv.Lease == 0
-		switch {
-		case errors.Is(err, client.ErrNotFound):
-		case err != nil, kv.Lease == 0, kv.Lease == lease:
-			return err
+	err := g.client.Update(ctx, func(tx *client.Tx) (err error) {
+		if g.session == nil {
+			session, err = lifecycle.Session(tx.Context(), g.client, nil)
+			if err != nil {
+				return err
+			}
 		}
-		tx.Put(g.name, kv.Value, opts...)
-		return nil
+		permanent, err = g.stageHold(tx, session)
+		return err
 	}, client.ExactlyOnce())
+	if session != nil && (err == nil || errors.Is(err, client.ErrUncertain)) {
+		g.remember(session)
+	}
 	if errors.Is(err, client.ErrLeaseNotFound) && g.session != nil {
 		err = &LostError{Name: g.name, Reason: client.ErrSessionRevoked, At: time.Now()}
 	}
@@ -100,7 +103,7 @@ func (g *Gate) Hold(ctx context.Context) error {
 		return fmt.Errorf("hold gate %q: %w", g.name, err)
 	}
 	holds, name := g.holds()
-	if g.session == nil || permanent {
+	if permanent {
 		holds.remove(name)
 		return nil
 	}
@@ -112,12 +115,39 @@ func (g *Gate) Hold(ctx context.Context) error {
 	return nil
 }
 
+// stageHold writes this client as the holder, and reports whether the gate stays closed after the end of session.
+func (g *Gate) stageHold(tx *client.Tx, session *client.Session) (permanent bool, err error) {
+	kv, err := tx.Get(g.name)
+	closed := err == nil
+	if closed {
+		err = g.checkHoldable(tx.Context(), kv)
+	}
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
+		return false, err
+	}
+	permanent = g.session == nil || closed && kv.Lease == 0
+	lease := session.ID()
+	if permanent {
+		lease = 0
+	}
+	value := g.self(session).encode()
+	isHeld := closed && kv.Lease == lease && bytes.Equal(kv.Value, value)
+	if !isHeld || historyOf(g.client).wasOpened(g.fullName()) { // the write voids an Open that is still in flight
+		tx.Put(g.name, value, client.WithLease(lease))
+	}
+	return permanent, nil
+}
+
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
-// Any caller's Open opens the gate, also a former holder's after another has taken it over. But once the session of
-// [WithSession] has ended, Open leaves another holder's gate closed, and returns [ErrLost]. If that session is lost and still has
-// the gate, Open first waits until one stop time after the loss. If it then fails, the gate opens in the background.
+// The holder can open the gate, and so can a client that has never held it. A former holder's Open leaves another client's
+// hold unchanged. It returns [ErrLost] with [ErrHeld], or nil if it repeats an earlier Open. A client remembers the last 4,096
+// gates that it has held and opened.
+//
+// Once the session of [WithSession] has ended, Open also leaves another hold of the same client unchanged, and returns [ErrLost].
+// If that session is lost and still has the gate, Open first waits until one stop time after the loss. If it then fails, the gate
+// opens in the background.
 //
 // If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
 // [WithSession] holds. Without that option, it logs and returns ctx's error.
@@ -180,7 +210,7 @@ func (g *Gate) openAndRelease(ctx context.Context) (err error) {
 	switch {
 	case ctx.Err() == nil:
 		err = g.open(ctx)
-		if errors.Is(err, ErrLost) || g.session != nil && g.session.Err() != nil {
+		if !errors.Is(err, ErrHeld) && (errors.Is(err, ErrLost) || g.session != nil && g.session.Err() != nil) {
 			holds.removeOwn(name, g.session)
 		} else {
 			holds.remove(name)
@@ -208,31 +238,57 @@ func (g *Gate) deleteAfterSession() {
 	unownedGates(g.session).addUnowned(name, g.session, remains.Delete)
 }
 
-// open ends the hold that the gate has now. A request that is repeated or arrives late spares a later one.
+// open ends the hold that the gate has now, unless this client is a former holder.
 func (g *Gate) open(ctx context.Context) error {
-	if g.session == nil {
-		return deleteOnce(ctx, g.client, g.name)
-	}
 	ctx, cancel := retry.Bounded(ctx, g.client)
 	defer cancel()
+	history := historyOf(g.client)
+	hold, isRepeated := history.beginOpen(g.fullName())
 	kv, epoch, err := readKey(ctx, g.client, g.name)
 	if errors.Is(err, client.ErrNotFound) {
+		history.release(hold)
 		return nil
+	}
+	if err == nil && g.session != nil && kv.Lease != g.session.ID() {
+		err = g.checkSession(ctx) // after the read, which may have outlasted the session
 	}
 	if err != nil {
 		return err
 	}
-	if kv.Lease != g.session.ID() {
-		if err := g.checkSession(ctx); err != nil { // after the read, which may have outlasted the session
+	holder, _ := holderOf(kv)
+	if hold != nil && !g.isOwn(holder) {
+		history.release(hold)
+		if !isRepeated {
+			return &LostError{Name: g.name, Reason: g.heldBy(holder), At: time.Now()}
+		}
+		reporter.For(g.client, g.name).Log.Warn("gate is not opened, because another client has held it since this one", "holder", holder.Name)
+		return nil
+	}
+	err = retry.Do(ctx, func() error { return g.deleteHold(ctx, kv, epoch) })
+	if err == nil {
+		history.release(hold)
+	}
+	return err
+}
+
+// deleteHold deletes the gate while it has the holder of kv. A request that is repeated or arrives late spares a later hold.
+func (g *Gate) deleteHold(ctx context.Context, kv client.KV, epoch uint64) error {
+	holder, _ := holderOf(kv)
+	for {
+		res, err := g.client.Txn().InEpoch(epoch).
+			If(client.ModRevision(g.name).Equal(kv.ModRevision)).Then(client.OpDelete(g.name)).Else(client.OpGet(g.name)).
+			Commit(ctx)
+		if err != nil || res.Succeeded || len(res.Results[0].Get.KVs) == 0 {
 			return err
 		}
+		now := res.Results[0].Get.KVs[0]
+		next, _ := holderOf(now)
+		isRenewed := now.CreateRevision == kv.CreateRevision && now.Lease == kv.Lease && next.Client == holder.Client
+		if !isRenewed {
+			return nil
+		}
+		kv = now
 	}
-	sameKey := client.CreateRevision(g.name).Equal(kv.CreateRevision)
-	sameHolder := client.Lease(g.name).Equal(kv.Lease)
-	return retry.Do(ctx, func() error {
-		_, err := g.client.Txn().InEpoch(epoch).If(sameKey, sameHolder).Then(client.OpDelete(g.name)).Commit(ctx)
-		return err
-	})
 }
 
 // checkSession returns a *LostError if g.session has ended. It asks the cluster, because a session learns of its
@@ -241,11 +297,8 @@ func (g *Gate) checkSession(ctx context.Context) error {
 	if err := g.session.Err(); err != nil {
 		return &LostError{Name: g.name, Reason: err, At: time.Now()}
 	}
-	err := retry.Do(ctx, func() error {
-		_, err := g.client.TimeToLive(ctx, g.session.ID())
-		return err
-	})
-	if errors.Is(err, client.ErrLeaseNotFound) {
+	lives, err := leaseExists(ctx, g.client, g.session.ID())
+	if err == nil && !lives {
 		return &LostError{Name: g.name, Reason: client.ErrSessionRevoked, At: time.Now()}
 	}
 	return err
@@ -263,24 +316,6 @@ func (g *Gate) giveUp(ctx context.Context) error {
 		if err == nil && kv.Lease == g.session.ID() {
 			tx.Delete(g.name)
 		}
-		return err
-	})
-}
-
-// deleteOnce deletes a key as it is now, and runs more in the same transaction. A request that is repeated or arrives
-// late spares a key that was made again since: the one that was meant is gone either way.
-func deleteOnce(ctx context.Context, c *client.Client, key string, more ...client.Op) error {
-	ctx, cancel := retry.Bounded(ctx, c)
-	defer cancel()
-	kv, epoch, err := readKey(ctx, c, key)
-	if missing := errors.Is(err, client.ErrNotFound); missing && len(more) == 0 {
-		return nil
-	} else if err != nil && !missing {
-		return err
-	}
-	return retry.Do(ctx, func() error {
-		_, err := c.Txn().InEpoch(epoch).
-			If(client.CreateRevision(key).Equal(kv.CreateRevision)).Then(client.OpDelete(key)).Then(more...).Commit(ctx)
 		return err
 	})
 }
@@ -339,5 +374,8 @@ func awaitKey(ctx context.Context, c *client.Client, conf follow.Config, what cl
 
 // holds returns the client's holds, and the gate's name among them.
 func (g *Gate) holds() (holds *gateHolds, name string) {
-	return client.Local[gateHolds](g.client), g.client.Prefix() + g.name
+	return client.Local[gateHolds](g.client), g.fullName()
 }
+
+// fullName returns the gate's name with the client's namespace.
+func (g *Gate) fullName() string { return g.client.Prefix() + g.name }

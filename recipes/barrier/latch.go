@@ -13,9 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// latchIDBytesMax bounds the id of a count.
-const latchIDBytesMax = 512
-
 // Latch releases its waiters once a number of distinct ids have been counted. Counts outlive the processes that made
 // them. It has no state of its own and is safe for concurrent use.
 type Latch struct {
@@ -107,10 +104,26 @@ func (l *Latch) Delete(ctx context.Context) error {
 	if l.err != nil {
 		return l.err
 	}
-	if err := deleteOnce(ctx, l.client, l.count, l.clearCounts()...); err != nil {
+	if err := l.deleteOnce(ctx); err != nil {
 		return fmt.Errorf("delete latch %q: %w", l.name, err)
 	}
 	return nil
+}
+
+// deleteOnce deletes the latch as it is now. A request that is repeated or arrives late spares one that was made again since.
+func (l *Latch) deleteOnce(ctx context.Context) error {
+	ctx, cancel := retry.Bounded(ctx, l.client)
+	defer cancel()
+	kv, epoch, err := readKey(ctx, l.client, l.count)
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	return retry.Do(ctx, func() error {
+		_, err := l.client.Txn().InEpoch(epoch).
+			If(client.CreateRevision(l.count).Equal(kv.CreateRevision)).Then(client.OpDelete(l.count)).Then(l.clearCounts()...).
+			Commit(ctx)
+		return err
+	})
 }
 
 // errLatchReplaced is why a count whose response was lost is not repeated.
@@ -126,7 +139,7 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if l.err != nil {
 		return 0, l.err
 	}
-	if err := layout.CheckName(ErrName, id, layout.RequireSegment, layout.RequireMaxBytes(latchIDBytesMax)); err != nil {
+	if err := layout.CheckName(ErrName, id, layout.RequireSegment, layout.RequireMaxBytes(layout.LatchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
 	if callback.DeferredInPanic() {

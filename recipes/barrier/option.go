@@ -62,11 +62,16 @@ func newOptions(o options, opts []Option) options {
 	}
 	o.hasName = o.name != ""
 	if !o.hasName {
-		host, _ := os.Hostname() // only for people to read
-		o.name = fmt.Sprintf("%s/%d", host, os.Getpid())
+		o.name = processName()
 	}
 	o.name = layout.TruncateText(o.name, memberBytesMax)
 	return o
+}
+
+// processName is the default name of a party, and the name of a gate's holder.
+func processName() string {
+	host, _ := os.Hostname() // only for people to read
+	return fmt.Sprintf("%s/%d", host, os.Getpid())
 }
 
 // lastID makes members' ids unique in the process; a session belongs to one.

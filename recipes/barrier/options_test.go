@@ -430,14 +430,20 @@ func (m *meeting) phaser() {
 	})
 }
 
-// gate has every caller close the gate, and wait at it until the last one opens it.
+// gate has every caller try to close the gate, and wait at it until the last one opens it. One client's callers hold it.
 func (m *meeting) gate() {
 	if opts := m.options(); m.refuses(len(opts) > 0, false, barrier.NewGate(m.clients[0], "b", opts...).Hold) {
 		return
 	}
+	var holder atomic.Pointer[client.Client]
 	m.each(m.callers, func(_ int, c *client.Client, opts []barrier.Option) {
 		g := barrier.NewGate(c, "b", opts...)
-		m.expect(g.Hold(m.ctx), nil)
+		if err := g.Hold(m.ctx); err != nil {
+			m.expect(err, barrier.ErrHeld)
+		} else {
+			holder.CompareAndSwap(nil, c)
+			m.check(holder.Load() == c, "two clients hold the gate")
+		}
 		if int(m.arrived[0].Add(1)) == m.callers {
 			m.expect(g.Open(m.ctx), nil)
 		}

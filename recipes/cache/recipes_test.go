@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -351,5 +352,73 @@ func TestSyncWaitsThroughAnOutage(t *testing.T) {
 		require.NoError(t, copied.WaitSynced(t.Context()))
 		cut(4 * c.RequestTimeout())
 		require.NoError(t, copied.Sync(t.Context()))
+	})
+}
+
+// useBarriers leaves every kind of key of barriers, gates and latches under "accounts/".
+func useBarriers(ctx context.Context, t *testing.T, c *client.Client) {
+	entered := make(chan *barrier.Inside)
+	double := barrier.NewDouble(c, "accounts/1", 2)
+	go func() { entered <- must(double.Enter(ctx)) }()
+	must(double.Enter(ctx))
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	require.ErrorIs(t, (<-entered).Leave(ended), client.ErrUncertain)
+
+	phaser := barrier.NewPhaser(c, "accounts/2")
+	must(phaser.Register(ctx))
+	require.NoError(t, must(phaser.Register(ctx)).ArriveAndDeregister(ctx))
+	require.NoError(t, must(phaser.Register(ctx)).Fail(ctx, nil))
+	action := barrier.WithAction(func(context.Context, *barrier.Trip) error { return nil })
+	must(must(barrier.NewCyclic(c, "accounts/3", 1, action).Join(ctx)).Await(ctx))
+
+	latch := barrier.NewLatch(c, "accounts/4")
+	must(latch.Init(ctx, 2))
+	must(latch.CountDown(ctx, "7"))
+	must(latch.CountDown(ctx, "host"))
+	require.NoError(t, barrier.NewGate(c, "accounts/5").Hold(ctx))
+	require.NoError(t, barrier.NewGate(c, "accounts/6", barrier.WithSession(must(c.Session(ctx)))).Hold(ctx))
+	synctest.Wait()
+}
+
+// Guarantee of client: Keys of recipes.
+func TestKeysOfBarriersAreNotData(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, member := t.Context(), fixture.Start(t)
+		c := member.Client()
+		accounts := client.NewTyped[account](c, "accounts/")
+		data := []string{"1", "x.count", "x.downs", "x.gen", "x.open", "x/d/a", "x/g/c/came", "x/g/f/1a2b3c4d5e.1"}
+		for _, key := range data {
+			must(accounts.Put(ctx, key, account{}))
+			must(accounts.Put(ctx, key, account{Owner: "ada"}))
+		}
+		copied, events := must(cache.New[account](c, "accounts/")), accounts.Watch(ctx, "", client.Prefix())
+		defer copied.Close()
+		synctest.Wait()
+		useBarriers(ctx, t, member.Client())
+
+		items, _, err := accounts.List(ctx)
+		require.NoError(t, err)
+		require.Equal(t, data, keysOf(items))
+		require.NoError(t, copied.Sync(ctx))
+		require.Equal(t, data, slices.Sorted(maps.Keys(maps.Collect(copied.All()))))
+		require.Empty(t, maps.Collect(copied.View().Rejected()))
+		for _, kv := range must(c.Get(ctx, "accounts/", client.Prefix())).KVs {
+			key := strings.TrimPrefix(kv.Key, "accounts/")
+			isGate := key == "5" || key == "6" // its name does not show that a write has to be checked
+			if !slices.Contains(data, key) && !isGate {
+				checkUntouchable(t, c, accounts, key, kv.ModRevision)
+			}
+		}
+		require.NoError(t, barrier.NewDouble(c, "accounts/1", 2).Reset(ctx))
+		require.NoError(t, barrier.NewLatch(c, "accounts/4").Delete(ctx))
+		require.NoError(t, barrier.NewGate(c, "accounts/5").Open(ctx))
+		must(accounts.Put(ctx, "end", account{}))
+		require.Empty(t, eventsUntil(t, events))
+
+		// A latch's count looks like a program's number.
+		counts := client.NewTyped[int](c, "words/")
+		must(counts.Put(ctx, "the.count", 3))
+		require.Equal(t, 3, must(counts.Get(ctx, "the.count")).Value)
 	})
 }

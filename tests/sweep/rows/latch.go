@@ -87,7 +87,13 @@ func barrierOpen(t *sweep.Trial) sweep.Op {
 	hold()
 	u := &undoable{inEffect: func() bool { return !barrierKeyExists(t, sweep.Name) }}
 	return sweep.Op{
-		Call: g.Open, Repeat: g.Open, Resolves: true, Effects: u.effects, Works: gateWorks(g),
+		Call: g.Open, Repeat: g.Open, Resolves: true, Effects: u.effects,
+		Works: func(ctx context.Context) error {
+			if err := barrier.NewGate(t.Other, sweep.Name).Open(ctx); err != nil { // it may be the holder
+				return err
+			}
+			return gateWorks(g)(ctx)
+		},
 		Interfere: u.undoing(hold), Recreate: func() { t.DeleteAll(); u.undoing(hold)() },
 	}
 }

@@ -102,6 +102,9 @@ var suite = conformance.Suite[harness]{
 		{Name: "Withdraw/TooLate", Run: testWithdrawTooLate},
 		{Name: "Withdraw/Rounds", Run: testWithdrawRounds},
 		{Name: "Loss/AfterFinishing", Run: testLossAfterFinishing},
+		{Name: "Gate/OneHolder", Run: testGateOneHolder},
+		{Name: "Gate/FormerHolder", Run: testGateFormerHolder},
+		{Name: "Gate/UnnamedHolder", Run: testGateUnnamedHolder},
 	},
 	Concurrent: []conformance.Case[harness]{
 		{Name: "Loss/EveryStep", Run: testLossEveryStep},

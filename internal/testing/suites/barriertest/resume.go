@@ -18,7 +18,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
-// A restarted process holds the gate that its former session has closed.
+// A client holds the gate that its former session has closed.
 func testGateTakenOver(t *testing.T, h *harness) {
 	hold := func(opts ...barrier.Option) {
 		require.NoError(t, barrier.NewGate(h.Client, "gate", opts...).Hold(h.Ctx))

@@ -1,0 +1,104 @@
+package barrier
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/suites/clienttest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+func TestHolderOutlivesAnOutage(t *testing.T) {
+	for _, takenOver := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			m, ctx := fixture.Start(t), t.Context()
+			c, cut := m.ClientWith(client.Config{})
+			holder, other := NewGate(c, "gate"), NewGate(m.Client(), "gate")
+			require.NoError(t, holder.Hold(ctx))
+			for range 2 {
+				cut(30 * time.Second)
+				m.Elapse(5 * time.Second)
+				if takenOver {
+					m.Elapse(10 * time.Second)
+					require.NoError(t, other.Hold(ctx))
+				}
+				m.Elapse(time.Minute)
+			}
+			if takenOver {
+				require.ErrorIs(t, holder.Open(ctx), ErrHeld)
+				require.ErrorIs(t, holder.Hold(ctx), ErrHeld)
+			} else {
+				require.ErrorIs(t, other.Hold(ctx), ErrHeld)
+				require.NoError(t, holder.Open(ctx))
+			}
+			requireClosed(t, other, takenOver)
+		})
+	}
+}
+
+func TestOpenOutlastsTheRenewalOfAHold(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m, ctx := fixture.Start(t), t.Context()
+		c := m.Client()
+		require.NoError(t, NewGate(c, "gate").Hold(ctx))
+		var wire clienttest.Wire
+		renewed := false
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if call.Deletes() && !renewed {
+				renewed = true
+				heldGate(t, c)
+			}
+			return clienttest.Arrives
+		})
+		operator, _ := m.ClientWith(wire.Config())
+		g := NewGate(operator, "gate")
+		require.NoError(t, g.Open(ctx))
+		requireClosed(t, g, false)
+	})
+}
+
+func TestLateOpenSparesTheSameClientsNextHold(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var wire clienttest.Wire
+		c, _ := fixture.Start(t).ClientWith(wire.Config())
+		g := NewGate(c, "gate")
+		require.NoError(t, g.Hold(t.Context()))
+		opening, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		var late *clienttest.Call
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if !call.Deletes() {
+				return clienttest.Arrives
+			}
+			late = call
+			giveUp()
+			return clienttest.RequestLost
+		})
+		require.ErrorIs(t, g.Open(opening), client.ErrUncertain)
+		wire.Before(nil)
+		require.NoError(t, g.Hold(t.Context()))
+		_, err := late.Deliver()
+		require.NoError(t, err)
+		requireClosed(t, g, true)
+	})
+}
+
+func TestGateHistoryIsBounded(t *testing.T) {
+	var h gateHistory
+	h.add("long")
+	for i := range 2 * historyMax {
+		h.release(h.add(fmt.Sprint("opened", i)))
+	}
+	require.Len(t, h.byName, historyMax+1)
+	require.Contains(t, h.byName, "long", "short holds do not displace it")
+	for i := range 2 * historyMax {
+		h.add(fmt.Sprint("held", i))
+	}
+	require.Len(t, h.byName, 2*historyMax)
+}
