@@ -2,7 +2,6 @@ package barrier
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -110,7 +109,7 @@ func (b *base) Reset(ctx context.Context) error {
 //
 // It first waits for the cleanups of earlier calls, and for the keys of this client's lost members. The work runs in the
 // background, so that a caller can give up while a response is outstanding, and the key is removed when that response has
-// arrived.
+// arrived. See afterGivingUp for how long that caller waits.
 func (b *base) join(ctx context.Context) (*member, error) {
 	scope := b.scope()
 	if err := scope.Settle(ctx); err != nil {
@@ -127,7 +126,7 @@ func (b *base) join(ctx context.Context) (*member, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &joiner{base: b, watch: sw}
+	j := &joiner{base: b, watch: sw, undone: make(chan struct{})}
 	stopLogging := j.logStalls()
 	defer stopLogging()
 	err = scope.Run(ctx, func() error {
@@ -136,15 +135,22 @@ func (b *base) join(ctx context.Context) (*member, error) {
 			return err
 		}
 		return j.member.hold()
-	}, func(context.Context) { j.undo() })
+	}, func(context.Context) {
+		defer close(j.undone)
+		j.undo()
+	})
 	if err == nil {
 		return j.member, nil
 	}
-	if obstacle := j.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
-		err = fmt.Errorf("%w: %w", *obstacle, err)
-	}
-	if stall := j.stall(); stall != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%w: %w", stall, err)
+	if ctx.Err() != nil {
+		err = j.explainGivingUp(err)
+		m, inDoubt := j.afterGivingUp(ctx)
+		if m != nil {
+			return m, nil
+		}
+		if inDoubt {
+			err = markUncertain(err)
+		}
 	}
 	return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
 }

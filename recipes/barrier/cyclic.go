@@ -21,7 +21,7 @@ func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cycl
 // Join makes the caller a party. If the barrier already has all its parties, Join waits until one leaves or is lost.
 // It also waits for an action that is running. From then on every generation waits for this party. It is a wait.
 //
-// ctx applies only to the wait. If it ends, the party withdraws in the background. Errors are those of [Double.Enter].
+// ctx applies only to the wait. If it ends, the party withdraws. Errors are those of [Double.Enter].
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
 	span := reporter.Wait(ctx, b.client, b.name)
 	m, err := b.join(ctx)

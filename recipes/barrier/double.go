@@ -20,12 +20,12 @@ func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Doub
 	return &Double{newBase(c, name, terms{Recipe: double, Parties: int64(parties)}, newOptions(options{}, opts))}
 }
 
-// Enter waits until all parties have entered, and returns this party's handle. If a generation is already inside, it
-// waits for the next one. It is a wait.
+// Enter waits until all parties have entered and have then shown that they are alive, and returns this party's handle. If a
+// generation is already inside, it waits for the next one. It is a wait.
 //
-// ctx applies only to the wait. If it ends, the party withdraws in the background: the others keep waiting, and Enter can
-// be called again at once. If the generation starts with the party before it has withdrawn, the next Enter with the same
-// session and party name continues as that party. Without such a call within 2 s, the party counts as lost.
+// ctx applies only to the wait. If it ends, the party withdraws and no longer counts: the others keep waiting, and Enter can
+// be called again at once. If the generation starts with the party before it has withdrawn, Enter succeeds. See "Rare cases"
+// in the package documentation for an outage at that moment.
 //
 // Errors include ctx's error (with [ErrFull] if no slot was free), [ErrBroken] if a party was lost, [ErrLost] if this
 // one was, [ErrConflict], [ErrName], [ErrParties], and the client's errors that waiting cannot resolve.

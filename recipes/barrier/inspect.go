@@ -39,7 +39,7 @@ type Info struct {
 type Participant struct {
 	ID      string
 	Name    string // as given by WithMember
-	Arrived bool
+	Arrived bool   // before the start of a double barrier, false only for a party that does not answer
 }
 
 // Inspect returns the state of the double barrier, cyclic barrier, phaser or latch with
@@ -88,11 +88,11 @@ func barrierInfo(results []client.OpResult, k keys) (Info, error) {
 	for _, kv := range results[2].Get.KVs {
 		arrived[strings.TrimPrefix(kv.Key, k.arrivals)] = true
 	}
-	// At a double barrier that gathers, to be a member is to have arrived.
-	gathering := rec.Recipe == double && !rec.inside()
 	for _, kv := range results[1].Get.KVs {
 		at := tripMemberOf(kv, k.members)
-		p := Participant{ID: at.ID, Name: at.Name, Arrived: gathering || arrived[at.ID]}
+		// At a double barrier that gathers, to be a member is to have arrived, unless an answer is overdue.
+		isOverdue := rec.RollCall != nil && rec.RollCall.Lapsed && kv.CreateRevision <= rec.RollCall.At
+		p := Participant{ID: at.ID, Name: at.Name, Arrived: arrived[at.ID] || rec.gathers() && !isOverdue}
 		if p.Arrived {
 			info.Arrived++
 		}

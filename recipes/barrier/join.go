@@ -21,6 +21,9 @@ type joiner struct {
 	member *member // of the latest attempt; nil if that has been undone
 	// obstacle is why it has not joined yet, for a caller that gives up: ErrFull, or a transient error.
 	obstacle atomic.Pointer[error]
+	// seat is the attendance of member once that has a slot, for a caller that gives up.
+	seat   atomic.Pointer[attendance]
+	undone chan struct{} // closed when a join that did not succeed has been undone
 }
 
 // errNoSlot means that an attempt found all slots taken.
@@ -75,9 +78,11 @@ func (j *joiner) try(ctx context.Context, full bool) error {
 		j.obstacle.Store(&ErrFull)
 	}
 	j.undo()
-	j.member = sw.tracker.resume(ctx, j.base.opts.name)
+	j.seat.Store(nil)
+	j.member = sw.tracker.resume(ctx, func(m *member) bool { return m.name == j.base.opts.name })
 	if j.member != nil {
 		j.obstacle.Store(nil)
+		j.seat.Store(&attendance{member: j.member})
 		return j.awaitStart(ctx)
 	}
 	v, err := sw.gate.admit(ctx, full)
@@ -132,7 +137,9 @@ func (j *joiner) explain(ctx context.Context, err error) error {
 func (j *joiner) takePart(ctx context.Context, v *view) error {
 	sw := j.watch
 	m := j.member
+	j.seat.Store(&attendance{member: m})
 	if ctx.Err() == nil {
+		m.setEntering(sw.id.terms.Recipe == double)
 		if err := sw.settleWithin(ctx, v); err != nil && ctx.Err() == nil {
 			sw.refuse(err)
 		}
@@ -150,6 +157,9 @@ func (j *joiner) takePart(ctx context.Context, v *view) error {
 func (j *joiner) awaitStart(ctx context.Context) error {
 	sw := j.watch
 	m := j.member
+	if err := j.seat.Load().run(ctx); err != nil {
+		return err
+	}
 	w, err := m.await(ctx)
 	switch {
 	case err != nil:
@@ -171,6 +181,20 @@ func (j *joiner) stall() error {
 		return fmt.Errorf("generation %d is broken, and not all its members have left", v.rec.generation())
 	}
 	return nil
+}
+
+// explainGivingUp adds to the error of a caller that has given up what the join was waiting for.
+func (j *joiner) explainGivingUp(err error) error {
+	if obstacle := j.obstacle.Load(); obstacle != nil && !errors.Is(err, *obstacle) {
+		err = fmt.Errorf("%w: %w", *obstacle, err)
+	}
+	if stall := j.stall(); stall != nil {
+		return fmt.Errorf("%w: %w", stall, err)
+	}
+	if v, _ := j.watch.tracker.current(); v.rec != nil && v.rec.RollCall != nil && v.rec.RollCall.Lapsed {
+		return fmt.Errorf("%w: %w", errNoAnswer, err)
+	}
+	return err
 }
 
 // ownMember returns an error that names a handle of this session for which the join waits, or nil. The error does not

@@ -26,7 +26,7 @@ func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 
 // Register makes the caller a party, starting with the current phase. It is a wait.
 //
-// ctx applies only to the wait. If it ends, the party withdraws in the background. Errors are those of [Double.Enter].
+// ctx applies only to the wait. If it ends, the party withdraws. Errors are those of [Double.Enter].
 func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
 	m, err := p.join(ctx)
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 //     more members than parties, it removes the key again and waits for a free slot. If all earlier members are gone,
 //     their counters are deleted first.
 //  2. A member arrives by creating an arrival key, in a transaction that also counts the members and arrivals. While a
-//     double barrier gathers, the join of step 1 is the arrival.
+//     double barrier gathers, the join of step 1 is the arrival, and a roll call precedes step 3: see rollcall.go.
 //  3. The member that finds enough arrivals writes the record of the next phase, with the list of the members, and deletes
 //     the arrival keys. This is called a trip. It fails, and is considered again, if a member has joined or left since the
 //     count. With an action, the record first names the member that runs it, and that member writes the trip afterwards.
@@ -43,7 +43,7 @@ type LossPolicy uint8
 // The policies.
 const (
 	// Break ends the generation with ErrBroken for all its parties. The next one starts when they have left. It is the
-	// default.
+	// default. Between a double barrier's first roll call and its start, it acts as Wait.
 	Break LossPolicy = iota
 	// Wait keeps the slot open until another process takes it.
 	Wait
@@ -108,6 +108,8 @@ type record struct {
 	Trip   *trip   `json:"trip,omitempty"`   // the end of the phase before; nil if it was broken or reset
 	Acting *acting `json:"acting,omitempty"` // the phase is complete, and its action runs
 	Broken *broken `json:"broken,omitempty"` // the phase will never be complete
+	// RollCall is the latest roll call of a double barrier that gathers; nil until it has been full.
+	RollCall *rollCall `json:"roll_call,omitempty"`
 	// Abandoned has the latest phases that ended without being complete, in order. It may be absent although
 	// there were such phases.
 	Abandoned []uint64 `json:"abandoned,omitempty"`
@@ -156,6 +158,8 @@ type trip struct {
 	Members []tripMember    `json:"members,omitempty"` // in the order in which they arrived
 	// Departed is view.departed at that revision, if terms.shrinksOnExit. It may be absent even then.
 	Departed int64 `json:"departed,omitempty"`
+	// Vanished is view.vanished at that revision, if a double barrier has called the roll. Those are no losses inside.
+	Vanished int64 `json:"vanished,omitempty"`
 }
 
 // tripMember is one member in a trip.
@@ -178,6 +182,20 @@ type broken struct {
 
 // inside says that the members of a double barrier are inside.
 func (r *record) inside() bool { return r.Recipe == double && r.Phase%2 == 1 }
+
+// gathers says that the members of a double barrier wait for the start.
+func (r *record) gathers() bool { return r.Recipe == double && !r.inside() }
+
+// actor returns the id of the member that runs the action or calls the roll, or "".
+func (r *record) actor() string {
+	switch {
+	case r.Acting != nil:
+		return r.Acting.By
+	case r.RollCall != nil:
+		return r.RollCall.By
+	}
+	return ""
+}
 
 // hasRoster says that the phase of a view ends with a list of who took part.
 func (v *view) hasRoster() bool { return v.rec.Recipe != phaser && !v.rec.inside() }
@@ -228,7 +246,8 @@ type view struct {
 	withdrawn int64 // those that have withdrawn; counted only if terms.countsWithdrawals
 	present   int64 // member keys that exist
 	arrived   int64 // those of them that have arrived in this phase
-	actorGone bool  // the key of the member that runs the action does not exist
+	answered  int64 // those of them that have answered the roll call, while a double barrier gathers
+	actorGone bool  // the key of record.actor does not exist
 
 	roster       []client.KV // the first to arrive, in order; read only withRoster
 	finishedGone int64       // members that finished inside a double barrier and are gone; read only withFinished
@@ -264,6 +283,18 @@ func (v *view) vanished() int64 { return v.gone() - v.left }
 
 // lost counts the members that vanished before they had finished.
 func (v *view) lost() int64 { return v.vanished() - v.finishedGone }
+
+// isBrokenByLoss reports whether a loss breaks the phase. In a double barrier, those between the first roll call and the trip do not.
+func (v *view) isBrokenByLoss() bool {
+	r := v.rec
+	switch {
+	case r.OnLoss != Break, r.RollCall != nil:
+		return false
+	case r.inside() && r.Trip != nil:
+		return v.lost() > r.Trip.Vanished
+	}
+	return v.lost() > 0
+}
 
 // setCounters takes the counts from the versions of the counter keys.
 func (v *view) setCounters(k keys, counters []client.KV) {
@@ -322,7 +353,7 @@ func (v *view) step() step {
 		return claim
 	case r.Acting != nil:
 		return stay
-	case r.OnLoss == Break && v.lost() > 0:
+	case v.isBrokenByLoss():
 		return breakPhase
 	case v.arrived < v.need():
 		return stay
@@ -357,21 +388,25 @@ func (v *view) trip(prefix string) *trip {
 	if v.rec.shrinksOnExit() {
 		t.Departed = v.departed()
 	}
+	if v.rec.RollCall != nil {
+		t.Vanished = v.vanished()
+	}
 	return t
 }
 
 func tripMemberOf(kv client.KV, prefix string) tripMember {
 	p := tripMember{ID: kv.Key[len(prefix):]}
-	// The value has only the name, so a member with an invalid one still takes part.
+	// A member with an invalid value still takes part, without a name.
 	var b memberValue
 	_ = json.Unmarshal(kv.Value, &b)
 	p.Name = b.Name
 	return p
 }
 
-// memberValue is the value of a member's keys, for people to read.
+// memberValue is the value of a member's keys.
 type memberValue struct {
-	Name string `json:"name"`
+	Name    string `json:"name"`              // for people to read
+	Answers bool   `json:"answers,omitempty"` // the member answers the roll calls of a double barrier
 }
 
 // next returns the record after the present phase's end.

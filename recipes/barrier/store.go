@@ -28,7 +28,8 @@ const (
 //
 //  1. read returns a view: the record and the counts at one revision.
 //  2. The caller chooses a write, usually by view.step.
-//  3. That write (advance, claim, endAction, breakPhase, restart, resetCounters) calls decide, a compare-and-swap.
+//  3. That write (advance, writeRollCall, claim, endAction, breakPhase, restart, resetCounters) calls decide, a
+//     compare-and-swap.
 //
 // Invariants:
 //
@@ -62,7 +63,7 @@ type keys struct {
 	record   string
 	all      string // prefix of all that follow
 	members  string // prefix; a leased key for each member
-	arrivals string // prefix; a leased key for each member that has arrived in this phase
+	arrivals string // prefix; a leased key for each member that has arrived in this phase, or answered its roll call
 	finished string // prefix; a key without a lease for each member that has finished inside a double barrier that breaks
 	counters string // prefix of all that follow
 
@@ -130,7 +131,7 @@ func (s *store) read(ctx context.Context, d detail) (view, error) {
 		v.rev = kvs[0].ModRevision
 	}
 	s.count(&v, res.Results[1:])
-	if v.rec != nil && v.rec.Acting != nil {
+	if v.rec != nil && v.rec.actor() != "" {
 		if err := s.checkActor(ctx, &v); err != nil {
 			return view{}, err
 		}
@@ -185,6 +186,7 @@ func (s *store) count(v *view, results []client.OpResult) {
 	v.present = results[1].Get.Count
 	v.arrived = results[2].Get.Count
 	if s.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
+		v.answered = v.arrived
 		v.arrived = v.present
 	}
 }
@@ -198,10 +200,10 @@ func (s *store) gathering() string {
 	return s.keys.arrivals
 }
 
-// checkActor reads whether the member that runs the action is gone. A member never returns, so that stays true.
+// checkActor reads whether the record's actor is gone. A member never returns, so that stays true.
 func (s *store) checkActor(ctx context.Context, v *view) error {
 	return retry.Do(ctx, func() error {
-		res, err := s.client.Get(ctx, s.keys.members+v.rec.Acting.By, client.CountOnly())
+		res, err := s.client.Get(ctx, s.keys.members+v.rec.actor(), client.CountOnly())
 		v.actorGone = err == nil && res.Count == 0
 		return err
 	})

@@ -199,12 +199,12 @@ func (t *tracker) blockingMember(name string, isFull func() bool) *member {
 	return nil
 }
 
-// resume takes a reserved member with the name, and gives it the values of ctx. It returns nil if there is none.
-func (t *tracker) resume(ctx context.Context, name string) *member {
+// resume takes a reserved member that matches, and gives it the values of ctx. It returns nil if there is none.
+func (t *tracker) resume(ctx context.Context, matches func(*member) bool) *member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range t.members {
-		if m.reservation == nil || m.name != name || !m.state.active() {
+		if m.reservation == nil || !matches(m) || !m.state.active() {
 			continue
 		}
 		stopped := m.reservation.Stop() // succeeds for one caller, and only before the removal has begun

@@ -20,7 +20,7 @@ import (
 // sharedWatch follows a barrier for the members of one session, and takes the steps that are due. It watches the
 // record, which has every decision, and the deletion of member keys, after which a step may be due. It does not watch
 // arrivals: the transaction of each arrival reads the counts, and the last member completes the phase. So a phase costs
-// each process one event.
+// each process one event, and a roll call up to two more.
 //
 //	registry ── opens ──► sharedWatch ── events ──► tracker ──► members
 //	                           │ steps                 ▲
@@ -306,6 +306,9 @@ func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err err
 	}
 	if v.rec.Acting != nil {
 		sw.perform(v)
+	}
+	if v.rec.gathers() && v.isComplete() {
+		return sw.tryStart(ctx, v)
 	}
 	if d := v.detailNeeded(); d != countsOnly {
 		fresh, err := sw.store.read(ctx, d)

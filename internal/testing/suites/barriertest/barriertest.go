@@ -102,6 +102,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Withdraw/TooLate", Run: testWithdrawTooLate},
 		{Name: "Withdraw/Rounds", Run: testWithdrawRounds},
 		{Name: "Loss/AfterFinishing", Run: testLossAfterFinishing},
+		{Name: "Withdraw/BeforeReturning", Run: testWithdrawBeforeReturning},
 		{Name: "Gate/OneHolder", Run: testGateOneHolder},
 		{Name: "Gate/FormerHolder", Run: testGateFormerHolder},
 		{Name: "Gate/UnnamedHolder", Run: testGateUnnamedHolder},
@@ -111,6 +112,12 @@ var suite = conformance.Suite[harness]{
 		{Name: "Cyclic/KillsP26", Run: testCyclicKills},
 		{Name: "Cyclic/LeaveEndsAwait", Run: testCyclicLeaveEndsAwait},
 		{Name: "Network/Cut", Run: testNetworkCut},
+		{Name: "RollCall/RestartedParty", Run: testRestartedParty},
+		{Name: "RollCall/CallerDies", Run: testCallerDies},
+		{Name: "RollCall/GivingUpInAnOutage", Run: testGivingUpInAnOutage},
+		{Name: "RollCall/AnswerOutlivesItsParty", Run: testAnswerOutlivesItsParty},
+		{Name: "RollCall/LateAnswer", Run: testLateAnswer},
+		{Name: "RollCall/PartyWithoutAnswers", Run: testPartyWithoutAnswers},
 	},
 }
 

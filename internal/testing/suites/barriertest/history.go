@@ -50,9 +50,12 @@ func testCompacted(t *testing.T, h *harness) {
 
 	third := h.enter(p, "job", 2, barrier.WithOnLoss(barrier.Wait))
 	h.AwaitKeys("job/g/m/", 1)
-	unseen(func() { other = h.enter(q, "job", 2, barrier.WithOnLoss(barrier.Wait)).MustSucceed() })
+	unseen(func() {
+		two = h.enter(q, "job", 2, barrier.WithOnLoss(barrier.Wait))
+		h.AwaitKeys("job/g/a/", 1) // it has called the roll
+	})
 	in = third.MustSucceed()
-	require.Equal(t, other.Token(), in.Token())
+	require.Equal(t, two.MustSucceed().Token(), in.Token())
 
 	unseen(func() {
 		_, err := h.Client.Delete(h.Ctx, in.Key())
