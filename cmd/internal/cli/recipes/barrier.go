@@ -39,11 +39,16 @@ func newBarrierCommand(a *app) *cobra.Command {
 	return c
 }
 
+const holdLong = `Close a gate. It is a key, NAME, which etcd's recipe.Barrier understands.
+
+The command fails while a running program holds the gate. It does not hold the gate after it has exited: the gate stays
+closed, and another barrier hold or a program can take it over.`
+
 func newGateHold(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "hold NAME",
 		Short:   "close a gate",
-		Long:    "Close a gate. One that is closed stays as it is. It is a key, NAME, which etcd's recipe.Barrier understands.",
+		Long:    holdLong,
 		Example: "  latchkey barrier hold deploy/ready",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -56,7 +61,7 @@ func newGateOpen(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "open NAME",
 		Short:   "open a gate",
-		Long:    "Open a gate, for all who wait at it. One that is open stays as it is.",
+		Long:    "Open a gate for all who wait at it, whoever holds it. One that is open stays as it is.",
 		Example: "  latchkey barrier open deploy/ready",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -127,7 +132,8 @@ const enterLong = `Wait until --count processes have arrived, run a command, and
 With --on-loss=break (the default) a process that dies, or whose command fails, breaks the barrier: the other commands
 are stopped, and the other processes exit with 125 and the reason. With wait, another party takes its place if the
 commands have not begun yet, and with shrink the others continue without it. All must use the same setting. A process
-that stops waiting for the others to arrive, or is stopped after its command has succeeded, breaks nothing.
+that stops waiting for the others to arrive, or is stopped after its command has succeeded, breaks nothing. The
+commands start only when all processes have shown that they are alive; one that does not is replaced, and breaks nothing.
 
 ` + stoppingLong + `
 
@@ -266,12 +272,16 @@ func barrierObstacle(ctx context.Context, c *client.Client, name string, count i
 		info = barrier.Info{Needed: count}
 	}
 	var others []string
+	joined := false
 	for _, p := range info.Participants {
-		if !strings.HasPrefix(p.ID, layout.NumberedPrefix(int64(session.ID()))) {
+		switch {
+		case strings.HasPrefix(p.ID, layout.NumberedPrefix(int64(session.ID()))):
+			joined = true
+		case p.Arrived || info.Inside || info.Broken != "":
 			others = append(others, strconv.Quote(cmp.Or(p.Name, p.ID)))
 		}
 	}
-	joined, arrived := len(others) < len(info.Participants), len(others)+1
+	arrived := len(others) + 1
 	if len(others) > partiesNamedMax {
 		others = append(others[:partiesNamedMax], fmt.Sprintf("%d more", len(others)-partiesNamedMax))
 	}
