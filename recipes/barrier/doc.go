@@ -13,7 +13,7 @@
 //	return in.Leave(ctx) // returns when all 50 have finished
 //
 // There are five kinds:
-//   - [Gate] blocks all waiters until it is opened.
+//   - [Gate] blocks all waiters until it is opened, and has one holder.
 //   - [Double] makes a fixed number of parties start and finish together.
 //   - [Cyclic] makes the same parties meet after each round, and can run an action between rounds ([WithAction]).
 //   - [Phaser] also has rounds, but its parties can come and go.
@@ -43,6 +43,12 @@
 //     of parties are present at the same time. With the policy [Shrink], a generation does not wait for lost parties, so it
 //     can complete with fewer. Callers beyond the required number wait for the next generation, and get [ErrFull] if their
 //     context ends first.
+//   - Live parties: a double barrier starts only when every listed party has answered a roll call, after the last of them has
+//     joined. So a party that has restarted counts once, and the barrier does not start with a party after its Enter has
+//     returned an error. This holds under every [LossPolicy]. The other kinds count arrivals, which report finished work, and
+//     call no roll.
+//   - One holder: while the client that has closed a gate lives, another client's Hold returns [ErrHeld]. A former holder's
+//     Open does not open a later holder's gate. Any client that has never held the gate can open it.
 //   - One list: all parties see the same list of parties ([Arrival.Members]), in the order of their arrival. One party
 //     writes that list, in a transaction that fails if a listed party has left in the meantime. With more than 100 parties,
 //     the transaction can miss that a party has died just then, so the list can include that party. The other parties
@@ -65,9 +71,9 @@
 //     opens the latch. Counts outlive the processes that made them. A latch that is deleted and created again starts
 //     without counts.
 //   - Failed parties: a party that calls Fail breaks its barrier under every [LossPolicy], and the other parties get
-//     [ErrBroken] with the reason. Canceling a call that waits to join does not break the barrier: the client automatically
-//     removes that party in the background. If the round starts before that removal, the party can count as lost; see "Rare
-//     cases". In a double barrier, Leave first records that the party has finished, and then waits for the others. If the
+//     [ErrBroken] with the reason. Canceling a call that waits to join does not break the barrier: the client removes that
+//     party. If it cannot reach the cluster before its session ends or its process exits, the party is lost.
+//     In a double barrier, Leave first records that the party has finished, and then waits for the others. If the
 //     party dies during that wait, the barrier does not break.
 //
 // # When a party is lost
@@ -76,7 +82,8 @@
 // its calls return that error. The barrier's [LossPolicy] decides what happens to the other parties, whether they are
 // entering, working or leaving:
 //
-//   - [Break] ends the current round, and the other parties get [ErrBroken]. It is the default, except for a phaser.
+//   - [Break] ends the current round, and the other parties get [ErrBroken]. It is the default, except for a phaser. A double
+//     barrier that has been full and has not started yet waits for a replacement instead.
 //   - [Wait] makes the other parties wait until another process has replaced the lost party. In a double barrier, a party
 //     can be replaced only until all parties have entered. If a party is lost after that, the others continue as if it had
 //     called Leave.
@@ -88,14 +95,11 @@
 // # Failure handling
 //
 //   - A party dies or is cut off from the cluster: it is lost when its lease expires. See "Sessions and trust" in package client.
-//   - A party's process restarts and joins again before its old lease has expired: the barrier counts both the old and the
-//     new party until that lease expires, even if they have the same [WithMember]. So a round can start with too few live
-//     parties. To detect that, check [Arrival.Members] for a repeated name. Waiting for a fixed time before each restart
-//     does not reliably prevent the double count: after an outage, the cluster restarts the old lease's timer, so that
-//     lease can outlast the wait.
-//   - The caller's context ends: the call returns at once, and can be repeated. If the party was joining, the client removes
-//     it from the barrier in the background, and the other parties keep waiting without an error. An interrupted Leave or
-//     Fail also completes in the background. [client.Client.Close] waits up to a second for these background writes.
+//   - A party's process restarts and joins again before its old lease has expired: the old party keeps its slot until then. A
+//     double barrier waits, because that party does not answer. In a cyclic barrier or phaser, its last arrival stands.
+//   - The caller's context ends: the call returns, and can be repeated. If the party was joining, the call first waits up to
+//     half a second for its removal, and the other parties keep waiting without an error. That removal continues in the
+//     background, and so does an interrupted Leave or Fail. [client.Client.Close] waits up to a second for these writes.
 //   - A party's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail, even if the function then
 //     recovers. If you defer [Latch.CountDown] directly, as in "defer l.CountDown(ctx, id)", it detects the panic and does
 //     not count the id. Likewise, a directly deferred [Gate.Open] leaves the gate closed, if the gate has no [WithSession].
@@ -131,16 +135,15 @@
 // such as another number of parties, gets [ErrConflict].
 //
 // A gate is closed while the key "<name>" exists, as with etcd's recipe.Barrier. A barrier stores its state in the key
-// "<name>.gen", which is never deleted. Do not put a barrier's name under the prefix of a [client.Typed] or a cache, which
-// would mistake that key for one of its own values. A barrier also has keys under "<name>/g/", which are deleted when all
-// parties have gone. If the last party was lost instead of leaving, the next process to join deletes those keys.
-// [docs/internals/keys.md] describes the keys and values.
+// "<name>.gen", which is never deleted. A barrier also has keys under "<name>/g/", which are deleted when all parties have
+// gone. If the last party was lost instead of leaving, the next process to join deletes those keys. A [client.Typed] or a
+// cache skips all these keys. [docs/internals/keys.md] describes the keys and values.
 //
 // # Costs
 //
-// A round of a double barrier costs each party one request to enter and one to leave. In addition, the round costs three or
-// four requests in total, not for each party. Each process has two watches for a barrier. However many parties there are,
-// those watches get two events for each round of a double barrier (one for entering, one for leaving), and one event for
+// A round of a double barrier costs each party two requests to enter and one to leave. In addition, the round costs about ten
+// requests in total, not for each party. Each process has two watches for a barrier. However many parties there are, those
+// watches get up to four events for each round of a double barrier (three for entering, one for leaving), and one event for
 // each round of the other kinds. A barrier has at most 4,096 parties.
 //
 // # Runs that overlap
@@ -156,9 +159,11 @@
 //
 // # Rare cases
 //
-//   - A caller of [Double.Enter] gives up, but the round starts before the client has removed the caller's party from the
-//     barrier: the round includes that party. If the caller repeats Enter within 2 s, the new call returns that party's
-//     handle. Otherwise the party counts as lost, and the barrier's [LossPolicy] applies.
+//   - A caller of [Double.Enter] gives up between its answer to the roll call and the start: Enter succeeds if the barrier
+//     starts before the party has withdrawn. If the cluster is unreachable, Enter waits for that outcome until its session
+//     ends, or for RequestTimeout plus the roll call's window, which is usually a second. It then returns
+//     [client.ErrUncertain]. If the barrier has started, the party counts as lost, unless Enter is called again before it has
+//     been removed.
 //   - A caller cannot join yet, because the barrier is still broken: the call waits, and logs a warning. The call does the
 //     same if the barrier is full, and one of its parties has the caller's own session and [WithMember] name. If the call
 //     then fails, its error says what it was waiting for.
