@@ -63,13 +63,13 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	}
 	r := conn.Request{Method: m.full, Body: req, Leader: !m.local, Write: m.write, Once: !m.read, Long: m.longCaller != nil, Epoch: m.epoch}
 	ep := co.pool.Ready(m.write)
+	begin := time.Now()
 	if _, ok := ctx.Deadline(); ok || ep == nil {
 		ctx, cancel := co.bounded(ctx)
 		defer cancel()
-		return co.callUntil(ctx, m, r, resp, nil)
+		return noteStall(co.callUntil(ctx, m, r, resp, nil), begin)
 	}
 	// The first attempt is mostly the only one: it does without a context with a deadline.
-	begin := time.Now()
 	r.Limit = co.cfg.RequestTimeout
 	sent, err := co.attempt(ctx, ep, r, resp)
 	if err == nil {
@@ -84,6 +84,14 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	}
 	co.pool.Leave(ep)
 	return co.callUntil(ctx, m, r, resp, last)
+}
+
+// noteStall marks the error of a request that began at a time, if the request has used up a deadline that was long enough.
+func noteStall(err error, begin time.Time) error {
+	if e, ok := errors.AsType[*Error](err); ok {
+		e.stalled = errors.Is(e, context.DeadlineExceeded) && time.Since(begin) >= errclass.StallTime
+	}
+	return err
 }
 
 // callUntil is call within ctx, after an attempt that failed with last, if that is not nil.

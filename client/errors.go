@@ -109,8 +109,9 @@ type Error struct {
 	Code    codes.Code
 	Message string
 
-	causes []error // further errors to be found: those of contexts and dials
-	again  bool    // another attempt is allowed, and may help
+	causes  []error // further errors to be found: those of contexts and dials
+	again   bool    // another attempt is allowed, and may help
+	stalled bool    // the request has reached its deadline after errclass.StallTime or more
 }
 
 // Error returns the operation, the endpoint and the failure.
@@ -166,6 +167,8 @@ func (e *Error) Is(target error) bool {
 	switch target {
 	case errclass.ErrTokenExpired:
 		return errors.Is(e, ErrUnauthenticated) && conn.TokenCanBeReplaced(e.Message)
+	case errclass.ErrStalled:
+		return e.stalled
 	case errclass.ErrUnexplained:
 		return e.Kind == nil && e.Code != codes.OK && e.Code != codes.Canceled
 	}

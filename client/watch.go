@@ -66,7 +66,7 @@ type WatchBatch struct {
 
 // Watch yields every change to a key or a range, in order and exactly once. It resumes on another member after a
 // failure. Unless the loop breaks, a watch ends by yielding one of these errors:
-//   - ctx's error, with the reason if no member was reachable;
+//   - ctx's error, which at a deadline also matches [ErrUnavailable] if the cluster was unavailable;
 //   - a [*CompactedError] if the next events have been compacted: read again, and watch from that read's revision + 1;
 //   - [ErrClusterChanged] if the cluster was re-created or restored: read again in the same way;
 //   - [ErrPermissionDenied] or another error if the server rejects the watch;

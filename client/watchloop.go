@@ -28,7 +28,9 @@ type watcher struct {
 func (c *Client) newWatcher(ctx context.Context, key string, req watchRequest) *watcher {
 	w := &watcher{client: c, key: key, req: req}
 	if req.from == 0 {
+		wait := c.BeginWait(ctx) // if the start uses up the time, the loop's error needs the confirmation
 		w.start = c.startWatch(ctx, req)
+		_ = wait.End(nil)
 		w.saved = watchPosition{epoch: w.start.epoch, from: w.start.from}
 	}
 	return w
@@ -83,12 +85,14 @@ func (w *watcher) events(ctx context.Context, keep func([]Event) []Event, yield 
 }
 
 // follow yields the batches after a position.
-func (w *watcher) follow(ctx context.Context, at watchPosition, yield func(WatchBatch) bool) error {
+func (w *watcher) follow(ctx context.Context, at watchPosition, yield func(WatchBatch) bool) (err error) {
 	c := w.client
+	wait := c.BeginWait(ctx)
+	defer func() { err = wait.End(err) }()
 	if w.start == nil {
 		return w.withKey(c.watch(ctx, w.req, yield))
 	}
-	err := w.start.watch(ctx, w.req, at, yield)
+	err = w.start.watch(ctx, w.req, at, yield)
 	if errors.Is(err, ErrCompacted) || errors.Is(err, ErrClusterChanged) {
 		// The error reports the gap. The read that the caller makes next is no older than this position.
 		w.save(watchPosition{epoch: c.Epoch(), from: c.Seen() + 1})

@@ -7,6 +7,7 @@ package errclass
 import (
 	"context"
 	"errors"
+	"time"
 )
 
 // Class is one class of errors, or a union of several.
@@ -62,7 +63,22 @@ var (
 	ErrTokenExpired = errors.New("token has expired, or could not be obtained")
 	// ErrUnexplained is a failure for which the server, or a proxy in front of it, gave no known reason.
 	ErrUnexplained = errors.New("request has failed for an unknown reason")
+	// ErrStalled is a timeout after the caller's own request has not been served for [StallTime]. Members may have served others.
+	ErrStalled = errors.New("request was not served in time")
 )
+
+// StallTime separates a request that the cluster has failed to serve from one that happened to be in flight at a deadline.
+const StallTime = 2 * time.Second
+
+// BlockedError is the error of a wait that has ended while another caller was in its way. By is not in its text, because it
+// may be out of date. A timeout shows it unless the cluster is unavailable.
+type BlockedError struct {
+	Err error
+	By  string // a clause, such as: the lock is held by "a"
+}
+
+func (e *BlockedError) Error() string { return e.Err.Error() }
+func (e *BlockedError) Unwrap() error { return e.Err }
 
 // Of returns the class of err, or zero if err is nil. An error can match several sentinels, such as those of an uncertain
 // write and of a closed client. The first case that applies decides.

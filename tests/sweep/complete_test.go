@@ -48,7 +48,7 @@ var noRow = []string{
 	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Admit", "fence.Gate.Do", "fence.Gate.DoContext",
 	"fence.Gate.Forget", "fence.Gate.Raise", "batch.Batch.Skip",
 	"election.Election.IsLeader", "cache.Cache.Close", "discovery.Provider.Close", "client.Client.Begin", "client.Client.Go", "client.Client.Namespace",
-	"client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
+	"client.Client.BeginWait", "client.Wait.End", "client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
 	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.Tx.StageLate", "client.TxLocal", "client.WithReserve",
 	"client.Tx.Drains", "client.Tx.Contends", "queue.Handle", "queue.Retry", "queue.Discard", "queue.Snooze",
 	"pubsub.Batch.Done", "pubsub.Batch.Fail", "pubsub.Msg.Done", "pubsub.NewMsg", "pubsub.Discard", "pubsub.Retry", "pubsub.Snooze", "pubsub.Offset.UnmarshalText",

@@ -1,5 +1,6 @@
-// Package conn connects a client to one cluster: endpoints, dialing, health, logins, cluster identity and leader
-// tracking. It makes single attempts and returns gRPC statuses. Retries and outcomes belong to package client.
+// Package conn connects a client to one cluster: endpoints, dialing, health, logins, cluster identity, leader
+// tracking and confirmations by a [Quorum]. It makes single attempts and returns gRPC statuses. Retries and outcomes belong to
+// package client.
 //
 //	Pool.Pick -> Endpoint
 //	Pool.Unary, Pool.Stream -> identity.verify -> credentials -> pipe or RPC -> member

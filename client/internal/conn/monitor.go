@@ -36,7 +36,8 @@ var redials = backoff.Policy{Min: 1500 * time.Millisecond, Max: 4 * time.Second}
 type failure struct {
 	err       error // from Errors.Describe
 	class     Class
-	connected bool // an endpoint was checked
+	connected bool      // an endpoint was checked
+	at        time.Time // when the round ended
 }
 
 // monitor checks that a member of the client's cluster serves linearizable requests: periodically, and whenever a request
@@ -71,7 +72,16 @@ func (p *Pool) Trouble() error {
 	if p.monitor.outage.Load() == nil {
 		return nil
 	}
-	return p.monitor.failure.Load().error()
+	return p.monitor.currentFailure().error()
+}
+
+// currentFailure returns the failure of the last round, unless the cluster has served a request since.
+func (m *monitor) currentFailure() *failure {
+	f := m.failure.Load()
+	if f == nil || m.pool.quorum.Confirmed(f.at.Add(time.Nanosecond)) {
+		return nil
+	}
+	return f
 }
 
 // Refusal returns the permanent error with which the cluster last responded to a check, or nil.
@@ -86,7 +96,7 @@ func (p *Pool) Why() error {
 		}
 	}
 	// What a check found on a connection still holds while that connection is being replaced.
-	if f := p.monitor.failure.Load(); f != nil && (ep != nil || f.connected) {
+	if f := p.monitor.currentFailure(); f != nil && (ep != nil || f.connected) {
 		return symptom.New(f.err.Error()) // its kind and deadline are not the caller's
 	}
 	return nil
@@ -169,6 +179,7 @@ func (m *monitor) findHealthy(ctx context.Context) (*Endpoint, *failure) {
 		}
 	}
 	f.err = explain.Describe(at, last, pool.failures())
+	f.at = time.Now()
 	return nil, &f
 }
 

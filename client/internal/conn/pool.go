@@ -30,6 +30,7 @@ type Pool struct {
 	identity  *identity
 	leader    *leaderTracker
 	monitor   *monitor
+	quorum    *Quorum
 
 	endpoints atomic.Pointer[[]*Endpoint] // never empty; the slice is replaced, not modified
 	current   atomic.Pointer[Endpoint]    // the one in use
@@ -53,7 +54,8 @@ func New(cfg Config) (*Pool, error) {
 	}
 	p := &Pool{cfg: cfg, transport: withCredentials(wire{}, cfg), changed: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.identity = &identity{pool: p, prober: prober{p.transport, cfg.Errors}, pin: pin, surveying: make(chan struct{}, 1)}
+	p.quorum = newQuorum(p)
+	p.identity = &identity{pool: p, prober: prober{p.transport, cfg.Errors, p.quorum.measure}, pin: pin, surveying: make(chan struct{}, 1)}
 	p.leader = newLeaderTracker(p)
 	p.monitor = &monitor{pool: p, wake: wakeup.New()}
 	if err := p.SetEndpoints(cfg.Endpoints); err != nil {

@@ -36,6 +36,7 @@ type observation struct {
 type prober struct {
 	transport Transport
 	errors    Errors
+	measure   func(sent time.Time) // is called after the response to a request that needs a quorum
 }
 
 func statusRequest() Request {
@@ -55,7 +56,11 @@ func Probe(ctx context.Context) context.Context {
 // call sends a request on the connection that o is about, and on no later one.
 func (p prober) call(ctx context.Context, o *observation, r Request, resp proto.Message) error {
 	r.probe, r.generation = true, o.generation
+	sent := time.Now()
 	_, err := p.transport.Unary(Probe(ctx), o.ep, r, resp)
+	if err == nil && r.needsQuorum() {
+		p.measure(sent)
+	}
 	return err
 }
 

@@ -99,7 +99,13 @@ func (p *Pool) send(ctx context.Context, ep *Endpoint, r Request, resp proto.Mes
 	if r.Epoch != nil && *r.Epoch != p.Epoch() {
 		return false, status.Error(codes.FailedPrecondition, errclass.ErrClusterChanged.Error())
 	}
-	return p.transport.Unary(ctx, ep, r, resp)
+	began := time.Now()
+	sent, err = p.transport.Unary(ctx, ep, r, resp)
+	if err == nil && r.needsQuorum() && !r.AnyCluster {
+		p.quorum.measure(began)
+		p.quorum.confirm(began)
+	}
+	return sent, err
 }
 
 // Stream implements [Transport]. It verifies the endpoint first.
