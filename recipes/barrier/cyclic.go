@@ -25,7 +25,7 @@ func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cycl
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
 	span := reporter.Wait(ctx, b.client, b.name)
 	m, err := b.join(ctx)
-	endJoin(ctx, span, m, err)
+	err = endJoin(ctx, span, m, err)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (p *Party) Await(ctx context.Context) (Arrival, error) {
 	}
 	span := reporter.Wait(ctx, p.member.watch.client, p.member.watch.name)
 	a, err := p.await(ctx)
-	span.End(err)
+	err = span.End(err)
 	if err != nil {
 		return Arrival{}, fmt.Errorf("await barrier %q: %w", p.member.watch.name, err)
 	}

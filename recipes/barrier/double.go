@@ -32,7 +32,7 @@ func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Doub
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	span := reporter.Wait(ctx, d.client, d.name)
 	m, err := d.join(ctx)
-	endJoin(ctx, span, m, err)
+	err = endJoin(ctx, span, m, err)
 	if err != nil {
 		return nil, err
 	}
@@ -109,8 +109,7 @@ func (in *Inside) Leave(ctx context.Context) error {
 	if err != nil {
 		err = fmt.Errorf("leave barrier %q: %w", sw.name, err)
 	}
-	span.End(err)
-	return err
+	return span.End(err)
 }
 
 // Fail reports that this party's work has failed. It breaks the generation under every loss policy: the other parties get

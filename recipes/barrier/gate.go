@@ -350,7 +350,7 @@ func (g *Gate) Wait(ctx context.Context) error {
 	}
 	span := reporter.Wait(ctx, g.client, g.name)
 	err := awaitKey(ctx, g.client, follow.Config{Key: g.name}, client.EventDelete)
-	span.End(err)
+	err = span.End(err)
 	if err != nil {
 		return fmt.Errorf("wait at gate %q: %w", g.name, err)
 	}

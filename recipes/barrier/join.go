@@ -220,10 +220,10 @@ func (j *joiner) logStalls() (stop func() bool) {
 }
 
 // endJoin reports the result of a join to the hooks. If a hook panics, the caller gets no handle, so the member fails.
-func endJoin(ctx context.Context, span report.Span, m *member, err error) {
+func endJoin(ctx context.Context, span report.Waiting, m *member, err error) error {
 	if err != nil {
-		span.End(err)
-		return
+		return span.End(err)
 	}
-	callback.UndoOnPanic(func() { span.End(nil) }, func() { _ = m.fail(ctx, callback.ErrPanicked) })
+	callback.UndoOnPanic(func() { _ = span.End(nil) }, func() { _ = m.fail(ctx, callback.ErrPanicked) })
+	return nil
 }

@@ -207,7 +207,7 @@ func (l *Latch) Wait(ctx context.Context) error {
 	}
 	span := reporter.Wait(ctx, l.client, l.name)
 	err := awaitKey(ctx, l.client, follow.Config{Key: l.open, Read: l.readOpen}, client.EventPut)
-	span.End(err)
+	err = span.End(err)
 	if err != nil {
 		return fmt.Errorf("wait for latch %q: %w", l.name, err)
 	}

@@ -28,7 +28,7 @@ func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 //
 // ctx applies only to the wait. If it ends, the party withdraws. Errors are those of [Double.Enter].
 func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
-	m, err := p.join(ctx)
+	m, err := retry.WaitFor(ctx, p.client, func() (*member, error) { return p.join(ctx) })
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
 // [WithSession] has ended, and the client's permanent errors.
 func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (present uint64, err error) {
 	span := reporter.Wait(ctx, p.client, p.name)
-	defer func() { span.End(err) }()
+	defer func() { err = span.End(err) }()
 	failed := retry.Loop(ctx, nil, func() error {
 		present, err = p.awaitAdvance(ctx, phase)
 		if errors.Is(err, errForgotten) || p.opts.session != nil && errors.Is(err, ErrLost) {
@@ -114,7 +114,8 @@ func (g *Registered) Arrive(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	var a pendingArrival
-	if err := g.arrive(ctx, &a); err != nil {
+	err := retry.Wait(ctx, g.member.watch.client, func() error { return g.arrive(ctx, &a) })
+	if err != nil {
 		if a.sent {
 			err = markUncertain(err)
 		}

@@ -30,7 +30,7 @@ func (s *Set[T]) wait(ctx context.Context, id string, until func(context.Context
 	}
 	span := reporter.Wait(ctx, s.client, s.name)
 	h, err := until(ctx, store.RefOf(id))
-	span.End(err)
+	err = span.End(err)
 	status := statusOf(h)
 	if err != nil {
 		return status, wrap("wait for", s.name, id, err)

@@ -190,6 +190,10 @@ func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
 //
 // It returns a permanent error of the read, and the errors of [Cache.WaitRev].
 func (c *Cache[T]) Sync(ctx context.Context) error {
+	return retry.Wait(ctx, c.client, func() error { return c.sync(ctx) })
+}
+
+func (c *Cache[T]) sync(ctx context.Context) error {
 	for {
 		epoch := c.client.Epoch()
 		replaced := func() bool { return c.client.Epoch() != epoch } // the revision may be the old cluster's
@@ -223,6 +227,10 @@ func (c *Cache[T]) storeRevision(ctx context.Context) (rev client.Revision, err 
 
 // wait waits until enough returns true, or an error. rev is the revision that the cache must reach for that.
 func (c *Cache[T]) wait(ctx context.Context, doing string, rev client.Revision, enough func(*state[T]) (bool, error)) error {
+	return retry.Wait(ctx, c.client, func() error { return c.await(ctx, doing, rev, enough) })
+}
+
+func (c *Cache[T]) await(ctx context.Context, doing string, rev client.Revision, enough func(*state[T]) (bool, error)) error {
 	ask := time.NewTimer(askMin)
 	defer ask.Stop()
 	for pause := askMin; ; {

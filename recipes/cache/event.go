@@ -187,7 +187,7 @@ func (w *window[T]) leave() {
 //
 // The loop ends with ctx's error, or with [ErrClosed] if the cache or its client was closed.
 func (c *Cache[T]) Events(ctx context.Context) iter.Seq2[Event[T], error] {
-	return func(yield func(Event[T], error) bool) {
+	return retry.Stream(ctx, c.client, func(yield func(Event[T], error) bool) {
 		c.window.enter()
 		defer c.window.leave()
 		var seen *state[T] // up to where events were yielded; nil before the first
@@ -211,7 +211,7 @@ func (c *Cache[T]) Events(ctx context.Context) iter.Seq2[Event[T], error] {
 				return
 			}
 		}
-	}
+	})
 }
 
 // deliver yields what leads from one state to another.

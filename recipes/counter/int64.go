@@ -154,7 +154,7 @@ func (n *Int64) update(ctx context.Context, f func(tx *client.Tx, old number) (i
 				hasTurn = true
 				guess = cmp.Or(all.last, n.last)
 			case <-tx.Context().Done(): // it has the client's timeout
-				return fmt.Errorf("waiting for earlier updates: %w: %w", client.ErrUnavailable, retry.GaveUp(tx.Context(), n.client))
+				return fmt.Errorf("waiting for earlier updates: %w", retry.GaveUp(tx.Context(), n.client))
 			}
 		}
 		epoch := n.client.Epoch() // the commit succeeds only in this epoch
@@ -225,7 +225,7 @@ func (n *Int64) parse(kvs []client.KV) (number, error) {
 // Watch yields the value now and after each change. A value that is not a number is yielded as a [*ValueError], and
 // does not end the loop. The loop ends with ctx's error or a permanent one. It is a wait.
 func (n *Int64) Watch(ctx context.Context) iter.Seq2[int64, error] {
-	return func(yield func(int64, error) bool) {
+	return retry.Stream(ctx, n.client, func(yield func(int64, error) bool) {
 		for kv, err := range changes(ctx, n.client, n.name) {
 			var got number
 			if err == nil && kv.ModRevision > 0 {
@@ -235,5 +235,5 @@ func (n *Int64) Watch(ctx context.Context) iter.Seq2[int64, error] {
 				return
 			}
 		}
-	}
+	})
 }

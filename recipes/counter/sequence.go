@@ -52,6 +52,10 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 	if s.size < 1 || s.size > blockMax {
 		return 0, fmt.Errorf("sequence %q: %w: %d; must be 1 to %d", s.Name(), ErrBlock, s.size, blockMax)
 	}
+	return retry.WaitFor(ctx, s.blocks.client, func() (int64, error) { return s.next(ctx) })
+}
+
+func (s *Sequence) next(ctx context.Context) (int64, error) {
 	select {
 	case s.turn <- struct{}{}:
 	default:

@@ -45,8 +45,7 @@ func (f *fakeSource) Get(_ context.Context, key string, _ ...client.GetOption) (
 	return &client.GetResult{Revision: f.rev, KVs: f.kvs}, nil
 }
 
-func (f *fakeSource) Epoch() uint64  { return 0 }
-func (f *fakeSource) Trouble() error { return nil }
+func (f *fakeSource) Epoch() uint64 { return 0 }
 
 func (f *fakeSource) WatchBatches(ctx context.Context, _ string, _ ...client.WatchOption) iter.Seq2[client.WatchBatch, error] {
 	return func(yield func(client.WatchBatch, error) bool) {

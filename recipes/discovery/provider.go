@@ -38,15 +38,16 @@ func WithEjection(e Ejection) ProviderOption {
 
 // Provider follows the instances of a service and picks one for each request. It is safe for concurrent use.
 type Provider[M any] struct {
-	src      source
-	log      *slog.Logger
-	service  string
-	strategy Strategy[M]
-	ejection Ejection
-	cancel   context.CancelFunc
-	ended    chan struct{} // closed when the goroutine is gone
-	synced   chan struct{} // closed when the service was read once
-	warned   sync.Once     // of a key that does not suit the strategy
+	src       follow.Source
+	beginWait func(context.Context) client.Wait
+	log       *slog.Logger
+	service   string
+	strategy  Strategy[M]
+	ejection  Ejection
+	cancel    context.CancelFunc
+	ended     chan struct{} // closed when the goroutine is gone
+	synced    chan struct{} // closed when the service was read once
+	warned    sync.Once     // of a key that does not suit the strategy
 
 	mu       sync.Mutex // protects what follows, and each conduct
 	known    candidateSet[M]
@@ -63,19 +64,16 @@ func NewProvider[M any](c *client.Client, service string, s Strategy[M], opts ..
 		opt.applyProvider(&o)
 	}
 	o.watch.observe(c, service)
-	return newProvider(c, reporter.For(c, service).Log, service, s, o)
+	p := newProvider(c, reporter.For(c, service).Log, service, s, o)
+	p.beginWait = c.BeginWait
+	return p
 }
 
-// source is the part of a [*client.Client] that a Provider uses.
-type source interface {
-	follow.Source
-	Trouble() error
-}
-
-func newProvider[M any](src source, log *slog.Logger, service string, s Strategy[M], o providerOptions) *Provider[M] {
+func newProvider[M any](src follow.Source, log *slog.Logger, service string, s Strategy[M], o providerOptions) *Provider[M] {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &Provider[M]{
-		src: src, log: log, service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
+		beginWait: func(context.Context) client.Wait { return client.Wait{} },
+		src:       src, log: log, service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
 		ended: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}),
 		known: candidateSet[M]{byID: make(map[string]*Candidate[M])},
 	}
@@ -115,12 +113,28 @@ func (p *Provider[M]) fail(err error) {
 	p.announceLocked()
 }
 
-// why returns why ctx is done, and the outage that has kept its caller waiting, if any.
-func (p *Provider[M]) why(ctx context.Context) error {
-	if outage := p.src.Trouble(); outage != nil {
-		return fmt.Errorf("%w: %w", retry.Why(ctx), outage)
+// awaitSynced waits until the service has been read once. It returns ErrClosed after Close.
+func (p *Provider[M]) awaitSynced(ctx context.Context) error {
+	select {
+	case <-p.ended:
+		return ErrClosed
+	default:
 	}
-	return retry.Why(ctx)
+	select {
+	case <-p.synced:
+		return nil
+	default:
+	}
+	wait := p.beginWait(ctx)
+	var err error
+	select {
+	case <-p.synced:
+	case <-p.ended:
+		err = ErrClosed
+	case <-ctx.Done():
+		err = retry.Why(ctx)
+	}
+	return wait.End(err)
 }
 
 // announceLocked wakes those who wait.
@@ -184,17 +198,8 @@ func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], 
 	if err := checkStrategy(p.strategy); err != nil {
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, err)
 	}
-	select {
-	case <-p.ended:
-		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, ErrClosed)
-	default:
-	}
-	select {
-	case <-p.synced:
-	case <-p.ended:
-		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, ErrClosed)
-	case <-ctx.Done():
-		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, p.why(ctx))
+	if err := p.awaitSynced(ctx); err != nil {
+		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, err)
 	}
 	if mistake := keyMistake(p.strategy, key); mistake != "" {
 		p.warned.Do(func() { p.log.Warn(mistake) })
@@ -311,7 +316,9 @@ func (p *Provider[M]) Instances() (instances []Instance[M], stale bool) {
 
 // Wait waits until the instances that requests go to satisfy ok, for example until there are enough of them. It returns
 // the error of ctx when that ends first, and [ErrClosed] after Close. It is a wait.
-func (p *Provider[M]) Wait(ctx context.Context, ok func(instances []Instance[M], stale bool) bool) error {
+func (p *Provider[M]) Wait(ctx context.Context, ok func(instances []Instance[M], stale bool) bool) (err error) {
+	wait := p.beginWait(ctx)
+	defer func() { err = wait.End(err) }()
 	for {
 		p.mu.Lock()
 		changed := p.changed // before looking, so that nothing is missed in between
@@ -324,7 +331,7 @@ func (p *Provider[M]) Wait(ctx context.Context, ok func(instances []Instance[M],
 		case <-p.ended:
 			return fmt.Errorf("wait for instances of %q: %w", p.service, ErrClosed)
 		case <-ctx.Done():
-			return fmt.Errorf("wait for instances of %q: %w", p.service, p.why(ctx))
+			return fmt.Errorf("wait for instances of %q: %w", p.service, retry.Why(ctx))
 		}
 	}
 }

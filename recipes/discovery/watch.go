@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // WatchOption is an option of Watch.
@@ -79,7 +80,7 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 		opt.applyWatch(&o)
 	}
 	o.observe(c, service)
-	return func(yield func(Snapshot[M], error) bool) {
+	return retry.Stream(ctx, c, func(yield func(Snapshot[M], error) bool) {
 		t := newTracker[M](service, o.keepLost, o.reporter(reporter.For(c, service).Log))
 		for deltas, err := range t.follow(ctx, c) {
 			if err != nil {
@@ -92,7 +93,7 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 				}
 			}
 		}
-	}
+	})
 }
 
 // reporter returns the function that reports trouble. It logs the failures of OnTrouble functions.
@@ -114,7 +115,7 @@ func (o watchOptions) reporter(log *slog.Logger) func(context.Context, error) {
 func Losses[M any](ctx context.Context, c *client.Client, service string) iter.Seq2[Instance[M], error] {
 	var o watchOptions
 	o.observe(c, service)
-	return func(yield func(Instance[M], error) bool) {
+	return retry.Stream(ctx, c, func(yield func(Instance[M], error) bool) {
 		for deltas, err := range newTracker[M](service, 0, o.reporter(reporter.For(c, service).Log)).follow(ctx, c) {
 			if err != nil {
 				yield(Instance[M]{}, err)
@@ -128,5 +129,5 @@ func Losses[M any](ctx context.Context, c *client.Client, service string) iter.S
 				}
 			}
 		}
-	}
+	})
 }

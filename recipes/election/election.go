@@ -91,7 +91,7 @@ func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], erro
 		l, err = e.stand(ctx, proposal)
 		if err == nil {
 			elected := func() {
-				wait.End(nil)
+				_ = wait.End(nil)
 				reporter.Hold(l.ctx, e.client, e.name)
 			}
 			callback.UndoOnPanic(elected, func() { _ = l.leave(ctx) }) // if a hook panics, the caller gets no handle
@@ -101,8 +101,7 @@ func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], erro
 			err = nil // stand again: at the tail of the line, when healthy
 		}
 	}
-	wait.End(err)
-	return nil, fmt.Errorf("campaign for %q: %w", e.name, err)
+	return nil, fmt.Errorf("campaign for %q: %w", e.name, wait.End(err))
 }
 
 func (e *Election[T]) encode(val T) ([]byte, error) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // RequestHandOver is like RequestStepDown, but asks the leader to hand over to the candidate with the ID to. It returns nil
@@ -27,12 +28,12 @@ import (
 //
 // Other errors are those of RequestStepDown. With an empty ID, the call is RequestStepDown.
 func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
-	var err error
-	if to == "" {
-		err = e.requestStepDown(ctx, reason)
-	} else {
-		err = e.requestHandOver(ctx, request{Reason: reason, To: to})
-	}
+	err := retry.Wait(ctx, e.client, func() error {
+		if to == "" {
+			return e.requestStepDown(ctx, reason)
+		}
+		return e.requestHandOver(ctx, request{Reason: reason, To: to})
+	})
 	if err != nil {
 		return fmt.Errorf("ask the leader of %q to hand over to %q: %w", e.name, to, err)
 	}

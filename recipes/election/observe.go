@@ -71,7 +71,7 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 // An observer learns of a change only after it has happened. Code that acts on the leader's behalf must use the term as
 // a fencing token.
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
-	return func(yield func(Leader[T], error) bool) {
+	return retry.Stream(ctx, e.client, func(yield func(Leader[T], error) bool) {
 		f := &follower[T]{election: e}
 		var last observation
 		err := f.until(ctx, func(s *electionState) bool {
@@ -85,7 +85,7 @@ func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 		if err != nil {
 			yield(Leader[T]{}, fmt.Errorf("observe election %q: %w", e.name, err))
 		}
-	}
+	})
 }
 
 // observation identifies what Observe has yielded.

@@ -51,7 +51,9 @@ func (r *candidateRule) Blocker(ctx context.Context, v leasedkey.View) (*leasedk
 		return nil, err
 	}
 	if older != nil {
-		return leasedkey.Deletion(older.Key), nil
+		w := leasedkey.Deletion(older.Key)
+		w.Obstacle = func() string { return "another candidate leads, or is ahead" }
+		return w, nil
 	}
 	return nil, r.take(ctx, v)
 }

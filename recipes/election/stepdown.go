@@ -29,7 +29,8 @@ type request struct {
 // Errors include [ErrNoLeader] if there is no candidate, [ErrUnheard] if the leader is an etcd client, and ctx's error,
 // which says what the call was waiting for.
 func (e *Election[T]) RequestStepDown(ctx context.Context, reason string) error {
-	if err := e.requestStepDown(ctx, reason); err != nil {
+	err := retry.Wait(ctx, e.client, func() error { return e.requestStepDown(ctx, reason) })
+	if err != nil {
 		return fmt.Errorf("ask the leader of %q to step down: %w", e.name, err)
 	}
 	return nil

@@ -46,7 +46,11 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token, op
 	for _, opt := range opts {
 		opt(b)
 	}
-	err := b.run(ctx)
+	var wait client.Wait
+	if !b.atOnce {
+		wait = c.BeginWait(ctx)
+	}
+	err := wait.End(b.run(ctx))
 	if err == nil {
 		return nil
 	}

@@ -79,7 +79,7 @@ func inspect(ctx context.Context, c *client.Client, name string, strict bool) (I
 // Watch yields the result of [Inspect] now and after each change. Changes in quick succession may be merged. The loop
 // outlasts outages, and ends with ctx's error or a permanent one. It is a wait.
 func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, error] {
-	return func(yield func(Info, error) bool) {
+	return retry.Stream(ctx, c, func(yield func(Info, error) bool) {
 		var info Info
 		read := func() error {
 			fresh, err := Inspect(ctx, c, name)
@@ -105,5 +105,5 @@ func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, e
 				return
 			}
 		}
-	}
+	})
 }

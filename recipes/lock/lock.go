@@ -42,7 +42,9 @@ func (l *Lock) Name() string { return l.target.names[0] }
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName],
 // [ErrWouldDeadlock] if ctx ends with a hold of this lock (see [WithReentrant]) or a leadership of the same name,
 // and [client.ErrLimit] if the client has no watches left.
-func (l *Lock) Acquire(ctx context.Context) (*Held, error) { return l.take(ctx, l.target.acquire) }
+func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
+	return l.take(ctx, true, l.target.acquire)
+}
 
 // TryAcquire takes the lock if it is free, and otherwise returns [ErrHeld]. It never waits in the queue. A lock that
 // other goroutines of this process are waiting for is not free. In other respects it is like [Lock.Acquire]. It is a
@@ -50,11 +52,11 @@ func (l *Lock) Acquire(ctx context.Context) (*Held, error) { return l.take(ctx, 
 func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	ctx, cancel := retry.Bounded(ctx, l.target.client)
 	defer cancel()
-	return l.take(ctx, l.target.try)
+	return l.take(ctx, false, l.target.try)
 }
 
-func (l *Lock) take(ctx context.Context, acquire func(context.Context) (*hold, error)) (*Held, error) {
-	h, err := l.target.observed(ctx, lockRecipe, func(ctx context.Context) (*hold, error) {
+func (l *Lock) take(ctx context.Context, waits bool, acquire func(context.Context) (*hold, error)) (*Held, error) {
+	h, err := l.target.observed(ctx, lockRecipe, waits, func(ctx context.Context) (*hold, error) {
 		if l.once != nil {
 			return l.once.acquire(ctx, acquire)
 		}

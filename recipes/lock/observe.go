@@ -22,15 +22,19 @@ var (
 
 // observed calls acquire, and reports the wait and the hold to the client's hooks and log. A
 // reentrant lock that is acquired again is still one hold. If a hook panics, the caller gets no handle, so the lock is released.
-func (t *target) observed(ctx context.Context, recipe *report.Recipe, acquire func(context.Context) (*hold, error)) (*hold, error) {
-	wait := recipe.Wait(ctx, t.client, t.title())
+// waits is false for a request, such as TryAcquire.
+func (t *target) observed(ctx context.Context, recipe *report.Recipe, waits bool, acquire func(context.Context) (*hold, error)) (*hold, error) {
+	begin := recipe.Try
+	if waits {
+		begin = recipe.Wait
+	}
+	wait := begin(ctx, t.client, t.title())
 	h, err := acquire(ctx)
 	if err != nil {
-		wait.End(err)
-		return nil, err
+		return nil, wait.End(err)
 	}
 	acquired := func() {
-		wait.End(nil)
+		_ = wait.End(nil)
 		if !h.reported.Swap(true) {
 			recipe.Hold(h.claim.Context(), t.client, t.title())
 		}

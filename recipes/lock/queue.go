@@ -77,6 +77,10 @@ func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait,
 		if older != nil {
 			w := leasedkey.Deletion(older.Key)
 			w.First = q.target.isSimple()
+			w.Obstacle = contenderObstacle(older)
+			if page := v.Results[i].Get; !page.More && page.KVs[len(page.KVs)-1].Key == older.Key {
+				w.Obstacle = holderObstacle(older)
+			}
 			return w, nil
 		}
 	}
@@ -84,7 +88,9 @@ func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait,
 	if left == nil || err != nil {
 		return nil, err
 	}
-	return leasedkey.Deletion(left.Key), nil
+	w := leasedkey.Deletion(left.Key)
+	w.Obstacle = textObstacle("the lock delay of the last holder has not ended")
+	return w, nil
 }
 
 // seize creates the keys only if all locks are free. It returns nil when they

@@ -185,7 +185,8 @@ type UpgradeableHeld struct {
 // reader's hold of it, [ErrLost], ctx's error, and the client's permanent errors.
 func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	scope := u.lock.target.scope
-	if err := scope.Settle(ctx); err != nil {
+	err := retry.Wait(ctx, u.lock.target.client, func() error { return scope.Settle(ctx) })
+	if err != nil {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), err)
 	}
 	if lost := context.Cause(u.ctx); errors.Is(lost, ErrLost) { // possibly by an upgrade that could not be undone
@@ -199,11 +200,10 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	}
 	var changed client.Revision
 	var written bool
-	var err error
 	observedUpgrade := func() {
 		wait := rwRecipe.Wait(ctx, u.lock.target.client, u.Name())
 		changed, written, err = u.upgrade(ctx)
-		wait.End(err)
+		err = wait.End(err)
 	}
 	callback.UndoOnPanic(observedUpgrade, func() { _ = scope.Start(u.revert).Wait(ctx) })
 	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) && !written {
@@ -291,7 +291,9 @@ func (w *upgrade) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wai
 	}
 	for _, s := range w.sharers {
 		if there[s.key] {
-			return leasedkey.Deletion(s.key), nil
+			wait := leasedkey.Deletion(s.key)
+			wait.Obstacle = textObstacle("the lock is held by a reader")
+			return wait, nil
 		}
 	}
 	return nil, nil

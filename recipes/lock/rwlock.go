@@ -154,7 +154,7 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 
 // enter acquires the lock in the mode m; if wait is false, only if that need not wait.
 func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
-	h, err := l.target.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) {
+	h, err := l.target.observed(ctx, rwRecipe, wait, func(ctx context.Context) (*hold, error) {
 		h, err := l.target.inSession(ctx, wait, func(s *client.Session) (*hold, error) { return l.claim(ctx, s, m, wait) })
 		return h, l.target.wrap(err)
 	})

@@ -76,7 +76,7 @@ func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wai
 	if q.again {
 		return nil, errNested
 	}
-	return &leasedkey.Wait{Key: b.key}, nil
+	return &leasedkey.Wait{Key: b.key, Obstacle: contenderObstacle(b.stored)}, nil
 }
 
 // blocker returns the newest contender that we have to wait for, nil if there is

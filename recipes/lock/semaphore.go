@@ -81,7 +81,7 @@ func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context
 }
 
 func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, error) {
-	h, err := s.target.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) {
+	h, err := s.target.observed(ctx, semaphoreRecipe, wait, func(ctx context.Context) (*hold, error) {
 		return s.target.inSession(ctx, wait, func(session *client.Session) (*hold, error) { return s.claim(ctx, session, n, wait) })
 	})
 	if err != nil {

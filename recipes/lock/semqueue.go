@@ -140,14 +140,18 @@ func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wa
 		return nil, leasedkey.ErrStale // a contender may have left in between
 	}
 	if p, head := ahead(older); !head {
-		return &leasedkey.Wait{Key: p.key}, nil
+		return &leasedkey.Wait{Key: p.key, Obstacle: contenderObstacle(p.stored)}, nil
 	}
 	if inLine(older) {
 		return &leasedkey.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
 	}
-	return q.change(func(ev client.Event) bool {
+	w := q.change(func(ev client.Event) bool {
 		return slices.ContainsFunc(counted, func(t ticket) bool { return t.key == ev.KV.Key })
-	}), nil
+	})
+	if len(counted) > 0 {
+		w.Obstacle = contenderObstacle(counted[len(counted)-1].stored)
+	}
+	return w, nil
 }
 
 // overtakers returns the newer contenders that may have got in under another limit.

@@ -26,7 +26,7 @@ func AcquireAll(ctx context.Context, c *client.Client, names []string, opts ...O
 	if err != nil {
 		return nil, err
 	}
-	h, err := t.observed(ctx, lockRecipe, t.acquire)
+	h, err := t.observed(ctx, lockRecipe, true, t.acquire)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func TryAcquireAll(ctx context.Context, c *client.Client, names []string, opts .
 	if err != nil {
 		return nil, err
 	}
-	h, err := t.observed(ctx, lockRecipe, t.try)
+	h, err := t.observed(ctx, lockRecipe, false, t.try)
 	if err != nil {
 		return nil, err
 	}

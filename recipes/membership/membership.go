@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 var reporter = &report.Recipe{Name: hooks.Membership, Attribute: "group", Lost: "registration was lost", Restored: "registration is restored"}
@@ -221,7 +222,7 @@ type View[M any] struct {
 // Invalid goes to the client's logger. The loop ends with a break, or with an error when ctx is done or the error is
 // permanent; see [client.IsTransient]. It is a wait.
 func Members[M any](ctx context.Context, c *client.Client, group string) iter.Seq2[View[M], error] {
-	return func(yield func(View[M], error) bool) {
+	return retry.Stream(ctx, c, func(yield func(View[M], error) bool) {
 		if err := checkGroup(group); err != nil {
 			yield(View[M]{}, err)
 			return
@@ -246,7 +247,7 @@ func Members[M any](ctx context.Context, c *client.Client, group string) iter.Se
 				}
 			}
 		}
-	}
+	})
 }
 
 // changes follows the keys of a group. trouble is called with transient errors.

@@ -122,15 +122,16 @@ func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s
 		return err
 	}
 	defer r.close(ctx) // also if a hook panics
+	wait := m.client.BeginWait(ctx)
 	err := m.key.Wait(r.ctx)
 	if err == nil {
 		err = r.follow()
 	}
 	r.end(err)
 	if ctx.Err() != nil {
-		return retry.Why(ctx)
+		return wait.End(retry.Why(ctx))
 	}
-	return context.Cause(r.ctx)
+	return wait.End(context.Cause(r.ctx))
 }
 
 // close ends the run, withdraws its items, and waits for its workers.

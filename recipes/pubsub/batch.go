@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
 
@@ -34,7 +35,7 @@ type Batch[T any] struct {
 //
 // The loop ends with ctx's error or one of Run's. It then stores its progress and releases its partitions.
 func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opts ...RunOption) iter.Seq2[*Batch[T], error] {
-	return func(yield func(*Batch[T], error) bool) {
+	return retry.Stream(ctx, g.topic.handle.Client, func(yield func(*Batch[T], error) bool) {
 		conf := newRunConfig(opts)
 		if len(conf.middleware) > 0 {
 			yield(nil, errors.New("WithMiddleware is an option of Run; with Batches, wrap the loop's body"))
@@ -66,7 +67,7 @@ func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opt
 				return
 			}
 		}
-	}
+	})
 }
 
 // hand passes the messages of a call to the loop, unless that has stopped, and waits for its body.

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/subscribe"
@@ -89,7 +90,7 @@ func Match[T any](ctx context.Context, c *client.Client, pattern string, from St
 // merge returns the iterator of Merge and Match.
 func merge[T any](ctx context.Context, what string, from Start, conf subscribe.Merge, codec func(topic string) client.Codec[T]) iter.Seq2[*Msg[T], error] {
 	start := from.pinOnce(ctx, conf.Client, layout.TopicRegistry)
-	return func(yield func(*Msg[T], error) bool) {
+	return retry.Stream(ctx, conf.Client, func(yield func(*Msg[T], error) bool) {
 		run := conf
 		run.Expire = retention.Expire
 		log := report.Logger(conf.Client, nil).With("subscription", what)
@@ -103,5 +104,5 @@ func merge[T any](ctx context.Context, what string, from Start, conf subscribe.M
 		if err := run.Run(ctx, start()); err != nil {
 			yield(nil, fmt.Errorf("%s: %w", what, err))
 		}
-	}
+	})
 }

@@ -50,7 +50,9 @@ func (s Start) String() string { return s.start.String() }
 
 // pinOnce pins a start now for the first loop over an iterator, and again for each later one.
 func (s Start) pinOnce(ctx context.Context, c *client.Client, key string) func() store.Start {
+	wait := c.BeginWait(ctx) // if Pin uses up the time, the loop's error needs the confirmation
 	first := s.start.Pin(ctx, c, key)
+	_ = wait.End(nil)
 	var used atomic.Bool
 	return func() store.Start {
 		if used.Swap(true) {

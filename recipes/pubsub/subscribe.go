@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/gapless"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/subscribe"
 )
@@ -68,7 +69,7 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 		o(&conf)
 	}
 	start := from.pinOnce(ctx, t.handle.Client, t.handle.Keys.Settings)
-	return func(yield func(*Msg[T], error) bool) {
+	return retry.Stream(ctx, t.handle.Client, func(yield func(*Msg[T], error) bool) {
 		t.handle.Client.Hooks().Announce(hooks.Activity{Kind: hooks.Process, Recipe: hooks.Topic, Name: t.Name()})
 		log := store.Recipe.For(t.handle.Client, t.Name()).Log
 		options := conf.Options
@@ -92,7 +93,7 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 		if err != nil {
 			yield(nil, t.wrap("subscribe to", err))
 		}
-	}
+	})
 }
 
 // unseenGap carries a gap past the messages that do not decode, because a loop usually skips those.

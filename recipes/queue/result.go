@@ -28,10 +28,11 @@ type Result struct {
 // It returns [ErrNotFound] if the job was canceled or purged before it ended, was enqueued without KeepResult, or its
 // result is no longer kept. For a job that its [TTL] has dropped it returns ErrNotFound too, with Result.Expired set.
 func (q *core) Wait(ctx context.Context, id ID) (res Result, err error) {
-	err = retry.Loop(ctx, nil, func() (err error) {
+	wait := q.store.Client.BeginWait(ctx)
+	err = wait.End(retry.Loop(ctx, nil, func() (err error) {
 		res, err = q.await(ctx, id)
 		return err
-	})
+	}))
 	switch {
 	case errors.Is(err, ErrNotFound):
 		return Result{}, fmt.Errorf("wait for job %s: %w, and no result is kept; see KeepResult", id, err)

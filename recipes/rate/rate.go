@@ -2,7 +2,6 @@ package rate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -49,9 +48,7 @@ func (l *Limiter) Wait(ctx context.Context, key string) error { return l.WaitN(c
 // and returns the error of ctx at the deadline. It returns [ErrOption] unless n is from 0 to the burst. It is a wait.
 func (l *Limiter) WaitN(ctx context.Context, key string, n int) error {
 	span := reporter.Wait(ctx, l.client, l.name)
-	err := l.take(ctx, key, n, true)
-	span.End(err)
-	return l.wrap(err)
+	return l.wrap(span.End(l.take(ctx, key, n, true)))
 }
 
 // Allow is [Limiter.AllowN] for one permit. It is a request.
@@ -63,12 +60,10 @@ func (l *Limiter) Allow(ctx context.Context, key string) error { return l.AllowN
 //
 // Other errors include [client.ErrUnavailable], [client.ErrNoSpace], and [ErrOption] unless n is from 0 to the burst.
 func (l *Limiter) AllowN(ctx context.Context, key string, n int) error {
-	span := reporter.Wait(ctx, l.client, l.name)
+	span := reporter.Try(ctx, l.client, l.name)
 	ctx, cancel := retry.Bounded(ctx, l.client)
 	defer cancel()
-	err := timeoutAsUnavailable(l.take(ctx, key, n, false))
-	span.End(err)
-	return l.wrap(err)
+	return l.wrap(span.End(l.take(ctx, key, n, false)))
 }
 
 // take passes a call to the key's bucket, and waits for its result.
@@ -77,7 +72,7 @@ func (l *Limiter) take(ctx context.Context, key string, n int, waits bool) error
 		return err
 	}
 	if ctx.Err() != nil {
-		return retry.Why(ctx)
+		return retry.GaveUp(ctx, l.client)
 	}
 	if n == 0 {
 		return nil
@@ -110,12 +105,4 @@ func (l *Limiter) wrap(err error) error {
 		return nil
 	}
 	return fmt.Errorf("rate %q: %w", l.name, err)
-}
-
-// timeoutAsUnavailable makes the error of a request that has timed out match client.ErrUnavailable.
-func timeoutAsUnavailable(err error) error {
-	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrUnavailable) {
-		return fmt.Errorf("%w: %w", client.ErrUnavailable, err)
-	}
-	return err
 }

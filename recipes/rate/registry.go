@@ -187,7 +187,7 @@ func (r *registry) serve(life context.Context, e *entry, changed wakeup.Signal) 
 			r.reportStarvation(e)
 			r.reportSkew(e)
 		case ctx.Err() == nil:
-			r.fail(e, retry.NotApplied(timeoutAsUnavailable(err)))
+			r.fail(e, retry.NotApplied(err))
 			pause = failurePauses.Delay(failures)
 			failures++
 		}

@@ -154,7 +154,9 @@ func Create(ctx context.Context, cfg Config, value []byte) (*Key, error) {
 		return nil, retry.Why(ctx)
 	}
 	k := Start(cfg, value)
+	wait := cfg.Client.BeginWait(ctx)
 	s, err := k.await(ctx, func(s state) bool { return s.saved > 0 || s.refused })
+	err = wait.End(err)
 	if err == nil && s.saved == 0 {
 		err = s.err
 	}
@@ -211,9 +213,11 @@ func (k *Key) Hide(hidden bool) { k.desire(func(s *state) { s.hidden = hidden })
 func (k *Key) Wait(ctx context.Context) error {
 	start, _ := k.snapshot()
 	stored := func(s state) bool { return s.saved >= start.version && s.liveRev() != 0 }
+	wait := k.cfg.Client.BeginWait(ctx)
 	s, err := k.await(ctx, func(s state) bool {
 		return stored(s) || s.tried >= start.version && s.refused && !client.IsTransient(s.err)
 	})
+	err = wait.End(err)
 	switch {
 	case k.ctx.Err() != nil:
 		return context.Cause(k.ctx)
@@ -230,6 +234,10 @@ func (k *Key) Wait(ctx context.Context) error {
 // error is also client.ErrUncertain. So it is if a response is lost and another client
 // edits the value before the retry.
 func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error)) error {
+	return retry.Wait(ctx, k.cfg.Client, func() error { return k.propose(ctx, next) })
+}
+
+func (k *Key) propose(ctx context.Context, next func(value []byte) ([]byte, error)) error {
 	for overtaken := 0; overtaken < overtakenMax; {
 		base, err := k.await(ctx, func(s state) bool { return s.update == nil && ctx.Err() == nil && k.ctx.Err() == nil })
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -87,6 +88,9 @@ type Claim struct {
 	token   atomic.Int64 // the keys' create revision; zero until it is known, then immutable
 	watch   *time.Timer  // starts guard; set before token is
 	granted atomic.Bool  // Run may have returned nil
+
+	queued   atomic.Bool          // the cluster has shown the claim its queue
+	lastWait atomic.Pointer[Wait] // what the claim has last waited for
 
 	workers   sync.WaitGroup // the goroutines of Go
 	uncertain bool           // a failed create may have been applied; owned by Run's goroutine while token is zero
@@ -170,7 +174,7 @@ func (s *Spec) turnError(ctx context.Context) error {
 	if ended := s.Session.Err(); ended != nil {
 		return s.Lost(Loss{Reason: ended, At: time.Now()})
 	}
-	return retry.GaveUp(ctx, s.Client)
+	return &errclass.BlockedError{Err: retry.GaveUp(ctx, s.Client), By: "it is held or awaited by another goroutine of this process"}
 }
 
 func newClaim(ctx context.Context, spec Spec, t *turn) *Claim {
@@ -322,7 +326,18 @@ func (c *Claim) release() {
 //
 // The context of acquire ends with ctx and with the claim. After Run has returned nil, ctx no longer affects the claim.
 func (c *Claim) Run(ctx context.Context, acquire func(ctx context.Context) error) error {
-	return c.spec.Scope.Run(ctx, func() error { return c.run(ctx, acquire) }, func(context.Context) { c.Discard() })
+	began := time.Now()
+	err := c.spec.Scope.Run(ctx, func() error { return c.run(ctx, acquire) }, func(context.Context) { c.Discard() })
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	if w := c.lastWait.Load(); w != nil && w.Obstacle != nil {
+		return &errclass.BlockedError{Err: err, By: w.Obstacle()}
+	}
+	if !c.queued.Load() && time.Since(began) >= errclass.StallTime { // as when the cluster serves reads, but no writes
+		return fmt.Errorf("%w: %w", errclass.ErrStalled, err)
+	}
+	return err
 }
 
 func (c *Claim) run(ctx context.Context, acquire func(context.Context) error) error {

@@ -23,6 +23,8 @@ type Wait struct {
 	First bool
 	// Timeout, if not zero, ends the wait without an event.
 	Timeout time.Duration
+	// Obstacle, if set, returns a clause for the error of a timeout, such as: the lock is held by "a".
+	Obstacle func() string
 }
 
 // Deletion returns the wait for the deletion of a key.
@@ -101,6 +103,7 @@ func await(ctx context.Context, c *Claim, r Rule, view *View) error {
 			}
 			view = &v
 		}
+		c.queued.Store(true)
 		w, err := r.Blocker(ctx, *view)
 		switch {
 		case errors.Is(err, ErrStale):
@@ -131,6 +134,8 @@ func Watch(ctx context.Context, c *Claim, w *Wait, rev client.Revision) error {
 
 // watchUntil is Watch. It also returns the revision of the event, and the token of the successor that it names, or zero.
 func watchUntil(ctx context.Context, c *Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
+	c.queued.Store(true)
+	c.lastWait.Store(w)
 	if w.OrKey == "" {
 		return watchKey(ctx, c, w, rev)
 	}

@@ -97,7 +97,7 @@ func (s *slot) getForRound(ctx context.Context, c granter, round int) (client.Le
 			s.lease.confirmed = time.Time{}
 			<-s.lock
 		case <-ctx.Done():
-			return 0, retry.Why(ctx)
+			return 0, retry.Unanswered(ctx)
 		}
 	}
 	return s.get(ctx, c, 0)
@@ -109,7 +109,7 @@ func (s *slot) get(ctx context.Context, c granter, gone client.LeaseID) (client.
 	case s.lock <- struct{}{}:
 		defer func() { <-s.lock }()
 	case <-ctx.Done():
-		return 0, retry.Why(ctx)
+		return 0, retry.Unanswered(ctx)
 	}
 	now, epoch, l := time.Now(), c.Epoch(), &s.lease
 	if l.id != 0 && l.id != gone && l.epoch == epoch && now.Sub(l.granted) < sharedFor(s.ttl) {

@@ -15,7 +15,8 @@
 //
 // Every call of a recipe that uses the cluster is of one of two kinds, and has no timeout of its own:
 //
-//   - A wait, such as Acquire, lasts until it succeeds, fails permanently, or its context ends. It uses its context as it is.
+//   - A wait, such as Acquire, lasts until it succeeds, fails permanently, or its context ends. It uses its context as it is,
+//     and [retry.Wait] for its timeout.
 //   - A request, such as TryAcquire or Release, gets the client's RequestTimeout if its context has no deadline. It uses
 //     [retry.Bounded].
 //

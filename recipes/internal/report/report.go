@@ -48,11 +48,31 @@ func (r *Recipe) Begin(ctx context.Context, c *client.Client, a hooks.Activity) 
 	return ctx, Span{recipe: r, end: end}
 }
 
-// Wait begins a wait. The hooks' context is dropped: what is acquired keeps the values
-// of the caller's context, and must not keep those of a wait that is over.
-func (r *Recipe) Wait(ctx context.Context, c *client.Client, name string) Span {
+// Try begins a request that the hooks count as a wait, such as TryAcquire. The hooks' context is dropped: what is acquired
+// keeps the values of the caller's context, and must not keep those of a wait that is over.
+func (r *Recipe) Try(ctx context.Context, c *client.Client, name string) Waiting {
 	_, span := r.Begin(ctx, c, hooks.Activity{Kind: hooks.Wait, Name: name})
-	return span
+	return Waiting{span: span}
+}
+
+// Wait is Try for a wait, whose timeout says whether the cluster was available; see [client.Wait].
+func (r *Recipe) Wait(ctx context.Context, c *client.Client, name string) Waiting {
+	w := r.Try(ctx, c, name)
+	w.wait = c.BeginWait(ctx)
+	return w
+}
+
+// Waiting is a wait that has begun.
+type Waiting struct {
+	span Span
+	wait client.Wait
+}
+
+// End ends the wait, and returns the error for its caller, which is the one that the hooks get.
+func (w Waiting) End(err error) error {
+	err = w.wait.End(err)
+	w.span.End(err)
+	return err
 }
 
 // Send begins to send count jobs or messages. It returns the headers that the hooks add.

@@ -15,7 +15,7 @@ var testRecipe = &Recipe{Name: hooks.Lock}
 
 // reportAll makes the calls of a wait, and of a job that is sent and succeeds.
 func reportAll(ctx context.Context, c *client.Client) {
-	testRecipe.Wait(ctx, c, "name").End(context.Canceled)
+	_ = testRecipe.Wait(ctx, c, "name").End(context.Canceled)
 	span, _ := testRecipe.Send(ctx, c, "name", 1)
 	span.Sent("id", nil)
 	_, span = testRecipe.Begin(ctx, c, hooks.Activity{Kind: hooks.Process, Name: "name"})

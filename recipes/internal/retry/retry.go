@@ -1,5 +1,6 @@
 // Package retry has the recipes' ways to try again: [Loop] for long-running calls,
 // [Always] for background work, [Do] for one request, and [While] for any other condition.
+// It also has the errors of a caller that gives up: see [GaveUp] and [Wait].
 package retry
 
 import (
@@ -140,14 +141,29 @@ func Why(ctx context.Context) error {
 	return &ended{err, cause}
 }
 
-// GaveUp is [Why] for a caller that has stopped waiting for work in the background.
+// GaveUp is [Unanswered] for a caller that has stopped waiting for work in the background.
 // During an outage it adds why the client does not reach its cluster.
 func GaveUp(ctx context.Context, c *client.Client) error {
 	if trouble := c.Trouble(); trouble != nil {
-		return fmt.Errorf("%w: %w", Why(ctx), trouble)
+		return fmt.Errorf("%w: %w", Unanswered(ctx), trouble)
+	}
+	return Unanswered(ctx)
+}
+
+// Unanswered is [Why] for a caller that was waiting for the cluster. At a deadline it also matches client.ErrUnavailable, as
+// the error of every request does. If the caller is a wait, [Wait] then decides.
+func Unanswered(ctx context.Context) error {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return unanswered{Why(ctx)}
 	}
 	return Why(ctx)
 }
+
+// unanswered is a deadline that also matches client.ErrUnavailable.
+type unanswered struct{ error }
+
+func (e unanswered) Unwrap() error        { return e.error }
+func (e unanswered) Is(target error) bool { return target == client.ErrUnavailable }
 
 // ended is the end of a context that has a cause of its own.
 type ended struct{ err, cause error }

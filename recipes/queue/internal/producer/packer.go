@@ -92,9 +92,11 @@ func (p *Packer) Send(ctx context.Context, job *Job, outcome *Outcome) (err erro
 	if !job.packable() || headerBytes(trace) > headerBytesMax {
 		to, job, trace = p.single, withHeaders(trace, job)[0], nil
 	}
+	wait := e.store.Client.BeginWait(ctx)
 	if err = e.Check(ctx, job); err == nil {
 		err = acquire(ctx, p.pending)
 	}
+	err = wait.End(err)
 	if err == nil && to.Add(ctx, accepted{job, trace, outcome}) != nil { // which does not block now
 		<-p.pending
 		err = store.ErrClosed
