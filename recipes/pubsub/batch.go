@@ -30,7 +30,7 @@ type Batch[T any] struct {
 // next one, or when its Tx commits. If the loop breaks, its last batch is delivered again unless Done was called. It is a wait.
 //
 // After [Batch.Fail], or a Tx that the store has refused, the batch is retried in halves. A single message has Run's
-// backoff and attempts, so only those that fail alone become dead letters. Batches are also halved after a consumer has
+// backoff and attempts, so only those that fail alone block their key or become dead letters. Batches are also halved after a consumer has
 // died, and double again with each success.
 //
 // The loop ends with ctx's error or one of Run's. It then stores its progress and releases its partitions.

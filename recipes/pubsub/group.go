@@ -43,8 +43,9 @@ func (g *Group[T]) do(operation string, f func() error) error {
 // Run joins the group until ctx ends, takes a share of the topic's partitions, and calls h for each message. A message
 // is handled when its Tx commits or h returns nil. The latter is stored within 50 ms or 64 messages, so a crash can
 // repeat some messages. After an error, a panic or a Tx that the store has refused, the message is retried with a
-// backoff, while later messages with the same key wait. After [WithMaxAttempts] attempts, or an error of [Discard], it
-// becomes a dead letter. See also [Retry] and [Snooze]. It is a wait.
+// backoff, while later messages with the same key wait. An error of [Discard] makes it a dead letter. Failed attempts
+// do that only to a message without a key, unless [WithMaxAttempts] is given. See also [BlockedKey], [Retry] and [Snooze].
+// It is a wait.
 //
 // To shut down, cancel ctx and wait for Run. It starts no more handlers, gives the running ones [WithDrainTimeout],
 // stores its progress, releases its partitions and returns ctx's error. h's context ends after that timeout, and with

@@ -43,6 +43,9 @@ type Lag struct {
 	// Errors counts those messages by the first 256 bytes of their last error. It has the four most common errors of
 	// each partition.
 	Errors map[string]int
+	// BlockedKeys has up to 20 of a group's blocked keys, the longest blocked first. BlockedKeyCount counts all of them.
+	BlockedKeys     []BlockedKey
+	BlockedKeyCount int
 	// StalledSince is zero unless, for at least five minutes, a group has had unhandled messages and none has
 	// succeeded. It is when that began. There is no stall while the oldest message has a timeout above five minutes and
 	// runs within it. It goes by the clocks of the consumers and publishers.
@@ -150,13 +153,13 @@ func (t *topic) lag(ctx context.Context, c store.Consumer, estimate bool) (lag L
 		lag.addFailing(cur, n)
 	}
 	if err == nil && !c.Durable {
-		err = lag.addGroup(ctx, in, progress, counts)
+		err = lag.addGroup(ctx, in, &state, progress, counts)
 	}
 	return lag, estimated, err
 }
 
-// addGroup adds what only a group has: the members, the owners, blocked partitions and a stall.
-func (l *Lag) addGroup(ctx context.Context, t *store.Topic, progress *store.Progress, counts []int64) error {
+// addGroup adds what only a group has: the members, the owners, blocked partitions and keys, and a stall.
+func (l *Lag) addGroup(ctx context.Context, t *store.Topic, state *store.State, progress *store.Progress, counts []int64) error {
 	keys := t.Keys.Group(progress.Name)
 	res, err := t.Client.Get(ctx, keys.Members, client.Range(keys.MembershipEnd))
 	if err != nil {
@@ -169,6 +172,9 @@ func (l *Lag) addGroup(ctx context.Context, t *store.Topic, progress *store.Prog
 		cur := progress.Cursor(p)
 		l.Partitions[p].Owner = owner
 		l.Partitions[p].Blocked = cur.Blocked && cur.Owner == owner
+	}
+	if err := l.addBlockedKeys(ctx, t, state, progress); err != nil {
+		return err
 	}
 	l.StalledSince, err = group.StalledSince(ctx, t, progress, counts, members)
 	return err

@@ -5,15 +5,16 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
 // newConsumer builds the consumer of one partition, which stops when ctx ends.
 //
 // token is zero if the consumer must claim the partition. Otherwise the member already has the partition's owner key,
-// and token is that key's create revision.
-func newConsumer(ctx context.Context, shared *runState, self *membership, partition int, token client.Revision) *consumer {
+// and token is that key's create revision. previous is the progress of the member's last consumer under that claim, or nil.
+func newConsumer(ctx context.Context, shared *runState, self *membership, partition int, token client.Revision, previous *store.Cursor) *consumer {
 	conf := &shared.conf
-	c := &consumer{conf: conf, self: self, partition: partition, token: token}
+	c := &consumer{conf: conf, self: self, partition: partition, token: token, progress: previous}
 	c.life = newLifetime(ctx)
 	c.tracker = newTracker(conf.RunID)
 	c.cursor = newCursorWriter(self.session.LeaseContext(), cursorWriterConfig{
@@ -35,7 +36,7 @@ func newConsumer(ctx context.Context, shared *runState, self *membership, partit
 	}
 	c.dispatcher = newDispatcher(dispatcherConfig{
 		partition: partition,
-		adopted:   token != 0,
+		adopted:   token != 0 && previous == nil,
 		batchMax:  conf.BatchMax,
 		batchWait: conf.BatchWait,
 		log:       conf.Log,
@@ -44,6 +45,7 @@ func newConsumer(ctx context.Context, shared *runState, self *membership, partit
 		slots:     shared.slots,
 		rules:     rules,
 	})
+	c.blockedKeys = &blockedLog{topic: self.topic, group: conf.Name, partition: partition, log: conf.Log, tracker: c.tracker, budget: &shared.blockedLog}
 	c.retrier = c.newRetrier(shared, rules)
 	return c
 }
@@ -84,18 +86,19 @@ func (c *consumer) newRetrier(shared *runState, rules *rules) *retrier {
 		freeSlot:  c.dispatcher.freeSlot,
 	}
 	return &retrier{
-		policy:      shared.policy,
-		crashes:     rules.crashes,
-		life:        c.life,
-		tracker:     c.tracker,
-		queues:      c.dispatcher,
-		reporter:    reporter,
-		health:      &shared.slots.health,
-		peers:       rules.peers,
-		letters:     c.newLetterWriter(shared, loader),
-		precheck:    c.newPrecheck(shared, rules).await,
-		callHandler: marker.callAsPlanned,
-		skipHandler: invoker.skipHandler,
+		policy:        shared.policy,
+		crashes:       rules.crashes,
+		life:          c.life,
+		tracker:       c.tracker,
+		queues:        c.dispatcher,
+		reporter:      reporter,
+		health:        &shared.slots.health,
+		peers:         rules.peers,
+		letters:       c.newLetterWriter(shared, loader),
+		precheck:      c.newPrecheck(shared, rules).await,
+		dropIfTrimmed: loader.dropIfTrimmed,
+		callHandler:   marker.callAsPlanned,
+		skipHandler:   invoker.skipHandler,
 	}
 }
 

@@ -23,18 +23,21 @@ type consumer struct {
 	self      *membership
 	partition int
 
-	life       *lifetime
-	tracker    *tracker
-	cursor     *cursorWriter
-	dispatcher *dispatcher
-	retrier    *retrier
+	life        *lifetime
+	tracker     *tracker
+	cursor      *cursorWriter
+	dispatcher  *dispatcher
+	retrier     *retrier
+	blockedKeys *blockedLog
 
 	// Owned by the member's goroutine.
-	moved client.Revision // of the latest Seek that the consumer was told about
+	moved client.Revision // of the latest Seek or Bury that the consumer was told about
 
 	// Owned by the goroutine of run. The member reads them after that has returned.
 	token    client.Revision // create revision of the owner key; zero before the claim
 	released bool            // the claim is given up, or lost
+	// progress is the last snapshot of this consumer or, until that has opened the cursor, of the previous one. It may be nil.
+	progress *store.Cursor
 	err      error
 }
 
@@ -62,7 +65,7 @@ func (c *consumer) run() error {
 	case errors.Is(err, store.ErrLost):
 		c.released = true
 		lifecycle.DeleteFinished(c.self.topic.Client, c.self.session, c.self.deleteClaim(c.partition))
-	case c.token != 0 && !errors.Is(err, store.ErrMoved): // after a Seek the next consumer continues with the claim
+	case c.token != 0 && !errors.Is(err, store.ErrMoved): // after a Seek or Bury the next consumer continues with the claim
 		err = c.leave(err)
 	}
 	return err
@@ -103,15 +106,17 @@ func (c *consumer) claim() error {
 // consume handles messages until the consumer is released, which is no error, or fails.
 func (c *consumer) consume() error {
 	owned := client.CreateRevision(c.self.keys.Owner(c.partition)).Equal(c.token)
-	opened, err := c.cursor.open(c.life.reading, owned)
+	opened, err := c.cursor.open(c.life.reading, owned, c.resume)
 	if err != nil {
 		return err
 	}
 	c.tracker.open(opened, windowsBytes/c.self.topic.Partitions)
 
-	drained := make(chan struct{})
+	background, stopBackground := context.WithCancel(context.WithoutCancel(c.cursor.writing))
 	var storing sync.WaitGroup
-	storing.Go(func() { c.cursor.run(drained) })
+	storing.Go(func() { c.cursor.run(background.Done()) })
+	storing.Go(func() { c.cursor.watch(background, owned) })
+	storing.Go(func() { c.blockedKeys.run(c.life.reading) })
 	c.dispatcher.start(c.retrier.handle)
 	err = c.read(&opened.found, opened.revision)
 
@@ -120,10 +125,25 @@ func (c *consumer) consume() error {
 	c.drain()
 	failure := c.life.failure()
 	// A commit in flight must be resolved before the last one.
-	close(drained)
+	stopBackground()
 	defer time.AfterFunc(c.self.session.Client().RequestTimeout(), c.cursor.stopWriting).Stop()
 	storing.Wait()
+	c.progress = new(c.tracker.snapshot())
 	return cmp.Or(failure, err, c.life.failure())
+}
+
+// resume returns the cursor from which to continue. If Bury has stopped the previous consumer, the stored cursor lacks that
+// consumer's last results, and is open although nothing has crashed. Seek, unlike Bury, replaces the cursor's owner.
+func (c *consumer) resume(stored store.Cursor) store.Cursor {
+	if c.progress == nil || stored.Owner != c.self.id {
+		c.progress = nil
+		return stored
+	}
+	for _, o := range stored.Acked {
+		c.progress.Ack(o)
+	}
+	c.progress.Open = false
+	return *c.progress
 }
 
 // read dispatches the messages after a cursor until reading ends, which is no error. If the cursor was left open, its
@@ -146,7 +166,9 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			return err
 		}
 		for i, m := range b.Messages {
-			d := &delivery{offset: m.Offset, record: m.Record, published: m.Time, timeout: m.Timeout(c.conf.Timeout), message: m}
+			d := &delivery{
+				offset: m.Offset, record: m.Record, key: store.ShortKey(m.Key), published: m.Time, timeout: m.Timeout(c.conf.Timeout), message: m,
+			}
 			if i+1 == len(b.Messages) || b.Messages[i+1].Offset.Revision != m.Offset.Revision {
 				d.next.Revision = m.Offset.Revision
 				d.next.From = b.Position.From

@@ -44,7 +44,7 @@ type cursorWriter struct {
 
 	writing     context.Context // outlasts the handlers' context, so that the last write is made
 	stopWriting context.CancelFunc
-	check       wakeup.Signal // a Seek may have moved the cursor
+	check       wakeup.Signal // a Seek or Bury may have moved the cursor
 	drainBegan  atomic.Pointer[time.Time]
 
 	// turn is a lock whose waiters can give up; it has capacity 1. It protects slot, and is held from a snapshot until
@@ -68,26 +68,29 @@ type openedCursor struct {
 }
 
 // open reads the cursor and stores it as open by this member. That write and all later ones have the condition owned.
-func (w *cursorWriter) open(ctx context.Context, owned client.Compare) (openedCursor, error) {
-	slot, found, revision, err := w.conf.topic.OpenSlot(ctx, w.conf.key, owned)
+// resume returns the cursor that replaces the stored one.
+func (w *cursorWriter) open(ctx context.Context, owned client.Compare, resume func(store.Cursor) store.Cursor) (openedCursor, error) {
+	slot, stored, revision, err := w.conf.topic.OpenSlot(ctx, w.conf.key, owned)
 	if err != nil {
 		return openedCursor{}, err
 	}
-	if found == nil {
+	if stored == nil {
 		return openedCursor{}, fmt.Errorf("cursor of partition %d: %w", w.conf.partition, presence.ErrRejoin)
 	}
-	cursor := *found
+	found := resume(*stored)
+	cursor := found
 	cursor.Owner = w.conf.memberID
 	cursor.Open = true
 	cursor.Seq++
 	cursor.Blocked = false
+	cursor.Edited = false
 	cursor.Succeeded = cmp.Or(cursor.Succeeded, time.Now().UnixMilli())
 	if err := slot.Put(ctx, cursor.Encode()); err != nil {
 		return openedCursor{}, err
 	}
 	slot.OnNoSpace = w.stopIfDrainExpired
 	w.slot = slot
-	return openedCursor{found: *found, revision: revision, written: cursor}, nil
+	return openedCursor{found: found, revision: revision, written: cursor}, nil
 }
 
 // run stores the cursor after it has changed, until drained is closed or the consumer fails.
@@ -103,7 +106,6 @@ func (w *cursorWriter) run(drained <-chan struct{}) {
 				continue
 			}
 		case <-due:
-		case <-w.check:
 		case <-drained:
 			return
 		}
@@ -120,8 +122,25 @@ func (w *cursorWriter) run(drained <-chan struct{}) {
 // commitSoon makes run store the cursor within commitPause.
 func (w *cursorWriter) commitSoon() { w.conf.dirty.Notify() }
 
-// checkMoved makes run store the cursor at once. If a Seek has moved it, that fails the consumer with store.ErrMoved.
+// checkMoved makes watch read the cursor.
 func (w *cursorWriter) checkMoved() { w.check.Notify() }
+
+// watch fails the consumer if a Seek or Bury has changed the cursor, or the claim is lost. It returns then, or when ctx ends.
+// A write would find that out too, but needs the turn, which a handler that hangs may hold.
+func (w *cursorWriter) watch(ctx context.Context, owned client.Compare) {
+	for {
+		select {
+		case <-w.check:
+		case <-ctx.Done():
+			return
+		}
+		err := w.conf.topic.CheckWriter(ctx, w.conf.key, w.conf.memberID, owned)
+		if err != nil && ctx.Err() == nil {
+			w.conf.life.fail(err)
+			return
+		}
+	}
+}
 
 // commit stores the cursor. edit, if set, may change it and add operations. An error fails the consumer.
 func (w *cursorWriter) commit(edit func(*store.Cursor) []client.Op) error {

@@ -32,11 +32,12 @@ type Config struct {
 	// KeepTrimmed applies the topic's retention until stop is called.
 	KeepTrimmed func(context.Context, *store.Topic) (stop func())
 
-	Concurrency, MaxAttempts, MaxCrashes int // at least 1
-	Backoff                              func(attempt int) time.Duration
-	Timeout, DrainTimeout                time.Duration
-	DeadMaxAge                           time.Duration
-	DeadMaxCount                         int
+	Concurrency, MaxCrashes int // at least 1
+	MaxAttempts             int // zero if the program has set none; see retrier.maxAttempts
+	Backoff                 func(attempt int) time.Duration
+	Timeout, DrainTimeout   time.Duration
+	DeadMaxAge              time.Duration
+	DeadMaxCount            int
 
 	// BatchMax, unless it is zero, is how many messages a call may have. All calls then run in the user's one loop.
 	BatchMax  int
@@ -55,6 +56,7 @@ type runState struct {
 	space     *space.Guard
 
 	failureRun failureRun
+	blockedLog logBudget
 	unwritten  atomic.Int64 // see space.Record.Unwritten
 }
 

@@ -123,10 +123,15 @@ func (w *letterWriter) storeLetter(l Letter, m *store.Message, cursor []byte) er
 	if err != nil {
 		return err
 	}
+	return w.cursor.putIf(nil, cursor, client.OpPut(letterKey(key, found, m), value))
+}
+
+// letterKey returns the key of a message's dead letter. found is what is stored at the key of its offset.
+func letterKey(key string, found []client.KV, m *store.Message) string {
 	if len(found) > 0 && !isLetterOf(found[0], m) {
-		key = fmt.Sprintf("%s-%08x", key, m.Record.Tag)
+		return fmt.Sprintf("%s-%08x", key, m.Record.Tag)
 	}
-	return w.cursor.putIf(nil, cursor, client.OpPut(key, value))
+	return key
 }
 
 // isLetterOf reports whether a dead letter is an earlier one of the same message, which a group has read again.

@@ -55,3 +55,15 @@ func (l *loader) message(ctx context.Context, d *delivery) *store.Message {
 	}
 	return m
 }
+
+// dropIfTrimmed marks a message as handled if the topic's retention has deleted it, and so has reported that loss. If the
+// request fails before ctx ends, the consumer fails too.
+func (l *loader) dropIfTrimmed(ctx context.Context, d *delivery) {
+	stored, err := l.topic.Retains(ctx, l.partition, d.record)
+	switch {
+	case err != nil && ctx.Err() == nil:
+		l.fail(err)
+	case err == nil && !stored:
+		l.tracker.done(d)
+	}
+}

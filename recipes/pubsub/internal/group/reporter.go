@@ -67,6 +67,7 @@ func (r *reporter) end(call *Call, v attempt.Verdict) {
 // countRepeat counts and reports a call or commit that is repeated without using up an attempt, for example because the
 // store is full. For a batch, d is the first message.
 func (r *reporter) countRepeat(d *delivery, cause error) {
+	r.tracker.recordHoldup(d, cause)
 	repeats := r.tracker.recordRepeat(d, cause)
 	r.repeats.Report(d.offset.String(), repeats, cause)
 }

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -8,6 +9,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/redelivery"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
+
+// keylessAttempts is the default limit of a message without a key.
+const keylessAttempts = 20
 
 // retryQueues is where messages wait for their next attempt. The dispatcher implements it.
 type retryQueues interface {
@@ -40,6 +44,8 @@ type retrier struct {
 	// precheck is [precheck.await]. It waits until earlier crashes, timeouts and hangs allow a call of the message. It
 	// returns ErrLeft if the consumer stops. Any other error fails the attempt without a call.
 	precheck func(*delivery) error
+	// dropIfTrimmed is [loader.dropIfTrimmed]. It marks a message as handled if the retention has deleted it.
+	dropIfTrimmed func(context.Context, *delivery)
 	// callHandler is [marker.callAsPlanned]. It calls the handler once, and returns its result. The Call is never nil.
 	callHandler func([]*delivery) (*Call, error)
 	// skipHandler is [invoker.skipHandler]. It returns the Call with which to report an attempt that fails without the handler.
@@ -137,7 +143,7 @@ func (r *retrier) inheritedPause(d *delivery) time.Duration {
 	return 0
 }
 
-// awaitAttempt waits for the pause before an attempt. It returns false if the consumer stops.
+// awaitAttempt waits for the pause before an attempt, after which the message may be handled. It returns false if the consumer stops.
 func (r *retrier) awaitAttempt(d *delivery, pause time.Duration) bool {
 	if d.attempted || d.failures > 0 || pause > 0 {
 		r.tracker.setFailing(d.queue) // lets the window drop the contents of the messages that wait behind d
@@ -145,7 +151,23 @@ func (r *retrier) awaitAttempt(d *delivery, pause time.Duration) bool {
 	if r.life.stopped() {
 		return false
 	}
-	return pause <= 0 || r.queues.sleep(d, pause)
+	if pause > 0 && !r.queues.sleep(d, pause) {
+		return false
+	}
+	// Nothing else would end the attempts of a trimmed message, which can be neither reported nor buried.
+	if r.maxAttempts(d) == 0 && r.tracker.blocked(d) {
+		r.dropIfTrimmed(r.life.reading, d)
+	}
+	return true
+}
+
+// maxAttempts returns how many failed attempts bury a message, or zero if none do. Unless the program has set a limit, a
+// message with a key has none, because the key's later messages would pass it.
+func (r *retrier) maxAttempts(d *delivery) int {
+	if r.policy.MaxAttempts == 0 && d.key == "" {
+		return keylessAttempts
+	}
+	return r.policy.MaxAttempts
 }
 
 // attempt calls the handler for one message, unless the message has crashed too often or still hangs.
@@ -169,7 +191,9 @@ func (r *retrier) judge(ds []*delivery, call *Call, err error) attempt.Verdict {
 	past, _ := r.tracker.history(ds[0])
 	result.Repeats = past.repeats
 	policy := r.policy
-	if errors.Is(err, store.ErrTimeout) && !ds[0].timedOut { // the member may be at fault (rule member-extra-attempt)
+	policy.MaxAttempts = r.maxAttempts(ds[0])
+	firstTimeout := errors.Is(err, store.ErrTimeout) && !ds[0].timedOut
+	if firstTimeout && policy.MaxAttempts > 0 { // the member may be at fault (rule member-extra-attempt)
 		policy.MaxAttempts += r.peers().ExtraAttempts() // a sum that overflows is no limit
 	}
 	v := policy.Judge(result)

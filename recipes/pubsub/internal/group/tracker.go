@@ -117,12 +117,13 @@ func (t *tracker) history(d *delivery) (_ history, lastError string) {
 // recordAttempt adds an attempt that has not succeeded to a message's history. failed says that it counts as a failure.
 // The next write of the cursor stores it.
 func (t *tracker) recordAttempt(d *delivery, v attempt.Verdict, failed bool) {
-	text := store.ShortError(v.Err)
+	detail := detailOf(d, v.Err)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if failed {
 		d.failures++
-		d.lastError = text
+		d.lastError = detail.Error
+		d.setFailed(detail)
 		d.timedOut = d.timedOut || timedOut(v)
 	}
 	d.attempted = true
@@ -145,6 +146,14 @@ func (t *tracker) recordRepeat(d *delivery, cause error) int {
 	d.lastError = text
 	t.dirty.Notify()
 	return d.repeats
+}
+
+// recordHoldup records that a message holds up its key, although the cause counts no failed attempt.
+func (t *tracker) recordHoldup(d *delivery, cause error) {
+	detail := detailOf(d, cause)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d.setFailed(detail)
 }
 
 // clearRejoined removes a message's crashes whose members have joined again. The caller serves the message.
@@ -280,6 +289,35 @@ func (t *tracker) setBlocked(blocked bool) (_ extent, changed bool) {
 		t.dirty.Notify()
 	}
 	return extent{after: w.cursor.After, unfinished: len(w.deliveries), handled: len(w.acked)}, changed
+}
+
+// takeBlockedKeys returns the blocked keys that are due in the log, as far as the budget allows, and counts them as logged.
+// total counts all blocked keys of the partition.
+func (t *tracker) takeBlockedKeys(now time.Time, budget *logBudget) (due []blockedKey, total int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, d := range t.window.deliveries {
+		if !d.blocked(now) {
+			continue
+		}
+		total++
+		if d.detail.Error == "" || now.Sub(d.logged) < blockedRepeat {
+			continue
+		}
+		allowed := budget.take(now)
+		if allowed {
+			d.logged = now
+			due = append(due, blockedKey{offset: d.offset, history: d.history})
+		}
+	}
+	return due, total
+}
+
+// blocked reports whether a message has blocked its key for store.BlockedAfter.
+func (t *tracker) blocked(d *delivery) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return d.blocked(time.Now())
 }
 
 // unstored counts the messages that were handled since the last snapshot.

@@ -27,11 +27,12 @@ const (
 
 // delivery is a message in a window. The first block of fields is immutable.
 //
-// tracker.mu protects the last block. attempted, timedOut, suspicion and the history, except for its repeats, are changed
-// only by the goroutine that serves the message's queue, which therefore reads them without the lock.
+// tracker.mu protects the last block. attempted, timedOut, suspicion and the history, except for its repeats, since and
+// detail, are changed only by the goroutine that serves the message's queue, which therefore reads them without the lock.
 type delivery struct {
 	offset    store.Offset
 	record    sequence.ID
+	key       string        // see store.ShortKey
 	published int64         // in Unix milliseconds
 	timeout   time.Duration // of a call for this message alone
 
@@ -52,7 +53,8 @@ type delivery struct {
 	attempted bool // this consumer has made an attempt
 	timedOut  bool // one of those attempts has timed out
 	history
-	lastError string // of an attempt by this consumer
+	lastError string    // of an attempt by this consumer
+	logged    time.Time // when this consumer last logged that the message blocks its key
 	suspicion redelivery.Suspicion
 	marked    bool // the cursor counts the current call as a crash
 }
@@ -67,6 +69,10 @@ type history struct {
 	repeats  int   // see attempt.Repeated
 	retryAt  int64 // when the next attempt is due, in Unix milliseconds
 	delay    int64 // in milliseconds, if the handler has chosen retryAt
+
+	// Set only for a message with a key that has failed or was repeated.
+	since  int64 // when that first happened, in Unix milliseconds
+	detail store.Detail
 }
 
 // addTo stores the history in a cursor, whose maps are not nil.
@@ -88,6 +94,10 @@ func (h history) addTo(c *store.Cursor, o store.Offset) {
 	}
 	if len(h.crashes.Runs) > 0 {
 		c.CrashedIn[o.String()] = h.crashes.Runs
+	}
+	if h.since > 0 {
+		c.Since[o.String()] = h.since
+		c.Details[o.String()] = h.detail
 	}
 }
 
@@ -127,6 +137,12 @@ func (w *window) add(d *delivery) bool {
 			repeats:  c.Repeats[o],
 			retryAt:  c.Retries[o],
 			delay:    c.Delays[o],
+			since:    c.Since[o],
+			detail:   c.Details[o],
+		}
+		d.detail.Key = d.key
+		if d.key != "" && d.failures > 0 && d.since == 0 { // a writer may drop the time
+			d.since = time.Now().UnixMilli()
 		}
 		d.foundRepeated = d.repeats > 0
 	}
@@ -206,6 +222,8 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 	c.Failures, c.Retries = after(w.found.Failures, w.reached), after(w.found.Retries, w.reached)
 	c.Crashes, c.CrashedIn = after(w.found.Crashes, w.reached), after(w.found.CrashedIn, w.reached)
 	c.Repeats, c.Delays = after(w.found.Repeats, w.reached), after(w.found.Delays, w.reached)
+	c.Since = after(w.found.Since, w.reached)
+	c.Details = after(w.found.Details, w.reached)
 	c.Acked = slices.Clone(w.acked)
 	c.Errors = nil
 	for _, d := range w.deliveries {
@@ -226,7 +244,9 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 		}
 	}
 	c.Acked = append(c.Acked, w.found.AckedAfter(w.reached)...)
-	if keepCommonest(c.Errors); c.Errors == nil && len(c.Failures) > 0 {
+	c.LimitDetails()
+	keepCommonest(c.Errors)
+	if c.Errors == nil && len(c.Failures) > 0 {
 		c.Errors = w.found.Errors // the failures are an earlier owner's
 	}
 	return c
@@ -244,7 +264,7 @@ func keepCommonest(counts map[string]int) {
 }
 
 // after returns a copy of the entries of a cursor's map that are after an offset.
-func after[V int | int64 | []string](entries map[string]V, offset store.Offset) map[string]V {
+func after[V any](entries map[string]V, offset store.Offset) map[string]V {
 	out := make(map[string]V)
 	for text, v := range entries {
 		if o, err := store.ParseOffset(text); err == nil && o.Compare(offset) > 0 {

@@ -37,6 +37,10 @@ type Cursor struct {
 	CrashedIn map[string][]string `json:"crashed_in,omitempty"`
 	// Errors counts those messages by their last error. It has only the most common ones.
 	Errors map[string]int `json:"errors,omitempty"`
+	// Since has, for those messages that have a key, when they first failed or were repeated, in Unix milliseconds.
+	// Details describes the DetailsMax that have failed for longest. Both may be absent.
+	Since   map[string]int64  `json:"since,omitempty"`
+	Details map[string]Detail `json:"details,omitempty"`
 	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when the cursor was first
 	// written with this field. It may be absent.
 	Succeeded int64 `json:"succeeded,omitempty"`
@@ -46,14 +50,18 @@ type Cursor struct {
 	Blocked bool `json:"blocked,omitempty"`
 	// Open means that a consumer has started and has not stopped cleanly.
 	Open bool `json:"open,omitempty"`
+	// Edited means that Bury has changed the cursor since Owner wrote it.
+	Edited bool `json:"edited,omitempty"`
 	// Owner and Seq make each value unique, so that a writer recognizes its own.
 	Owner string `json:"owner,omitempty"`
 	Seq   uint64 `json:"seq"`
 }
 
 // ShortError returns the start of an error's text, for Cursor.Errors. It does not keep the whole text in memory.
-func ShortError(err error) string {
-	text := err.Error()
+func ShortError(err error) string { return ShortText(err.Error()) }
+
+// ShortText is ShortError for an error's text.
+func ShortText(text string) string {
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], ""))
 }
 
@@ -96,6 +104,29 @@ func (c *Cursor) Advance(o Offset) bool {
 func (c Cursor) Handled(o Offset) bool {
 	_, acked := slices.BinarySearchFunc(c.Acked, o, Offset.Compare)
 	return acked || o.Compare(c.After) <= 0
+}
+
+// Ack records that a message is handled, and deletes what the cursor has about its attempts.
+func (c *Cursor) Ack(o Offset) {
+	if c.Handled(o) {
+		return
+	}
+	i, _ := slices.BinarySearchFunc(c.Acked, o, Offset.Compare)
+	c.Acked = slices.Insert(c.Acked, i, o)
+	if text := c.LastError(o); c.Errors[text] > 1 {
+		c.Errors[text]--
+	} else {
+		delete(c.Errors, text)
+	}
+	offset := o.String()
+	delete(c.Failures, offset)
+	delete(c.Crashes, offset)
+	delete(c.Retries, offset)
+	delete(c.Delays, offset)
+	delete(c.Repeats, offset)
+	delete(c.CrashedIn, offset)
+	delete(c.Since, offset)
+	delete(c.Details, offset)
 }
 
 // AckedAfter returns the part of Acked that follows an offset.

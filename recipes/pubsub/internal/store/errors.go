@@ -11,6 +11,7 @@ var (
 	ErrName      = errors.New("invalid name")
 	ErrNoTopic   = errors.New("topic does not exist")
 	ErrNoGroup   = error(noGroupError{})
+	ErrNoMessage = errors.New("group has no unhandled message at that offset")
 	ErrTimeout   = errors.New("handler timed out")
 	ErrTooLarge  = errors.New("message is too large")
 	ErrDuplicate = errors.New("message was already published")
@@ -21,7 +22,7 @@ var (
 	ErrCrashed   = errors.New("consumer crashed while handling the message")
 )
 
-// ErrMoved means that another writer, such as Seek, has changed a cursor whose guard still holds.
+// ErrMoved means that another writer, such as Seek or Bury, has changed a cursor whose guard still holds.
 var ErrMoved = errors.New("cursor was moved")
 
 type noGroupError struct{}

@@ -46,6 +46,27 @@ func (t *Topic) OpenSlot(ctx context.Context, key string, guard ...client.Compar
 	return s, &found, res.Revision, err
 }
 
+// CheckWriter returns ErrLost if guard does not hold, and ErrMoved if the cursor's last write was not its owner's. It retries
+// transient errors.
+func (t *Topic) CheckWriter(ctx context.Context, key, owner string, guard client.Compare) error {
+	var res *client.TxnResult
+	err := t.Persist(ctx, func() (err error) {
+		res, err = t.Commit(ctx, client.OpTxn([]client.Compare{guard}, nil, nil), client.OpGet(key))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if !res.Results[0].Txn.Succeeded {
+		return ErrLost
+	}
+	cur, err := ParseCursor(firstKV(res.Results[1]).Value)
+	if err != nil || cur.Owner != owner || cur.Edited { // the next consumer reports a cursor that cannot be read
+		return ErrMoved
+	}
+	return nil
+}
+
 // compares returns the conditions of a write. A key that exists proves its incarnation, with which it is deleted.
 func (s *Slot) compares() []client.Compare {
 	compares := append([]client.Compare{client.ModRevision(s.key).Equal(s.mod)}, s.guard...)
