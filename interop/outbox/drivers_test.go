@@ -83,7 +83,7 @@ func useEveryStatement(r *rig, connect library) {
 	for _, value := range append([]string{"damaged"}, awkwardTexts...) {
 		require.NoError(r, transact(func(tx outbox.Tx) error { return b.add(r.ctx, tx, value) }))
 	}
-	r.exec("UPDATE latchkey_outbox SET data = 'x' WHERE id = ?", r.waiting()[0])
+	r.exec("UPDATE latchkey_outbox SET data = substr(data, 1, 1) WHERE id = ?", r.waiting()[0])
 	require.EqualValues(r, 1+len(awkwardTexts), r.stats(b).Waiting)
 
 	r.drain(b)
