@@ -18,6 +18,7 @@ const confirmationSharing = 100 * time.Millisecond
 // It is for the recipes only, and may change in any release. The zero Wait changes no error.
 type Wait struct {
 	ctx   context.Context
+	pool  *conn.Pool
 	check *deadlineCheck // nil without a deadline
 }
 
@@ -28,14 +29,14 @@ type Wait struct {
 func (c *Client) BeginWait(ctx context.Context) Wait {
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		return Wait{ctx: ctx}
+		return Wait{ctx: ctx, pool: c.core.pool}
 	}
 	check := &deadlineCheck{quorum: c.core.pool.Quorum(), began: time.Now(), deadline: deadline}
 	check.mu.Lock()
 	defer check.mu.Unlock()
 	// A short wait first leaves the time for its own requests, which mostly end it or bring the confirmation.
 	check.timer = time.AfterFunc(max(deadline.Sub(check.began)-conn.LeadMax, conn.ConfirmPause), check.request)
-	return Wait{ctx: ctx, check: check}
+	return Wait{ctx: ctx, pool: c.core.pool, check: check}
 }
 
 // End ends the wait, and returns the error for its caller. It changes only an error that reports the end of the context.
@@ -47,13 +48,20 @@ func (w Wait) End(err error) error {
 	switch {
 	case err == nil, w.ctx == nil:
 	case errors.Is(w.ctx.Err(), context.Canceled):
-		if errors.Is(err, context.Canceled) && errors.Is(err, ErrUnavailable) && !errors.Is(context.Cause(w.ctx), ErrUnavailable) {
-			return &waitError{text: err.Error(), err: withoutOutage{err}}
-		}
+		return w.canceled(err)
 	case w.check != nil && errors.Is(err, context.DeadlineExceeded) && !time.Now().Before(w.check.deadline):
 		return w.check.explain(err, since)
 	}
 	return err
+}
+
+// canceled removes ErrUnavailable from a cancellation, unless it is that of a known outage or of the context's cause.
+func (w Wait) canceled(err error) error {
+	blames := errors.Is(err, context.Canceled) && errors.Is(err, ErrUnavailable)
+	if !blames || w.pool.Trouble() != nil || errors.Is(context.Cause(w.ctx), ErrUnavailable) {
+		return err
+	}
+	return &waitError{text: err.Error(), err: withoutOutage{err}}
 }
 
 // deadlineCheck gets a confirmation from the cluster shortly before the deadline of a wait.

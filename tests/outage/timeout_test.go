@@ -68,7 +68,7 @@ var timeoutCases = []timeoutCase{
 	{name: "short outage is over", deadline: 2 * time.Second, during: lasting(1800*ms, (*waitRig).silence)},
 	{name: "long outage is over", deadline: 6 * time.Second, during: lasting(3*time.Second, (*waitRig).refuse)},
 	{name: "leader has changed", members: 3, deadline: 3 * time.Second, during: after(time.Second, (*waitRig).killLeader)},
-	{name: "canceled in an outage", deadline: 3 * time.Second, before: (*waitRig).refuse, cancels: true, cold: true},
+	{name: "canceled early in an outage", deadline: time.Second, before: (*waitRig).refuse, cancels: true, cold: true},
 
 	{name: "refused", deadline: 30 * ms, before: (*waitRig).refuse, away: true},
 	{name: "refused, no session", deadline: time.Second, before: (*waitRig).refuse, cold: true, away: true},
