@@ -77,7 +77,7 @@ func (r limits) noRoom(size store.Segment, group string, behind store.Laggard) e
 	case behind.Durable:
 		advice = "let the subscription catch up or raise the limit, then redrive again; if the subscription is unused, delete it"
 	case behind.Failing:
-		advice += "; the group keeps retrying that message, so repair the cause or make it a dead letter"
+		advice += "; the group keeps retrying that message, so repair the cause or make it a dead letter with latchkey topic bury"
 	case behind.Name != group:
 		advice += "; if that group is unused, delete it"
 	}
