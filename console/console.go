@@ -53,6 +53,8 @@
 //     names its cause, such as a paused queue or a missing worker.
 //   - Failing jobs: failed attempts in the last minute, with the commonest error. The finding is critical from 10
 //     failures without a success. After that minute, a queue is reported if one of its first 32 delayed jobs is a retry.
+//   - Blocked keys and groups: a message with a key, or a job with a group, that keeps failing, as
+//     [pubsub.BlockedKey] and [queue.BlockedGroup] define it. The finding names the one that has failed longest.
 //   - Crashing jobs: a job that two or more workers held when they died, until the job ends or fails. One job of each
 //     queue is reported. A single crash is not reported, because it counts for every job of that worker.
 //   - Queues and consumer groups: abandoned handlers, dead letters, or work without a worker or consumer. A consumer

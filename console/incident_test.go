@@ -63,6 +63,42 @@ var incidents = []incident{
 		entry:   runbookHandlersFail,
 	},
 	{
+		name: "one job blocks its group",
+		prepare: func(s *site) (cause, cure func()) {
+			q := s.program().enqueue()
+			s.program().workAllBut(badPayload)
+			var bad queue.ID
+			cause = func() {
+				var err error
+				bad, err = q.Enqueue(s.t.Context(), badPayload, queue.Group("customer-3"))
+				require.NoError(s.t, err)
+			}
+			return cause, func() { require.NoError(s.t, q.Cancel(s.t.Context(), bad)) }
+		},
+		log:     `blocked.* queue=pay .*customer-3.*no address`,
+		finding: `Queue pay has 1 blocked group: job \S+ of group "customer-3" has been failing for .*no address`,
+		metric:  positive(`latchkey_queue_blocked_groups{queue="pay"}`),
+		entry:   runbookOrderBlocked,
+	},
+	{
+		name: "one message blocks its key",
+		prepare: func(s *site) (cause, cure func()) {
+			publisher := s.program()
+			publisher.publish()
+			s.program().consumeAllBut(badPayload)
+			cause = func() {
+				s.breakDown()
+				_, err := publisher.topic().Publish(s.t.Context(), badPayload, pubsub.Key("customer-3"))
+				require.NoError(s.t, err)
+			}
+			return cause, s.repair
+		},
+		log:     `blocked.* group=billing .*customer-3.*no address`,
+		finding: `Group billing of orders has 1 blocked key: message \S+ of key "customer-3" has been failing for .*no address`,
+		metric:  positive(`latchkey_topic_group_blocked_keys{group="billing",topic="orders"}`),
+		entry:   runbookOrderBlocked,
+	},
+	{
 		name: "jobs become dead letters",
 		prepare: func(s *site) (cause, cure func()) {
 			q := s.program().enqueue()

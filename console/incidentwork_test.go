@@ -23,7 +23,10 @@ import (
 const (
 	sendEvery   = 25 * time.Second
 	healthEvery = 10 * time.Second
+	badPayload  = "order without an address"
 )
+
+var errNoAddress = errors.New("no address")
 
 // workFunc is the body of a handler or a health check.
 type workFunc = func(context.Context) error
@@ -104,6 +107,19 @@ func (p *program) work(f workFunc, opts ...queue.Option) {
 	})
 }
 
+// workAllBut fails the jobs with one payload.
+func (p *program) workAllBut(payload string) {
+	q := p.queue()
+	p.run(func(ctx context.Context) error {
+		return q.Run(ctx, func(_ context.Context, j *queue.Job[string]) error {
+			if j.Value == payload {
+				return errNoAddress
+			}
+			return nil
+		})
+	})
+}
+
 func (p *program) cron() {
 	q := p.queue()
 	entry := queue.Cron[string]{Name: "invoices", Schedule: "* * * * *", Job: func(time.Time) string { return "tick" }}
@@ -161,6 +177,19 @@ func (p *program) consume(f workFunc, opts ...pubsub.RunOption) {
 	group := p.topic().Group("billing")
 	p.run(func(ctx context.Context) error {
 		return group.Run(ctx, func(ctx context.Context, _ *pubsub.Msg[string]) error { return f(ctx) }, opts...)
+	})
+}
+
+// consumeAllBut fails the messages with one payload while the site is broken.
+func (p *program) consumeAllBut(payload string) {
+	group := p.topic().Group("billing")
+	p.run(func(ctx context.Context) error {
+		return group.Run(ctx, func(_ context.Context, m *pubsub.Msg[string]) error {
+			if m.Value == payload && p.broken.Load() {
+				return errNoAddress
+			}
+			return nil
+		})
 	})
 }
 

@@ -26,6 +26,8 @@ var queueActions = map[string]action{
 
 	"job-run":   {label: "Run now", page: "queue", target: queueTarget, run: onQueue(runJob)},
 	"job-retry": {label: "Redrive", page: "queue", target: queueTarget, run: onQueue(redriveJob)},
+	"job-bury": {label: "Bury", page: "queue", target: queueTarget, run: onQueue(buryJob),
+		question: "Make job {id} a dead letter? It is stopped if it is running, and the later jobs of its group run without it."},
 	"job-cancel": {label: "Cancel", confirm: "Stop and delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(cancelJob),
 		question: "Cancel job {id}? This one job is deleted, and stopped if it is running. This cannot be undone."},
 	"job-delete": {label: "Delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(deleteJob),
@@ -180,6 +182,10 @@ func cancelJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
 		return "", err
 	}
 	return "Job cancelled.", q.Cancel(ctx, queue.ID(p.Get("id")))
+}
+
+func buryJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
+	return "The job is a dead letter now.", q.Bury(ctx, queue.ID(p.Get("id")))
 }
 
 func redriveJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {

@@ -237,7 +237,7 @@ func statusOf(err error) int {
 	case is(client.ErrPermissionDenied, errReadOnly):
 		return http.StatusForbidden
 	case is(errNotFound, client.ErrNotFound, client.ErrLeaseNotFound, barrier.ErrNotFound, queue.ErrNoQueue, queue.ErrNotFound,
-		pubsub.ErrNoTopic, pubsub.ErrNoGroup, discovery.ErrNoInstance, batch.ErrNotFound):
+		pubsub.ErrNoTopic, pubsub.ErrNoGroup, pubsub.ErrNoMessage, discovery.ErrNoInstance, batch.ErrNotFound):
 		return http.StatusNotFound
 	case is(errInput, client.ErrEmptyKey, client.ErrTooLarge, lock.ErrName, election.ErrName, barrier.ErrName, queue.ErrName,
 		pubsub.ErrName, discovery.ErrName, batch.ErrInvalid):

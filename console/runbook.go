@@ -22,6 +22,7 @@ const (
 // The entries on queues and topics.
 const (
 	runbookStalled      runbookEntry = "work-stalled"
+	runbookOrderBlocked runbookEntry = "key-or-group-blocked"
 	runbookBlocked      runbookEntry = "partition-blocked"
 	runbookNoWorker     runbookEntry = "no-worker"
 	runbookBacklog      runbookEntry = "backlog"

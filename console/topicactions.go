@@ -24,8 +24,11 @@ const (
 	previewTimeout = 15 * time.Second
 )
 
+const buryQuestion = "Make message {offset} a dead letter of group {group}? The later messages of its key are delivered without it."
+
 var topicActions = map[string]action{
 	"group-seek":      {label: "Seek", page: "group", target: groupTarget, plan: planSeek},
+	"message-bury":    {label: "Bury", page: "group", target: groupTarget, run: buryMessage, question: buryQuestion},
 	"letter-redrive":  {label: "Redrive", page: "group", target: letterTarget, leaves: true, run: redriveLetter},
 	"letter-purge":    {label: "Delete", page: "group", target: letterTarget, leaves: true, plan: planPurgeLetter},
 	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: planRedriveLetters},
@@ -98,6 +101,18 @@ func planSeek(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 			return "The group was moved.", g.Seek(ctx, to.Start)
 		},
 	}, nil
+}
+
+func buryMessage(ctx context.Context, v *visitor, p url.Values) (string, error) {
+	offset, err := parseOffset(p.Get("offset"))
+	if err != nil {
+		return "", err
+	}
+	g, err := v.openGroup(ctx, p)
+	if err != nil {
+		return "", err
+	}
+	return "The message is a dead letter now.", g.Bury(ctx, offset)
 }
 
 func (v *visitor) openLetter(ctx context.Context, p url.Values) (*rawGroup, *rawLetter, error) {

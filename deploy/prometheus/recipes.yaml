@@ -17,6 +17,30 @@ groups:
             {{- with $labels.namespace }} in {{ . }}{{ end }} has had work and no success for {{ $value | humanizeDuration }}
           description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold, and the dead letters."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
+      # The description looks up the key or group and its error. As labels, each new error would start the alert again.
+      - alert: LatchkeyKeyOrGroupBlocked
+        expr: latchkey_queue_blocked_groups > 0 or latchkey_topic_group_blocked_keys > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ with $labels.queue }}queue {{ . }}{{ else }}group {{ $labels.group }} of topic {{ $labels.topic }}{{ end }}
+            {{- with $labels.namespace }} in {{ . }}{{ end }} has {{ $value }} blocked {{ if $labels.queue }}group{{ else }}key{{ end }}
+            {{- if gt $value 1.0 }}s{{ end }}
+          description: >-
+            {{ $source := printf "instance=%q,namespace=%q" $labels.instance $labels.namespace }}
+            {{- if $labels.queue }}
+            {{- range printf "latchkey_queue_blocked_group_info{%s,queue=%q}" $source $labels.queue | query -}}
+            Job {{ .Labels.id }} of group {{ printf "%q" .Labels.group }} keeps failing: {{ printf "%q" .Labels.error }}.
+            {{ end -}}
+            The later jobs of a blocked group wait. Fix the cause, or bury the job with latchkey queue bury.
+            {{- else }}
+            {{- range printf "latchkey_topic_group_blocked_key_info{%s,topic=%q,group=%q}" $source $labels.topic $labels.group | query -}}
+            Message {{ .Labels.offset }} of key {{ printf "%q" .Labels.key }} keeps failing: {{ printf "%q" .Labels.error }}.
+            {{ end -}}
+            The later messages of a blocked key wait until the retention deletes them. Fix the cause, or bury the message with latchkey topic bury.
+            {{- end }}
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#key-or-group-blocked
       - alert: LatchkeyPartitionBlocked
         expr: latchkey_topic_group_blocked_partitions > 0
         for: 5m

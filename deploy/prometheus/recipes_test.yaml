@@ -388,3 +388,34 @@ tests:
                 The console shows their last errors. Fix the cause, then redrive or delete them.
                 For the jobs of a batch, use Retry (latchkey batch retry) instead: after a redrive alone, an ended batch stays failed.
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters
+  # A changed error does not start the alert again, and each alert names its own key or group.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_queue_blocked_groups{queue="a"}', values: 0 1+0x30}
+      - {series: 'latchkey_queue_blocked_group_info{queue="a",group="customer-3",id="j1",error="try 1"}', values: _ 1 stale}
+      - {series: 'latchkey_queue_blocked_group_info{queue="a",group="customer-3",id="j1",error="try 2"}', values: _ _ 1+0x29}
+      - {series: 'latchkey_queue_blocked_groups{queue="a",namespace="brief/"}', values: 0 0 1 0+0x28}
+      - {series: 'latchkey_queue_blocked_group_info{queue="a",namespace="brief/",group="other",id="j2",error="e"}', values: _ _ 1 stale}
+      - {series: 'latchkey_queue_blocked_groups{queue="clean"}', values: 0+0x30}
+      - {series: 'latchkey_topic_group_blocked_keys{topic="orders",group="billing",namespace="shop/"}', values: 0 2+0x30}
+      - series: 'latchkey_topic_group_blocked_key_info{topic="orders",group="billing",namespace="shop/",key="k",offset="7.0",error="no\naddress"}'
+        values: _ 1+0x30
+    alert_rule_test:
+      - {eval_time: 1m, alertname: LatchkeyKeyOrGroupBlocked}
+      - eval_time: 2m
+        alertname: LatchkeyKeyOrGroupBlocked
+        exp_alerts:
+          - exp_labels: {severity: critical, queue: a}
+            exp_annotations:
+              summary: "queue a has 1 blocked group"
+              description: >-
+                Job j1 of group "customer-3" keeps failing: "try 2".
+                The later jobs of a blocked group wait. Fix the cause, or bury the job with latchkey queue bury.
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#key-or-group-blocked
+          - exp_labels: {severity: critical, topic: orders, group: billing, namespace: shop/}
+            exp_annotations:
+              summary: "group billing of topic orders in shop/ has 2 blocked keys"
+              description: >-
+                Message 7.0 of key "k" keeps failing: "no\naddress".
+                The later messages of a blocked key wait until the retention deletes them. Fix the cause, or bury the message with latchkey topic bury.
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#key-or-group-blocked

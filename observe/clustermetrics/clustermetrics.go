@@ -14,6 +14,8 @@
 // Some series have further rules:
 //
 //   - A queue's counters of failed attempts and expired jobs count since the queue was created.
+//   - The series that end in _info name the group or key that has been blocked longest, with the start of its error.
+//     A queue or consumer group has at most one. Whoever can read the metrics sees that text.
 //   - The series of a batch set exist while the set has an open or kept batch. Its jobs are counted as of the last
 //     sweep. No label has a batch's ID.
 //   - A lock counts for the innermost namespace, and its label "name" includes the namespace's prefix.
@@ -29,6 +31,7 @@ package clustermetrics
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,6 +50,8 @@ const (
 	namedLocksMax = 1000
 	// vacanciesMax limits the elections and services of a namespace that have series.
 	vacanciesMax = 1000
+	// textRunesMax limits a label that has a program's key, group or error.
+	textRunesMax = 200
 )
 
 var (
@@ -58,6 +63,8 @@ var (
 	queueAbandoned = desc("queue_abandoned_handlers", "Handlers that still run after their attempts were given up.", "queue")
 	queueStalled   = desc("queue_stalled_seconds", "How long jobs have been pending without a success; 0 below five minutes.", "queue")
 	queueMissed    = desc("queue_missed_cron_entries", "Cron entries that have not fired since a tick that is five minutes to a day old.", "queue")
+	queueBlocked   = desc("queue_blocked_groups", "Groups whose current job keeps failing.", "queue")
+	queueBlockedBy = desc("queue_blocked_group_info", "1 for the group that has been blocked longest.", "queue", "group", "id", "error")
 	queueFailed    = counter("queue_failed_attempts_total", "Attempts that have failed since the queue was created.", "queue")
 	queueExpired   = counter("queue_expired_jobs_total", "Jobs that were dropped because they did not start within their TTL.", "queue")
 
@@ -69,6 +76,8 @@ var (
 	groupFailing    = desc("topic_group_failing_messages", "Messages that have failed and wait for another attempt.", "topic", "group")
 	groupAbandoned  = desc("topic_group_abandoned_handlers", "Handlers that still run after their attempts were given up.", "topic", "group")
 	groupBlocked    = desc("topic_group_blocked_partitions", "Partitions in which all keys wait for snoozed, failing or slow messages.", "topic", "group")
+	keysBlocked     = desc("topic_group_blocked_keys", "Keys whose current message keeps failing.", "topic", "group")
+	keyBlockedBy    = desc("topic_group_blocked_key_info", "1 for the key that has been blocked longest.", "topic", "group", "key", "offset", "error")
 	groupStalled    = desc("topic_group_stalled_seconds", "How long messages have been pending without a success; 0 below five minutes.", "topic", "group")
 	groupTrimmed    = counter("topic_group_trimmed_messages_total", "Messages that retention deleted before the group had handled them.", "topic", "group")
 
@@ -201,6 +210,11 @@ func (out gauges) queues(queues []sampler.Queue) {
 		out.set(queueMissed, float64(len(q.MissedCrons)), q.Name)
 		out.set(queueFailed, float64(q.Failures.Total), q.Name)
 		out.set(queueExpired, float64(q.Expired), q.Name)
+		out.set(queueBlocked, float64(q.BlockedGroupCount), q.Name)
+		if len(q.BlockedGroups) > 0 {
+			first := q.BlockedGroups[0]
+			out.set(queueBlockedBy, 1, q.Name, shorten(first.Group), string(first.Job), shorten(first.Error))
+		}
 	}
 }
 
@@ -217,6 +231,11 @@ func (out gauges) topics(topics []sampler.Topic) {
 			out.set(groupBlocked, float64(g.Lag.Blocked()), t.Name, g.Name)
 			out.set(groupStalled, age(g.Lag.StalledSince), t.Name, g.Name)
 			out.set(groupTrimmed, float64(g.Lag.Trimmed), t.Name, g.Name)
+			out.set(keysBlocked, float64(g.Lag.BlockedKeyCount), t.Name, g.Name)
+			if len(g.Lag.BlockedKeys) > 0 {
+				first := g.Lag.BlockedKeys[0]
+				out.set(keyBlockedBy, 1, t.Name, g.Name, shorten(first.Key), first.Offset.String(), shorten(first.Error))
+			}
 		}
 		for _, d := range t.Durables {
 			out.set(durableLag, float64(d.Lag.Messages), t.Name, d.Name)
@@ -287,6 +306,8 @@ func (out gauges) set(f family, value float64, labels ...string) {
 	}
 	out.ch <- prometheus.MustNewConstMetric(d, f.kind, value, labels...)
 }
+
+func shorten(text string) string { return fmt.Sprintf("%.*s", textRunesMax, text) }
 
 func one(b bool) float64 {
 	if b {
