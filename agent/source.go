@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -142,36 +143,48 @@ func (a *Agent) settleJob(ctx context.Context, q *queue.Queue[[]byte], job *queu
 // one message at a time. A member whose message finds no caller leaves the group. A rebalance waits for a held message.
 func groupSource(t *pubsub.Topic[[]byte], group string) source {
 	return source{workers: t.Partitions, pull: func(ctx context.Context, p *pool) error {
-		offered := false
-		for batch, err := range t.Group(group).Batches(ctx, 1, 0, pubsub.WithDrainTimeout(math.MaxInt64)) {
-			if err != nil {
-				return pullError(err, offered)
+		joined, leave := context.WithCancel(ctx)
+		defer leave()
+		var offered atomic.Bool
+		err := t.Group(group).Run(joined, func(handling context.Context, m *pubsub.Msg[[]byte]) error {
+			offered.Store(true)
+			err := errGivenBack
+			if joined.Err() == nil {
+				err = offerMessage(handling, p, m)
 			}
-			offered = true
-			settled := make(chan bool, 1) // false if it was given back
-			settle := func(ctx context.Context, v verdict) error {
-				defer func() { settled <- v.event != eventReleased || batch.Context().Err() != nil }()
-				return settleMessage(ctx, batch, v)
+			if errors.Is(err, errGivenBack) {
+				leave()
 			}
-			if !p.offer(&delivery{messageItem(batch.Messages[0]), batch.Context(), settle}, messagePatience) || !<-settled {
-				break
-			}
-		}
-		return nil
+			return err
+		}, pubsub.WithConcurrency(1), pubsub.WithDrainTimeout(math.MaxInt64))
+		return pullError(err, offered.Load())
 	}}
 }
 
-func settleMessage(ctx context.Context, batch *pubsub.Batch[[]byte], v verdict) (err error) {
-	switch {
-	case batch.Context().Err() != nil:
-		err = context.Cause(batch.Context())
-	case v.event == eventCompleted: // a transaction, unlike the next iteration, returns when the cursor is stored
-		err = batch.Tx(ctx, func(*client.Tx) error { return nil })
-	case v.event == eventFailed:
-		batch.Fail(v.failure())
+// errGivenBack is the result for a message that found no caller, or that its caller has released. It counts no attempt.
+var errGivenBack = pubsub.Snooze(0)
+
+// offerMessage passes a message to a caller, and returns what a handler would return for the caller's verdict.
+func offerMessage(handling context.Context, p *pool, m *pubsub.Msg[[]byte]) error {
+	result := make(chan error, 1)
+	settle := func(ctx context.Context, v verdict) (err error) {
+		switch {
+		case handling.Err() != nil:
+			err = context.Cause(handling)
+			result <- err
+		case v.event == eventCompleted: // a transaction, unlike the handler's return, waits until the cursor is stored
+			err = m.Tx(ctx, func(*client.Tx) error { return nil })
+			result <- err
+		case v.event == eventFailed:
+			result <- v.failure()
+		default:
+			result <- errGivenBack
+		}
+		return err
 	}
-	if err != nil {
-		batch.Fail(err)
+	taken := p.offer(&delivery{messageItem(m), handling, settle}, messagePatience)
+	if !taken {
+		return errGivenBack
 	}
-	return err
+	return <-result
 }

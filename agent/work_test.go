@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -223,6 +224,39 @@ func TestMessageDelay(t *testing.T) {
 		second := s.do(200, "POST consume/t?group=g", "").next()
 		require.InDelta(t, 20*time.Second, time.Since(failed), float64(time.Second))
 		require.Equal(t, 2, second.Attempt)
+	})
+}
+
+func TestFailingMessageBlocksOnlyItsKey(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		group := c.topic("t", pubsub.Unlimited(), pubsub.WithPartitions(1)).Group("g")
+		consume := func(want string) (*reply, fields) {
+			holder := s.do(200, "POST consume/t?group=g", "")
+			message := holder.next()
+			require.Equal(t, want, message.Data)
+			return holder, message
+		}
+		s.do(201, "POST publish/t?key=a", "bad")
+		s.do(201, "POST publish/t?key=a", "next")
+		for range 25 {
+			_, bad := consume("bad")
+			s.do(204, "POST fail/"+bad.Receipt+"?delay=3s", "database is down")
+			s.do(201, "POST publish/t?key=b", "other")
+			_, other := consume("other")
+			s.do(204, "POST complete/"+other.Receipt, "")
+		}
+		holder, bad := consume("bad")
+		lag, err := group.Lag(t.Context())
+		require.NoError(t, err)
+		require.Len(t, lag.BlockedKeys, 1)
+		require.Equal(t, "database is down", lag.BlockedKeys[0].Error)
+
+		require.NoError(t, group.Bury(t.Context(), lag.BlockedKeys[0].Offset))
+		require.Equal(t, eventLost, holder.last().Event)
+		s.refused(errLost, "POST complete/"+bad.Receipt, "")
+		_, next := consume("next")
+		s.do(204, "POST complete/"+next.Receipt, "")
 	})
 }
 
