@@ -31,7 +31,7 @@ unless told otherwise.`,
 		RunE: cmdutil.RunGroup,
 	}
 	c.AddCommand(newTopicPub(a), newTopicSub(a), newTopicList(a), newTopicGroups(a), newTopicSeek(a), newTopicTrim(a),
-		newTopicWork(a), newTopicDead(a), newTopicRedrive(a), newTopicDelete(a))
+		newTopicWork(a), newTopicDead(a), newTopicRedrive(a), newTopicBury(a), newTopicDelete(a))
 	return c
 }
 
@@ -132,7 +132,11 @@ func newTopicGroups(a *app) *cobra.Command {
 		Long: `Print the consumer groups of a topic, and how many messages they have not handled. In the table and in JSON, also
 who has which partition. Messages that were trimmed before a group had handled them, and consumers that are busy
 or have abandoned handlers, are reported on standard error, and in JSON. So is a stall: for five minutes the group has
-had messages, and none has succeeded. "stalled" in JSON is its length in seconds.`,
+had messages, and none has succeeded. "stalled" in JSON is its length in seconds.
+
+A key is blocked if its message has been failing for a minute, or for less if the topic may soon trim it. The 20 keys of
+each group that have been blocked longest are reported in the same way, with their errors and the commands that bury their
+messages. In JSON they are "blocked_keys", and "blocked" counts all.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -152,7 +156,10 @@ had messages, and none has succeeded. "stalled" in JSON is its length in seconds
 						return err
 					}
 					a.noteTrouble(name, lag)
-					groups = append(groups, groupOf(name, lag))
+					group := groupOf(name, lag)
+					group.BlockedKeys = blockedKeysOf(lag, a.Suggester(), t.Name(), name)
+					a.noteBlockedKeys(group)
+					groups = append(groups, group)
 				}
 				return a.Print(groupsAnswer(groups))
 			})
@@ -207,6 +214,8 @@ type groupJSON struct {
 	Trimmed        int64             `json:"trimmed,omitempty"`
 	TrimmedUnknown bool              `json:"trimmed_unknown,omitempty"`
 	Stalled        int64             `json:"stalled,omitempty"`
+	Blocked        int               `json:"blocked,omitempty"`
+	BlockedKeys    []blockedKeyJSON  `json:"blocked_keys,omitempty"`
 	Members        []groupMemberJSON `json:"members,omitempty"`
 }
 
@@ -229,6 +238,7 @@ type partitionJSON struct {
 func groupOf(name string, lag pubsub.Lag) groupJSON {
 	out := groupJSON{Group: name, Lag: lag.Messages, Trimmed: lag.Trimmed, TrimmedUnknown: lag.TrimmedUnknown}
 	out.Stalled = stalledSeconds(lag.StalledSince)
+	out.Blocked = lag.BlockedKeyCount
 	for _, m := range lag.Members {
 		out.Members = append(out.Members, groupMemberJSON(m))
 	}

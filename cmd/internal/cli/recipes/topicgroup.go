@@ -25,6 +25,9 @@ key are handled in order, and each at least once. A new group begins with the ol
 
 ` + workerLong + `
 
+Without --attempts, a message with a key is tried until it succeeds, and the later ones of its key wait. After a minute
+the worker reports that key, with the "topic bury" command that makes the message a dead letter.
+
 A dead letter keeps the end of the command's standard error (see latchkey topic dead).
 
 ` + stoppingLong + "\n\n" + pushLong
@@ -60,7 +63,7 @@ func newTopicWork(a *app) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&flags.url, "url", "", urlUsage)
 	f.IntVar(&flags.concurrency, "concurrency", 1, "how many commands or requests run at once")
-	f.IntVar(&flags.attempts, "attempts", 0, "how often a message may fail (default as in package pubsub)")
+	f.IntVar(&flags.attempts, "attempts", 0, "how often a message may fail (default: no limit with a key, and otherwise 20)")
 	f.DurationVar(&flags.timeout, "handler-timeout", 0, "stop a command or request after this time, and count a failure (no limit)")
 	f.DurationVar(&flags.snooze, "snooze", time.Minute, "how long a message, and those behind it with its key, wait after exit code 75")
 	cmdutil.TTLVar(f, &flags.ttl, defaultLockTTL, "how long others wait for its partitions after this consumer was cut off")
