@@ -126,6 +126,8 @@ func (t *Trial) judgeDuration(took, ends time.Duration, err error) {
 		t.Errorf("the %s returned after %v instead of %v: %v", t.outage.Kind, took, limit, err)
 	case t.outage.Kind == Wait && took < ends && !excused:
 		t.Errorf("the wait returned after %v, before its context or its session ended: %v", took, err)
+	case t.outage.hasDeadline && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrUnavailable):
+		t.Errorf("the timeout of the %s does not match client.ErrUnavailable: %v", t.outage.Kind, err)
 	}
 }
 
