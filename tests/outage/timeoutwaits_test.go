@@ -165,7 +165,7 @@ var timedWaits = []timedWait{
 		got(barrier.NewLatch(s.other, name).Init(s.ctx, 1))
 		return barrier.NewLatch(s.c, name).Wait
 	}},
-	{name: "Double.Enter", prepare: func(s waitStage) waitFunc { return failureOf(barrier.NewDouble(s.c, name, 2).Enter) }},
+	{name: "Double.Enter", drains: true, prepare: func(s waitStage) waitFunc { return failureOf(barrier.NewDouble(s.c, name, 2).Enter) }},
 	{name: "Inside.Leave", uncertain: true, prepare: func(s waitStage) waitFunc {
 		go func() { _, _ = barrier.NewDouble(s.other, name, 2).Enter(s.ctx) }()
 		return got(barrier.NewDouble(s.c, name, 2).Enter(s.ctx)).Leave
