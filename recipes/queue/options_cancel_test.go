@@ -146,30 +146,3 @@ func (w *world) checkCanceled(j *jobRecord, undisturbed bool) {
 	w.expect(!j.untilStart || !first.start.Before(j.canceledBy.from), "%s was canceled after its start had freed its key", j.value)
 	w.expect(!undisturbed || !last.end.After(j.canceledBy.to), "%s ran for %v after it was canceled", j.value, last.end.Sub(j.canceledBy.to))
 }
-
-// callsInGroup returns the calls that the job's group has to wait for. A job in another shard, after a Reshard, does not
-// wait for a handler that is canceled.
-func (w *world) callsInGroup(j *jobRecord) (calls []*callRecord) {
-	inOtherShard := func(o *jobRecord) bool { return o.id != "" && o.group == j.group && o.shard() != j.shard() }
-	if j.canceledBy == nil || !slices.ContainsFunc(w.order, inOtherShard) {
-		return j.calls
-	}
-	for _, call := range j.calls {
-		if call.start.Before(j.canceledBy.from) {
-			calls = append(calls, &callRecord{start: call.start, end: earlier(call.end, j.canceledBy.from)})
-		}
-	}
-	return calls
-}
-
-func (j *jobRecord) shard() string {
-	shard, _, _ := strings.Cut(string(j.id), "-")
-	return shard
-}
-
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
-}

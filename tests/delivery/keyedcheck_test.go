@@ -141,7 +141,7 @@ func (k keyCheck) checkChange(c *change) {
 // checkGroupOrder checks the order of invariant 21 for an attempt whose job a later change has superseded.
 func (k keyCheck) checkGroupOrder(a *attempt, later *change) {
 	for _, newer := range k.attempts {
-		if newer.Change == later.n && newer.began.Before(a.began) && a.isOrderedWith(newer) {
+		if newer.Change == later.n && newer.began.Before(a.began) && a.Key.isGrouped() {
 			k.t.Errorf("groups: %+v has started after %+v", a.version, newer.version)
 		}
 	}

@@ -128,12 +128,6 @@ type attempt struct {
 	interrupted bool // its context has ended with ErrCancelled before it returned
 }
 
-// isOrderedWith reports whether a group orders two jobs of one key. After a Reshard it does not wait for a canceled job.
-func (a *attempt) isOrderedWith(other *attempt) bool {
-	shard, _, _ := strings.Cut(string(a.id), "-")
-	return a.Key.isGrouped() && strings.HasPrefix(string(other.id), shard+"-")
-}
-
 // keyHistory is what has happened to one key.
 type keyHistory struct {
 	changes  []*change
@@ -180,7 +174,7 @@ func (l *keyedLedger) begin(ctx context.Context, j *queue.Job[version]) (end fun
 	h := l.keys[a.Key]
 	for _, other := range h.attempts {
 		bothLive := !other.ended && other.ctx.Err() == nil && ctx.Err() == nil
-		if bothLive && other.id != a.id && a.isOrderedWith(other) {
+		if bothLive && other.id != a.id && a.Key.isGrouped() {
 			l.t.Errorf("groups: %+v starts while %+v is running", a.version, other.version)
 		}
 	}

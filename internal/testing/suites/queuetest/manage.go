@@ -318,11 +318,11 @@ func testReshard(t *testing.T, h *harness) {
 // Of a shard that is forgotten nothing is left, also if its last worker has died.
 func testForgotten(t *testing.T, h *harness) {
 	q := h.open(queue.WithShards(2))
+	require.NoError(t, q.Reshard(h.Ctx, 3))
 	for key, value := range map[string]string{"m/s/lives": "", "m/o/0000": "lives", "m/o/0001": "dead", "j/0000/dead": "", "j/0001/lives": ""} {
 		_, err := h.Client.Put(h.Ctx, "q/jobs/"+key, []byte(value))
 		require.NoError(t, err)
 	}
-	require.NoError(t, q.Reshard(h.Ctx, 3))
 	require.NoError(t, q.Reshard(h.Ctx, 4)) // which forgets the first two
 	require.Len(t, h.journals(), 1)
 	tokens, err := h.Client.Get(h.Ctx, "q/jobs/m/o/", client.Prefix())

@@ -13,7 +13,7 @@
 //
 //	 1. placement takes, offers and releases shards. Taking one reads all its journals at the token's revision.
 //	 2. feed reads the items in pages and from a watch, and backlog orders them by due time, priority and group.
-//	    After a Reshard, oldShards holds back the groups that still have jobs in an old shard.
+//	    After a Reshard, oldShards holds back the groups that still have items or claims in an old shard.
 //	    [DelayedGroups] finds a group's delayed jobs, and probation spaces the starts of jobs that may crash workers.
 //	 3. prefetcher and rates set a budget, which picker spends on the most urgent items of all shards.
 //	 4. One write of the journal stores the new claims. They then wait in claimSet for a slot, at most for claimTimeout.

@@ -168,10 +168,12 @@ func (s *Shard) onEnded(rev int64, jobs ...Job) {
 			s.drop(j.claim)
 		}
 	}
-	// The journal still lists them. It is rewritten only if another worker is going to read it.
+	// The journal still lists them. It is rewritten only if it is going to be read: by the shard's next owner, or for a
+	// group's job in a newer shard.
+	grouped := slices.ContainsFunc(jobs, func(j Job) bool { return j.claim.Group != "" })
 	j := &s.journal
 	j.stale = j.mod != 0
-	j.dirty = j.dirty || j.stale && (!s.owned() || s.env.shedding())
+	j.dirty = j.dirty || j.stale && (!s.owned() || s.env.shedding() || grouped && s.isOld())
 }
 
 // endOps returns what an end writes besides the item's deletion.

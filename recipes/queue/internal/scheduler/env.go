@@ -35,11 +35,11 @@ func newEnv(worker string, limits Limits) *env {
 		delayed:   &DelayedGroups{},
 		memory:    make(ownMemory),
 		timeouts:  make(timeouts),
-		fleet:     fleet{self: worker, alive: make(map[string]bool)},
+		fleet:     fleet{self: worker, alive: make(map[string]bool), keepsEnded: make(map[string]bool)},
 		signals:   signals{cancelled: make(map[string]int64), acquittals: make(map[string][]string)},
 		readAhead: readAhead{page: limits.Page},
 	}
-	e.oldShards = oldShards{clock: &e.clock, readAhead: &e.readAhead, out: &e.out, scans: make(map[int]*groupScan)}
+	e.oldShards = oldShards{clock: &e.clock, fleet: &e.fleet, readAhead: &e.readAhead, out: &e.out, scans: make(map[int]*groupScan)}
 	return e
 }
 
@@ -136,6 +136,20 @@ func isTransient(worker string) bool { return strings.HasSuffix(worker, transien
 type fleet struct {
 	self  string
 	alive map[string]bool
+	// keepsEnded has the workers below schema.VersionDropsEnded. No group waits for their journals of old shards.
+	keepsEnded map[string]bool
+}
+
+// noteWorker takes a worker's key.
+func (f *fleet) noteWorker(kv schema.KV) {
+	worker := schema.Record(kv.Key)
+	if kv.Create == 0 {
+		delete(f.alive, worker)
+		delete(f.keepsEnded, worker)
+		return
+	}
+	f.alive[worker] = true
+	f.keepsEnded[worker] = schema.WorkerVersion(kv.Value) < schema.VersionDropsEnded
 }
 
 // rank returns how many permanent workers precede this one, in an order that depends on n.

@@ -121,7 +121,8 @@ func (s *Shard) pick(w *waiter) int {
 		s.journal.pickedOps++
 	}
 	c.NotBefore, c.Parked = 0, w.Crashes > 0 // invariant 6
-	if !w.stub {
+	mustVerify := c.Group != "" && s.isOld() // if the item is gone, the group may have gone on in a newer shard
+	if !w.stub && !mustVerify {
 		c.item = w.Item
 	}
 	if s.env.limits.Weights == nil && c.Group == "" {

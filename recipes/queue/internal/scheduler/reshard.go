@@ -17,10 +17,15 @@ const (
 // oldShards finds out which groups still have jobs in the shards from before a Reshard (invariant 5).
 //
 // A group has one home shard in each span. When a job of the group waits in a newer span, that home is scanned for the
-// newest item of each group. Later rounds only check that those items still exist, and scan again if one is gone.
-// A group that a scan has not found stays absent: nothing is added to an old shard, and a retry moves an item only forward.
+// newest item of each group. A handler can outlast its item, after a cancellation or the late copy of a transaction, so
+// the scan then reads the workers' journals. Later rounds only check that what was found is unchanged, and else scan again.
+//
+// A group that a scan has not found stays absent: nothing is added to an old shard, a retry moves an item only forward,
+// and a group's job in an old shard starts only if its item exists after the claim. A dead worker's journal holds a
+// group until the shard's owner has adopted it.
 type oldShards struct {
 	clock     *clock
+	fleet     *fleet
 	readAhead *readAhead
 	out       *outbox
 
@@ -35,8 +40,8 @@ type oldShards struct {
 type groupScan struct {
 	shard     int
 	groupsMax int
-	newest    map[string]schema.Compare // by group: the condition that its newest item exists; zero if it has none
-	complete  bool                      // a group that newest lacks has no item either
+	newest    map[string]schema.Compare // by group: that its newest item exists, or else that a journal with it is unchanged; zero if absent
+	complete  bool                      // a group that newest lacks is absent too
 	waiting   map[string]bool           // groups that were held since the last round
 	inFlight  bool
 	notBefore int64 // see clock.elapsed
@@ -45,12 +50,20 @@ type groupScan struct {
 func (o *oldShards) configure(spans []schema.Span) {
 	o.spans = spans
 	for _, n := range slices.Sorted(maps.Keys(o.scans)) {
-		if !slices.ContainsFunc(spans, func(span schema.Span) bool { return span.Contains(n) }) {
+		if !o.has(n) {
 			o.wakeGroups(o.scans[n])
 			delete(o.scans, n)
 		}
 	}
 }
+
+// has reports whether a shard is old.
+func (o *oldShards) has(shard int) bool {
+	return slices.ContainsFunc(o.spans, func(span schema.Span) bool { return span.Contains(shard) })
+}
+
+// isOld reports whether a newer shard may have later jobs of this shard's groups.
+func (s *Shard) isOld() bool { return s.retired || s.env.oldShards.has(s.number) }
 
 // hold reports whether a span that is older than the shard's may have jobs of the group. If so, the group appears in
 // recheck after the next round.
@@ -89,7 +102,7 @@ func (o *oldShards) step(wake *alarm) {
 	}
 }
 
-// check scans the shard, unless the newest items of all the groups still exist.
+// check scans the shard, unless what holds each of the groups is unchanged.
 func (o *oldShards) check(scan *groupScan, groups []string) {
 	var t schema.Txn
 	for _, group := range groups[:min(len(groups), readsMax)] {
@@ -140,10 +153,27 @@ func (o *oldShards) scan(scan *groupScan) {
 			readPage()
 			return
 		}
-		scan.newest, scan.complete = newest, complete
-		o.endRound(scan, keys)
+		o.out.read(func(resp *schema.Response) {
+			o.addClaimed(newest, resp.Results[0].KVs)
+			scan.newest, scan.complete = newest, complete
+			o.endRound(scan, keys)
+		}, schema.GetAll(schema.JournalsOf(scan.shard)))
 	}
 	readPage()
+}
+
+// addClaimed adds the groups that have no item, but may have a running job.
+func (o *oldShards) addClaimed(newest map[string]schema.Compare, journals []schema.KV) {
+	for _, kv := range journals {
+		if o.fleet.keepsEnded[schema.Record(kv.Key)] {
+			continue
+		}
+		for _, group := range schema.ClaimedGroups(kv) {
+			if newest[group].Key == "" {
+				newest[group] = schema.ModIs(kv.Key, kv.Mod)
+			}
+		}
+	}
 }
 
 func (o *oldShards) endRound(scan *groupScan, keys int) {

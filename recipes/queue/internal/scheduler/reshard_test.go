@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
 // After two reshardings only the groups with older jobs wait, and they continue soon after those have ended. The world
@@ -76,4 +77,13 @@ func TestOldShardIsReadWithinBounds(t *testing.T) {
 		require.Empty(t, w.failure)
 		require.Empty(t, w.tasks)
 	}
+}
+
+// The worker has not seen the cancellation. The job's group may have gone on in a new shard.
+func TestCanceledJobOfAnOldShardDoesNotStart(t *testing.T) {
+	st, s := manyJobs(1, func(_ int, it *schema.Item) { it.Group = "g" })
+	s.env.oldShards.configure([]schema.Span{{First: 0, Shards: 1}})
+	st.txn(schema.Txn{Then: []schema.Op{schema.Delete(st.list(schema.ItemPrefix)[0].Key)}})
+	require.Empty(t, startAll(st, s, 1))
+	require.Empty(t, st.list(schema.ClaimPrefix))
 }

@@ -100,11 +100,17 @@ func (x *Scheduler) Configure(conf *schema.Config) {
 		x.byNumber[n].retired = false
 	}
 	x.env.oldShards.configure(conf.Old)
+	for _, s := range x.shards {
+		if s.journal.stale && s.isOld() { // see onEnded
+			s.journal.dirty = true
+		}
+	}
 }
 
 // Reset forgets the keys below ManagePrefix. The caller then passes all of them to Note, and calls Listed.
 func (x *Scheduler) Reset() {
 	clear(x.env.fleet.alive)
+	clear(x.env.fleet.keepsEnded)
 	clear(x.env.signals.cancelled)
 	clear(x.env.signals.acquittals)
 	clear(x.placement.tokens)
@@ -132,10 +138,8 @@ func (x *Scheduler) Note(kv schema.KV) (cancelled []Job) {
 		x.placement.offers[schema.ShardOf(kv.Key)] = kv
 	case strings.HasPrefix(kv.Key, schema.OfferPrefix):
 		delete(x.placement.offers, schema.ShardOf(kv.Key))
-	case strings.HasPrefix(kv.Key, schema.WorkerPrefix) && exists:
-		x.env.fleet.alive[name] = true
 	case strings.HasPrefix(kv.Key, schema.WorkerPrefix):
-		delete(x.env.fleet.alive, name)
+		x.env.fleet.noteWorker(kv)
 	case strings.HasPrefix(kv.Key, schema.AcquitPrefix):
 		x.env.signals.noteAcquittal(kv.Key, exists)
 		for _, s := range x.shards {

@@ -219,7 +219,7 @@ func (w *world) boot(n *node, rate Rate) *node {
 	c := w.config
 	c.ID, c.Rate = n.id, rate
 	n.x = New(c)
-	w.exec(schema.Txn{Then: []schema.Op{schema.Put(schema.WorkerKey(n.id), nil)}})
+	w.exec(schema.Txn{Then: []schema.Op{schema.Put(schema.WorkerKey(n.id), fmt.Appendf(nil, `{"version":%d}`, schema.VersionDropsEnded))}})
 	w.fleet = append(w.fleet, n)
 	listed, rev, conf := w.list(schema.ManagePrefix), w.rev, w.conf
 	n.later(n.latency, func() {

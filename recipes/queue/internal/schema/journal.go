@@ -104,6 +104,20 @@ func appendEntry(b []byte, e Entry, last string) []byte {
 	return appendString(appendString(b, e.Group), last)
 }
 
+// ClaimedGroups returns the group of each claim of a journal that has one. A parked journal claims nothing.
+func ClaimedGroups(journal KV) (groups []string) {
+	if IsParked(journal.Key) {
+		return nil
+	}
+	entries, _ := DecodeJournal(journal.Value) // a damaged entry claims nothing
+	for _, e := range entries {
+		if e.Group != "" {
+			groups = append(groups, e.Group)
+		}
+	}
+	return groups
+}
+
 // DecodeJournal decodes a journal. With ErrDamaged it returns the entries before the damage.
 func DecodeJournal(value []byte) (entries []Entry, err error) {
 	r := newReader(value)

@@ -106,29 +106,63 @@ func (q *Queue) reshard(ctx context.Context, shards int) error {
 	if len(next.Old) > oldMax || slices.ContainsFunc(next.Old, overlaps) {
 		return fmt.Errorf("%w: earlier shards still have jobs; let workers drain them first", ErrMismatch)
 	}
-	if _, err = q.store.createMarks(ctx, q.Txn, &next); err == nil {
-		_, err = q.Reconfigure(ctx, next, schema.Txn{})
+	_, err = q.store.createMarks(ctx, q.Txn, &next)
+	if err != nil {
+		return err
 	}
+	// Without its token, a worker whose watch is behind claims nothing until it knows that the shard is old.
+	release := schema.Op{Kind: schema.OpDelete, Key: schema.TokenKey(q.First), End: schema.TokenKey(q.First+q.Shards-1) + "\x00"}
+	_, err = q.Reconfigure(ctx, next, schema.Txn{Then: []schema.Op{release}})
 	return err
 }
 
-// ForgetShards removes the old shards that are empty from the configuration, and returns the queue after that. No
+// inUse reports whether a span has an item, or a live worker's claim of a group's job. The handler of such a job can run
+// after the item is gone, and the group's later jobs wait for it only while the configuration has the span.
+func (q *Queue) inUse(ctx context.Context, s schema.Span) (bool, error) {
+	c, last := q.store.Client, s.First+s.Shards-1
+	items, err := c.Get(ctx, schema.ItemsOf(s.First), client.Range(keyrange.PrefixEnd(schema.ItemsOf(last))), client.Limit(1), client.KeysOnly())
+	if err != nil {
+		return false, err
+	}
+	if len(items.KVs) > 0 {
+		return true, nil
+	}
+	journals, err := c.Get(ctx, schema.JournalsOf(s.First), client.Range(keyrange.PrefixEnd(schema.JournalsOf(last))))
+	if err != nil {
+		return false, err
+	}
+	for _, kv := range journals.KVs {
+		if len(schema.ClaimedGroups(KV(kv))) == 0 {
+			continue
+		}
+		worker, err := c.Get(ctx, schema.WorkerKey(workerOf(kv)), client.KeysOnly())
+		if err != nil {
+			return false, err
+		}
+		if len(worker.KVs) > 0 {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// ForgetShards removes the old shards that are no longer in use from the configuration, and returns the queue after that. No
 // producer adds to an old shard. It returns client.ErrConflict if the configuration has changed.
 func (q *Queue) ForgetShards(ctx context.Context) (*Queue, error) {
 	next := q.Config
 	next.Old = nil
 	var t schema.Txn
 	for _, s := range q.Old {
-		end := s.First + s.Shards - 1
-		items := schema.Compare{Key: schema.ItemsOf(s.First), End: keyrange.PrefixEnd(schema.ItemsOf(end))}
-		res, err := q.store.Client.Get(ctx, items.Key, client.Range(items.End), client.Limit(1), client.KeysOnly())
+		inUse, err := q.inUse(ctx, s)
 		if err != nil {
 			return nil, err
 		}
-		if len(res.KVs) > 0 {
+		if inUse {
 			next.Old = append(next.Old, s)
 			continue
 		}
+		end := s.First + s.Shards - 1
+		items := schema.Compare{Key: schema.ItemsOf(s.First), End: keyrange.PrefixEnd(schema.ItemsOf(end))}
 		t.If = append(t.If, items) // no key of the range has a create revision
 		t.Then = append(t.Then,
 			schema.Op{Kind: schema.OpDelete, Key: schema.MarkKey(s.First, 0), End: schema.MarkKey(end, LanesMax)},
