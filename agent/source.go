@@ -54,6 +54,8 @@ func messageItem(m *pubsub.Msg[[]byte]) *item {
 // verdict is what becomes of a hold. A release gives work back without counting an attempt.
 type verdict struct {
 	event string // eventCompleted, eventFailed or eventReleased
+	// Of a release: no caller has received the work.
+	unsent bool
 	// Of a failure:
 	cause error
 	dead  bool
@@ -103,7 +105,7 @@ func (a *Agent) queueSource(q *queue.Queue[[]byte]) source {
 				return a.settleJob(ctx, q, job, v)
 			}
 			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), settle}, jobPatience) {
-				_ = settle(ctx, verdict{event: eventReleased}) // after an error the job is no longer this worker's
+				_ = settle(ctx, verdict{event: eventReleased, unsent: true}) // after an error the job is no longer this worker's
 			}
 			if !p.awaitCaller() {
 				break
@@ -134,6 +136,9 @@ func (a *Agent) settleJob(ctx context.Context, q *queue.Queue[[]byte], job *queu
 	case eventCompleted:
 		return a.completeJob(ctx, q, job, v)
 	case eventReleased:
+		if v.unsent {
+			return job.Finish(ctx, queue.ErrNotStarted)
+		}
 		return job.Finish(ctx, queue.Snooze(0))
 	}
 	return job.Finish(ctx, v.failure())

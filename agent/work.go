@@ -82,7 +82,7 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 func unfinished(r *request, key poolKey, h *hold, ended error) verdict {
 	abandoned := errors.Is(ended, errGone) || errors.Is(ended, errUnread) && h.reading.began
 	if !abandoned || !r.streaming {
-		return verdict{event: eventReleased}
+		return verdict{event: eventReleased, unsent: !r.streaming}
 	}
 	v := verdict{event: eventFailed, cause: ended}
 	// A job moves at once, unless its last attempt ended in the same way. A message always waits for the group's backoff.

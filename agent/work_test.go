@@ -135,6 +135,21 @@ func TestWorkWithoutACallerMovesOn(t *testing.T) {
 	})
 }
 
+func TestJobWhoseCallerHasGoneKeepsItsKey(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, q := c.sidecar(Config{}), c.queue("q")
+		s.do(201, "POST enqueue/q", "")
+		busy := s.do(200, "POST take/q", "")
+		s.do(204, "POST take/q?wait=1s", "") // the worker goes on asking for a job
+		_, err := q.Enqueue(t.Context(), nil, queue.Unique("k", queue.Start()))
+		require.NoError(t, err)
+		busy.holdFor(time.Second)
+		removed, err := q.CancelUnique(t.Context(), "k")
+		require.NoError(t, err)
+		require.True(t, removed)
+	})
+}
+
 func TestIdleAgentHasNoWorkers(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})

@@ -25,6 +25,10 @@ var (
 	// ErrTimeout is the cause of a job's context when its handler has taken longer than [WithTimeout] or [Timeout]
 	// allows.
 	ErrTimeout = worker.ErrTimeout
+	// ErrNotStarted is for a handler to return, or for [Delivery.Finish], if the program will not begin the job, for example
+	// because it is about to exit. The job returns to its place at once, without a failed attempt, and takes back a unique
+	// key that lasts until its [Start].
+	ErrNotStarted = worker.ErrNotStarted
 	// ErrDuplicate means that another job holds the unique key. A [*DuplicateError] names it.
 	ErrDuplicate = producer.ErrDuplicate
 	// ErrFull means that the queue has reached WithMaxLength.

@@ -172,7 +172,7 @@ func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFl
 			stop()
 			if n > int64(flags.max) {
 				started.Add(-1)
-				return queue.Snooze(0) // left for other workers
+				return queue.ErrNotStarted // left for other workers
 			}
 		}
 		attempts.RLock()

@@ -28,6 +28,7 @@ type claim struct {
 
 	announced  bool   // it has a slot and a permit of the rates, and starts when the journal says so
 	unwritten  bool   // the journal does not say so yet
+	owesKey    bool   // it frees the start key of a job that has not begun; see startkey.go
 	overtaking bool   // an earlier job of its group was given back while this one was being claimed
 	parkAs     string // the parked journal that it is moving to, if any
 	retried    bool   // its run has failed, and ends when it is parked

@@ -57,6 +57,11 @@
 //     The shard's offer tells the next owner which workers have tried such items. Only finished parts of a chunk, and
 //     the start of a job with a TTL, need a parked journal. Without room for that, the worker keeps the claim.
 //
+// Unique keys (startkey.go):
+//
+//  13. A job whose unique key lasts until its start never holds the key while a worker's journal lists it. It is claimed
+//     only to start at once, and takes a free key back if it is given back before it has begun.
+//
 // The tests run this code in two simulators: model_test.go loses, delays and duplicates requests and checks safety, and
 // world_test.go runs fleets for weeks of virtual time and checks liveness. defects_test.go plants defects for both to find.
 package scheduler

@@ -34,6 +34,7 @@ type End struct {
 	Result    []byte         // to keep for Item.Result seconds; nil for none
 	Awaited   bool           // a caller waits until the end is stored
 	Unstored  bool           // the store has no room for this Retry, so only the Memory keeps it
+	Unstarted bool           // no work on the job has begun before this Return
 }
 
 // failures returns how many failed attempts the end adds.
@@ -55,6 +56,7 @@ func (j Job) Settle(e End) (finished bool) {
 	if e.Kind == Retry && e.TimedOut > 0 {
 		s.env.timeouts.add(j.Item().Job, e.TimedOut)
 	}
+	c.owesKey = c.owesKey && e.Unstarted
 	switch {
 	case c.over:
 	case e.Unstored:
@@ -70,7 +72,8 @@ func (j Job) Settle(e End) (finished bool) {
 			c.forgetRetries()
 		}
 		c.NotBefore, c.LastError = e.At, cmp.Or(e.StoredError(), c.LastError)
-		c.Started = c.Started || c.retried || c.item.Expires > 0
+		startMatters := c.item.Expires > 0 || hasStartKey(c.item)
+		c.Started = c.Started || c.retried || startMatters && !c.owesKey
 		if n := e.failures(); n > 0 {
 			c.noteFailure(e.Summary)
 			c.Failures, c.Tried, c.History = c.Failures+n, withTried(j.Item().Tried, s.env.fleet.self), e.History

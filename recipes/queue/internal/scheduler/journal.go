@@ -166,7 +166,7 @@ func (s *Shard) compose(w *journalWrite, t *schema.Txn, mayPark bool) {
 		if c.from != nil {
 			t.Then = append(t.Then, schema.Delete(c.from.key))
 		}
-		if c.waiter != nil && c.waiter.AtStart && c.waiter.Unique != "" {
+		if c.waiter != nil && hasStartKey(c.waiter.Item) {
 			t.Then = append(t.Then, schema.FreeUnique(c.waiter.Item))
 		}
 	}
@@ -181,6 +181,11 @@ func (s *Shard) compose(w *journalWrite, t *schema.Txn, mayPark bool) {
 			w.removed, t.Then = append(w.removed, c), append(t.Then, schema.Delete(c.Key))
 			continue
 		default:
+			restored := c.restoreKey(t) // invariant 13
+			if !restored {
+				j.dirty = true
+				break
+			}
 			p := parkedJournal{key: c.parkAs, entry: c.Entry}
 			p.entry.Parked = true
 			w.removed, w.parked = append(w.removed, c), append(w.parked, p)

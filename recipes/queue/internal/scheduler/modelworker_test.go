@@ -330,7 +330,9 @@ func (w *simWorker) pump(s *Shard) {
 		other.count(&u)
 	}
 	w.planted.tamperWithShard(s)
-	s.flush(w.picker.pick([]*Shard{s}, budget{total: 8 - u.claimed, ahead: 2, suspect: !u.suspect}) <= 0)
+	slots := 4 - len(w.jobs) - u.unstarted
+	left, _ := w.picker.pick([]*Shard{s}, budget{total: 8 - u.claimed, ahead: 2, suspect: !u.suspect, slots: slots, starts: slots})
+	s.flush(left <= 0)
 	w.env.oldShards.step(new(alarm))
 	if len(w.env.out.requests) > 0 || w.r.Intn(8) == 0 {
 		s.sendAcks()

@@ -31,7 +31,7 @@ func (s *Shard) giveBack(c *claim) {
 		c.Crashes, c.Note = 0, schema.Note{}
 	}
 	c.Started = c.Started || c.hasUnstoredStart()
-	if c.Failures == 0 && c.Crashes == 0 && c.Done == 0 && c.Note == (schema.Note{}) {
+	if c.Failures == 0 && c.Crashes == 0 && c.Done == 0 && c.Note == (schema.Note{}) && !c.owesKey {
 		s.drop(c)
 		s.reread(c.Key)
 	} else {
@@ -73,13 +73,21 @@ func (s *Shard) waitsForItsGroup(c *claim) bool {
 // overdue reports whether a claim has waited too long for its start.
 func (s *Shard) overdue() bool { return s.claims.longestWait(s.env.clock.elapsed) >= claimTimeout }
 
+// mayWait reports whether a queued claim may go on waiting for its start.
+func (s *Shard) mayWait(c *claim) bool {
+	if s.env.paused && c.owesKey {
+		return false
+	}
+	return s.env.clock.elapsed-c.queuedAt < claimTimeout
+}
+
 // shed gives back the jobs that have not started in time, or cannot start on this worker.
 func (s *Shard) shed() {
 	var claims []*claim
 	if s.env.shedding() {
 		claims = s.claims.sorted()
-	} else if s.overdue() {
-		claims = slices.DeleteFunc(slices.Clone(s.claims.queue), func(c *claim) bool { return s.env.clock.elapsed-c.queuedAt < claimTimeout })
+	} else if s.env.paused || s.overdue() {
+		claims = slices.DeleteFunc(slices.Clone(s.claims.queue), s.mayWait)
 	}
 	for _, c := range claims {
 		switch {

@@ -18,10 +18,14 @@ func newPicker(limits *Limits) picker {
 }
 
 // pick adds claims to the shards' next writes, and returns what is left of the budget.
-func (p *picker) pick(shards []*Shard, b budget) int {
+//
+// It stops at a job that holds a start key and could not start at once. If other jobs were claimed ahead meanwhile, no
+// slot would ever be free for that one. If only the rates are in the way, wanted is how many starts the worker could use.
+func (p *picker) pick(shards []*Shard, b budget) (left, wanted int) {
 	for _, s := range shards {
 		if b.suspect && b.total > 0 && len(s.backlog.suspects) > 0 && s.canPick() {
-			b.total, b.suspect = b.total-s.pick(s.backlog.suspects[0]), false
+			b.spend(s.pick(s.backlog.suspects[0]))
+			b.suspect = false
 		}
 	}
 	for b.total > 0 {
@@ -32,11 +36,18 @@ func (p *picker) pick(shards []*Shard, b budget) int {
 		}
 		// With strict priority it stays with this shard, so that one write carries many claims.
 		for ready, more := &s.backlog.ready[lane], true; more; {
+			if b.starts <= 0 && s.holdsStartKey(ready.top()) {
+				if b.slots <= 0 {
+					return 0, 0
+				}
+				return b.total, min(b.slots, b.total)
+			}
 			n, weight := s.pick(ready.top()), 1
 			if lane < len(p.limits.Weights) {
 				weight = p.limits.Weights[lane]
 			}
-			b.total, p.served[lane] = b.total-n, p.served[lane]+float64(n)/float64(weight)
+			b.spend(n)
+			p.served[lane] += float64(n) / float64(weight)
 			more = b.total > 0 && p.limits.Weights == nil && len(*ready) > 0 && s.backlog.head() == ready.top() && s.canPick()
 		}
 	}
@@ -46,7 +57,7 @@ func (p *picker) pick(shards []*Shard, b budget) int {
 			b.total, b.ahead = b.total-n, b.ahead-n
 		}
 	}
-	return b.total
+	return b.total, 0
 }
 
 // nextLane returns the lane to claim from, or -1. A lane that may have unread jobs holds back those that would yield to it.
@@ -128,7 +139,8 @@ func (s *Shard) pick(w *waiter) int {
 	if s.env.limits.Weights == nil && c.Group == "" {
 		c.seq += int64(s.backlog.priority(w)) << 40 // it starts before all claims that are less urgent
 	}
-	if w.AtStart && w.Unique != "" {
+	c.owesKey = s.holdsStartKey(w)
+	if hasStartKey(w.Item) {
 		s.journal.pickedOps++
 	}
 	s.journal.picked = append(s.journal.picked, c)
@@ -144,7 +156,11 @@ func (s *Shard) pickSuccessors(n int) (picked int) {
 		if picked >= n || !s.canPick() {
 			break
 		}
-		if w := s.backlog.next(group); w != nil && w.heap == nil && w.Crashes == 0 && s.backlog.claimed[group] < 2*s.env.limits.Group {
+		w := s.backlog.next(group)
+		if w == nil || s.holdsStartKey(w) {
+			continue
+		}
+		if w.heap == nil && w.Crashes == 0 && s.backlog.claimed[group] < 2*s.env.limits.Group {
 			picked += s.pick(w)
 		}
 	}

@@ -15,6 +15,15 @@ type budget struct {
 	total   int
 	ahead   int  // of those, how many may wait behind a running job of their group
 	suspect bool // one may be a suspect
+	slots   int  // free slots that no claim waits for
+	starts  int  // of those, how many the rates can fill without a request
+}
+
+// spend subtracts claimed jobs.
+func (b *budget) spend(jobs int) {
+	b.total -= jobs
+	b.slots -= jobs
+	b.starts -= jobs
 }
 
 // prefetcher decides how much a worker claims beyond its free slots, from how long its jobs take.

@@ -87,6 +87,14 @@ func (r *rates) limitStarts(n, restarts int) int {
 	return max(0, n)
 }
 
+// limitToHeld is limitStarts without the fleet's starts that would have to be drawn first.
+func (r *rates) limitToHeld(n, restarts int) int {
+	if r.fleet.limited() {
+		n = min(n, r.permits-restarts)
+	}
+	return r.limitStarts(n, restarts)
+}
+
 // limitAhead returns how many of n jobs may be prefetched.
 func (r *rates) limitAhead(n int) int {
 	if r.own.limited() {

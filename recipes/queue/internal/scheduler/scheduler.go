@@ -253,10 +253,15 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 		ahead = 0
 	}
 	b := x.prefetcher.budget(x.rates.limitStarts(slots.Free, len(e.restarts)), ahead, u)
+	b.slots = slots.Free - u.unstarted
+	b.starts = x.rates.limitToHeld(slots.Free, len(e.restarts)) - u.unstarted
 	if e.paused || e.shedding() || x.placement.trade(x.shards, b, &wake) {
 		b = budget{}
 	}
-	left := x.picker.pick(x.shards, b)
+	left, wanted := x.picker.pick(x.shards, b)
+	if wanted > 0 {
+		x.drawAhead(wanted)
+	}
 	d := demand{slots: min(left, b.total-b.ahead), budget: left, suspect: b.suspect, short: ahead > 0, full: slots.Free == 0}
 	x.placement.step(x.shards, d, &wake)
 	for _, s := range x.shards {
@@ -271,6 +276,19 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 	p.Ended, p.Lost, p.Requests, p.Wake = drain(&e.out.ended), drain(&e.out.lost), drain(&e.out.requests), int64(wake)
 	p.Moved, e.out.moved = e.out.moved, 0
 	return p
+}
+
+// drawAhead asks the fleet's rate for the starts of up to n jobs that are not claimed yet, and of those that go first.
+func (x *Scheduler) drawAhead(n int) {
+	var u usage
+	claimable := 0
+	for _, s := range x.shards {
+		s.count(&u)
+		if s.claiming() {
+			claimable += s.backlog.claimable()
+		}
+	}
+	x.rates.draw(min(n, claimable) + u.unstarted + len(x.env.restarts))
 }
 
 // Piggyback returns the completions that were waiting for another request to be sent with. No caller waits for most of
@@ -302,6 +320,9 @@ func (x *Scheduler) start(slots *Slots, p *Plan) (denied bool) {
 		if slots.Free > 0 {
 			s.reserve(&free)
 		}
+	}
+	if free.reserved > 0 {
+		free.slots = min(free.slots, x.rates.limitToHeld(slots.Free, 0)-free.reserved)
 	}
 	allow := func() bool {
 		denied = denied || !x.rates.allow()

@@ -21,7 +21,8 @@ func next(s *Shard, now int64, jobs int) []*Request {
 	s.env.clock.set(max(now, s.env.clock.now))
 	s.advance(nil)
 	p := newPicker(&s.env.limits)
-	s.flush(p.pick([]*Shard{s}, budget{total: jobs, ahead: jobs, suspect: true}) <= 0)
+	left, _ := p.pick([]*Shard{s}, budget{total: jobs, ahead: jobs, suspect: true, slots: jobs, starts: jobs})
+	s.flush(left <= 0)
 	return drain(&s.env.out.requests)
 }
 

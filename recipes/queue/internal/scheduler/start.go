@@ -4,13 +4,25 @@ import "slices"
 
 // capacity is what a worker can still start.
 type capacity struct {
-	slots   int
-	suspect bool // suspects start one at a time, so that a crash identifies one
+	slots    int
+	reserved int  // starts for which claims have a slot, and still need a permit; see startkey.go
+	suspect  bool // suspects start one at a time, so that a crash identifies one
 }
 
-// reserve subtracts the shard's announced starts and running suspects.
+func (free *capacity) reserveFor(c *claim) {
+	if c.reservesStart() {
+		free.slots--
+		free.reserved++
+	}
+}
+
+// reserve subtracts the shard's announced and reserved starts, and its running suspects.
 func (s *Shard) reserve(free *capacity) {
+	for _, c := range s.journal.adding() {
+		free.reserveFor(c)
+	}
 	for _, c := range s.claims.byKey {
+		free.reserveFor(c)
 		if c.announced && !c.parking() {
 			free.slots--
 		}
@@ -43,6 +55,10 @@ func (s *Shard) start(free *capacity, allow func() bool) (Job, bool) {
 				s.env.probation.begin(c, s.env.clock.elapsed)
 			}
 			return s.claims.start(c), true
+		case c.owesKey: // its slot is reserved
+			if allow() {
+				return s.claims.start(c), true
+			}
 		case c.Parked && limits.fatal(c.crashes()+1) && s.env.probation.active():
 			s.env.probation.extend() // so that the worker does not claim it again before they end
 			free.suspect = false
@@ -59,7 +75,7 @@ func (s *Shard) start(free *capacity, allow func() bool) (Job, bool) {
 }
 
 // groupsAhead counts, by group, the claims that precede the queued ones: their end is not stored yet, or, in an ordered
-// group, their item is not loaded or they are held back.
+// group or with a reserved start, their item is not loaded or they are held back.
 func (s *Shard) groupsAhead() map[string]int {
 	if len(s.backlog.claimed) == 0 {
 		return nil
@@ -67,7 +83,7 @@ func (s *Shard) groupsAhead() map[string]int {
 	ahead := make(map[string]int)
 	for _, c := range s.claims.byKey {
 		waits := c.item == nil || c.held != 0 && !c.startable()
-		if c.Group != "" && (c.running != 0 || c.Done != 0 || waits && s.env.limits.ordered()) {
+		if c.Group != "" && (c.running != 0 || c.Done != 0 || waits && (s.env.limits.ordered() || c.owesKey)) {
 			ahead[c.Group]++
 		}
 	}

@@ -48,7 +48,7 @@ type Entry struct {
 // Note is the state that a parked journal stores. The journal of a worker has only its Failing.
 type Note struct {
 	NotBefore int64 // ms since 1970: the end of the backoff
-	Started   bool  // the job has run, so it does not expire
+	Started   bool  // the job has run, so it does not expire, and has freed a key that lasts until its start
 	LastError string
 	Tried     string // see Item.Tried
 	History   History

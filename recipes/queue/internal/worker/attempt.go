@@ -25,6 +25,9 @@ type Attempt struct {
 	// Delivered is set by the handler of a pulling worker when the caller has the job. If the job ends without that, the
 	// caller is still waiting, and another one is started.
 	Delivered atomic.Bool
+	// Begun is set when the handler is called. The handler of a pulling worker clears it if a job that was delivered does
+	// not reach the user's code after all.
+	Begun atomic.Bool
 
 	client  *client.Client // has the namespace of the handler's transaction
 	store   *store.Store   // nil in the zero value
@@ -69,6 +72,11 @@ func (a *Attempt) Tx() *client.Tx {
 	}
 	a.lent = a.tx.Lend()
 	return a.lent
+}
+
+// isUnstarted reports whether no work on the job has begun in this claim. err is the attempt's error.
+func (a *Attempt) isUnstarted(err error) bool {
+	return a.first && (!a.Begun.Load() || errors.Is(err, ErrNotStarted))
 }
 
 // metConflict reports whether the error of a handler that has returned is a conflict of its transaction, found before

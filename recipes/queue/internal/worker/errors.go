@@ -2,6 +2,7 @@ package worker
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
@@ -16,6 +17,9 @@ var (
 // ErrReturned is the error of a handler that gives its job back. Returning a job does not count as a failure, unless the
 // attempt has already timed out.
 var ErrReturned = errors.New("job was returned to the queue")
+
+// ErrNotStarted is ErrReturned for a job on which no work has begun. Package queue exports and documents it.
+var ErrNotStarted = fmt.Errorf("%w before its start", ErrReturned)
 
 // errExpired is the error in the result of an expired job.
 var errExpired = errors.New("job did not start within its TTL")

@@ -61,6 +61,7 @@ func (i *invoker) callHandler(ctx context.Context, j *job, a *Attempt, call call
 		Session: i.session,
 		Handler: func(ctx context.Context) error {
 			a.ctx = ctx
+			a.Begun.Store(true)
 			return a.handler(ctx)
 		},
 	})

@@ -81,7 +81,7 @@ func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.
 	requeueNow := givenBack || (interrupted && !keepsDelay(j.ctx, verdict))
 	switch {
 	case requeueNow:
-		return scheduler.End{Kind: scheduler.Return} // any worker may run the job at once
+		return scheduler.End{Kind: scheduler.Return, Unstarted: a.isUnstarted(verdict.Err)} // any worker may run the job at once
 	case verdict.Kind == attempt.Dead:
 		return deadLetter(j, a, verdict.Err)
 	case verdict.Kind == attempt.Repeated:
