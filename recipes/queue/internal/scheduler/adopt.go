@@ -23,7 +23,7 @@ type foreignJournal struct {
 }
 
 // set takes a version of a journal, and adds its new items to those that the feed skips.
-func (f *foreignClaims) set(kv schema.KV, skip map[string]bool) {
+func (f *foreignClaims) set(kv schema.KV, skip skipSet) {
 	worker := schema.Record(kv.Key)
 	old := f.journals[worker]
 	if old != nil && kv.Mod <= old.kv.Mod {
@@ -32,8 +32,10 @@ func (f *foreignClaims) set(kv schema.KV, skip map[string]bool) {
 	entries, _ := schema.DecodeJournal(kv.Value) // a damaged entry claims nothing
 	kept := make(map[string]bool)
 	for _, e := range entries {
-		if kept[e.Key] = true; !f.keys[e.Key] {
-			f.keys[e.Key], skip[e.Key] = true, true
+		kept[e.Key] = true
+		if !f.keys[e.Key] {
+			f.keys[e.Key] = true
+			skip.add(e.Key)
 		}
 		f.backlog.addBlocked(e.Group, 1)
 	}

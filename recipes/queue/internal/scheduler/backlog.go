@@ -222,7 +222,7 @@ func (b *backlog) list(w *waiter) {
 
 // awaitsOtherWorker reports whether a waiter has timed out in this worker, and is still left to the others.
 func (b *backlog) awaitsOtherWorker(w *waiter) bool {
-	return w.Tried != "" && b.env.clock.now < w.due+b.env.timeouts[w.Job] && b.env.fleet.prefersOthers(w.Tried)
+	return w.Tried != "" && b.env.clock.now < w.due+b.env.timeouts[w.Job].passFor && b.env.fleet.prefersOthers(w.Tried)
 }
 
 // unlist takes a waiter out of its heap.
@@ -331,7 +331,7 @@ func (b *backlog) wake(a *alarm) {
 		a.in(w.due + passFor - b.env.clock.now)
 	}
 	if w := b.timedOut.top(); w != nil {
-		a.in(w.due + b.env.timeouts[w.Job] - b.env.clock.now)
+		a.in(w.due + b.env.timeouts[w.Job].passFor - b.env.clock.now)
 	}
 }
 

@@ -24,6 +24,8 @@ func TestModelFindsDefects(t *testing.T) {
 		"batches without a number":           blindBatch,
 		"journals are parked unnoticed":      silentParking,
 		"groups ignore old shards":           blindReshard,
+		"groups ignore old journals":         blindJournals,
+		"unique keys are not restored":       lostKey,
 		"expired jobs are not counted":       uncountedExpiry,
 		"unstarted jobs count crashes":       unannouncedCrash,
 		"delayed jobs are overtaken":         unorderedDelay,

@@ -35,6 +35,8 @@ const (
 	lostBackoff
 	retriesFirst
 	forgottenTx
+	lostKey
+	blindJournals
 )
 
 func removeOps(t *schema.Txn, match func(schema.Op) bool) { t.Then = slices.DeleteFunc(t.Then, match) }
@@ -55,6 +57,8 @@ func (d defect) tamperWithTxn(t *schema.Txn) {
 	switch {
 	case d == silentParking && ofJournal:
 		removeOps(t, deletesToken)
+	case d == lostKey:
+		removeOps(t, func(op schema.Op) bool { return op.Key != "" && op.Txn != nil && op.Txn.Then[0].Kind == schema.OpPut })
 	case d == uncountedExpiry:
 		removeOps(t, func(op schema.Op) bool { return strings.HasPrefix(op.Key, schema.ExpiredPrefix) })
 	case d == forgottenPart && ofJournal:
@@ -87,6 +91,10 @@ func (d defect) tamperWithShard(s *Shard) {
 		}
 	case blindReshard:
 		s.env.oldShards.configure(nil)
+	case blindJournals:
+		for worker := range s.env.fleet.alive {
+			s.env.fleet.keepsEnded[worker] = true
+		}
 	case unorderedDelay:
 		for _, w := range slices.Clone(b.timers) {
 			if w.grouped {

@@ -137,7 +137,7 @@ func (f *feed) unreadBefore(w *waiter) (keys []string, known bool) {
 		return nil, false
 	}
 	for key, create := range f.scan.index.items[w.Group] {
-		if create <= w.Create && key > horizon && !f.skip[key] {
+		if create <= w.Create && key > horizon && !f.skip.has(key) {
 			keys = append(keys, key)
 		}
 	}
@@ -162,7 +162,7 @@ func (f *feed) readDelayedGroups(reread func(key string)) {
 	for _, group := range slices.Sorted(maps.Keys(f.backlog.unordered)) {
 		keys, _ := f.unreadBefore(f.backlog.groups[group][0])
 		for _, key := range keys {
-			f.skip[key] = true
+			f.skip.add(key)
 			reread(key)
 		}
 		if len(keys) > 0 {

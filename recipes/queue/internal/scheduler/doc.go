@@ -62,6 +62,11 @@
 //  13. A job whose unique key lasts until its start never holds the key while a worker's journal lists it. It is claimed
 //     only to start at once, and takes a free key back if it is given back before it has begun.
 //
+// Memory (prune.go):
+//
+//  14. A worker keeps an item's key only while it has the item as a waiter or a claim, or is reading it. The exceptions
+//     are limited in size: [DelayedGroups] and passedOn last until the worker finds the shard empty, and timeouts for a day.
+//
 // The tests run this code in two simulators: model_test.go loses, delays and duplicates requests and checks safety, and
 // world_test.go runs fleets for weeks of virtual time and checks liveness. defects_test.go plants defects for both to find.
 package scheduler

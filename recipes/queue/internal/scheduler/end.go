@@ -54,7 +54,7 @@ func (j Job) Settle(e End) (finished bool) {
 	c, s := j.claim, j.claim.shard
 	s.env.restarts = slices.DeleteFunc(s.env.restarts, func(r Job) bool { return r == j })
 	if e.Kind == Retry && e.TimedOut > 0 {
-		s.env.timeouts.add(j.Item().Job, e.TimedOut)
+		s.env.timeouts.add(j.Item().Job, e)
 	}
 	c.owesKey = c.owesKey && e.Unstarted
 	switch {

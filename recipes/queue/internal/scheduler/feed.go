@@ -25,11 +25,33 @@ type feed struct {
 	backlog *backlog
 	claimed func(key string) bool
 
-	watched    int64           // the revision that the watch has reached
-	minRestart int64           // a feed that started before this revision could see items that have ended
-	skip       map[string]bool // items that were claimed, or read by themselves, before the feed saw them
-	scan       *delayedScan    // nil until a group needs it
-	timersMax  int             // delayed waiters at which the latest are forgotten
+	watched    int64 // the revision that the watch has reached
+	minRestart int64 // a feed that started before this revision could see items that have ended
+	skip       skipSet
+	scan       *delayedScan // nil until a group needs it
+	timersMax  int          // delayed waiters at which the latest are forgotten
+}
+
+// skipSet has the keys of the items that were claimed, or read by themselves, before the feed saw them. A key's value is
+// its job, once the item was read by itself. The feed never sees an item that is deleted first, so prune drops its key.
+type skipSet map[string]string
+
+func (s skipSet) has(key string) bool {
+	_, ok := s[key]
+	return ok
+}
+
+func (s skipSet) add(key string) {
+	if !s.has(key) {
+		s[key] = ""
+	}
+}
+
+// noteWaiter records the job of a key that the set has.
+func (s skipSet) noteWaiter(w *waiter) {
+	if s.has(w.Key) {
+		s[w.Key] = w.Job
+	}
 }
 
 // reset replaces the lanes with empty ones.
@@ -43,7 +65,7 @@ func (f *feed) reset() {
 	for range f.env.limits.Lanes {
 		f.lanes.ready = append(f.lanes.ready, &lane{})
 	}
-	f.watched, f.skip, f.timersMax = 0, make(map[string]bool), readyMax
+	f.watched, f.skip, f.timersMax = 0, make(skipSet), readyMax
 	f.scan = nil
 }
 
@@ -137,7 +159,7 @@ func (f *feed) add(w *waiter) {
 	l := w.lane
 	l.highest = max(l.highest, w.Key)
 	switch {
-	case f.skip[w.Key]:
+	case f.skip.has(w.Key):
 		delete(f.skip, w.Key)
 	case f.claimed(w.Key) || f.backlog.parked[w.Key] != nil:
 	case l == f.lanes.due:

@@ -256,7 +256,7 @@ func (s *Shard) onJournalResponse(w *journalWrite, resp *schema.Response, resent
 	case earlier >= 0:
 		s.revert(w)
 		for _, c := range j.uncertain[earlier].added { // the inverse of its revert
-			s.feed.skip[c.Key] = true
+			s.feed.skip.add(c.Key)
 			s.backlog.addClaimed(c.Group, 1)
 		}
 		s.apply(j.uncertain[earlier], stored.Mod, stored.Create)

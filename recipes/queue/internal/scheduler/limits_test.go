@@ -84,6 +84,17 @@ func TestTransactionsStayWithinServerLimits(t *testing.T) {
 	}
 }
 
+// Jobs that have had the same key are given back together. A server refuses a transaction that puts a key twice.
+func TestKeysAreRestoredWithinServerLimits(t *testing.T) {
+	const n = 200
+	st, s := manyJobs(n, func(i int, it *schema.Item) { it.Unique, it.AtStart = fmt.Sprint(i/2), true })
+	quiesce(st, s, n)
+	s.env.draining = true
+	quiesce(st, s, 0)
+	require.Len(t, st.list("u/"), n/2)
+	require.Empty(t, s.claims.byKey)
+}
+
 // The chunks of a worker that has died are split in as many transactions as needed.
 func TestAdoptedChunksAreSplit(t *testing.T) {
 	const n = 100

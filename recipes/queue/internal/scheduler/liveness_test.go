@@ -3,6 +3,7 @@ package scheduler
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -81,6 +82,7 @@ func (w *world) burst() {
 			if !packed && w.r.Intn(4) == 0 {
 				k.group = fmt.Sprint("g", w.r.Intn(8))
 			}
+			k.startKey = i%4 == 3
 			tasks[i] = k
 		}
 		w.after(w.logUniform(1, 5000), func() { w.enqueue(w.r.Intn(w.conf.Shards), delay, packed, tasks...) })
@@ -162,14 +164,29 @@ func (w *world) checkEmpty() {
 		w.fail("%d keys for %d workers and %d shards", n, len(w.fleet), w.conf.Shards)
 	}
 	for _, n := range w.fleet {
+		n.x.Upkeep()
 		for _, s := range n.x.Shards() {
-			b := &s.backlog
-			if s.env.readAhead.held != 0 || len(b.byJob)+len(b.groups)+len(b.claimed)+len(b.blocked)+len(b.parked)+len(b.timers)+b.claimable()+
-				len(s.claims.byKey)+len(s.journal.changes)+len(s.foreign.keys)+len(s.rereads.pending)+len(s.env.restarts) > 0 {
-				w.fail("%s holds memory for shard %d", n.id, s.number)
+			if held := s.remains(); len(held) > 0 {
+				w.fail("%s holds %v for shard %d", n.id, held, s.number)
 			}
 		}
 	}
+}
+
+// remains returns the sizes of all that a worker still has of a shard's jobs.
+func (s *Shard) remains() map[string]int {
+	b := &s.backlog
+	sizes := map[string]int{
+		"bytes": int(s.env.readAhead.held), "restarts": len(s.env.restarts), "timeouts": len(s.env.timeouts),
+		"waiters": len(b.byJob) + len(b.timers) + b.claimable(), "parked": len(b.parked), "skip": len(s.feed.skip),
+		"groups": len(b.groups) + len(b.unordered) + len(b.claimed) + len(b.blocked), "rereads": len(s.rereads.pending),
+		"claims": len(s.claims.byKey), "changes": len(s.journal.changes), "foreign": len(s.foreign.keys),
+	}
+	if index := s.env.delayed.shards[s.number]; index != nil && s.Following() {
+		sizes["index"] = len(index.groupOf)
+	}
+	maps.DeleteFunc(sizes, func(_ string, size int) bool { return size == 0 })
+	return sizes
 }
 
 // checkFleets runs seeds, and returns the first failure.
@@ -293,6 +310,23 @@ func TestIdleFleetWritesNothing(t *testing.T) {
 	}
 	require.Empty(t, w.failure)
 	require.Equal(t, before+10, w.rev)
+}
+
+// A job with a start key needs a free slot, which a worker that claims ahead never has unless it waits for one.
+func TestJobWithAStartKeyIsNotPassedForever(t *testing.T) {
+	for _, fleetRate := range []Rate{{}, {PerSecond: 500, Burst: 1}} {
+		w := newWorld(1, 2, Config{FleetRate: fleetRate, Prefetch: 64})
+		w.boot(&node{slots: 1}, Rate{}).limited = true // checkWaits reads all tasks
+		for i := range int64(1000) {                   // more than it gets through
+			w.after(i, func() { w.enqueue(0, 0, false, &task{takes: 2}) })
+		}
+		keyed := &task{takes: 1, startKey: true}
+		w.after(200, func() { w.enqueue(1, 0, false, keyed) })
+		w.after(1500, func() { require.True(t, keyed.done) })
+		w.run()
+		w.checkEmpty()
+		require.Empty(t, w.failure)
+	}
 }
 
 // A job in the shard of a stuck worker is run although the only other worker always has

@@ -44,7 +44,8 @@ type jobHistory struct {
 	killed    map[string]int  // workers that died while they ran it
 	announced map[string]int  // workers that died between journaling its start and starting it
 	dead      map[string]bool // that was redriven
-	cancelled map[string]bool // packed jobs for which a cancellation was written
+	cancelled map[string]bool // for which a cancellation was written
+	mayLack   map[string]bool // whose unique key was freed by a write that its sender had given up
 	acquitted map[string]int  // workers that had it when they lost their session, and joined again
 
 	written map[string]int64 // the revision that first had it, as far as looked says
@@ -55,7 +56,7 @@ type jobHistory struct {
 type counts struct {
 	Lost, Late, Twice, Crashes, Zombies, Steals, Retries, Redriven, Compactions, Drains, Reshards, Txs, Shared, Cancels, Acquittals, Expired int
 
-	Conflicts, Stalled, Fences int
+	Conflicts, Stalled, Fences, Removals, Restored int
 }
 
 // packet is a request in flight.
@@ -76,7 +77,7 @@ func newSim(seed int64, planted defect) *sim {
 			want: make(map[string]bool), due: make(map[string]int64), runs: make(map[string]int),
 			killed: make(map[string]int), dead: make(map[string]bool),
 			announced: make(map[string]int), cancelled: make(map[string]bool), acquitted: make(map[string]int),
-			written: make(map[string]int64),
+			written: make(map[string]int64), mayLack: make(map[string]bool),
 		},
 	}
 	x.sharing = seed%2 == 0
@@ -159,6 +160,9 @@ func (x *sim) deliver() {
 		p.again()
 	case !p.applied:
 		x.deliverStalled(p.txn)
+		if p.done == nil {
+			x.noteLate(p.txn)
+		}
 		p.response = x.arrive(p.txn)
 		p.applied = true
 		if roll > 1-x.faults/4 && writes(p.txn) && !p.conflicted() { // executed once more, much later
@@ -216,6 +220,7 @@ func (x *sim) deliverStalled(next schema.Txn) {
 		}
 		x.seen.Stalled++
 		x.setFrozen(false) // otherwise it would be like a lost request
+		x.noteLate(t)
 		x.arrive(t)
 	}
 }

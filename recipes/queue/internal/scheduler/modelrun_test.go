@@ -87,10 +87,11 @@ func (x *sim) redrive() {
 func (x *sim) reshard(faultless bool) {
 	c := &x.conf
 	switch {
-	case len(c.Old) > 0 && len(x.span(schema.ItemsOf(c.Old[0].First), schema.ItemsOf(c.Old[0].First+c.Old[0].Shards))) == 0:
+	case len(c.Old) > 0 && !x.inUse(c.Old[0]):
 		c.Old = c.Old[1:]
 	case !faultless && x.seen.Reshards < 3:
 		x.seen.Reshards++
+		x.txn(schema.Txn{Then: []schema.Op{{Kind: schema.OpDelete, Key: schema.TokenKey(c.First), End: schema.TokenKey(c.First + c.Shards)}}})
 		c.Old = append(slices.Clip(c.Old), schema.Span{First: c.First, Shards: c.Shards})
 		c.First, c.Shards = c.First+c.Shards, 2+x.r.Intn(3)
 	default:
@@ -169,6 +170,8 @@ func (x *sim) step(faultless bool) {
 			x.reshard(faultless)
 		} else if !faultless && x.r.Intn(10) == 0 {
 			x.cancelPacked()
+		} else if !faultless && x.r.Intn(30) == 0 {
+			x.remove()
 		}
 	default:
 		x.deliver()
@@ -193,6 +196,9 @@ func (x *sim) run() {
 	}
 	for n := 0; n < faulty && x.failure == ""; n++ {
 		x.step(false)
+		if n%50 == 0 {
+			x.checkKeysHeld()
+		}
 	}
 	x.faults = 0
 	for n := 0; n < 400_000 && x.failure == ""; n++ {
@@ -203,6 +209,7 @@ func (x *sim) run() {
 	}
 	if x.failure == "" {
 		x.checkEnd()
+		x.checkIdle()
 	}
 }
 
@@ -371,6 +378,7 @@ func TestModel(t *testing.T) {
 		"shared": all.seen.Shared / 5, "drains": all.seen.Drains, "reshardings": all.seen.Reshards, "zombies": 10 * all.seen.Zombies,
 		"cancellations": 5 * all.seen.Cancels, "acquittals": all.seen.Acquittals, "expired jobs": all.seen.Expired,
 		"conflicts": all.seen.Conflicts, "stalled writes": all.seen.Stalled, "fences": all.seen.Fences,
+		"removals": all.seen.Removals, "restored keys": all.seen.Restored,
 	} {
 		require.Greater(t, n, seeds, name)
 	}
@@ -406,4 +414,6 @@ func (c *counts) add(o counts) {
 	c.Conflicts += o.Conflicts
 	c.Stalled += o.Stalled
 	c.Fences += o.Fences
+	c.Removals += o.Removals
+	c.Restored += o.Restored
 }

@@ -128,6 +128,7 @@ func (w *simWorker) step() {
 
 // readTokens learns of tokens and sessions, and may take or steal the shard.
 func (w *simWorker) readTokens(s *Shard) {
+	s.prune()
 	kv := w.m[schema.TokenKey(s.number)]
 	token := schema.ParseToken(kv)
 	if kv.Create == 0 {
@@ -150,6 +151,7 @@ func (w *simWorker) readTokens(s *Shard) {
 		}
 		return
 	}
+	w.readConfig() // the same watch has reported it
 	switch {
 	case token.Worker == "":
 		s.take(token, false)
@@ -216,6 +218,10 @@ func (w *simWorker) start(s *Shard) {
 		return
 	}
 	it := j.Item()
+	if it.AtStart && w.r.Intn(4) == 0 { // its caller has gone
+		j.Settle(End{Kind: Return, Unstarted: true})
+		return
+	}
 	w.jobs = append(w.jobs, &simRun{j: j, it: it, tx: string(it.Payload) == "tx"})
 	w.runs[it.Job]++
 	if w.trace != nil {
@@ -232,9 +238,13 @@ func (w *simWorker) begin(it *schema.Item) {
 	if w.due[it.Job] > w.now {
 		w.fail("job %s starts %d ms early", it.Job, w.due[it.Job]-w.now)
 	}
+	if _, held := w.m[schema.UniqueKey(it.Unique)]; held && it.AtStart && w.alive(w.id) && !w.dead[it.Job] {
+		w.fail("job %s starts with its unique key", it.Job)
+	}
 	if it.Group == "" {
 		return
 	}
+	w.checkOverlap(it)
 	for _, kv := range w.list(schema.ItemPrefix) {
 		other, _ := schema.DecodeItem(kv)
 		if other.Group == it.Group && !w.dead[it.Job] && !w.dead[other.Job] && w.before(other.Job, it.Job) {

@@ -46,6 +46,10 @@ func (p *simWriter) next() {
 		default:
 			d.Item.Payload = p.payload(true)
 		}
+		if d.Item.Chunk == 0 && p.r.Intn(3) == 0 {
+			d.Item.Unique = p.id()
+			d.Item.AtStart = true
+		}
 		if p.r.Intn(6) == 0 {
 			d.Item.Expires = p.now + int64(p.r.Intn(600))
 		}

@@ -112,7 +112,7 @@ func (s *Shard) follow(resp *schema.Response) {
 		case schema.IsParked(kv.Key):
 			entries, _ := schema.DecodeJournal(kv.Value) // a damaged entry claims nothing
 			for _, e := range entries {
-				s.feed.skip[e.Key] = true
+				s.feed.skip.add(e.Key)
 				s.noteParked(parkedJournal{key: kv.Key, entry: e})
 			}
 		case kv.Key != s.journal.key:

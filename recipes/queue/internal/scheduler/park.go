@@ -169,6 +169,7 @@ func (s *Shard) onReread(key string, kv schema.KV, rev int64) {
 			w.strip()
 			w.due, w.Tried, w.Crashes = max(w.due, p.entry.NotBefore), cmp.Or(p.entry.Tried, w.Tried), w.Crashes+p.entry.Crashes
 		}
+		s.feed.skip.noteWaiter(w)
 		s.backlog.add(w)
 	}
 }

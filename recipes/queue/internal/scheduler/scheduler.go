@@ -100,6 +100,7 @@ func (x *Scheduler) Configure(conf *schema.Config) {
 		x.byNumber[n].retired = false
 	}
 	x.env.oldShards.configure(conf.Old)
+	x.env.delayed.retain(conf)
 	for _, s := range x.shards {
 		if s.journal.stale && s.isOld() { // see onEnded
 			s.journal.dirty = true
@@ -204,10 +205,12 @@ func (x *Scheduler) Acquittals() (keys []string) {
 	return slices.Compact(keys)
 }
 
-// Upkeep removes empty journals and retired shards. The caller runs it about once a second.
+// Upkeep removes empty journals, retired shards, and the keys of jobs that are gone. The caller runs it about once a second.
 func (x *Scheduler) Upkeep() {
+	x.env.timeouts.prune(x.env.clock.now)
 	x.shards = slices.DeleteFunc(x.shards, func(s *Shard) bool {
 		s.tidy()
+		s.prune()
 		if !s.retired || !s.idle() || s.Following() {
 			return false
 		}

@@ -93,9 +93,11 @@ func (s *Shard) Restart(rev int64) {
 	for _, key := range slices.Sorted(maps.Keys(s.backlog.parked)) {
 		s.reread(key)
 	}
-	maps.Copy(s.feed.skip, s.foreign.keys)
+	for key := range s.foreign.keys {
+		s.feed.skip.add(key)
+	}
 	for key := range s.rereads.pending { // the response decides what becomes of them
-		s.feed.skip[key] = true
+		s.feed.skip.add(key)
 	}
 	s.feed.begin(s.number, rev, marks)
 }
@@ -106,10 +108,10 @@ func (s *Shard) resetFeed() {
 	s.backlog.reset()
 	s.epoch++
 	for key := range s.claims.byKey {
-		s.feed.skip[key] = true
+		s.feed.skip.add(key)
 	}
 	for _, c := range s.journal.adding() {
-		s.feed.skip[c.Key] = true
+		s.feed.skip.add(c.Key)
 	}
 }
 

@@ -151,7 +151,7 @@ func (s *Shard) settleUnstored(j Job, e End) {
 		retry.Tried = withTried(j.Item().Tried, s.env.fleet.self)
 	}
 	if e.TimedOut > 0 {
-		s.env.timeouts.add(c.item.Job, e.TimedOut) // a packed job waits under its chunk's name
+		s.env.timeouts.add(c.item.Job, e) // a packed job waits under its chunk's name
 	}
 	c.retries = retries
 	s.env.memory.SetRetries(c.id(), retries)

@@ -62,6 +62,7 @@ type task struct {
 	needsV1  bool  // fails on workers of version 0
 	hangs    bool  // its first run ignores its timeout
 	reruns   int   // further calls of the handler in each run
+	startKey bool  // it has a unique key until its start
 	onStart  func(*node)
 	awaits   *task // it snoozes until that one is done
 
@@ -188,6 +189,10 @@ func (w *world) enqueue(shard int, delay int64, packed bool, tasks ...*task) {
 			d := &schema.Draft{Shard: n, Item: &schema.Item{Job: schema.JobID(n, k.lane, record), Lane: k.lane, Group: k.group, Enqueued: w.now}}
 			if delay > 0 {
 				d.Due = w.now + delay
+			}
+			if k.startKey && !packed {
+				d.Item.Unique = record
+				d.Item.AtStart = true
 			}
 			if packed {
 				d.Item.Chunk, d.Item.Payload = len(tasks), schema.Pack(make([][]byte, len(tasks)))

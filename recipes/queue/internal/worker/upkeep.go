@@ -67,7 +67,7 @@ type sample struct {
 func (u *upkeep) run(now time.Time) {
 	u.round++
 	u.sampleRevision(now)
-	u.conf.scheduler.Upkeep() // removes empty journals and retired shards
+	u.conf.scheduler.Upkeep() // removes empty journals, retired shards and unused keys
 	u.conf.tally.Upkeep(now)  // has the time of the last success stored, if that is due
 	u.conf.starts.upkeep(now) // stores the start times of long attempts
 	u.conf.reportStall(now)   // warns about deliveries that are never finished
