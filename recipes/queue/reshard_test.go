@@ -58,7 +58,11 @@ func TestGroupWaitsAcrossReshardForAJobThatALateTxHasEnded(t *testing.T) {
 }
 
 func TestGroupWaitsAcrossReshardForACanceledHandler(t *testing.T) {
-	for name, dies := range map[string]bool{"that returns": false, "whose worker dies": true} {
+	for name, c := range map[string]struct{ buried, dies bool }{
+		"that returns":        {},
+		"whose job is buried": {buried: true},
+		"whose worker dies":   {dies: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
 				p, first := r.open(queue.WithShards(1)), r.open()
@@ -68,10 +72,14 @@ func TestGroupWaitsAcrossReshardForACanceledHandler(t *testing.T) {
 				r.Elapse(time.Second)
 				p.work(r.holding(nil))
 				require.NoError(t, p.Reshard(t.Context(), 1))
-				if dies {
+				if c.dies {
 					first.cut(24 * time.Hour)
 				}
-				require.NoError(t, p.Cancel(t.Context(), id))
+				remove := p.Cancel
+				if c.buried {
+					remove = p.Bury
+				}
+				require.NoError(t, remove(t.Context(), id))
 				require.NoError(t, p.Reshard(t.Context(), 1)) // removes the old shards that are not needed
 				p.enqueue("new", queue.Group("g"))
 				p.enqueue("unrelated", queue.Group("h"))
@@ -98,7 +106,7 @@ func TestGroupDoesNotWaitAcrossReshardForAJobThatHasEnded(t *testing.T) {
 				p.enqueue("ends", queue.Group("g"))
 				p.work(func(ctx context.Context, j *queue.Job[string]) error {
 					if j.Value == "ends" {
-						time.Sleep(takes)
+						r.Elapse(takes)
 					}
 					return r.holding(nil)(ctx, j)
 				})

@@ -64,7 +64,7 @@ func TestJobKeepsItsKeyUntilItStarts(t *testing.T) {
 						if waiting[j.Value] != "" {
 							assert.Empty(t, p.holder(j.Value), "the handler has begun")
 						}
-						time.Sleep(map[string]time.Duration{"short": time.Millisecond, "long": 700 * time.Millisecond}[j.Value])
+						r.Elapse(map[string]time.Duration{"short": time.Millisecond, "long": 700 * time.Millisecond}[j.Value])
 						return nil
 					}, c.run...)
 				}
@@ -174,5 +174,21 @@ func TestReturnedJobAndItsKey(t *testing.T) {
 		require.Empty(t, p.holder("k"))
 		finish(queue.ErrNotStarted)
 		require.Empty(t, p.holder("k"), "it has started before")
+	})
+}
+
+func TestErrNotStartedUsesNoAttempt(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithMaxAttempts(1))
+		id := p.enqueue("job", untilStart("k"))
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		require.NoError(t, p.Run(ctx, func(context.Context, *queue.Job[string]) error {
+			stop()
+			return queue.ErrNotStarted
+		}))
+		require.Equal(t, id, p.holder("k"))
+		require.Equal(t, queue.Ready, p.get(id).State)
+		require.Zero(t, p.get(id).Attempts)
 	})
 }
