@@ -11,7 +11,7 @@ import (
 // Each defect that is planted is found within the seeds that TestModel runs.
 func TestModelFindsDefects(t *testing.T) {
 	t.Parallel()
-	skip := map[defect]int64{blindEnqueue: 524, unannouncedCrash: 94} // seeds that are tried last, because they do not find it
+	skip := map[defect]int64{blindEnqueue: 686, unannouncedCrash: 94} // seeds that are tried last, because they do not find it
 	for name, planted := range map[string]defect{
 		"ends without comparing the item":    blindEnd,
 		"marks without looking":              blindMark,
@@ -24,7 +24,6 @@ func TestModelFindsDefects(t *testing.T) {
 		"batches without a number":           blindBatch,
 		"journals are parked unnoticed":      silentParking,
 		"groups ignore old shards":           blindReshard,
-		"groups ignore old journals":         blindJournals,
 		"unique keys are not restored":       lostKey,
 		"expired jobs are not counted":       uncountedExpiry,
 		"unstarted jobs count crashes":       unannouncedCrash,

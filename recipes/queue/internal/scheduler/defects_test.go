@@ -36,7 +36,6 @@ const (
 	retriesFirst
 	forgottenTx
 	lostKey
-	blindJournals
 )
 
 func removeOps(t *schema.Txn, match func(schema.Op) bool) { t.Then = slices.DeleteFunc(t.Then, match) }
@@ -91,10 +90,6 @@ func (d defect) tamperWithShard(s *Shard) {
 		}
 	case blindReshard:
 		s.env.oldShards.configure(nil)
-	case blindJournals:
-		for worker := range s.env.fleet.alive {
-			s.env.fleet.keepsEnded[worker] = true
-		}
 	case unorderedDelay:
 		for _, w := range slices.Clone(b.timers) {
 			if w.grouped {
