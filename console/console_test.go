@@ -264,6 +264,8 @@ func TestDataIsText(t *testing.T) {
 		pre := regexp.MustCompile(`(?s)<pre[^>]*>\n(.*)</pre>`).FindStringSubmatch(b.page("key?key=json"))[1]
 		require.Contains(t, pre, `<span class="string">&#34;&lt;b&gt;\\&#34;</span>`)
 		require.Equal(t, format([]byte(tricky)).Text, html.UnescapeString(regexp.MustCompile(`</?span[^>]*>`).ReplaceAllString(pre, "")))
+		require.Equal(t, "JSON", format([]byte("\ufeff{}")).Kind)
+		require.Equal(t, "mail", kindOf([]byte("\ufeff {\"kind\":\"mail\"}")))
 		require.Equal(t, "binary", format([]byte{0, 1}).Kind)
 		require.Equal(t, "text", format([]byte(strings.Repeat("[", 5000)+strings.Repeat("]", 5000))).Kind, "too deep to indent")
 		require.Equal(t, "text", format([]byte(strings.Repeat("€", valueBytes))).Kind, "cut between characters")

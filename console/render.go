@@ -14,6 +14,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
 const (
@@ -106,11 +108,13 @@ type formatted struct {
 func format(value []byte) formatted {
 	start := cut(value, valueBytes)
 	out := formatted{Kind: "text", Text: string(start), Size: int64(len(value)), Cut: len(start) < len(value)}
-	var indented bytes.Buffer
-	switch {
-	case !isText(start):
+	if !isText(start) {
 		out.Kind, out.Text = "binary", hex.Dump(start)
-	case !out.Cut && json.Valid(value) && nesting(value) <= 32 && json.Indent(&indented, value, "", "  ") == nil:
+		return out
+	}
+	unmarked := bytes.TrimPrefix(value, []byte(charset.Mark))
+	var indented bytes.Buffer
+	if !out.Cut && json.Valid(unmarked) && nesting(unmarked) <= 32 && json.Indent(&indented, unmarked, "", "  ") == nil {
 		out.Kind, out.Text = "JSON", indented.String()
 	}
 	return out
