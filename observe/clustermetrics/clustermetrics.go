@@ -62,7 +62,7 @@ var (
 	queueEstimated = desc("queue_estimated", "1 if the number of ready jobs was extrapolated from a sample.", "queue")
 	queueAbandoned = desc("queue_abandoned_handlers", "Handlers that still run after their attempts were given up.", "queue")
 	queueStalled   = desc("queue_stalled_seconds", "How long jobs have been pending without a success; 0 below five minutes.", "queue")
-	queueMissed    = desc("queue_missed_cron_entries", "Cron entries that have not fired since a tick that is five minutes to a day old.", "queue")
+	queueMissed    = desc("queue_missed_cron_entries", "Cron entries that are five minutes to a day late, or whose schedule cannot be read.", "queue")
 	queueBlocked   = desc("queue_blocked_groups", "Groups whose current job keeps failing.", "queue")
 	queueBlockedBy = desc("queue_blocked_group_info", "1 for the group that has been blocked longest.", "queue", "group", "id", "error")
 	queueFailed    = counter("queue_failed_attempts_total", "Attempts that have failed since the queue was created.", "queue")
