@@ -231,6 +231,29 @@ func TestKeyIsBlockedSoonerNearTheRetention(t *testing.T) {
 	}
 }
 
+// The consumer has the trimmed messages in memory, but Lag cannot report one of those.
+//
+// Guarantee of recipes/pubsub: Blocked keys.
+func TestKeyStaysBlockedWhileItsMessagesAreTrimmed(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 1, func(r *groupRig) {
+		require.NoError(r, r.topic.SetRetention(r.Context(), pubsub.Retention{Age: 2 * time.Minute}))
+		r.join(failWith(errDatabase), backoffOf(time.Second))
+		for range 10 {
+			r.publish("k", "bad")
+			r.cluster.Elapse(15 * time.Second)
+		}
+		reported := 0
+		for range 10 {
+			r.publish("k", "bad")
+			r.cluster.Elapse(15 * time.Second)
+			reported += len(r.blockedKeys())
+		}
+		require.Positive(r, r.lag().Trimmed)
+		require.Greater(r, reported, 5, "the report pauses only between a trim and the next attempt")
+	})
+}
+
 func TestManyBlockedKeys(t *testing.T) {
 	t.Parallel()
 	inGroupBubble(t, 1, func(r *groupRig) {

@@ -155,7 +155,7 @@ func (r *retrier) awaitAttempt(d *delivery, pause time.Duration) bool {
 		return false
 	}
 	// Nothing else would end the attempts of a trimmed message, which can be neither reported nor buried.
-	if r.maxAttempts(d) == 0 && r.tracker.blocked(d) {
+	if r.maxAttempts(d) == 0 && r.tracker.oldAndFailing(d) {
 		r.dropIfTrimmed(r.life.reading, d)
 	}
 	return true

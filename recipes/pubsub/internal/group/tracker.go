@@ -313,11 +313,12 @@ func (t *tracker) takeBlockedKeys(now time.Time, budget *logBudget) (due []block
 	return due, total
 }
 
-// blocked reports whether a message has blocked its key for store.BlockedAfter.
-func (t *tracker) blocked(d *delivery) bool {
+// oldAndFailing reports whether a message holds up its key, and was published or first failed store.BlockedAfter ago. The
+// time that it has waited counts, or else each trimmed message of a key would hold up the next ones for that long.
+func (t *tracker) oldAndFailing(d *delivery) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return d.blocked(time.Now())
+	return d.since > 0 && time.Since(time.UnixMilli(min(d.published, d.since))) >= store.BlockedAfter
 }
 
 // unstored counts the messages that were handled since the last snapshot.
