@@ -22,7 +22,7 @@ type Codec[T any] interface {
 //
 // It also reads JSON that begins with a byte order mark, in UTF-8 or UTF-16. It refuses what encoding/json would replace
 // with U+FFFD: invalid UTF-8 in JSON or in a string to encode, and an escape of half a surrogate pair. Keep bytes that
-// are not text in a []byte.
+// are not text in a []byte. If T is json.RawMessage, escapes stay as they are.
 func JSON[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}

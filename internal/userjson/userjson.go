@@ -15,11 +15,14 @@ import (
 
 var options = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
 
-// Unmarshal decodes data into v.
+// Unmarshal decodes data into v. If v points to a [json.RawMessage], the strings stay as they are.
 func Unmarshal(data []byte, v any) error {
 	text, err := charset.Decode(data)
 	if err != nil {
 		return err
+	}
+	if _, isRaw := v.(*json.RawMessage); isRaw {
+		return json.Unmarshal(text, v)
 	}
 	return jsonv2.Unmarshal(text, v, options)
 }

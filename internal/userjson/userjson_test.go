@@ -34,6 +34,15 @@ func TestTextIsNeverGarbled(t *testing.T) {
 	}
 }
 
+func TestRawMessageReadsWhatItHasWritten(t *testing.T) {
+	written, err := Marshal(json.RawMessage(`"cut \ud83d"`))
+	require.NoError(t, err)
+	var read json.RawMessage
+	require.NoError(t, Unmarshal(written, &read))
+	require.Equal(t, `"cut \ud83d"`, string(read))
+	require.ErrorContains(t, Unmarshal([]byte("\"Jos\xe9\""), &read), "UTF-8")
+}
+
 func TestValidValuesAreThoseOfEncodingJSON(t *testing.T) {
 	type value struct {
 		Name  string
