@@ -69,15 +69,12 @@ type breakState struct {
 	StopTime time.Duration `json:"stop_time"`
 }
 
-// breakObject is breakState without its methods.
-type breakObject breakState
-
-// MarshalJSON implements json.Marshaler.
-func (s breakState) MarshalJSON() ([]byte, error) {
+// notice returns the value that Break stores. A contender never stores the string, so it needs no slower json.Marshaler.
+func (s breakState) notice() any {
 	if s.StopTime <= 0 {
-		return json.Marshal(s.By)
+		return s.By
 	}
-	return json.Marshal(breakObject(s))
+	return s
 }
 
 // UnmarshalJSON implements json.Unmarshaler. It ignores any other value, so that the rest of the record is decoded.
@@ -85,7 +82,8 @@ func (s *breakState) UnmarshalJSON(data []byte) error {
 	if data[0] == '"' {
 		return json.Unmarshal(data, &s.By)
 	}
-	_ = json.Unmarshal(data, (*breakObject)(s))
+	type withoutMethods breakState
+	_ = json.Unmarshal(data, (*withoutMethods)(s))
 	return nil
 }
 
@@ -149,20 +147,20 @@ func (b *breaker) notifyOnce(ctx context.Context) error {
 	}
 	b.key = kv.Key
 	stored := recordOf(kv).Broken
-	notice := stored
-	if notice.By == "" {
-		notice.By = defaultOwner()
+	broken := stored
+	if broken.By == "" {
+		broken.By = defaultOwner()
 	}
 	if b.atOnce {
-		notice.StopTime = 0
+		broken.StopTime = 0
 	}
-	if notice != stored {
-		if err := edit(ctx, b.client, contenderOf(kv), "broken", notice); err != nil {
+	if broken != stored {
+		if err := edit(ctx, b.client, contenderOf(kv), "broken", broken.notice()); err != nil {
 			return err
 		}
 	}
 	b.notified = true
-	b.stopTime = notice.StopTime
+	b.stopTime = broken.StopTime
 	return nil
 }
 

@@ -71,7 +71,7 @@ func (t *target) lost(loss leasedkey.Loss) error {
 func (t *target) keys(h *hold, s *client.Session) []leasedkey.Key {
 	keys := make([]leasedkey.Key, len(t.names))
 	for i, name := range t.names {
-		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: h.record.encode()}
+		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: h.record().encode()}
 	}
 	return keys
 }
