@@ -157,8 +157,9 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // each limit. If a consumer falls behind by more than that, or by [MaxAge], the retention can still trim what it needs.
 //
 // Under a size limit each call makes one more read, however large the backlog is. A client's first call also reads the cursors
-// of all consumers. Near the limit it reads the keys of the backlog's oldest messages, about 1/32 of the limit at a time. It keeps
-// about 100 bytes for each key until it has not redriven for a minute or two.
+// of all consumers, and the keys of the messages that were published since the retention was last applied. Near the limit it
+// reads the keys of the backlog's oldest messages, about 1/32 of the limit at a time. It keeps about 100 bytes for each key until
+// it has not redriven for a minute or two.
 //
 // On a full store or prefix, Redrive uses the reserve. Once that is used up, and on a full etcd, the error is
 // [client.ErrNoSpace].
