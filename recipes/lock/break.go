@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -105,7 +106,8 @@ func (b *breaker) run(ctx context.Context) error {
 	case errors.Is(err, ErrNotHeld) && b.key != "":
 		return nil // the key is gone, possibly after an attempt whose response was lost
 	case errors.Is(err, client.ErrNoSpace):
-		b.client.Logger().Warn("the store is full, so a broken lock is deleted without notifying its holder", "lock", b.name, "err", err)
+		b.client.Logger().WarnContext(loglimit.Essential(),
+			"the store is full, so a broken lock is deleted at once, without notifying its holder", "lock", b.name, "err", err)
 	case err != nil && !errors.Is(err, ErrUnreachable):
 		return err
 	}

@@ -5,15 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/suites/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
@@ -97,6 +102,31 @@ func (f fullQuota) followAdvice(t *testing.T) {
 		require.Equal(t, cmdutil.ExitOK, code, "%s: %s", row.line, errOut)
 		require.Less(t, count(row.frees), before, row.line)
 	}
+}
+
+func TestLocksBreakWarnsIfItCannotNotifyTheHolder(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		var full atomic.Bool
+		refusePuts := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+			if full.Load() && (&clienttest.Call{Req: req}).Puts() {
+				return nil, rpctypes.ErrGRPCNoSpace
+			}
+			return next(ctx, req)
+		}
+		cluster := servertest.One(t, func(c *server.Config) {
+			c.Extensions.UnaryInterceptors = append(c.Extensions.UnaryInterceptors, refusePuts)
+		})
+		held, err := lock.New(cluster.Client(), "l").Acquire(t.Context())
+		require.NoError(t, err)
+		full.Store(true)
+
+		sh := &shell{t, cluster.Endpoints()[0]}
+		code, _, errOut := sh.run("", "locks", "break", "l")
+		require.Equal(t, cmdutil.ExitOK, code, errOut)
+		require.ErrorIs(t, held.Release(t.Context()), lock.ErrDeleted)
+		require.Contains(t, errOut, "deleted at once, without notifying its holder")
+	})
 }
 
 // limitDeadLetters runs a member with a limit for dead letters, which has no flag. Its client has no session yet.

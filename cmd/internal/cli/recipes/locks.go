@@ -190,7 +190,7 @@ With --now, the next holder starts at once, and may run beside the old one. Ask 
   latchkey locks break jobs/nightly --now`,
 		Args: cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.WithClient(func(cl *client.Client) error {
+			return a.WithClientAs(client.Config{Logger: a.Outages()}, func(cl *client.Client) error {
 				victim, err := contenderWith(c.Context(), cl, args[0], fence.Token(token))
 				if err != nil {
 					return err
