@@ -64,6 +64,21 @@ func TestLimitOfAttempts(t *testing.T) {
 	}
 }
 
+func TestJobWithoutALimitDoesNotSpin(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("bad", queue.Group("g"))
+		p.work(func(context.Context, *queue.Job[string]) error {
+			if r.add("calls", 1) == 500 {
+				return nil
+			}
+			return queue.Retry(errDown, 0)
+		})
+		r.Elapse(10 * time.Second)
+		require.InDelta(t, 140, r.count("calls"), 20)
+	})
+}
+
 // Guarantee of recipes/queue: Blocked groups.
 func TestGroupIsBlockedUntilItsJobSucceeds(t *testing.T) {
 	for name, fail := range map[string]func(context.Context, *rig) error{

@@ -74,7 +74,10 @@ func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n }
 
 // WithBackoff sets how long a job waits after its n-th failed attempt, from 1.
 // Default, also for nil: [Backoff]. If f panics, that is logged, and the job waits for up to 10 s,
-// longer after each failure. For a job without a limit of attempts, n stops at 20, so a doubling cannot overflow.
+// longer after each failure.
+//
+// For a job without a limit of attempts, n stops at 20, so a doubling cannot overflow. From the 20th failure on, the job
+// waits at least 1 ms for each failure so far, up to 1 s. That also applies to [Retry].
 func WithBackoff(f func(attempt int) time.Duration) Option {
 	if f == nil {
 		f = Backoff

@@ -12,6 +12,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
+// DefaultMaxAttempts is the limit of a job or message that has no order to keep, unless the user has set one.
+const DefaultMaxAttempts = 20
+
 // delayMax limits a delay, so that adding it to a time or doubling it cannot overflow.
 const delayMax = 100 * 365 * 24 * time.Hour
 
@@ -109,7 +112,11 @@ type Verdict struct {
 	Discarded bool
 }
 
-// Policy has the settings that decide a verdict. The zero value retries at once and forever.
+// Policy has the settings that decide a verdict. The zero value retries forever.
+//
+// Without a limit of attempts, delays that suit [DefaultMaxAttempts] attempts must not become a busy loop. So the argument
+// of Backoff stops at that number, before a doubling overflows. From that failure on, the delay is also at least 1 ms for
+// each failure so far, up to 1 s.
 type Policy struct {
 	MaxAttempts int
 	Backoff     func(failures int) time.Duration
@@ -150,7 +157,18 @@ func (p Policy) Judge(r Result) Verdict {
 	} else if v.Kind == Failed {
 		v.Delay = p.Delay(r.Failures + 1)
 	}
+	if v.Kind == Failed {
+		v.Delay = max(v.Delay, p.leastDelay(r.Failures+1))
+	}
 	return v
+}
+
+// leastDelay returns the shortest pause after so many failed attempts.
+func (p Policy) leastDelay(failures int) time.Duration {
+	if p.MaxAttempts > 0 || failures < DefaultMaxAttempts {
+		return 0
+	}
+	return min(time.Duration(failures)*time.Millisecond, time.Second)
 }
 
 // Unburied turns a verdict of Dead, for which the store has no room, into a failed attempt that follows so many others.
@@ -177,6 +195,9 @@ func (r Result) blamesStore() bool {
 func (p Policy) Delay(failures int) (delay time.Duration) {
 	if p.Backoff == nil {
 		return 0
+	}
+	if p.MaxAttempts <= 0 {
+		failures = min(failures, DefaultMaxAttempts)
 	}
 	err := callback.Logged(p.Log, "WithBackoff", func() error {
 		delay = clampDelay(p.Backoff(failures))

@@ -45,6 +45,25 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+func TestRetriesWithoutALimitPause(t *testing.T) {
+	errOwn := errors.New("own")
+	overflows := func(n int) time.Duration { return min(time.Second<<n, time.Minute) }
+	for name, c := range map[string]struct {
+		policy Policy
+		result Result
+		delay  time.Duration
+	}{
+		"before the default limit": {Policy{}, Result{Err: errOwn, Failures: 18}, 0},
+		"at the default limit":     {Policy{}, Result{Err: errOwn, Failures: 19}, 20 * time.Millisecond},
+		"Retry, much later":        {Policy{}, Result{Err: Retry(errOwn, 0), Failures: 5000}, time.Second},
+		"Snooze":                   {Policy{}, Result{Err: Snooze(0), Failures: 5000}, 0},
+		"with a limit":             {Policy{MaxAttempts: 100}, Result{Err: errOwn, Failures: 50}, 0},
+		"a doubling backoff":       {Policy{Backoff: overflows}, Result{Err: errOwn, Failures: 70}, time.Minute},
+	} {
+		require.Equal(t, c.delay, c.policy.Judge(c.result).Delay, name)
+	}
+}
+
 func TestBackoffThatPanicsStillPauses(t *testing.T) {
 	require.Positive(t, Policy{Backoff: func(failures int) time.Duration { return []time.Duration{0}[failures] }, Log: slog.New(slog.DiscardHandler)}.Delay(1))
 }

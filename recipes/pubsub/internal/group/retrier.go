@@ -10,9 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// keylessAttempts is the default limit of a message without a key.
-const keylessAttempts = 20
-
 // retryQueues is where messages wait for their next attempt. The dispatcher implements it.
 type retryQueues interface {
 	// freeSlot lets other messages use the message's slot.
@@ -165,7 +162,7 @@ func (r *retrier) awaitAttempt(d *delivery, pause time.Duration) bool {
 // message with a key has none, because the key's later messages would pass it.
 func (r *retrier) maxAttempts(d *delivery) int {
 	if r.policy.MaxAttempts == 0 && d.key == "" {
-		return keylessAttempts
+		return attempt.DefaultMaxAttempts
 	}
 	return r.policy.MaxAttempts
 }

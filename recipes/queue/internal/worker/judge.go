@@ -13,9 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// defaultMaxAttempts is the limit of a job that has no order to keep, unless the user has set one.
-const defaultMaxAttempts = 20
-
 // judge decides what becomes of a job after an attempt. It runs on the job's goroutine, and takes two steps: verdict
 // applies the retry policy, which queues share with topics, and endAfter turns the verdict into what the scheduler stores.
 type judge struct {
@@ -44,10 +41,7 @@ func (g *judge) policyFor(j *job) attempt.Policy {
 	case g.maxAttempts != nil:
 		policy.MaxAttempts = *g.maxAttempts
 	case !g.holdsUpGroup(j):
-		policy.MaxAttempts = defaultMaxAttempts
-	default:
-		// A backoff such as min(time.Second<<n, time.Minute) would overflow, and then retry without a pause forever.
-		policy.Backoff = func(failures int) time.Duration { return g.backoff(min(failures, defaultMaxAttempts)) }
+		policy.MaxAttempts = attempt.DefaultMaxAttempts
 	}
 	return policy
 }
