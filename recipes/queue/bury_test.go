@@ -70,6 +70,26 @@ func TestBuryStopsARunningJob(t *testing.T) {
 	})
 }
 
+func TestBuriedRunLeavesTheKeyOfTheRedrivenJob(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		id := p.enqueue("job", queue.Unique("key"))
+		p.work(func(context.Context, *queue.Job[string]) error {
+			bubble.Sleep(2 * time.Second)
+			return nil
+		}, queue.WithConcurrency(1))
+		r.Elapse(time.Second)
+		require.NoError(t, p.Bury(t.Context(), id))
+		require.NoError(t, errorOf(p.Dead().Redrive(t.Context(), id)))
+		r.Elapse(2 * time.Second)
+		require.Equal(t, queue.Running, p.get(id).State)
+		require.ErrorIs(t, errorOf(p.Enqueue(t.Context(), "twin", queue.Unique("key"))), queue.ErrDuplicate)
+
+		r.Elapse(2 * time.Second)
+		p.enqueue("the key is free", queue.Unique("key"), queue.Delay(time.Hour))
+	})
+}
+
 func TestBuryLosesNoOtherJobOfARunningChunk(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(1))

@@ -114,7 +114,8 @@ func (a *acks) add(j Job, elapsed int64, urgent bool) {
 func (a *acks) take() (batch []Job, ops []schema.Op) {
 	n := 0
 	for ; n < len(a.jobs) && len(ops) < ackOpsMax; n++ {
-		ops = appendCompletion(ops, a.jobs[n].claim.item)
+		c := a.jobs[n].claim
+		ops = appendCompletion(ops, c.item, c.exists())
 	}
 	batch, a.inFlight = slices.Clone(a.jobs[:n]), true
 	a.jobs = slices.Delete(a.jobs, 0, n)
@@ -136,10 +137,11 @@ func (s *Shard) sendAcks() {
 	}})
 }
 
-// appendCompletion deletes an item, and its unique key unless the claim has freed that.
-func appendCompletion(ops []schema.Op, it *schema.Item) []schema.Op {
-	if ops = append(ops, schema.Delete(it.Key)); it.Unique != "" && !it.AtStart {
-		ops = append(ops, schema.FreeUnique(it))
+// appendCompletion deletes an item, and its unique key unless the claim has freed that. keyIf is for [schema.FreeUnique].
+func appendCompletion(ops []schema.Op, it *schema.Item, keyIf ...schema.Compare) []schema.Op {
+	ops = append(ops, schema.Delete(it.Key))
+	if it.Unique != "" && !it.AtStart {
+		ops = append(ops, schema.FreeUnique(it, keyIf...))
 	}
 	return ops
 }

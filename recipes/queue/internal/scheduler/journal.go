@@ -167,7 +167,7 @@ func (s *Shard) compose(w *journalWrite, t *schema.Txn, mayPark bool) {
 			t.Then = append(t.Then, schema.Delete(c.from.key))
 		}
 		if c.waiter != nil && hasStartKey(c.waiter.Item) {
-			t.Then = append(t.Then, schema.FreeUnique(c.waiter.Item))
+			t.Then = append(t.Then, schema.FreeUnique(c.waiter.Item, c.exists()))
 		}
 	}
 	postponed := s.composeChanges(w, t)
