@@ -147,6 +147,26 @@ func TestGroupIsBlockedUntilItsJobSucceeds(t *testing.T) {
 	}
 }
 
+// Such calls count no attempt, and hold up the group all the same.
+func TestJobWhoseTxAlwaysConflictsBlocksItsGroup(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		id := p.enqueue("conflicts", queue.Group("g"))
+		p.work(func(ctx context.Context, j *queue.Job[string]) error {
+			_, _ = j.Tx().Get("counter") // it may not exist yet
+			j.Tx().Put("counter", nil)
+			return errorOf(p.client.Put(ctx, "counter", nil))
+		})
+		r.Elapse(5 * time.Minute) // the first conflicts are repeated in the slot
+		blocked := p.stats().BlockedGroups
+		require.Len(t, blocked, 1)
+		require.Equal(t, id, blocked[0].Job)
+		require.Zero(t, blocked[0].Attempts)
+		require.Contains(t, blocked[0].Error, "conflict")
+		require.Len(t, r.log.Lines(blockedLine), 1)
+	})
+}
+
 func TestHangingJobBlocksItsGroupUntilItIsBuried(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		h, release := r.hangs()

@@ -29,7 +29,7 @@ type End struct {
 	Hung      bool           // an abandoned call of this Retry is still running
 	TimedOut  int64          // after how many ms the last attempt has timed out; 0 if it has not
 	Error     string         // of the last failure
-	Summary   string         // of this attempt's failure, for Failing.Error; empty keeps the previous one
+	Summary   string         // of this call's failure, also an uncounted one, for Failing.Error; empty keeps the previous one
 	History   schema.History // with the failed attempts of this run
 	Result    []byte         // to keep for Item.Result seconds; nil for none
 	Awaited   bool           // a caller waits until the end is stored
@@ -74,8 +74,10 @@ func (j Job) Settle(e End) (finished bool) {
 		c.NotBefore, c.LastError = e.At, cmp.Or(e.StoredError(), c.LastError)
 		startMatters := c.item.Expires > 0 || hasStartKey(c.item)
 		c.Started = c.Started || c.retried || startMatters && !c.owesKey
-		if n := e.failures(); n > 0 {
+		if e.failures() > 0 || e.Summary != "" {
 			c.noteFailure(e.Summary)
+		}
+		if n := e.failures(); n > 0 {
 			c.Failures, c.Tried, c.History = c.Failures+n, withTried(j.Item().Tried, s.env.fleet.self), e.History
 		}
 		c.Repeats = max(c.Repeats, e.Repeats)

@@ -88,7 +88,7 @@ func (g *judge) endAfter(j *job, a *Attempt, verdict attempt.Verdict) scheduler.
 		At:        time.Now().Add(verdict.Delay).UnixMilli(),
 		NoFailure: !countsFailure,
 	}
-	if countsFailure && g.holdsUpGroup(j) {
+	if verdict.Kind != attempt.Snoozed && !interrupted && g.holdsUpGroup(j) {
 		retry.Summary = schema.ShortError(report.Text(verdict.Err))
 	}
 	return retry
