@@ -192,6 +192,25 @@ func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
 	})
 }
 
+func TestJobKeepsItsKeyWhileTheHandlerIsDown(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		handler := &switchedHandler{t, memnet.Addr(t), make(chan string, 10)}
+		down := handler.up()
+		sh := newShell(t)
+		sh.must("", "queue", "push", "index", "first")
+		lines, stop := sh.begin("queue", "work", "index", "--url=http://"+handler.addr)
+		defer stop()
+		require.Equal(t, "first 1", <-handler.handled)
+		down()
+		push := []string{"queue", "push", "index", "doc", "--unique=doc", "--until=start"}
+		sh.must("", push...)
+		readUntil(t, lines, "handler is unreachable")
+		sh.must("", append(push, "--replace")...)
+		require.Len(t, sh.jobs("queue", "list", "index"), 1)
+	})
+}
+
 func TestWorkerRefusesWhatCannotTakeEffect(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {

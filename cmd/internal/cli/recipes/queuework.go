@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"strconv"
 	"sync"
@@ -184,6 +185,9 @@ func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFl
 		if !countsTowardsMax(joined, err) {
 			started.Add(-1)
 		}
+		if wasNotPassedOn(err) && queue.DirectiveOf(err).Delay <= 0 {
+			return fmt.Errorf("%w: %w", queue.ErrNotStarted, err)
+		}
 		return err
 	}, flags.runOptions()...)
 }
@@ -193,8 +197,12 @@ func countsTowardsMax(joined membership, err error) bool {
 	if errors.Is(err, errDrained) {
 		return !errors.Is(context.Cause(joined.ctx), errNoOutput)
 	}
-	notStarted := errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) || errors.Is(err, errNoOutput)
-	return !notStarted && !stoppedByOutage(err)
+	return !wasNotPassedOn(err) && !stoppedByOutage(err)
+}
+
+// wasNotPassedOn reports whether an attempt has ended with err before its job reached the command or the URL.
+func wasNotPassedOn(err error) bool {
+	return errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) || errors.Is(err, errNoOutput) || errors.Is(err, errCannotRun)
 }
 
 func jobTask(name string, j *queue.Job[[]byte]) task {
