@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -62,7 +63,7 @@ func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T
 		raw := &Topic[[]byte]{topic: g.topic.topic, codec: client.Raw()}
 		conf.Handle = raw.handler(attempt.Chain(g.topic.decoding(h), conf.middleware))
 	}
-	return g.run(ctx, conf)
+	return retry.Wait(ctx, g.topic.handle.Client, func() error { return g.run(ctx, conf) })
 }
 
 // run is Run and Batches. It always returns an error.

@@ -324,6 +324,12 @@ var timedWaits = []timedWait{
 			return pubsub.Merge(ctx, pubsub.Earliest(), t)
 		})
 	}},
+	{name: "Group.Run", drains: true, prepare: func(s waitStage) waitFunc {
+		g := s.topic().Group(name)
+		return func(ctx context.Context) error {
+			return g.Run(ctx, func(context.Context, *pubsub.Msg[string]) error { return nil })
+		}
+	}},
 	{name: "Group.Batches", drains: true, prepare: func(s waitStage) waitFunc {
 		g := s.topic().Group(name)
 		return endOf(func(ctx context.Context) iter.Seq2[*pubsub.Batch[string], error] {
