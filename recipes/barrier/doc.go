@@ -48,7 +48,7 @@
 //     returned an error. This holds under every [LossPolicy]. The other kinds count arrivals, which report finished work, and
 //     call no roll.
 //   - One holder: while the client that has closed a gate lives, another client's Hold returns [ErrHeld]. A former holder's
-//     Open does not open a later holder's gate. Any client that has never held the gate can open it.
+//     Open changes nothing meanwhile. Any client that has never held the gate can open it.
 //   - One list: all parties see the same list of parties ([Arrival.Members]), in the order of their arrival. One party
 //     writes that list, in a transaction that fails if a listed party has left in the meantime. With more than 100 parties,
 //     the transaction can miss that a party has died just then, so the list can include that party. The other parties

@@ -141,9 +141,9 @@ func (g *Gate) stageHold(tx *client.Tx, session *client.Session) (permanent bool
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
-// The holder can open the gate, and so can a client that has never held it. A former holder's Open leaves another client's
-// hold unchanged. It returns [ErrLost] with [ErrHeld], or nil if it repeats an earlier Open. A client remembers the last 4,096
-// gates that it has held and opened.
+// The holder can open the gate, and so can a client that has never held it. If another client has closed the gate since this
+// one's Hold, the first Open changes nothing, and returns [ErrLost] with [ErrHeld]. A further Open changes nothing and returns nil
+// while that holder lives, and opens the gate afterwards. A client remembers the last 4,096 gates that it has held and opened.
 //
 // Once the session of [WithSession] has ended, Open also leaves another hold of the same client unchanged, and returns [ErrLost].
 // If that session is lost and still has the gate, Open first waits until one stop time after the loss. If it then fails, the gate
@@ -238,7 +238,7 @@ func (g *Gate) deleteAfterSession() {
 	unownedGates(g.session).addUnowned(name, g.session, remains.Delete)
 }
 
-// open ends the hold that the gate has now, unless this client is a former holder.
+// open ends the hold that the gate has now, unless this client is a former holder that must spare it.
 func (g *Gate) open(ctx context.Context) error {
 	ctx, cancel := retry.Bounded(ctx, g.client)
 	defer cancel()
@@ -261,8 +261,13 @@ func (g *Gate) open(ctx context.Context) error {
 		if !isRepeated {
 			return &LostError{Name: g.name, Reason: g.heldBy(holder), At: time.Now()}
 		}
-		reporter.For(g.client, g.name).Log.Warn("gate is not opened, because another client has held it since this one", "holder", holder.Name)
-		return nil
+		lives, err := g.holderLives(ctx, kv)
+		if lives {
+			reporter.For(g.client, g.name).Log.Warn("gate is not opened, because another client holds it now", "holder", holder.Name)
+		}
+		if lives || err != nil {
+			return err
+		}
 	}
 	err = retry.Do(ctx, func() error { return g.deleteHold(ctx, kv, epoch) })
 	if err == nil {

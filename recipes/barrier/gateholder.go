@@ -66,19 +66,29 @@ func (g *Gate) heldBy(holder gateHolder) error {
 // checkHoldable returns an error unless this client may become the holder of a closed gate.
 func (g *Gate) checkHoldable(ctx context.Context, kv client.KV) error {
 	holder, ok := holderOf(kv)
-	switch {
-	case !ok:
+	if !ok {
 		return &ConflictError{Name: g.name, Theirs: "unrecognized data", Ours: "a gate"}
-	case g.isOwn(holder), holder.Lease == 0:
-		return nil
-	case kv.Lease != 0:
-		return g.heldBy(holder)
 	}
-	lives, err := leaseExists(ctx, g.client, holder.Lease)
+	if g.isOwn(holder) {
+		return nil
+	}
+	lives, err := g.holderLives(ctx, kv)
 	if lives {
 		return g.heldBy(holder)
 	}
 	return err
+}
+
+// holderLives reports whether a closed gate has a known holder whose lease exists.
+func (g *Gate) holderLives(ctx context.Context, kv client.KV) (bool, error) {
+	holder, _ := holderOf(kv)
+	switch {
+	case kv.Lease != 0:
+		return true, nil
+	case holder.Lease == 0:
+		return false, nil
+	}
+	return leaseExists(ctx, g.client, holder.Lease)
 }
 
 func leaseExists(ctx context.Context, c *client.Client, lease client.LeaseID) (bool, error) {

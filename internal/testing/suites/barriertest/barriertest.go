@@ -105,6 +105,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Withdraw/BeforeReturning", Run: testWithdrawBeforeReturning},
 		{Name: "Gate/OneHolder", Run: testGateOneHolder},
 		{Name: "Gate/FormerHolder", Run: testGateFormerHolder},
+		{Name: "Gate/Abandoned", Run: testGateAbandoned},
 		{Name: "Gate/UnnamedHolder", Run: testGateUnnamedHolder},
 	},
 	Concurrent: []conformance.Case[harness]{
