@@ -17,9 +17,9 @@ const confirmationSharing = 100 * time.Millisecond
 // Wait decides whether the timeout of a wait matches [ErrUnavailable]; see "Timeouts of waits" in the package documentation.
 // It is for the recipes only, and may change in any release. The zero Wait changes no error.
 type Wait struct {
-	ctx   context.Context
-	pool  *conn.Pool
-	check *deadlineCheck // nil without a deadline
+	ctx    context.Context
+	client *Client
+	check  *deadlineCheck // nil without a deadline
 }
 
 // BeginWait begins a wait that ctx limits. The caller must call [Wait.End]. It is for the recipes only, and may change in any
@@ -29,14 +29,14 @@ type Wait struct {
 func (c *Client) BeginWait(ctx context.Context) Wait {
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		return Wait{ctx: ctx, pool: c.core.pool}
+		return Wait{ctx: ctx, client: c}
 	}
 	check := &deadlineCheck{quorum: c.core.pool.Quorum(), began: time.Now(), deadline: deadline}
 	check.mu.Lock()
 	defer check.mu.Unlock()
 	// A short wait first leaves the time for its own requests, which mostly end it or bring the confirmation.
 	check.timer = time.AfterFunc(max(deadline.Sub(check.began)-conn.LeadMax, conn.ConfirmPause), check.request)
-	return Wait{ctx: ctx, pool: c.core.pool, check: check}
+	return Wait{ctx: ctx, client: c, check: check}
 }
 
 // End ends the wait, and returns the error for its caller. It changes only an error that reports the end of the context.
@@ -58,7 +58,7 @@ func (w Wait) End(err error) error {
 // canceled removes ErrUnavailable from a cancellation, unless it is that of a known outage or of the context's cause.
 func (w Wait) canceled(err error) error {
 	blames := errors.Is(err, context.Canceled) && errors.Is(err, ErrUnavailable)
-	if !blames || w.pool.Trouble() != nil || errors.Is(context.Cause(w.ctx), ErrUnavailable) {
+	if !blames || w.client.core.pool.Trouble() != nil || errors.Is(context.Cause(w.ctx), ErrUnavailable) {
 		return err
 	}
 	return &waitError{text: err.Error(), err: withoutOutage{err}}
