@@ -222,6 +222,25 @@ func TestSeriesOfShortWaitsNoticesASilentOutage(t *testing.T) {
 	})
 }
 
+// The deadline passes at each stage of the client's first connection.
+func TestNewClientDoesNotBlameAHealthyCluster(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newWaitRig(t, 1, 10*ms)
+		got(lock.New(r.cluster.Client(), name).Acquire(t.Context()))
+		for deadline := 2 * ms; deadline < 100*ms; deadline += 5 * ms {
+			c := r.newClient()
+			ctx, cancel := context.WithTimeout(t.Context(), deadline)
+			_, err := lock.New(c, name).Acquire(ctx)
+			cancel()
+			assert.ErrorIs(t, err, context.DeadlineExceeded, deadline)
+			assert.NotErrorIs(t, err, client.ErrUnavailable, deadline)
+			assert.NoError(t, c.Close())
+		}
+		bubble.Sleep(time.Second) // for what the network still carries
+	})
+}
+
 // waitRig is a cluster, and the network between it and the clients that wait.
 type waitRig struct {
 	t        *testing.T

@@ -37,6 +37,7 @@ type failure struct {
 	err       error // from Errors.Describe
 	class     Class
 	connected bool      // an endpoint was checked
+	dialing   bool      // no endpoint was connected yet, and none had failed
 	at        time.Time // when the round ended
 }
 
@@ -96,7 +97,7 @@ func (p *Pool) Why() error {
 		}
 	}
 	// What a check found on a connection still holds while that connection is being replaced.
-	if f := p.monitor.currentFailure(); f != nil && (ep != nil || f.connected) {
+	if f := p.monitor.currentFailure(); f != nil && !f.dialing && (ep != nil || f.connected) {
 		return symptom.New(f.err.Error()) // its kind and deadline are not the caller's
 	}
 	return nil
@@ -178,7 +179,9 @@ func (m *monitor) findHealthy(ctx context.Context) (*Endpoint, *failure) {
 			m.redial(ep)
 		}
 	}
-	f.err = explain.Describe(at, last, pool.failures())
+	failures := pool.failures()
+	f.err = explain.Describe(at, last, failures)
+	f.dialing = !f.connected && failures == nil
 	f.at = time.Now()
 	return nil, &f
 }
