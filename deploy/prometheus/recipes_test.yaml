@@ -394,15 +394,15 @@ tests:
       - {series: 'latchkey_queue_blocked_groups{queue="a"}', values: 0 1+0x30}
       - {series: 'latchkey_queue_blocked_group_info{queue="a",group="customer-3",id="j1",error="try 1"}', values: _ 1 stale}
       - {series: 'latchkey_queue_blocked_group_info{queue="a",group="customer-3",id="j1",error="try 2"}', values: _ _ 1+0x29}
-      - {series: 'latchkey_queue_blocked_groups{queue="a",namespace="brief/"}', values: 0 0 1 0+0x28}
-      - {series: 'latchkey_queue_blocked_group_info{queue="a",namespace="brief/",group="other",id="j2",error="e"}', values: _ _ 1 stale}
+      - {series: 'latchkey_queue_blocked_groups{queue="a",namespace="brief/"}', values: 0 0 1 1 0+0x27}
+      - {series: 'latchkey_queue_blocked_group_info{queue="a",namespace="brief/",group="other",id="j2",error="e"}', values: _ _ 1 1 stale}
       - {series: 'latchkey_queue_blocked_groups{queue="clean"}', values: 0+0x30}
-      - {series: 'latchkey_topic_group_blocked_keys{topic="orders",group="billing",namespace="shop/"}', values: 0 2+0x30}
+      - {series: 'latchkey_topic_group_blocked_keys{topic="orders",group="billing",namespace="shop/"}', values: 0 0 0 2+0x28}
       - series: 'latchkey_topic_group_blocked_key_info{topic="orders",group="billing",namespace="shop/",key="k",offset="7.0",error="no\naddress"}'
-        values: _ 1+0x30
+        values: _ _ _ 1+0x28
     alert_rule_test:
-      - {eval_time: 1m, alertname: LatchkeyKeyOrGroupBlocked}
-      - eval_time: 2m
+      - {eval_time: 2m, alertname: LatchkeyKeyOrGroupBlocked}
+      - eval_time: 3m
         alertname: LatchkeyKeyOrGroupBlocked
         exp_alerts:
           - exp_labels: {severity: critical, queue: a}

@@ -17,10 +17,12 @@ groups:
             {{- with $labels.namespace }} in {{ . }}{{ end }} has had work and no success for {{ $value | humanizeDuration }}
           description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold, and the dead letters."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
+      # A key alerts as soon as it is blocked, because the topic's retention runs. A queue's group gets two more minutes.
       # The description looks up the key or group and its error. As labels, each new error would start the alert again.
       - alert: LatchkeyKeyOrGroupBlocked
-        expr: latchkey_queue_blocked_groups > 0 or latchkey_topic_group_blocked_keys > 0
-        for: 1m
+        expr: |
+          (latchkey_queue_blocked_groups > 0 and latchkey_queue_blocked_groups offset 2m > 0)
+          or latchkey_topic_group_blocked_keys > 0
         labels: {severity: critical}
         annotations:
           summary: >-
