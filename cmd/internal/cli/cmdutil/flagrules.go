@@ -22,7 +22,7 @@ var (
 	// gives, would silently do neither.
 	needsValue = []string{
 		"locks break --token", "queue purge --group", "queue purge --state", "topic delete --durable",
-		"--unique", "--dedup-id", "topic sub --durable", "topic sub --group", "render --check",
+		"--unique", "--dedup-id", "topic sub --durable", "topic sub --group", "render --check", "queue work --attempts",
 	}
 	// contradictions are pairs of flags of which only one can take effect.
 	contradictions = [][2]string{{"try", "wait"}, {"purge", "limit"}, {"keys-only", "print-value-only"}}
