@@ -133,7 +133,8 @@ With --on-loss=break (the default) a process that dies, or whose command fails, 
 are stopped, and the other processes exit with 125 and the reason. With wait, another party takes its place if the
 commands have not begun yet, and with shrink the others continue without it. All must use the same setting. A process
 that stops waiting for the others to arrive, or is stopped after its command has succeeded, breaks nothing. The
-commands start only when all processes have shown that they are alive; one that does not is replaced, and breaks nothing.
+commands start only when all processes have shown that they are alive. One that does not is replaced, and breaks
+nothing.
 
 ` + stoppingLong + `
 
