@@ -256,7 +256,8 @@ func (g *Gate) open(ctx context.Context) error {
 		return err
 	}
 	holder, _ := holderOf(kv)
-	if hold != nil && !g.isOwn(holder) {
+	isFormer := hold != nil && !g.isOwn(holder)
+	if isFormer {
 		history.release(hold)
 		if !isRepeated {
 			return &LostError{Name: g.name, Reason: g.heldBy(holder), At: time.Now()}
@@ -269,7 +270,7 @@ func (g *Gate) open(ctx context.Context) error {
 			return err
 		}
 	}
-	err = retry.Do(ctx, func() error { return g.deleteHold(ctx, kv, epoch) })
+	err = retry.Do(ctx, func() error { return g.deleteHold(ctx, kv, epoch, isFormer) })
 	if err == nil {
 		history.release(hold)
 	}
@@ -277,7 +278,8 @@ func (g *Gate) open(ctx context.Context) error {
 }
 
 // deleteHold deletes the gate while it has the holder of kv. A request that is repeated or arrives late spares a later hold.
-func (g *Gate) deleteHold(ctx context.Context, kv client.KV, epoch uint64) error {
+// A former holder also spares a renewal, which shows that the holder lives again.
+func (g *Gate) deleteHold(ctx context.Context, kv client.KV, epoch uint64, isFormer bool) error {
 	holder, _ := holderOf(kv)
 	for {
 		res, err := g.client.Txn().InEpoch(epoch).
@@ -289,7 +291,7 @@ func (g *Gate) deleteHold(ctx context.Context, kv client.KV, epoch uint64) error
 		now := res.Results[0].Get.KVs[0]
 		next, _ := holderOf(now)
 		isRenewed := now.CreateRevision == kv.CreateRevision && now.Lease == kv.Lease && next.Client == holder.Client
-		if !isRenewed {
+		if !isRenewed || isFormer {
 			return nil
 		}
 		kv = now

@@ -63,6 +63,33 @@ func TestOpenOutlastsTheRenewalOfAHold(t *testing.T) {
 	})
 }
 
+// The successor has no lease when Open looks, and holds the gate again before the deletion arrives.
+func TestFormerHolderSparesASuccessorThatReturns(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m, ctx := fixture.Start(t), t.Context()
+		var wire clienttest.Wire
+		c, _ := m.ClientWith(wire.Config())
+		former := NewGate(c, "gate")
+		require.NoError(t, former.Hold(ctx))
+		require.NoError(t, former.Open(ctx))
+
+		successor := NewGate(m.Client(), "gate")
+		require.NoError(t, successor.Hold(ctx))
+		session, err := successor.client.Session(ctx)
+		require.NoError(t, err)
+		require.NoError(t, c.Revoke(ctx, session.ID()))
+		<-session.Context().Done()
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if call.Deletes() {
+				require.NoError(t, successor.Hold(ctx))
+			}
+			return clienttest.Arrives
+		})
+		require.NoError(t, former.Open(ctx))
+		requireClosed(t, successor, true)
+	})
+}
+
 func TestLateOpenSparesTheSameClientsNextHold(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var wire clienttest.Wire
