@@ -109,7 +109,7 @@ func (a *Admin) burialOps(ctx context.Context, j Job, round int) ([]schema.Op, e
 	if err != nil {
 		return nil, err
 	}
-	outcome := schema.Outcome{Dead: true, Error: j.LastError, Ended: now}
+	outcome := store.Outcome{Dead: true, Error: j.LastError, Ended: now}
 	return append(ops, schema.Op{Kind: schema.OpPut, Key: schema.ResultKey(j.Job), Value: outcome.Encode(), Lease: int64(lease)}), nil
 }
 

@@ -1,30 +1,5 @@
 package schema
 
-import (
-	"encoding/json"
-	"time"
-)
-
-// OutcomeErrorMax limits the bytes of the error in an Outcome.
-const OutcomeErrorMax = 4 << 10
-
-// Outcome is the value of a job's result key. Its format is that of queue.Result.
-type Outcome struct {
-	Value json.RawMessage `json:"value,omitempty"`
-	// Dead is also set for an expired job, so an outcome without Dead is a success.
-	Dead    bool      `json:"dead,omitempty"`
-	Error   string    `json:"error,omitempty"`
-	Expired bool      `json:"expired,omitempty"`
-	Ended   time.Time `json:"ended"`
-}
-
-// Encode returns the key's value.
-func (o Outcome) Encode() []byte {
-	o.Error = o.Error[:min(len(o.Error), OutcomeErrorMax)]
-	encoded, _ := json.Marshal(o) // cannot fail: the value is valid JSON
-	return encoded
-}
-
 // PutLetter returns the write of the dead letter of a job that has died at a time, in ms since 1970.
 func PutLetter(it *Item, died int64) Op {
 	letter := *it

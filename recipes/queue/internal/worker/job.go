@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
 // job is the state of a claimed job, from its start until its end is stored. The runner keeps it, and the executor makes
@@ -83,7 +84,7 @@ func (j *job) encodeResult(value json.RawMessage, failure error) []byte {
 	if !j.keepsResult() {
 		return nil
 	}
-	result := schema.Outcome{Value: value, Ended: time.Now()}
+	result := store.Outcome{Value: value, Ended: time.Now()}
 	if failure != nil {
 		result.Dead = true
 		result.Error = failure.Error()

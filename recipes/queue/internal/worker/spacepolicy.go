@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
 // spaceGuard is what spacePolicy and roomGauge need of a [space.Guard].
@@ -187,7 +188,7 @@ func (p *spacePolicy) admitLetter(j *job, dead attempt.Verdict) error {
 		letter.Size += j.space.retryBytes // the job leaves its chunk and needs a key, as for a retry
 	}
 	if j.keepsResult() {
-		letter.Size += scheduler.KeyBytes + int64(min(len(dead.Err.Error()), schema.OutcomeErrorMax))
+		letter.Size += scheduler.KeyBytes + int64(min(len(dead.Err.Error()), store.OutcomeErrorMax))
 	}
 	if letter.Size == 0 {
 		return nil // the letter only replaces the job's key
