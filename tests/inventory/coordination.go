@@ -41,6 +41,10 @@ func (p *program) useLocks() {
 	p.must(errorOf(lock.AcquireAll(p.ctx, p.client, lookalikes("lock"))))
 	p.made[locks] = append(p.made[locks], lookalikes("lock")...)
 
+	broken, err := lock.New(p.client, "jobs/broken").Acquire(p.ctx)
+	p.must(err)
+	p.must(lock.Break(p.ctx, p.client, "jobs/broken", broken.Token(), lock.AtOnce())) // leaves nothing to show
+
 	rw := lock.NewRW(p.client, p.made.add(rwlocks, "jobs/config"))
 	p.must(errorOf(rw.RLock(p.ctx)))
 	p.must(errorOf(rw.ULock(p.ctx)))
