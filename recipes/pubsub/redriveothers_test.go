@@ -221,7 +221,8 @@ func TestRedriveNoticesWhatHappensBeforeItsCommit(t *testing.T) {
 		`group "new"`:   {pubsub.Retention{Messages: 4}, seek("new")},
 		`group "other"`: {pubsub.Retention{Messages: 4}, seek("other")},
 		`durable subscription "new"`: {pubsub.Retention{Messages: 4}, func(r *groupRig) {
-			for range r.topic.Subscribe(r.Context(), pubsub.Durable("new", pubsub.Earliest())) {
+			for _, err := range r.topic.Subscribe(r.Context(), pubsub.Durable("new", pubsub.Earliest())) {
+				require.NoError(r, err)
 				break
 			}
 		}},

@@ -76,7 +76,7 @@ func (s waitStage) topic() *pubsub.Topic[string] {
 
 func (s waitStage) cache() *cache.Cache[string] {
 	values := got(cache.New[string](s.c, "values/"))
-	s.t.Cleanup(func() { values.Close() })
+	s.t.Cleanup(func() { _ = values.Close() })
 	return values
 }
 

@@ -17,8 +17,9 @@ const (
 	// A confirmation is overdue after two round trips, within these limits.
 	overdueMin = 75 * time.Millisecond
 	overdueMax = 750 * time.Millisecond
-	// A confirmation is requested three round trips before it is needed, within these limits.
+	// A confirmation is requested three round trips before it is needed, and at least leadMin before.
 	leadMin = 300 * time.Millisecond
+	// LeadMax limits that time on a distant cluster.
 	LeadMax = 900 * time.Millisecond
 	// ConfirmPause is the shortest time between two requests for a confirmation.
 	ConfirmPause = 20 * time.Millisecond

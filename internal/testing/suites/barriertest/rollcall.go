@@ -152,7 +152,7 @@ func testWithdrawBeforeReturning(t *testing.T, h *harness) {
 // A party gives up while it is cut off. Its key fills the barrier for the next one, which waits for a real party.
 //
 // Guarantee of recipes/barrier: Live parties.
-func testGivingUpInAnOutage(t *testing.T, h *harness) {
+func testGivingUpInAnOutage(_ *testing.T, h *harness) {
 	ctx, cancel := context.WithCancel(h.Ctx)
 	p := h.remote(nil)
 	gone := h.enterUntil(ctx, p.process, "job", 2)
@@ -212,7 +212,7 @@ func testAnswerOutlivesItsParty(t *testing.T, h *harness) {
 }
 
 // A party that was only cut off answers late. The roll is called again, and all pass.
-func testLateAnswer(t *testing.T, h *harness) {
+func testLateAnswer(_ *testing.T, h *harness) {
 	p := h.remote(nil)
 	late := h.enter(p.process, "job", 2)
 	h.AwaitKeys("job/g/m/", 1)
