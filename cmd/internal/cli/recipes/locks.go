@@ -181,8 +181,9 @@ func (a *app) locksBreak() *cobra.Command {
 		Use:   "break NAME",
 		Short: "take a lock away from its holder",
 		Long: `Take a lock away from its holder, or from the waiter with the token, and return when its key is gone. The holder is
-notified. The next holder starts when it has released the lock, or after its own stop time: 2 s for a program by default,
-and --grace under latchkey lock. --timeout does not limit that wait, and interrupting it does not undo the break.
+notified. The next holder starts when it has released the lock, or after its own stop time: 2 s for a program by
+default, and --grace under latchkey lock. --timeout does not limit that wait, and interrupting it does not undo the
+break.
 
 With --now, the next holder starts at once, and may run beside the old one. Ask first: latchkey locks request-release.`,
 		Example: `  latchkey locks break jobs/nightly

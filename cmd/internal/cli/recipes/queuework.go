@@ -27,8 +27,8 @@ attempt it is and its group in LATCHKEY_JOB_ID, LATCHKEY_JOB_ATTEMPT and LATCHKE
 Without --attempts, a job in a group is retried until it succeeds, and the group's later jobs wait. After a minute the
 worker reports the group as blocked; "queue bury" makes the job a dead letter. Other jobs get 20 attempts.
 
-The command is stopped if the job is cancelled, is buried or times out, or the worker's lease is about to expire because no member
-can be reached.
+The command is stopped if the job is cancelled, is buried or times out, or the worker's lease is about to expire because
+no member can be reached.
 
 ` + stoppingLong + `
 

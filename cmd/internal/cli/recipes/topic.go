@@ -135,8 +135,8 @@ or have abandoned handlers, are reported on standard error, and in JSON. So is a
 had messages, and none has succeeded. "stalled" in JSON is its length in seconds.
 
 A key is blocked if its message has been failing for a minute, or for less if the topic may soon trim it. The 20 keys of
-each group that have been blocked longest are reported in the same way, with their errors and the commands that bury their
-messages. In JSON they are "blocked_keys", and "blocked" counts all.`,
+each group that have been blocked longest are reported in the same way, with their errors and the commands that bury
+their messages. In JSON they are "blocked_keys", and "blocked" counts all.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
