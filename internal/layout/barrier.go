@@ -17,7 +17,7 @@ var (
 		optional: []string{"parties", "action", "trip", "acting", "broken", "roll_call", "abandoned"},
 	}
 	// partyFormat is the value of a party's keys "<name>/g/m/<lease>.<n>" and "<name>/g/a/<lease>.<n>".
-	partyFormat = objectFormat{required: []string{"name"}, optional: []string{"answers"}}
+	partyFormat = objectFormat{required: []string{"name"}, optional: []string{"responds"}}
 	// gateFormat is the value of a closed gate, whose key has any name.
 	gateFormat = objectFormat{required: []string{"holder", "client", "lease"}}
 
@@ -60,8 +60,8 @@ func isPartyID(text string) bool {
 
 // isParty reports whether a key that is named after its lease is a party's.
 func isParty(key string, value []byte) bool {
-	isAnswer := len(value) == 0 && InDir(key, BarrierArrivalsDir)
-	return isAnswer || inBarrier(key) && partyFormat.matches(value)
+	isResponse := len(value) == 0 && InDir(key, BarrierArrivalsDir)
+	return isResponse || inBarrier(key) && partyFormat.matches(value)
 }
 
 // IsGate reports whether value is that of a gate with a holder.

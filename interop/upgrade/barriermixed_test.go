@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
-// Parties of the last release answer no roll call, and its gates name no holder.
+// Parties of the last release respond to no roll call, and its gates name no holder.
 func TestReleasesShareBarriers(t *testing.T) {
 	t.Parallel()
 	withLastRelease(t, func(t *testing.T, _ release.Release, released, current program) {

@@ -43,7 +43,7 @@
 //     of parties are present at the same time. With the policy [Shrink], a generation does not wait for lost parties, so it
 //     can complete with fewer. Callers beyond the required number wait for the next generation, and get [ErrFull] if their
 //     context ends first.
-//   - Live parties: a double barrier starts only when every listed party has answered a roll call, after the last of them has
+//   - Live parties: a double barrier starts only when every listed party has responded to a roll call, after the last of them has
 //     joined. So a party that has restarted counts once, and the barrier does not start with a party after its Enter has
 //     returned an error. This holds under every [LossPolicy]. The other kinds count arrivals, which report finished work, and
 //     call no roll.
@@ -96,7 +96,7 @@
 //
 //   - A party dies or is cut off from the cluster: it is lost when its lease expires. See "Sessions and trust" in package client.
 //   - A party's process restarts and joins again before its old lease has expired: the old party keeps its slot until then. A
-//     double barrier waits, because that party does not answer. In a cyclic barrier or phaser, its last arrival stands.
+//     double barrier waits, because that party does not respond. In a cyclic barrier or phaser, its last arrival stands.
 //   - The caller's context ends: the call returns, and can be repeated. If the party was joining, the call first waits up to
 //     half a second for its removal, and the other parties keep waiting without an error. That removal continues in the
 //     background, and so does an interrupted Leave or Fail. [client.Client.Close] waits up to a second for these writes.
@@ -159,7 +159,7 @@
 //
 // # Rare cases
 //
-//   - A caller of [Double.Enter] gives up between its answer to the roll call and the start: Enter succeeds if the barrier
+//   - A caller of [Double.Enter] gives up between its response to the roll call and the start: Enter succeeds if the barrier
 //     starts before the party has withdrawn. If the cluster is unreachable, Enter waits for that outcome until its session
 //     ends, or for RequestTimeout plus the roll call's window, which is usually a second. It then returns
 //     [client.ErrUncertain]. If the barrier has started, the party counts as lost, unless Enter is called again before it has

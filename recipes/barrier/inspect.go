@@ -39,7 +39,7 @@ type Info struct {
 type Participant struct {
 	ID      string
 	Name    string // as given by WithMember
-	Arrived bool   // before the start of a double barrier, false only for a party that does not answer
+	Arrived bool   // before the start of a double barrier, false only for a party that does not respond
 }
 
 // Inspect returns the state of the double barrier, cyclic barrier, phaser or latch with
@@ -90,7 +90,7 @@ func barrierInfo(results []client.OpResult, k keys) (Info, error) {
 	}
 	for _, kv := range results[1].Get.KVs {
 		at := tripMemberOf(kv, k.members)
-		// At a double barrier that gathers, to be a member is to have arrived, unless an answer is overdue.
+		// At a double barrier that gathers, to be a member is to have arrived, unless a response is overdue.
 		isOverdue := rec.RollCall != nil && rec.RollCall.Lapsed && kv.CreateRevision <= rec.RollCall.At
 		p := Participant{ID: at.ID, Name: at.Name, Arrived: arrived[at.ID] || rec.gathers() && !isOverdue}
 		if p.Arrived {

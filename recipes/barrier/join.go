@@ -192,7 +192,7 @@ func (j *joiner) explainGivingUp(err error) error {
 		return fmt.Errorf("%w: %w", stall, err)
 	}
 	if v, _ := j.watch.tracker.current(); v.rec != nil && v.rec.RollCall != nil && v.rec.RollCall.Lapsed {
-		return fmt.Errorf("%w: %w", errNoAnswer, err)
+		return fmt.Errorf("%w: %w", errNoResponse, err)
 	}
 	return err
 }

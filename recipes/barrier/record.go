@@ -246,7 +246,7 @@ type view struct {
 	withdrawn int64 // those that have withdrawn; counted only if terms.countsWithdrawals
 	present   int64 // member keys that exist
 	arrived   int64 // those of them that have arrived in this phase
-	answered  int64 // those of them that have answered the roll call, while a double barrier gathers
+	responded int64 // those of them that have responded to the roll call, while a double barrier gathers
 	actorGone bool  // the key of record.actor does not exist
 
 	roster       []client.KV // the first to arrive, in order; read only withRoster
@@ -405,8 +405,8 @@ func tripMemberOf(kv client.KV, prefix string) tripMember {
 
 // memberValue is the value of a member's keys.
 type memberValue struct {
-	Name    string `json:"name"`              // for people to read
-	Answers bool   `json:"answers,omitempty"` // the member answers the roll calls of a double barrier
+	Name     string `json:"name"`               // for people to read
+	Responds bool   `json:"responds,omitempty"` // the member responds to the roll calls of a double barrier
 }
 
 // next returns the record after the present phase's end.

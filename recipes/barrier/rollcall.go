@@ -12,34 +12,34 @@ import (
 // How a double barrier starts
 //
 // A member key shows only that its process was alive within a TTL. So a double barrier that is full calls the roll first,
-// and starts when every member has answered.
+// and starts when every member has responded.
 //
-//	full ──► called ──► all have answered ──► the caller writes the trip
+//	full ──► called ──► all have responded ──► the caller writes the trip
 //	           ▲  └── the window ends ──► lapsed
-//	           └── all have answered late, a new member fills the barrier, or the caller is gone
+//	           └── all have responded late, a new member fills the barrier, or the caller is gone
 //
 //  1. The member that fills the barrier becomes the caller: it writes a rollCall into the record, and deletes the arrival keys.
-//  2. Each member that had joined by then answers by creating its arrival key.
-//  3. The last one to answer says so in the record, unless the caller is in its own process.
+//  2. Each member that had joined by then responds by creating its arrival key.
+//  3. The last one to respond says so in the record, unless the caller is in its own process.
 //  4. The caller writes the trip, if the window has not ended by its own clock. Otherwise it calls again, with twice the window.
-//  5. Any member marks a roll call as lapsed when the window has ended. Late members still answer it, which leads to step 4.
+//  5. Any member marks a roll call as lapsed when the window has ended. Late members still respond to it, which leads to step 4.
 //
 // Invariants:
 //
-//  1. Every member of a trip has answered after the last of them had joined. A process that has restarted was dead by then, so
+//  1. Every member of a trip has responded after the last of them had joined. A process that has restarted was dead by then, so
 //     its earlier key is not in the trip.
-//  2. A member that has answered is bound until it sees the roll call lapse or be replaced. If the context of its Enter ends
+//  2. A member that has responded is bound until it sees the roll call lapse or be replaced. If the context of its Enter ends
 //     while it is bound, the call waits until either its withdrawal or the trip is stored, and succeeds in the second case. Both
-//     compare the record. A member that is not bound needs another answer to count, and gives none after that context has ended.
+//     compare the record. A member that is not bound needs another response to count, and gives none after that context has ended.
 //  3. A bound member that cannot reach the cluster waits for longer than the window, unless its session ends. So no trip with
 //     it is sent after it has given up. One that was sent before makes it a member that is lost inside.
 //  4. A dead member cannot be told from one that has given up, so from the first roll call until the trip a loss breaks
 //     nothing. The trip records how many there were.
 //
-// A member whose key does not promise an answer gives none, and its process writes the trip as soon as the barrier is full. So a
+// A member whose key does not promise a response gives none, and its process writes the trip as soon as the barrier is full. So a
 // list with such a member gets no roll call. Nor does a list with only the caller.
 
-// The first window of a roll call is windowMin, and windowPerMember for each answer.
+// The first window of a roll call is windowMin, and windowPerMember for each response.
 const (
 	windowMin       = time.Second
 	windowPerMember = time.Millisecond
@@ -48,28 +48,28 @@ const (
 // rollCall is the latest roll call of a gathering phase.
 type rollCall struct {
 	// At is the revision at which the barrier was seen to be full. It identifies the roll call.
-	At       client.Revision `json:"at"`
-	By       string          `json:"by"` // the caller's id
-	Window   time.Duration   `json:"window"`
-	Answered bool            `json:"answered,omitempty"` // all members have answered, and the caller has the next step
-	Lapsed   bool            `json:"lapsed,omitempty"`   // it will not lead to a trip
+	At        client.Revision `json:"at"`
+	By        string          `json:"by"` // the caller's id
+	Window    time.Duration   `json:"window"`
+	Responded bool            `json:"responded,omitempty"` // all members have responded, and the caller has the next step
+	Lapsed    bool            `json:"lapsed,omitempty"`    // it will not lead to a trip
 }
 
 // ownCall is the latest roll call that a member has tried to write.
 type ownCall struct {
 	at   client.Revision // rollCall.At
-	sent time.Time       // before the first attempt, and so before any answer
+	sent time.Time       // before the first attempt, and so before any response
 }
 
 // startStep is what a process does about a double barrier that is full.
 type startStep uint8
 
 const (
-	awaitAnswers  startStep = iota // nothing
-	callRoll                       // there is no roll call for these members, or its caller is gone
-	callAgain                      // all have answered, too late
-	reportAnswers                  // all have answered, and another process has the caller
-	startInTime                    // all have answered within the window
+	awaitResponses  startStep = iota // nothing
+	callRoll                         // there is no roll call for these members, or its caller is gone
+	callAgain                        // all have responded, too late
+	reportResponses                  // all have responded, and another process has the caller
+	startInTime                      // all have responded within the window
 )
 
 // startPlan is a startStep, with the member of this process that takes it.
@@ -87,18 +87,18 @@ func (t *tracker) planStart(v *view) startPlan {
 	call := v.rec.RollCall
 	switch {
 	case newest == nil:
-		return startPlan{step: awaitAnswers}
+		return startPlan{step: awaitResponses}
 	case call == nil, v.actorGone, newest.state.created > call.At:
 		return startPlan{step: callRoll, member: newest}
-	case v.answered < v.present:
-		return startPlan{step: awaitAnswers}
+	case v.responded < v.present:
+		return startPlan{step: awaitResponses}
 	}
 	caller := t.members[call.By]
 	if caller == nil || !caller.entering {
-		if call.Answered {
-			return startPlan{step: awaitAnswers}
+		if call.Responded {
+			return startPlan{step: awaitResponses}
 		}
-		return startPlan{step: reportAnswers}
+		return startPlan{step: reportResponses}
 	}
 	deadline := caller.called.sent.Add(call.Window)
 	if call.Lapsed || caller.called.at != call.At || !time.Now().Before(deadline) {
@@ -121,7 +121,7 @@ func (t *tracker) newestEnteringLocked(v *view) (newest *member) {
 // tryStart is tryStep for a double barrier that is full.
 func (sw *sharedWatch) tryStart(ctx context.Context, v *view) (done bool, err error) {
 	plan := sw.tracker.planStart(v)
-	if plan.step != awaitAnswers && plan.step != reportAnswers {
+	if plan.step != awaitResponses && plan.step != reportResponses {
 		fresh, err := sw.store.read(ctx, withRoster)
 		if err != nil || fresh.rev != v.rev || !fresh.isComplete() {
 			return false, err
@@ -134,13 +134,13 @@ func (sw *sharedWatch) tryStart(ctx context.Context, v *view) (done bool, err er
 		return sw.callRoll(ctx, v, plan.member, windowMin+time.Duration(len(v.roster))*windowPerMember)
 	case callAgain:
 		return sw.callRoll(ctx, v, plan.member, 2*v.rec.RollCall.Window)
-	case reportAnswers:
+	case reportResponses:
 		call := *v.rec.RollCall
-		call.Answered = true
+		call.Responded = true
 		return sw.store.writeRollCall(ctx, v, call)
 	case startInTime:
 		return sw.startBefore(ctx, v, plan.deadline)
-	case awaitAnswers:
+	case awaitResponses:
 	}
 	return true, nil
 }
@@ -148,7 +148,7 @@ func (sw *sharedWatch) tryStart(ctx context.Context, v *view) (done bool, err er
 // callRoll makes m the caller of a new roll call, or writes the trip if the view's roster needs none.
 func (sw *sharedWatch) callRoll(ctx context.Context, v *view, m *member, window time.Duration) (done bool, err error) {
 	isAlone := len(v.roster) == 1 && v.roster[0].Key == m.key
-	if isAlone || slices.ContainsFunc(v.roster, givesNoAnswer) {
+	if isAlone || slices.ContainsFunc(v.roster, givesNoResponse) {
 		return sw.store.advance(ctx, v)
 	}
 	m.noteCall(v.at)
@@ -156,10 +156,10 @@ func (sw *sharedWatch) callRoll(ctx context.Context, v *view, m *member, window 
 	return sw.store.writeRollCall(ctx, v, call, client.OpDelete(sw.store.keys.arrivals, client.Prefix()))
 }
 
-// givesNoAnswer reports whether a member key lacks the promise to answer roll calls.
-func givesNoAnswer(kv client.KV) bool {
+// givesNoResponse reports whether a member key lacks the promise to respond to roll calls.
+func givesNoResponse(kv client.KV) bool {
 	var value memberValue
-	return json.Unmarshal(kv.Value, &value) != nil || !value.Answers
+	return json.Unmarshal(kv.Value, &value) != nil || !value.Responds
 }
 
 // noteCall remembers when the member first tried to write the roll call of a revision.

@@ -83,7 +83,7 @@ func giveUpAt(t *testing.T, k int, isLast bool) (passed, reached bool) {
 	}
 	hasty := waits(ctx, enter)
 	m.Elapse(time.Second)
-	_, otherErr := barrier.NewDouble(distantClient(m, time.Millisecond), "job", 2).Enter(within(t, time.Minute)) // it answers last
+	_, otherErr := barrier.NewDouble(distantClient(m, time.Millisecond), "job", 2).Enter(within(t, time.Minute)) // it responds last
 	err := <-hasty
 	require.Equal(t, err == nil, otherErr == nil, "request %d, last %t: %v; the other: %v", k, isLast, err, otherErr)
 	require.NotErrorIs(t, otherErr, barrier.ErrBroken)
@@ -110,12 +110,12 @@ func TestPartyBesideADeadOneGivesUpAtOnce(t *testing.T) {
 		began := time.Now()
 		ended := waits(within(t, 3*time.Second), passing(c, 3))
 		m.Elapse(2 * time.Second)
-		require.Contains(t, warnings(), "waits for a party that does not answer")
+		require.Contains(t, warnings(), "waits for a party that does not respond")
 		cut(time.Minute)
 		err := <-ended
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotErrorIs(t, err, client.ErrUncertain)
-		require.ErrorContains(t, err, "a party did not answer")
+		require.ErrorContains(t, err, "a party did not respond")
 		require.LessOrEqual(t, time.Since(began), 3500*time.Millisecond)
 	})
 }

@@ -63,7 +63,7 @@ type keys struct {
 	record   string
 	all      string // prefix of all that follow
 	members  string // prefix; a leased key for each member
-	arrivals string // prefix; a leased key for each member that has arrived in this phase, or answered its roll call
+	arrivals string // prefix; a leased key for each member that has arrived in this phase, or responded to its roll call
 	finished string // prefix; a key without a lease for each member that has finished inside a double barrier that breaks
 	counters string // prefix of all that follow
 
@@ -186,7 +186,7 @@ func (s *store) count(v *view, results []client.OpResult) {
 	v.present = results[1].Get.Count
 	v.arrived = results[2].Get.Count
 	if s.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
-		v.answered = v.arrived
+		v.responded = v.arrived
 		v.arrived = v.present
 	}
 }

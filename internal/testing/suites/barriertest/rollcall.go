@@ -51,8 +51,8 @@ func (h *harness) awaitLapse(name string, after client.Revision) client.Revision
 	})[0].ModRevision
 }
 
-// isAnswer reports whether a call is a party's answer to a roll call.
-func isAnswer(c *clienttest.Call) bool {
+// isResponse reports whether a call is a party's response to a roll call.
+func isResponse(c *clienttest.Call) bool {
 	return c.Puts() && !c.Deletes() && strings.Count(fmt.Sprint(c.Req), "/g/a/") > 1 // the put, and the count
 }
 
@@ -101,14 +101,14 @@ func testRestartedParty(t *testing.T, h *harness) {
 	}
 }
 
-// The caller of the roll dies before it has answered. The others start without it under the policy Shrink, once its lease has ended.
+// The caller of the roll dies before it has responded. The others start without it under the policy Shrink, once its lease has ended.
 func testCallerDies(t *testing.T, h *harness) {
 	shrink := barrier.WithOnLoss(barrier.Shrink)
 	ann, bob := h.enter(h.process(), "job", 3, shrink), h.enter(h.process(), "job", 3, shrink)
 	h.AwaitKeys("job/g/m/", 2)
 	caller := h.remote(nil)
 	caller.wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-		if isAnswer(c) {
+		if isResponse(c) {
 			return clienttest.RequestLost
 		}
 		return clienttest.Arrives
@@ -135,7 +135,7 @@ func testWithdrawBeforeReturning(t *testing.T, h *harness) {
 	other := h.enter(h.process(), "job", 2)
 	h.AwaitKeys("job/g/m/", 1)
 	p.wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-		if isAnswer(c) {
+		if isResponse(c) {
 			cancel()
 			return clienttest.RequestLost
 		}
@@ -168,21 +168,21 @@ func testGivingUpInAnOutage(_ *testing.T, h *harness) {
 	h.AwaitKeys("job/", 0)
 }
 
-// A party answers, is cut off and gives up, while the other one is too slow to answer. The answer does not count afterwards,
+// A party responds, is cut off and gives up, while the other one is too slow to respond. The response does not count afterwards,
 // although no process could mark the roll call as lapsed.
 //
 // Guarantee of recipes/barrier: Live parties.
 func testAnswerOutlivesItsParty(t *testing.T, h *harness) {
 	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
-	var answered atomic.Bool
+	var responded atomic.Bool
 	hasty := h.remote(func(_ *remote, c *clienttest.Call) {
-		if isAnswer(c) && answered.CompareAndSwap(false, true) {
+		if isResponse(c) && responded.CompareAndSwap(false, true) {
 			cancel()
 		}
 	})
 	hasty.wire.Before(func(context.Context, *clienttest.Call) clienttest.Fate {
-		if answered.Load() {
+		if responded.Load() {
 			return clienttest.RequestLost
 		}
 		return clienttest.Arrives
@@ -194,7 +194,7 @@ func testAnswerOutlivesItsParty(t *testing.T, h *harness) {
 		select {
 		case <-gone.Done():
 		default:
-			if isAnswer(c) {
+			if isResponse(c) {
 				return clienttest.RequestLost
 			}
 		}
@@ -211,7 +211,7 @@ func testAnswerOutlivesItsParty(t *testing.T, h *harness) {
 	h.AwaitKeys("job/", 0)
 }
 
-// A party that was only cut off answers late. The roll is called again, and all pass.
+// A party that was only cut off responds late. The roll is called again, and all pass.
 func testLateAnswer(_ *testing.T, h *harness) {
 	p := h.remote(nil)
 	late := h.enter(p.process, "job", 2)
@@ -224,14 +224,14 @@ func testLateAnswer(_ *testing.T, h *harness) {
 	h.AwaitKeys("job/", 0)
 }
 
-// A party whose key promises no answer is not waited for, also if it joins after a roll call.
+// A party whose key promises no response is not waited for, also if it joins after a roll call.
 func testPartyWithoutAnswers(t *testing.T, h *harness) {
 	ann := h.enter(h.process(), "job", 3)
 	dead := []*remote{h.remote(nil), h.remote(nil)}
 	for i, p := range dead {
 		h.AwaitKeys("job/g/m/", i+1)
 		p.wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-			if isAnswer(c) {
+			if isResponse(c) {
 				return clienttest.RequestLost
 			}
 			return clienttest.Arrives
