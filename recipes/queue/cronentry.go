@@ -49,8 +49,10 @@ func (q *core) CronEntries(ctx context.Context) (entries []CronEntry, _ error) {
 			if err != nil {
 				return nil, q.wrap("crons of", err)
 			}
-			e := schedules[schema.Record(kv.Key)]
-			if e.Name = schema.Record(kv.Key); prefix != schema.CronKey("") {
+			name := schema.Record(kv.Key)
+			e := schedules[name]
+			e.Name = name
+			if prefix != schema.CronKey("") {
 				e.Since, _, e.Schedule = parseCronSchedule(kv.Value)
 				schedules[e.Name] = e
 				continue

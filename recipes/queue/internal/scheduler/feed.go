@@ -65,7 +65,9 @@ func (f *feed) reset() {
 	for range f.env.limits.Lanes {
 		f.lanes.ready = append(f.lanes.ready, &lane{})
 	}
-	f.watched, f.skip, f.timersMax = 0, make(skipSet), readyMax
+	f.watched = 0
+	f.skip = make(skipSet)
+	f.timersMax = readyMax
 	f.scan = nil
 }
 
