@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -84,7 +85,7 @@ func (r *groupRig) process() *process {
 	return p
 }
 
-// start runs f until stop is called or the test ends.
+// start runs f until stop is called or the test ends. It returns once f waits, so a group that f creates exists by then.
 func (r *groupRig) start(p *process, f func(context.Context) error) *process {
 	ctx, stop := context.WithCancel(r.Context())
 	done := make(chan struct{})
@@ -94,6 +95,7 @@ func (r *groupRig) start(p *process, f func(context.Context) error) *process {
 		defer close(done)
 		p.err = f(ctx)
 	}()
+	synctest.Wait()
 	return p
 }
 
