@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -267,12 +268,15 @@ func TestSnapshotOneAtATimeAndClose(t *testing.T) {
 			onNetwork(t, func(t *testing.T) {
 				b := newBlob(16 << 20) // more than the windows hold
 				sender, receiver, _ := snapshotPair(t, b)
-				started, left, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+				started, ended := make(chan struct{}), make(chan error, 1)
+				paused, resume := context.WithCancel(t.Context())
+				defer resume()
 				receiver.onSnapshot = func(_ uint64, _ *raftpb.Message, r io.Reader) error {
 					_, err := io.ReadFull(r, make([]byte, 1))
 					close(started)
 					if err == nil {
-						_, err = io.Copy(slowly{receiver.ctx.Done(), left}, r)
+						<-paused.Done()
+						_, err = io.Copy(io.Discard, r)
 					}
 					ended <- err
 					return err
@@ -282,14 +286,19 @@ func TestSnapshotOneAtATimeAndClose(t *testing.T) {
 				wait(t, started)
 				sender.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
 				require.False(t, wait(t, sender.sent))
-				if closer == "sender" {
-					sender.Close()
-					close(left) // not before: a receiver that is quick might get it all
-				} else {
-					receiver.Close()
+				closing := sender
+				if closer == "receiver" {
+					closing = receiver
 				}
+				closed := make(chan struct{})
+				go func() { // the receiver's Close waits for the paused handler
+					defer close(closed)
+					closing.Close()
+				}()
 				require.False(t, wait(t, sender.sent))
+				resume() // not before: a receiver that is quick might get it all
 				require.Error(t, wait(t, ended))
+				wait(t, closed)
 				require.True(t, b.closed.Load())
 			})
 		})
@@ -330,15 +339,4 @@ func TestSnapshotIsVerifiedSlowly(t *testing.T) {
 			})
 		})
 	}
-}
-
-// slowly is a writer that takes nothing until one of the channels is closed.
-type slowly [2]<-chan struct{}
-
-func (s slowly) Write(p []byte) (int, error) {
-	select {
-	case <-s[0]:
-	case <-s[1]:
-	}
-	return len(p), nil
 }
