@@ -142,8 +142,9 @@ func (g *Gate) stageHold(tx *client.Tx, session *client.Session) (permanent bool
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
 //
 // The holder can open the gate, and so can a client that has never held it. If another client has closed the gate since this
-// one's Hold, the first Open changes nothing, and returns [ErrLost] with [ErrHeld]. A further Open changes nothing and returns nil
-// while that holder lives, and opens the gate afterwards. A client remembers the last 4,096 gates that it has held and opened.
+// one's Hold, and no Open has succeeded in between, Open changes nothing, and returns [ErrLost] with [ErrHeld]. After a success or
+// that error, Open changes nothing and returns nil while the other holder lives, and opens the gate afterwards. A client remembers
+// the last 4,096 gates that it has held and opened.
 //
 // Once the session of [WithSession] has ended, Open also leaves another hold of the same client unchanged, and returns [ErrLost].
 // If that session is lost and still has the gate, Open first waits until one stop time after the loss. If it then fails, the gate
@@ -243,7 +244,7 @@ func (g *Gate) open(ctx context.Context) error {
 	ctx, cancel := retry.Bounded(ctx, g.client)
 	defer cancel()
 	history := historyOf(g.client)
-	hold, isRepeated := history.beginOpen(g.fullName())
+	hold, isReleased := history.beginOpen(g.fullName())
 	kv, epoch, err := readKey(ctx, g.client, g.name)
 	if errors.Is(err, client.ErrNotFound) {
 		history.release(hold)
@@ -259,8 +260,8 @@ func (g *Gate) open(ctx context.Context) error {
 	isFormer := hold != nil && !g.isOwn(holder)
 	if isFormer {
 		history.release(hold)
-		if !isRepeated {
-			return &LostError{Name: g.name, Reason: g.heldBy(holder), At: time.Now()}
+		if !isReleased {
+			return g.lostTo(holder)
 		}
 		lives, err := g.holderLives(ctx, kv)
 		if lives {
@@ -271,7 +272,7 @@ func (g *Gate) open(ctx context.Context) error {
 		}
 	}
 	err = retry.Do(ctx, func() error { return g.deleteHold(ctx, kv, epoch, isFormer) })
-	if err == nil {
+	if err == nil || errors.Is(err, ErrLost) {
 		history.release(hold)
 	}
 	return err
@@ -290,7 +291,11 @@ func (g *Gate) deleteHold(ctx context.Context, kv client.KV, epoch uint64, isFor
 		}
 		now := res.Results[0].Get.KVs[0]
 		next, _ := holderOf(now)
-		isRenewed := now.CreateRevision == kv.CreateRevision && now.Lease == kv.Lease && next.Client == holder.Client
+		stayedClosed := now.CreateRevision == kv.CreateRevision
+		if stayedClosed && g.isOwn(holder) && !g.isOwn(next) {
+			return g.lostTo(next)
+		}
+		isRenewed := stayedClosed && now.Lease == kv.Lease && next.Client == holder.Client
 		if !isRenewed || isFormer {
 			return nil
 		}

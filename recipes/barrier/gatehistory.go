@@ -73,17 +73,16 @@ func (h *gateHistory) wasOpened(name string) bool {
 	return hold != nil && hold.opened
 }
 
-// beginOpen returns the latest hold, or nil if there is none, and whether Open was called for it before.
-func (h *gateHistory) beginOpen(name string) (hold *pastHold, isRepeated bool) {
+// beginOpen returns the latest hold, or nil if there is none, and whether it is known to be over.
+func (h *gateHistory) beginOpen(name string) (hold *pastHold, isReleased bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	hold = h.byName[name]
 	if hold == nil {
 		return nil, false
 	}
-	isRepeated = hold.opened
 	hold.opened = true
-	return hold, isRepeated
+	return hold, hold.in == &h.released
 }
 
 // release records that a hold, which may be nil, is known to be over.

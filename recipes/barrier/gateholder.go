@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
@@ -61,6 +62,11 @@ func (g *Gate) heldBy(holder gateHolder) error {
 		holder.Name = "lease " + holder.Lease.String()
 	}
 	return &HeldError{Name: g.name, Holder: holder.Name}
+}
+
+// lostTo returns the error of a hold that has passed to another holder.
+func (g *Gate) lostTo(holder gateHolder) error {
+	return &LostError{Name: g.name, Reason: g.heldBy(holder), At: time.Now()}
 }
 
 // checkHoldable returns an error unless this client may become the holder of a closed gate.

@@ -90,6 +90,57 @@ func TestFormerHolderSparesASuccessorThatReturns(t *testing.T) {
 	})
 }
 
+// The successor's work has failed, so the gate must stay closed.
+func TestOpenThatIsRetriedAfterAnOutageReportsTheTakeover(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m, ctx := fixture.Start(t), t.Context()
+		c, cut := m.CuttableClient()
+		former := NewGate(c, "gate")
+		require.NoError(t, former.Hold(ctx))
+		cut(2 * time.Minute)
+		m.Elapse(time.Second)
+		require.ErrorIs(t, former.Open(ctx), client.ErrUnavailable)
+
+		m.Elapse(30 * time.Second)
+		successor := m.Client()
+		require.NoError(t, NewGate(successor, "gate").Hold(ctx))
+		require.NoError(t, successor.Close())
+		m.Elapse(3 * time.Minute)
+		require.ErrorIs(t, former.Open(ctx), ErrLost)
+		requireClosed(t, former, true)
+
+		require.NoError(t, former.Open(ctx), "the caller knows of the loss now")
+		requireClosed(t, former, false)
+	})
+}
+
+func TestOpenReportsATakeoverBeforeItsDeletion(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m, ctx := fixture.Start(t), t.Context()
+		var wire clienttest.Wire
+		c, _ := m.ClientWith(wire.Config())
+		former := NewGate(c, "gate")
+		successor := NewGate(m.Client(), "gate")
+		require.NoError(t, former.Hold(ctx))
+		session, err := c.Session(ctx)
+		require.NoError(t, err)
+		require.NoError(t, successor.client.Revoke(ctx, session.ID()))
+		<-session.Context().Done()
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if call.Deletes() {
+				require.NoError(t, successor.Hold(ctx))
+			}
+			return clienttest.Arrives
+		})
+
+		err = former.Open(ctx)
+		require.ErrorIs(t, err, ErrLost)
+		require.ErrorIs(t, err, ErrHeld)
+		require.NoError(t, former.Open(ctx), "the loss is reported once")
+		requireClosed(t, successor, true)
+	})
+}
+
 func TestLateOpenSparesTheSameClientsNextHold(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var wire clienttest.Wire
