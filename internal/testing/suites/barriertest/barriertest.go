@@ -116,9 +116,9 @@ var suite = conformance.Suite[harness]{
 		{Name: "RollCall/RestartedParty", Run: testRestartedParty},
 		{Name: "RollCall/CallerDies", Run: testCallerDies},
 		{Name: "RollCall/GivingUpInAnOutage", Run: testGivingUpInAnOutage},
-		{Name: "RollCall/AnswerOutlivesItsParty", Run: testAnswerOutlivesItsParty},
-		{Name: "RollCall/LateAnswer", Run: testLateAnswer},
-		{Name: "RollCall/PartyWithoutAnswers", Run: testPartyWithoutAnswers},
+		{Name: "RollCall/ResponseOutlivesItsParty", Run: testResponseOutlivesItsParty},
+		{Name: "RollCall/LateResponse", Run: testLateResponse},
+		{Name: "RollCall/PartyWithoutResponses", Run: testPartyWithoutResponses},
 	},
 }
 

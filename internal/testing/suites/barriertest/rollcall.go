@@ -172,7 +172,7 @@ func testGivingUpInAnOutage(_ *testing.T, h *harness) {
 // although no process could mark the roll call as lapsed.
 //
 // Guarantee of recipes/barrier: Live parties.
-func testAnswerOutlivesItsParty(t *testing.T, h *harness) {
+func testResponseOutlivesItsParty(t *testing.T, h *harness) {
 	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	var responded atomic.Bool
@@ -212,7 +212,7 @@ func testAnswerOutlivesItsParty(t *testing.T, h *harness) {
 }
 
 // A party that was only cut off responds late. The roll is called again, and all pass.
-func testLateAnswer(_ *testing.T, h *harness) {
+func testLateResponse(_ *testing.T, h *harness) {
 	p := h.remote(nil)
 	late := h.enter(p.process, "job", 2)
 	h.AwaitKeys("job/g/m/", 1)
@@ -225,7 +225,7 @@ func testLateAnswer(_ *testing.T, h *harness) {
 }
 
 // A party whose key promises no response is not waited for, also if it joins after a roll call.
-func testPartyWithoutAnswers(t *testing.T, h *harness) {
+func testPartyWithoutResponses(t *testing.T, h *harness) {
 	ann := h.enter(h.process(), "job", 3)
 	dead := []*remote{h.remote(nil), h.remote(nil)}
 	for i, p := range dead {
