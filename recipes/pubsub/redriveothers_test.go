@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -309,10 +310,11 @@ func TestRedriveAgreesWithAModel(t *testing.T) {
 				case 6:
 					r.group = r.open(r.cluster.Client()).Group("g")
 				}
+				synctest.Wait() // for a pass that the last copy has started
 				keys, err := r.client.Get(r.Context(), "topic/t:log/", client.Prefix(), client.CountOnly())
 				require.NoError(r, err)
 				model.trimmed = len(model.log) - int(keys.Count-floors)
-				ctx, cancel := context.WithTimeout(r.Context(), time.Millisecond)
+				ctx, cancel := context.WithTimeout(r.Context(), 10*time.Millisecond) // outlasts the pause after a conflict
 				err = r.group.Redrive(ctx, l)
 				cancel()
 				if err != nil {
