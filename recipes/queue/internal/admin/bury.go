@@ -98,7 +98,7 @@ func takeOut(j Job, journals client.Revision, lease client.LeaseID) schema.Txn {
 // burialOps returns what a burial writes besides the job's removal. round counts the earlier tries that found no lease.
 func (a *Admin) burialOps(ctx context.Context, j Job, round int) ([]schema.Op, error) {
 	now := time.Now()
-	ops := append(schema.Count(schema.MovedPrefix, 1), schema.PutLetter(j.Item, now.UnixMilli()))
+	ops := append(schema.Count(schema.MovedPrefix, 1), schema.PutLetter(j.Item, now.UnixMilli())...)
 	if j.Unique != "" {
 		ops = append(ops, schema.FreeUnique(j.Item))
 	}

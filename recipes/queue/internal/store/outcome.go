@@ -16,6 +16,8 @@ type Outcome struct {
 	Error   string    `json:"error,omitempty"`
 	Expired bool      `json:"expired,omitempty"`
 	Ended   time.Time `json:"ended"`
+	// Job is set for a success. It is the job's page of the record, without payload, headers and result.
+	Job []byte `json:"job,omitempty"`
 }
 
 // Encode returns the key's value.
