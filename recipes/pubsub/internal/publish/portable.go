@@ -12,7 +12,7 @@ import (
 func (w *Writer) Encode(ctx context.Context, d *Draft) portable.Encoded {
 	span := w.begin(ctx, d)
 	m := portable.Message{Content: portable.NewContent(d.Payload, d.Header), Key: []byte(d.Key), DedupID: []byte(d.Dedup)}
-	return portable.Encoded{Data: portable.Marshal(m), Span: span}
+	return portable.Encoded{Data: portable.Marshal(m), Keys: m.Keys(), Span: span}
 }
 
 // StageEncoded adds a message of Encode to a transaction. The hooks have seen the message.
