@@ -14,21 +14,22 @@ import (
 // reportsMax limits how many of the workers' reports readCounters reads.
 const reportsMax = 1024
 
-// counters describe a queue's failed, moved and expired jobs.
+// counters describe a queue's failed, moved, expired and finished jobs.
 type counters struct {
 	failed, moved, expired int64           // since the queue was created
 	lastFailure            client.Revision // at which a failed attempt was last counted
 	recent                 store.Report    // the sum of the workers' reports of their recent attempts
 	dead                   int             // the dead letters that exist now
+	finished               int             // the pages in the record of finished jobs
 }
 
-// readCounters reads the stored counters and the workers' reports, and counts the dead letters.
-func readCounters(ctx context.Context, r *store.Reader) (counters, error) {
+// readCounters reads the stored counters and the workers' reports, and counts the dead letters and the record's pages.
+func readCounters(ctx context.Context, v *view) (counters, error) {
 	var c counters
 	var reports []store.Report
 	// The keys of the reports follow the keys of the counters, so one scan reads both.
 	keys := store.Range{From: schema.FailedPrefix, End: keyrange.PrefixEnd(schema.TallyPrefix)}
-	for kv, err := range r.Values(ctx, keys) {
+	for kv, err := range v.reader.Values(ctx, keys) {
 		if err != nil {
 			return counters{}, err
 		}
@@ -53,10 +54,17 @@ func readCounters(ctx context.Context, r *store.Reader) (counters, error) {
 	}
 	c.recent = store.Merge(reports)
 
-	dead, err := r.Count(ctx, store.Below(schema.DeadPrefix))
+	dead, err := v.reader.Count(ctx, store.Below(schema.DeadPrefix))
 	if err != nil {
 		return counters{}, err
 	}
 	c.dead = dead
+
+	if v.fleet.keep.On() {
+		c.finished, err = v.reader.Count(ctx, store.Below(schema.FinishedPrefix))
+		if err != nil {
+			return counters{}, err
+		}
+	}
 	return c, nil
 }

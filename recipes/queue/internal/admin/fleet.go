@@ -21,6 +21,7 @@ type Worker struct {
 type fleet struct {
 	config  schema.Config
 	paused  bool
+	keep    schema.Keep
 	workers []Worker
 }
 
@@ -42,6 +43,8 @@ func readFleet(ctx context.Context, r *store.Reader) (fleet, error) {
 			}
 		case kv.Key == schema.PauseKey:
 			f.paused = true
+		case kv.Key == schema.KeepKey:
+			f.keep = schema.ParseKeep(kv.Value)
 		case strings.HasPrefix(kv.Key, schema.TokenPrefix):
 			// A token names the owner of one shard. All tokens sort before the workers' keys.
 			owner := schema.ParseToken(store.KV(kv)).Worker

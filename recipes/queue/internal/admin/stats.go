@@ -28,6 +28,8 @@ type Stats struct {
 	CrashedJob                    string
 	BlockedGroups                 []BlockedGroup
 	BlockedGroupCount             int
+	Finished                      int
+	Keep                          schema.Keep
 }
 
 // Stats counts the jobs exactly, at one revision if possible.
@@ -98,7 +100,7 @@ func readCounts(ctx context.Context, from source, p precision) (_ Stats, estimat
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
-	totals, err := readCounters(ctx, from.reader)
+	totals, err := readCounters(ctx, v)
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
@@ -128,7 +130,7 @@ func readStats(ctx context.Context, from source, p precision) (_ Stats, estimate
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
-	totals, err := readCounters(ctx, from.reader)
+	totals, err := readCounters(ctx, v)
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
@@ -168,5 +170,7 @@ func newStats(v *view, ready, delayed int, totals counters) Stats {
 		Workers: v.fleet.workers,
 
 		BlockedGroupCount: len(blockingClaims(v)),
+		Finished:          totals.finished,
+		Keep:              v.fleet.keep,
 	}
 }
