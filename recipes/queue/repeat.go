@@ -41,7 +41,10 @@ func (j *RawJob) copyOptions(o *enqueueOptions) {
 	o.Group = stored.Group
 	o.Priority = stored.Lane
 	o.Header = maps.Clone(stored.Header)
-	o.UniqueHash = stored.Unique
+	if stored.Unique != "" { // the key of a window is not copied
+		o.UniqueHash = stored.Unique
+		o.CopiedKey = stored.KeyText
+	}
 	o.Attempts = stored.Attempts
 	o.Timeout = time.Duration(stored.Timeout) * time.Millisecond
 	o.KeepResult = time.Duration(stored.Result) * time.Second

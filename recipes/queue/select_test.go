@@ -52,6 +52,25 @@ func TestShortIDsResolveInEveryState(t *testing.T) {
 	})
 }
 
+func TestShortIDsOfFinishedJobsResolveWhileTheyAreKept(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(2))
+		forgotten := p.enqueue("forgotten")
+		promised := p.enqueue("promised", queue.KeepResult(time.Hour))
+		p.succeed()
+		require.NoError(t, p.KeepFinished(t.Context(), time.Hour, 100))
+		ids := append(p.pack("a", "b", "c"), promised, p.enqueue("recorded"), p.enqueue("both", queue.KeepResult(time.Hour)))
+		p.succeed()
+		for _, id := range ids {
+			got, err := p.Resolve(t.Context(), id.Short())
+			require.NoError(t, err)
+			require.Equal(t, id, got)
+		}
+		_, err := p.Resolve(t.Context(), forgotten.Short())
+		require.ErrorIs(t, err, queue.ErrNotFound)
+	})
+}
+
 func TestNewestDeadLettersComeFirstFromAnyCursor(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(4))
