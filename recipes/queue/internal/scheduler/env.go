@@ -88,6 +88,7 @@ func (r *Request) Complete(resp *schema.Response) { r.done(resp) }
 type outbox struct {
 	requests    []*Request
 	ended, lost []Job
+	gone        []Job
 	moved       int
 }
 

@@ -47,6 +47,7 @@ type Slots struct {
 type Plan struct {
 	Ended    []Job // their end is stored
 	Lost     []Job // another worker has adopted them; includes jobs that never started
+	Gone     []Job // their items were found deleted, so those that still run must stop
 	Restart  []Job // the rates allow the call that RequestStart asked for
 	Start    []Job // each takes a free slot until it is settled
 	Bury     []Job // to be settled as Dead without a run: they have reached the crash limit
@@ -172,6 +173,7 @@ func (x *Scheduler) Listed(rev int64) {
 			x.noteToken(s.number, schema.Token{Mod: rev})
 		}
 		s.Restart(rev) // cancellations may have been missed
+		s.verifyClaims()
 	}
 }
 
@@ -277,6 +279,7 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 	x.rates.wake(&wake)
 	e.probation.wake(&e.limits, e.clock.elapsed, &wake)
 	p.Ended, p.Lost, p.Requests, p.Wake = drain(&e.out.ended), drain(&e.out.lost), drain(&e.out.requests), int64(wake)
+	p.Gone = drain(&e.out.gone)
 	p.Moved, e.out.moved = e.out.moved, 0
 	return p
 }

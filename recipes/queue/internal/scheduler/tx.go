@@ -12,13 +12,15 @@ func (j Job) TxGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
 	c, s := j.claim, j.claim.shard
 	switch {
 	case c.item.Chunk == 0:
-		return []schema.Compare{s.journal.exists(), c.exists()}, appendCompletion(nil, c.item), true
+		c.committing = c.committing.With(j.part)
+		return []schema.Compare{s.journal.exists(), c.exists()}, appendCompletion(j.deleteProgress(), c.item), true
 	case c.cancelled.Has(j.part):
 		return []schema.Compare{c.exists(), schema.Missing(c.Key)}, nil, true // cannot hold
 	case s.journal.inFlight != nil || s.journal.uncertainTx() != nil || s.owner.taking:
 		return nil, nil, false
 	}
-	var t schema.Txn
+	t := schema.Txn{Then: j.deleteProgress()}
+	c.committing = c.committing.With(j.part)
 	c.Done = c.Done.With(j.part)
 	s.journal.changes = slices.Insert(s.journal.changes, 0, &change{job: j, awaited: true}) // first, so that it is not postponed
 	s.compose(&journalWrite{tx: j}, &t, false)
@@ -57,6 +59,7 @@ const (
 // MarkTxResent only once TxFenced allows it.
 func (j Job) TxDone(outcome TxEnd, rev int64, journal, item schema.KV) (ended bool) {
 	c, s := j.claim, j.claim.shard
+	c.committing = c.committing.Without(j.part)
 	if c.item.Chunk == 0 {
 		return s.onItemTx(j, outcome, rev, journal, item)
 	}

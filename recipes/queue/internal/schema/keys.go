@@ -213,6 +213,9 @@ func ParsePartID(job string) (chunk string, part int, ok bool) {
 	return chunk, int(n), err == nil
 }
 
+// IsPartID reports whether a job was enqueued in a chunk.
+func IsPartID(job string) bool { return strings.Contains(job, ".") }
+
 // ParseJobID is the inverse of JobID.
 func ParseJobID(job string) (n, lane int, record string, ok bool) {
 	if len(job) < 9 || job[4] != '-' || job[7] != '-' {

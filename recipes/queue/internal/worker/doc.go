@@ -41,7 +41,7 @@
 //	mode.go, pull.go, ack.go, inuse.go   how Jobs and Receive differ from Run
 //	spacepolicy.go, room.go              what is left unstored when the store is nearly full
 //	memory.go, delayed.go                what the client keeps from member to member
-//	upkeep.go, starts.go                 periodic work
+//	upkeep.go, starts.go, progress.go    periodic work
 //	recorder.go, blocked.go              the log, the hooks and the stored counters
 //
 // # The path of a job

@@ -2,8 +2,10 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
@@ -36,7 +38,7 @@ type spacePolicyConfig struct {
 // called a record. spacePolicy gives each record a kind and a size, and package space admits or refuses the record by its
 // table of limits. After a refusal:
 //
-//   - An error text and the history of attempts are left out.
+//   - An error text, the history of attempts and the progress are left out.
 //   - A retry is kept only in the client's memory.
 //   - A dead letter is not made, and the job is retried instead.
 //
@@ -80,11 +82,24 @@ func (p *spacePolicy) fitEnd(j *job, end *scheduler.End, history schema.History)
 		p.fitDetails(j, end, history)
 		p.fitRetry(j, end)
 	}
+	if end != nil && end.Progress != nil && !p.progressHasRoom(len(end.Progress)+schema.JobOverhead) {
+		end.Progress = nil
+	}
 	// Measure after a refusal, and then for as long as room is short, so that the scheduler notices freed space.
 	retryRefused := end != nil && end.Unstored
 	if retryRefused || p.conf.room.short() {
 		p.conf.room.measure(p.conf.ctx)
 	}
+}
+
+// progressHasRoom reports whether so many bytes of progress may be stored, and logs a refusal. Any goroutine but the loop
+// may call it.
+func (p *spacePolicy) progressHasRoom(bytes int) bool {
+	err := p.conf.guard.AdmitRecord(p.conf.ctx, space.Record{Kind: space.Detail, Size: int64(bytes)})
+	if errors.Is(err, client.ErrNoSpace) {
+		p.conf.subject.Blocked("no room to store the progress of jobs", err, "error", err)
+	}
+	return err == nil
 }
 
 // omittedError is stored in place of an error that has no room.
