@@ -38,7 +38,8 @@ func (tx *Tx) Lend() *Tx { return &Tx{run: tx.run, ns: tx.ns, lent: true} }
 // (see [Tx.Require]), BeforeCommit hook or read, or [ErrClusterChanged]. In these cases nothing was applied and the
 // transaction has ended.
 //
-// If the store refuses the request with [ErrNoSpace], Commit may be called again.
+// Commit may be called again if the store refuses the request for what it contains: with [ErrNoSpace], [ErrTooManyOps],
+// [ErrTooLarge], [ErrLeaseNotFound] or [ErrPermissionDenied]. The writes of [Tx.StageLate] are then built again.
 //
 // After [ErrUncertain], calling Commit again resends the same request. That is safe only if a guard must fail once the
 // first request has been applied. Unless the second request is evaluated, its error is also ErrUncertain, because it says
@@ -65,10 +66,10 @@ func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 		r.unsure = true
 		return 0, err
 	}
-	full := r.err == nil && errors.Is(err, ErrNoSpace)
-	r.ended = !full
+	refused := r.err == nil && errclass.IsRefusal(err)
+	r.ended = !refused
 	if r.unsure && err != nil && !errors.Is(err, ErrGuardFailed) && !errors.Is(err, ErrConflict) {
-		r.ended = !full && !errclass.Outage.Has(err)
+		r.ended = !refused && !errclass.Outage.Has(err)
 		return 0, fmt.Errorf("%w: %w", ErrUncertain, err)
 	}
 	if err != nil {

@@ -51,7 +51,7 @@ var (
 	// ErrDuplicateKey means that a transaction writes a key twice.
 	ErrDuplicateKey = errors.New("transaction writes a key twice")
 	// ErrTooManyOps means that a transaction has more compares or operations than the server allows.
-	ErrTooManyOps = errors.New("transaction has too many operations")
+	ErrTooManyOps = errclass.ErrTooManyOps
 	// ErrTooLarge means that the request or its response is larger than allowed. If it was the response to a write, the
 	// error also matches ErrUncertain.
 	ErrTooLarge = errclass.ErrTooLarge

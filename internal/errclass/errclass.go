@@ -43,6 +43,7 @@ const (
 var (
 	ErrClosed           = errors.New("client is closed")
 	ErrTooLarge         = errors.New("request is too large")
+	ErrTooManyOps       = errors.New("transaction has too many operations")
 	ErrPermissionDenied = errors.New("permission denied")
 	ErrUnauthenticated  = errors.New("not authenticated")
 	ErrClusterChanged   = errors.New("cluster was re-created or restored")
@@ -103,6 +104,12 @@ func Of(err error) Class {
 		return TimedOut
 	}
 	return Permanent
+}
+
+// IsRefusal reports whether the store has refused a write for what it contains. It may accept a part of that write.
+func IsRefusal(err error) bool {
+	is := func(target error) bool { return errors.Is(err, target) }
+	return is(ErrNoSpace) || is(ErrTooManyOps) || is(ErrTooLarge) || is(ErrLeaseNotFound) || is(ErrPermissionDenied)
 }
 
 // Has reports whether err is in c. It is false for nil.
