@@ -82,7 +82,7 @@ func (a *Admin) bury(ctx context.Context, q *store.Queue, j Job, journals client
 func takeOut(j Job, journals client.Revision, lease client.LeaseID) schema.Txn {
 	switch {
 	case j.chunk == nil:
-		signal := schema.Op{Kind: schema.OpPut, Key: schema.CancelKey(j.Job), Lease: int64(lease)}
+		signal := cancelSignal(j.Job, lease)
 		return schema.Txn{If: []schema.Compare{schema.CreateIs(j.Key, j.Create)}, Then: []schema.Op{schema.Delete(j.Key), signal}}
 	case j.claim == nil || schema.IsParked(j.claim.journal):
 		return leaveChunk(j, journals)

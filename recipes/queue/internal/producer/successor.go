@@ -23,17 +23,18 @@ func NoteLeaving(tx *client.Tx, queue *store.Store, job *schema.Item) {
 // StageEnd stages the operations that end the job of NoteLeaving. A transaction cannot write a key twice, so a unique key
 // that a staged job takes is not deleted. That is decided at the commit, since BeforeCommit hooks may stage jobs.
 //
-// refresh is called before each round of the commit but the first, and may change ops in place; see [client.LateWrite].
-func StageEnd(tx *client.Tx, queue *store.Store, ops []schema.Op, refresh func(round int) error) {
+// The operations are end.Then as it is when a request is built. refresh is called before each round of the commit but the
+// first, and may change them; see [client.LateWrite].
+func StageEnd(tx *client.Tx, queue *store.Store, end *schema.Txn, refresh func(round int) error) {
 	s := stagedIn(tx, queue)
 	taken := func(op schema.Op) bool { return s.holders[op.Key] != "" }
-	tx.In(queue.Client).StageLate(len(ops), func(_ context.Context, round int) ([]client.Compare, []client.Op, error) {
+	tx.In(queue.Client).StageLate(len(end.Then), func(_ context.Context, round int) ([]client.Compare, []client.Op, error) {
 		if round > 0 {
 			if err := refresh(round); err != nil {
 				return nil, nil, err
 			}
 		}
-		return nil, store.Ops(slices.DeleteFunc(slices.Clone(ops), taken)), nil
+		return nil, store.Ops(slices.DeleteFunc(slices.Clone(end.Then), taken)), nil
 	})
 }
 

@@ -23,7 +23,6 @@ const (
 	extraOpsMax   = 60      // operations that go with a journal
 	extraBytesMax = 1 << 20 // and their size
 	readsMax      = 64      // keys that one transaction reads
-	errorMax      = 1024    // bytes of an error that are stored
 )
 
 // Shard is one worker's view of a shard. Its methods coordinate its parts, none of which points back to it.

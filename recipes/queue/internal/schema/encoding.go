@@ -15,6 +15,8 @@ func appendNumber(b []byte, n int64) []byte { return binary.AppendUvarint(b, uin
 
 func appendString(b []byte, s string) []byte { return append(appendNumber(b, int64(len(s))), s...) }
 
+func appendBytes(b, value []byte) []byte { return append(appendNumber(b, int64(len(value))), value...) }
+
 // withFlag combines a number and a flag for [reader.flagged].
 func withFlag(n int, flag bool) int64 {
 	if flag {

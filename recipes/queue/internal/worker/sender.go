@@ -15,11 +15,13 @@ import (
 type senderConfig struct {
 	// do executes a transaction once.
 	do     func(context.Context, schema.Txn) (*schema.Response, error)
-	leases *leasepool.Pool // for the keys of results
+	leases *leasepool.Pool // for the keys that expire
 	life   *lifetime
 	loop   *mailbox
 	// reportFull reports that a full store has refused a write, so many times in a row.
 	reportFull func(refusals int, err error)
+	// reportOmitted reports that a refused write is repeated without its optional puts.
+	reportOmitted func(err error)
 }
 
 // sender executes the scheduler's requests, and passes the responses back on the loop. Each read gets its own task.
@@ -40,6 +42,7 @@ func newSender(conf senderConfig) *sender {
 		do:      conf.do,
 		leases:  conf.leases,
 		full:    conf.reportFull,
+		omitted: conf.reportOmitted,
 		respond: s.respond,
 		wake:    wakeup.New(),
 		// A draining member waits for space only as long as it waits for its handlers.
