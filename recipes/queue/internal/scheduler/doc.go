@@ -67,6 +67,12 @@
 //  14. A worker keeps an item's key only while it has the item as a waiter or a claim, or is reading it. The exceptions
 //     are limited in size: [DelayedGroups] and passedOn last until the worker finds the shard empty, and timeouts for a day.
 //
+// The record of finished jobs (record.go):
+//
+//  15. A job's page is put by the transaction that ends the job, and only if its item exists. So a job is recorded at most
+//     once, and not as done if it was canceled first. A packed job that is canceled is recorded by the write that marks it as
+//     done, unless it has another end. A page has one job, or the jobs of a chunk that end in one write.
+//
 // The tests run this code in two simulators: model_test.go loses, delays and duplicates requests and checks safety, and
 // world_test.go runs fleets for weeks of virtual time and checks liveness. defects_test.go plants defects for both to find.
 package scheduler

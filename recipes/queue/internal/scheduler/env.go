@@ -25,6 +25,8 @@ type env struct {
 	out       outbox
 	restarts  []Job // see Job.RequestStart
 
+	recordCanceled func(Job) *schema.Op // see Config.RecordCanceled
+
 	paused, draining, exhausted bool
 }
 

@@ -17,6 +17,8 @@ type Config struct {
 	Rate, FleetRate Rate
 	Delayed         *DelayedGroups // of an earlier Scheduler; may be nil
 	Memory          Memory         // shared with other Schedulers; may be nil
+	// RecordCanceled is [End.Record] for a job that a user has canceled in a claimed chunk. It may be nil.
+	RecordCanceled func(Job) *schema.Op
 }
 
 // Limits are the settings that apply in every shard.
@@ -75,6 +77,7 @@ type Scheduler struct {
 func New(c Config) *Scheduler {
 	e := newEnv(c.ID, c.Limits)
 	e.delayed = cmp.Or(c.Delayed, e.delayed)
+	e.recordCanceled = c.RecordCanceled
 	if c.Memory != nil {
 		e.memory = c.Memory
 	}

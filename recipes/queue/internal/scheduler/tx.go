@@ -126,12 +126,16 @@ func (s *Shard) onPartTx(w *journalWrite, outcome TxEnd, rev int64, journal, ite
 func (s *Shard) revertTx(j Job) {
 	c := j.claim
 	c.Done = c.Done.Without(j.part) | c.cancelled
-	s.journal.changes = slices.DeleteFunc(s.journal.changes, func(ch *change) bool { return ch.job == j })
+	s.journal.dropChanges(j)
 	s.journal.dirty = true
+	if c.cancelled.Has(j.part) { // during the transaction
+		s.recordCancellation(j)
+	}
 }
 
-// endByTx ends a packed job whose transaction was executed, also after revertTx.
+// endByTx ends a packed job whose transaction was executed, also after revertTx. A cancellation has then come too late.
 func (j Job) endByTx() {
+	j.claim.shard.journal.dropChanges(j)
 	j.claim.Done = j.claim.Done.With(j.part)
 	j.claim.running = j.claim.running.Without(j.part)
 }

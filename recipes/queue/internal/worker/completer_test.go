@@ -28,7 +28,7 @@ type fixture struct {
 func startCompleter(t *testing.T, fail func(keys []string) error) *fixture {
 	f := &fixture{written: make(chan []string, 100), result: make(chan error, 1)}
 	f.completer = &completer{
-		full: func(int, error) {}, wake: wakeup.New(), waitForSpace: func() bool { return true },
+		full: func(int, error) {}, omitted: func(error) {}, wake: wakeup.New(), waitForSpace: func() bool { return true },
 		do: func(_ context.Context, txn schema.Txn) (*schema.Response, error) {
 			return &schema.Response{Results: make([]schema.Result, len(txn.Then))}, fail(writtenKeys(&txn))
 		},

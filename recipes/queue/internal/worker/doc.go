@@ -10,6 +10,8 @@
 //   - A claim is a member's right to run an item's jobs. A journal is the key that lists a member's claims in one shard.
 //   - A slot is the permission to run one job. A Worker has as many slots as its concurrency.
 //   - A job's end is what is stored after its run: a completion, a retry, a dead letter, or its return to the queue.
+//   - The record has a queue's finished jobs, if the queue keeps them. A page is one of its keys, with one job or with
+//     several of a chunk.
 //   - A failure uses up one of a job's attempts. A repeat does not, and follows a conflict, for example.
 //   - A handler hangs, and its call is abandoned, if it has not returned some time after its context ended.
 //   - A worker that adopts the jobs of a vanished member counts a crash for each. An acquittal is a key that cancels such
@@ -38,6 +40,7 @@
 //	executor.go, judge.go, hung.go       a job's goroutine: its attempts, and the choice of its end
 //	invoker.go, attempt.go               one call of a handler
 //	commit.go, resolve.go                the handler's transaction
+//	outcome.go, finished.go, leases.go   what outlasts a job: its result, and its page in the queue's record
 //	mode.go, pull.go, ack.go, inuse.go   how Jobs and Receive differ from Run
 //	spacepolicy.go, room.go              what is left unstored when the store is nearly full
 //	memory.go, delayed.go                what the client keeps from member to member
@@ -82,4 +85,6 @@
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
 //  7. A member ends when the queue is deleted or the cluster is replaced. The Worker's state outlives a member.
 //     The unstored retries and the known delayed jobs do too, but never pass to a queue that was created again.
+//  8. No end waits for space for a page or for progress, or fails because of them. If the store refuses such a put or its
+//     lease, the end is written without the put, and the worker logs that.
 package worker

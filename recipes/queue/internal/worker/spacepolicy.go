@@ -39,6 +39,7 @@ type spacePolicyConfig struct {
 // table of limits. After a refusal:
 //
 //   - An error text, the history of attempts and the progress are left out.
+//   - A result is stored without the copy of its job's page.
 //   - A retry is kept only in the client's memory.
 //   - A dead letter is not made, and the job is retried instead.
 //
@@ -245,6 +246,20 @@ func (p *spacePolicy) releaseRecords(j *job) {
 func (p *spacePolicy) resultNeedsTx(ctx context.Context, j *job, a *Attempt) bool {
 	grows := j.keepsResult() && len(a.Result) > len(j.item.Payload)
 	return grows && p.conf.guard.HasQuota(ctx, len(a.Result))
+}
+
+// admitCopy reports whether a job's result, of so many bytes, may include the copy of the job's page. Without room for
+// details, it may if it is no larger than the job. Otherwise a backlog of small jobs would fill the store by succeeding.
+func (p *spacePolicy) admitCopy(j *job, resultBytes int) bool {
+	growth := resultBytes + schema.JobOverhead - j.item.Size()
+	if growth <= 0 {
+		return true
+	}
+	err := p.admit(j, space.Record{Kind: space.Detail, Size: int64(growth)})
+	if errors.Is(err, client.ErrNoSpace) {
+		p.conf.subject.Blocked("no room to store the times and attempts of jobs with their results", err, "error", err)
+	}
+	return err == nil
 }
 
 // canStoreRetry estimates, without a request, whether a retry of the job has room. It is called on the loop.
