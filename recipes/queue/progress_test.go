@@ -197,7 +197,7 @@ func TestNoProgressOutlivesItsJob(t *testing.T) {
 		p.work(func(_ context.Context, j *queue.Job[string]) error {
 			n := r.add("calls", 1)
 			assert.NoError(t, j.SetProgress(n))
-			time.Sleep(time.Until(time.Now().Add(time.Second).Truncate(time.Second)) + time.Duration(n%3-1))
+			r.Elapse(time.Until(time.Now().Add(time.Second).Truncate(time.Second)) + time.Duration(n%3-1))
 			if n%2 == 0 {
 				j.Tx().Put(fmt.Sprint("imported/", n), nil)
 			}
