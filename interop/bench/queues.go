@@ -181,6 +181,24 @@ func runQueuePacked(ctx context.Context, e *env) (*Run, error) {
 	return r.measure(ctx)
 }
 
+// keptJobs is the size of the record in the scenarios that keep finished jobs. It is full after the warm-up, or soon after.
+const keptJobs = 1000
+
+// withRecord returns a scenario on the named queue, which keeps its finished jobs meanwhile.
+func withRecord(name string, run func(context.Context, *env) (*Run, error)) func(context.Context, *env) (*Run, error) {
+	return func(ctx context.Context, e *env) (*Run, error) {
+		q, err := queue.Open[[]byte](ctx, e.client(0), name)
+		if err != nil {
+			return nil, err
+		}
+		if err := q.KeepFinished(ctx, time.Hour, keptJobs); err != nil {
+			return nil, err
+		}
+		result, err := run(ctx, e)
+		return result, errors.Join(err, q.KeepFinished(ctx, 0, 0))
+	}
+}
+
 // runQueueLatency puts in so many jobs a second, however long each takes.
 func runQueueLatency(ctx context.Context, e *env) (*Run, error) {
 	r, err := newQueueRun(ctx, e, "queuelatency", jobsAheadPacked)
