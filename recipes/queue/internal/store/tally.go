@@ -5,12 +5,12 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"regexp"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/errpattern"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -36,9 +36,6 @@ type Report struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-// variable matches a word with a digit, such as an ID, a port or a duration.
-var variable = regexp.MustCompile(`\w*\d\w*`)
-
 // Merge adds up reports. The error is the one with the most failures, where errors that differ only in numbers are the same.
 func Merge(reports []Report) (sum Report) {
 	counts, most := make(map[string]int), 0
@@ -50,7 +47,7 @@ func Merge(reports []Report) (sum Report) {
 		if !r.Since.IsZero() && (sum.Since.IsZero() || r.Since.Before(sum.Since)) {
 			sum.Since = r.Since
 		}
-		pattern := variable.ReplaceAllString(r.Error, "")
+		pattern := errpattern.Of(r.Error)
 		if counts[pattern] += r.Failed; counts[pattern] >= most {
 			most, sum.Error, sum.Job = counts[pattern], r.Error, r.Job
 		}
