@@ -246,13 +246,14 @@ func (c *Console) act(r *http.Request, a action) (outcome, error) {
 	}
 	if err == nil && p.question != "" && !confirmed {
 		confirm := withQuery("do", r.URL.Query(), []string{"plan", v.plans.keep(p)})
-		return outcome{Message: p.question, Button: p.button, Confirm: confirm}, nil
+		return outcome{Message: p.question + p.quotation, Button: p.button, Confirm: confirm}, nil
 	}
 	out := outcome{counted: p.rows > 0}
 	if err == nil {
 		out.Message, err = p.run(ctx)
 		v.sampler.Refresh()
 		v.endedBatches.Forget()
+		v.letterCensuses.Forget()
 		v.views.Forget()
 	} else if p.params == nil {
 		p.params = r.Form

@@ -18,11 +18,14 @@
 // works without JavaScript, except live updates and ticking a whole page at once.
 //
 //   - Searches: a search also finds text that JSON has escaped, so "Müller" finds "M\u00fcller". One page reads at most
-//     10,000 rows or 32 MiB, for at most 2 seconds. A search of jobs covers all states until a tab is chosen, and
-//     "kind:" matches a queue.Task or any JSON object with a "kind". A search of messages or their dead letters looks
-//     in the value, the key, the header values and the error.
+//     10,000 rows or 32 MiB, for at most 2 seconds. Until a tab is chosen, a search of jobs covers all that have not
+//     finished. An ID finds its job in any state, and the holder of a unique key comes first. "kind:" matches a
+//     queue.Task or any JSON object with a "kind". A search of messages or their dead letters looks in the value, the
+//     key, the header values and the error.
 //   - Jobs: a delayed job is marked "retrying" if it has failed, and otherwise "scheduled". The jobs of a dead worker
 //     count as ready, but are listed under Running until another worker takes them over.
+//   - Dead letters by error: a queue's letters are grouped if there are several, within the limits of one page of a
+//     search. Errors that differ only in numbers count as one, as in [queue.Failures].
 //   - Order: messages are listed oldest first. Dead letters are listed newest first, but redriven oldest first, which
 //     keeps the order of each key.
 //   - Batches: a set's page lists 50 open and 50 ended batches, and any other batch can be opened by its ID. A batch's
@@ -149,6 +152,9 @@
 //
 //   - A row stays ticked when an update moves it off the page.
 //   - Jobs are followed by ID, so deleting a ready job stops it if it has started since the question.
+//   - The redrive of one error's letters takes those that the page has counted. A job that has died since then, also
+//     for a second time, stays dead. The log leaves out the error, which can quote a payload.
+//   - An empty selection is refused. Finished jobs have no actions.
 //   - In a seek, "latest" is the end at the time of the question. Running consumers change the question's counts until
 //     it is answered. A bare number is refused, and so is a position in the future.
 //   - "All" takes at most 250,000 rows and scans for at most 30 seconds. The question says if it stopped.
@@ -174,8 +180,12 @@
 // In addition, open pages read:
 //
 //   - The overview: a few failed jobs and dead letters, for their errors.
-//   - Jobs or keys: 50 rows, however many there are. For dead letters, the server sorts the keys of all of them.
-//   - A job that has moved or ended: the keys of its shard's delayed jobs.
+//   - Jobs or keys: 50 rows, however many there are. For dead letters and finished jobs, the server sorts the keys of all
+//     of them.
+//   - Dead letters by error: at most 10,000 letters. The counts are reused for a second per 1,000 letters, and the page
+//     shows their age.
+//   - A job that has moved or ended: the keys of its shard's delayed jobs. From 1,000 delayed jobs on, the page of
+//     one that was opened from their list reads only that list's page, and links to the job's progress.
 //   - A short job ID: the keys of all the queue's jobs, for at most 3 seconds.
 //   - Batches: the counts of the first open ones of at most 10 sets. For the ended ones, the server sorts all that a
 //     set keeps. That list is reused for a second per 10,000 batches, and the page shows its age.

@@ -24,6 +24,8 @@ var queueActions = map[string]action{
 	"jobs-run":    {label: "Run now", page: "queue", target: queueTarget, plan: selectJobs(runJobs)},
 	"jobs-delete": {label: "Delete", page: "queue", target: queueTarget, plan: selectJobs(deleteJobs)},
 
+	"error-redrive": {label: "Redrive", page: "queue", target: queueTarget, plan: planRedriveGroup},
+
 	"job-run":   {label: "Run now", page: "queue", target: queueTarget, run: onQueue(runJob)},
 	"job-retry": {label: "Redrive", page: "queue", target: queueTarget, run: onQueue(redriveJob)},
 	"job-bury": {label: "Bury", page: "queue", target: queueTarget, run: onQueue(buryJob),
@@ -33,6 +35,8 @@ var queueActions = map[string]action{
 	"job-delete": {label: "Delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(deleteJob),
 		question: "Delete dead letter {id}? This cannot be undone."},
 }
+
+const batchLettersWarning = " This includes dead letters of a batch. A batch that has ended succeeds only by Retry on its own page, which needs them."
 
 // with returns a planner for which a parameter is fixed.
 func with(next planner, name, value string) planner {
@@ -46,6 +50,9 @@ func with(next planner, name, value string) planner {
 // selectJobs makes the planner of a change to the ticked jobs, or to all that match. describe may narrow the selection.
 func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool)) planner {
 	return func(ctx context.Context, v *visitor, p url.Values) (plan, error) {
+		if p.Get("state") == string(queue.Finished) {
+			return plan{}, fmt.Errorf("%w: finished jobs cannot be changed", errInput)
+		}
 		q, err := v.openQueue(ctx, p)
 		if err != nil {
 			return plan{}, err
@@ -64,7 +71,7 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 			rows: s.rows(ctx, ""),
 			look: func(job queue.Info) candidate {
 				c := s.look(job)
-				c.match = c.match && applies(job)
+				c.match = c.match && s.has(job) && applies(job)
 				return c
 			},
 			get: func(id string) (queue.Info, error) {
@@ -77,7 +84,7 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 		}, keep)
 		what.of = "queue " + q.Name()
 		if batchLetters {
-			what.effect += " This includes dead letters of a batch. A batch that has ended succeeds only by Retry on its own page, which needs them."
+			what.effect += batchLettersWarning
 		}
 		return jobs.plan(what), err
 	}
@@ -85,19 +92,10 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 
 func everyJob(queue.Info) bool { return true }
 
-// named adapts a call that takes no IDs to mean all dead letters.
-func named(call func(context.Context, ...queue.ID) (int, error)) func(context.Context, []queue.ID) (int, error) {
-	return func(ctx context.Context, ids []queue.ID) (int, error) {
-		if len(ids) == 0 {
-			return 0, nil
-		}
-		return call(ctx, ids...)
-	}
-}
-
 func deleteJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 	c := change[queue.ID]{
-		verb: "Delete", noun: s.list + " job", done: "deleted", apply: named(s.queue.CancelAll),
+		verb: "Delete", noun: s.list + " job", done: "deleted",
+		apply:  func(ctx context.Context, ids []queue.ID) (int, error) { return s.queue.CancelAll(ctx, ids...) },
 		effect: "Any of them that has started by then is stopped. This cannot be undone.",
 	}
 	switch s.list {
@@ -128,10 +126,14 @@ func deleteLetters(ctx context.Context, q *rawQueue, ids ...queue.ID) (int, erro
 }
 
 func redriveJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
+	return redriveChange(func(ctx context.Context, ids []queue.ID) (int, error) { return s.queue.Dead().Redrive(ctx, ids...) }), everyJob
+}
+
+func redriveChange(apply func(context.Context, []queue.ID) (int, error)) change[queue.ID] {
 	return change[queue.ID]{
-		verb: "Redrive", noun: "dead letter", done: "put back into the queue", apply: named(s.queue.Dead().Redrive),
+		verb: "Redrive", noun: "dead letter", done: "put back into the queue", apply: apply,
 		effect: "Each goes back into the queue with its attempts reset.",
-	}, everyJob
+	}
 }
 
 func runJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
@@ -178,10 +180,14 @@ func runJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
 }
 
 func cancelJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
-	if _, err := getJob(ctx, q, queue.ID(p.Get("id"))); err != nil {
+	job, err := getJob(ctx, q, queue.ID(p.Get("id")))
+	if err != nil {
 		return "", err
 	}
-	return "Job cancelled.", q.Cancel(ctx, queue.ID(p.Get("id")))
+	if !job.Ended.IsZero() {
+		return "", fmt.Errorf("%w: the job has finished", errChanged)
+	}
+	return "Job cancelled.", q.Cancel(ctx, job.ID)
 }
 
 func buryJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {

@@ -26,10 +26,12 @@ const (
 // question is asked, so run does not affect what arrives later.
 type plan struct {
 	question string // empty if there is nothing to confirm
-	button   string // the label of the confirmation, if not the action's
-	logged   []slog.Attr
-	run      func(context.Context) (string, error)
-	rows     int // of a selection, which run keeps in memory
+	// quotation ends the question on the page. The log leaves it out, because a job's error can contain its payload.
+	quotation string
+	button    string // the label of the confirmation, if not the action's
+	logged    []slog.Attr
+	run       func(context.Context) (string, error)
+	rows      int // of a selection, which run keeps in memory
 
 	params url.Values // of the request that it was made for
 	epoch  uint64     // of the client; the plan's revisions and counts hold only in it

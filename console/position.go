@@ -51,7 +51,7 @@ func parseStart(typed string) (start, error) {
 	case at.After(time.Now()):
 		return refuse("is in the future")
 	}
-	return start{Start: pubsub.Since(at), words: "the messages since " + at.UTC().Format("2006-01-02 15:04:05 MST")}, nil
+	return start{Start: pubsub.Since(at), words: "the messages since " + utc(at)}, nil
 }
 
 // startAt begins with the message at an offset.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -30,12 +31,31 @@ type queuePage struct {
 	Jobs       results[queue.Info]
 	ByID       bool // the search is for one job
 	Batches    letterBatches
+	Groups     letterGroups // of the dead letters, unless there is a search
 	WorkerList listing[queue.Worker]
 	Crons      listing[cronRow]
+
+	namespace string
 }
 
 // View adds what the queue knows about a job's worker.
 func (p queuePage) View(job queue.Info) jobView { return viewJob(job, p.Queue) }
+
+// Selectable reports whether an action can apply to any of the listed jobs.
+func (p queuePage) Selectable() bool {
+	return slices.ContainsFunc(p.Jobs.Rows, func(job queue.Info) bool { return job.Ended.IsZero() })
+}
+
+// manyDelayed is the number of delayed jobs from which a job's page avoids Get, which reads the keys of all those in a shard.
+const manyDelayed = 1000
+
+// JobLink returns the link to the page of a listed job. In a long list of delayed jobs, it says where the job is.
+func (p queuePage) JobLink(r request, id queue.ID) string {
+	if p.State == string(queue.Delayed) && p.Delayed >= manyDelayed && r.Get("q") == "" {
+		return link("job", "name", p.Name, "id", string(id), "state", p.State, "from", r.Get("from"))
+	}
+	return link("job", "name", p.Name, "id", string(id))
+}
 
 func (v *visitor) queue(ctx context.Context, r request) (queuePage, error) {
 	out := queuePage{Queue: v.sampler.Queue(ctx, r.Get("name")), State: cmp.Or(r.Get("state"), string(queue.Ready))}
@@ -47,6 +67,7 @@ func (v *visitor) queue(ctx context.Context, r request) (queuePage, error) {
 		return out, err
 	}
 	out.Created = q.Created()
+	out.namespace = v.client.Prefix()
 	departures, err := v.feeds.get("rate:"+out.Name, func(ctx context.Context, f *feed) error {
 		for n, err := range q.Departures(ctx) {
 			if err != nil {
@@ -69,6 +90,9 @@ func (v *visitor) queue(ctx context.Context, r request) (queuePage, error) {
 		err = out.searchJobs(ctx, q, r)
 		out.Batches = v.batchesOfLetters(ctx, out.Jobs.Rows)
 	}
+	if err == nil && out.State == string(queue.Dead) && r.Get("q") == "" {
+		out.Groups, err = v.groupLetters(ctx, q, r)
+	}
 	return out, err
 }
 
@@ -77,11 +101,13 @@ func (p *queuePage) searchJobs(ctx context.Context, q *rawQueue, r request) erro
 	if err != nil {
 		return err
 	}
-	// An ID is looked for in every state, and so is a text until a tab is chosen.
-	if p.ByID = s.id != ""; p.ByID || r.Get("state") == "" && r.Get("q") != "" {
+	// An ID is looked for in every state. Until a tab is chosen, a text is looked for in all jobs that have not finished.
+	p.ByID = s.id != ""
+	if p.ByID || r.Get("state") == "" && r.Get("q") != "" {
 		p.State, s.list = "all", "all"
 	}
 	p.Jobs, err = search(r, s.rows(ctx, r.Get("from")), s.look)
+	p.Jobs.Rows = s.withHolder(p.Jobs.Rows, r.Get("from") == "")
 	return err
 }
 

@@ -30,7 +30,7 @@ var templates = sync.OnceValue(func() map[bool]*template.Template {
 	for _, readOnly := range []bool{false, true} {
 		sets[readOnly] = template.Must(template.New("").Funcs(template.FuncMap{
 			"link": link, "writable": func() bool { return !readOnly },
-			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when,
+			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when, "utc": utc,
 			"preview": preview, "shorten": shorten, "format": format, "spark": spark, "plural": plural[int],
 			"less": func(n int) int { return n - 1 }, "stale": func(t time.Time) bool { return time.Since(t) > 3*refreshEvery },
 			"buttons": func(b ...button) []button { return b }, "searchbox": newSearchBox, "position": position,
@@ -196,6 +196,9 @@ func span(d time.Duration) string {
 	}
 	return fmt.Sprintf("%dd %dh", s/86400, s/3600%24)
 }
+
+// utc writes a time to the second.
+func utc(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 MST") }
 
 // ago writes the time since t.
 func ago(t time.Time) string {

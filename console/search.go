@@ -21,6 +21,24 @@ const (
 	searchTimeMax  = 2 * time.Second
 )
 
+// readBudget applies those limits to one scan. It allows at least one row.
+type readBudget struct {
+	rows, bytes int // read so far
+	deadline    time.Time
+}
+
+func newReadBudget() *readBudget { return &readBudget{deadline: time.Now().Add(searchTimeMax)} }
+
+// spend counts a row of a size.
+func (b *readBudget) spend(bytes int) {
+	b.rows++
+	b.bytes += bytes
+}
+
+func (b *readBudget) exhausted() bool {
+	return b.rows >= searchRowsMax || b.bytes >= searchBytesMax || b.rows > 0 && time.Now().After(b.deadline)
+}
+
 // candidate is what a search needs to know about a row.
 type candidate struct {
 	cursor string // the parameter "from" that resumes after the row
@@ -44,20 +62,20 @@ func search[T any](r request, rows iter.Seq2[T, error], look func(T) candidate) 
 		out.Scanned, _ = strconv.Atoi(r.Get("scanned")) // it is only shown
 	}
 	var cursor string
-	var read, size int
-	deadline := time.Now().Add(searchTimeMax)
+	budget := newReadBudget()
 	for row, err := range rows {
 		if err != nil {
 			return results[T]{}, err
 		}
 		c, full := look(row), len(out.Rows) == pageSize
-		exhausted := read >= searchRowsMax || size >= searchBytesMax || read > 0 && time.Now().After(deadline)
-		if exhausted || full && c.match {
+		if budget.exhausted() || full && c.match {
 			out.Stopped, out.Next = !full, r.With("from", cursor, "scanned", strconv.Itoa(out.Scanned))
 			break
 		}
-		cursor, read, size = c.cursor, read+1, size+c.size
-		if out.Scanned++; c.match {
+		cursor = c.cursor
+		budget.spend(c.size)
+		out.Scanned++
+		if c.match {
 			out.Rows = append(out.Rows, row)
 		} else {
 			out.Filtered = true

@@ -93,6 +93,7 @@ func (b *browser) forgetSamples() {
 	v, err := b.handler.(*Console).visitors.find(b.t.Context(), "")
 	require.NoError(b.t, err)
 	v.sampler.Refresh()
+	v.letterCensuses.Forget()
 	v.views.Forget()
 }
 

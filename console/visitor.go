@@ -54,8 +54,9 @@ type visitor struct {
 	views memo.Map[view]
 	plans plans
 
-	errorSamples memo.Map[map[string]int] // of the overview
-	endedBatches memo.Map[endedList]
+	errorSamples   memo.Map[map[string]int] // of the overview
+	endedBatches   memo.Map[endedList]
+	letterCensuses memo.Map[letterCensus]
 	// The API pages neither the leases nor the keys of a lease.
 	leaseIDs   memo.Value[leaseList]
 	leaseInfos memo.Map[leaseRow]
@@ -97,6 +98,7 @@ func (a *account) newVisitor(namespace string) *visitor {
 	v.leaseIDs.Items = func(l leaseList) int { return len(l.ids) }
 	v.leaseInfos.Items = func(l leaseRow) int { return len(l.Keys) }
 	v.endedBatches.Items = func(l endedList) int { return l.kept / sortedPerItem }
+	v.letterCensuses.Items = func(c letterCensus) int { return c.Counted }
 	return v
 }
 
@@ -336,6 +338,7 @@ func (v *visitor) tidy() {
 	v.leaseInfos.Prune()
 	v.errorSamples.Prune()
 	v.endedBatches.Prune()
+	v.letterCensuses.Prune()
 }
 
 // sessionID returns the id in the request's cookie.

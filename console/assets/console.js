@@ -89,10 +89,10 @@ let awaited = false; // the next view has the result of an action
 // holdReason says why an update must wait: it would move the target of a click or key, or destroy a selection.
 function holdReason() {
   if (!getSelection().isCollapsed) return "while text is selected";
-  const onRowAction = pointed?.closest("main tbody button");
+  const onRowAction = pointed?.closest("main :is(tbody, #errors li) button");
   if (awaited && !onRowAction) return "";
-  if (pointed?.closest("main :is(table:has(button), tbody a, .findings a, form[data-action])")) return "while you point here";
-  return document.querySelector("main :is(table, .findings) :focus-visible") ? "while a row has the focus" : "";
+  if (pointed?.closest("main :is(table:has(button), tbody a, .findings a, #errors li, form[data-action])")) return "while you point here";
+  return document.querySelector("main :is(table, .findings, #errors ul) :focus-visible") ? "while a row has the focus" : "";
 }
 
 // flush shows the pending view, or says why it waits. The banner waits too, since it moves the page.
@@ -170,7 +170,7 @@ async function act(form, button) {
     body.delete("id");
     for (const id of ticked) body.append("id", id);
   }
-  const row = form.closest("tr");
+  const row = form.closest("tr, li");
   const byKeyboard = button.matches(":focus-visible");
   button.disabled = true;
   try {
