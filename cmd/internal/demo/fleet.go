@@ -49,9 +49,9 @@ func (d *Demo) startFleet(start, life context.Context) error {
 		host.serve, host.shareRegions, host.sendEmails,
 	}
 	only := [][]task{
-		{host.sell, host.runCron, host.uploadAlbum},
+		{host.sell, host.runCron, host.uploadAlbum, host.requestExports},
 		{host.resizeImages, host.bill, host.convertPhotos},
-		{host.analyze, host.followConfig, host.uploadAlbum},
+		{host.analyze, host.followConfig, host.uploadAlbum, host.runExports},
 		{host.deliverWebhooks, host.ship, host.publishAlbums},
 	}
 	for i, name := range hosts {

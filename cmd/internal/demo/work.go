@@ -15,6 +15,12 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
+// The queues keep their finished jobs, except for the webhooks.
+const (
+	keptFor  = time.Hour
+	keptJobs = 500
+)
+
 // order is the value of the jobs and messages of a sale. Its number decides which steps fail.
 type order struct {
 	Number   int64  `json:"order"`
@@ -49,8 +55,15 @@ func seedWork(ctx context.Context, c *client.Client) error {
 		_, err = q.EnqueueBatch(ctx, items...)
 		return err
 	}
+	keep := func(name string) error {
+		q, err := openQueue(ctx, c, name)
+		if err != nil {
+			return err
+		}
+		return q.KeepFinished(ctx, keptFor, keptJobs)
+	}
 	_, err := counter.NewInt64(c, "stats/orders").Add(ctx, 97*100-1)
-	return errors.Join(err,
+	return errors.Join(err, keep("thumbnails"), keep("emails"),
 		enqueue("thumbnails", 60), enqueue("thumbnails", 60),
 		enqueue("emails", 4), enqueue("emails", 6, queue.Delay(time.Hour)), enqueue("webhooks", 5))
 }
@@ -79,7 +92,8 @@ func (h host) sell(ctx context.Context) error {
 			return err
 		}
 		for _, q := range queues {
-			if _, err := q.Enqueue(ctx, o); err != nil && !errors.Is(err, queue.ErrFull) {
+			_, err := q.Enqueue(ctx, o, queue.Unique(fmt.Sprint("order/", o.Number)))
+			if err != nil && !errors.Is(err, queue.ErrFull) {
 				return err
 			}
 		}
@@ -115,6 +129,9 @@ func (h host) sendEmails(ctx context.Context) error {
 	return h.runJobs(ctx, "emails", 2, time.Second, func(o order) error {
 		if o.Number%97 == 0 {
 			return queue.Discard(fmt.Errorf("smtp: 550 mailbox %s does not exist", o.Customer))
+		}
+		if o.Number%97 == 2 {
+			return queue.Discard(fmt.Errorf("render receipt: order %d has no address", o.Number))
 		}
 		return nil
 	})
