@@ -72,3 +72,56 @@ func TestFindAJob(t *testing.T) {
 	b.see("#toast", "2 delayed jobs made ready")
 	require.Equal(t, 1, must(q.Stats(ctx))(b).Delayed)
 }
+
+// TestFollowAJob finds a job by its key, and keeps its page open until it has succeeded.
+func TestFollowAJob(t *testing.T) {
+	ctx, c := t.Context(), servertest.One(t).Client()
+	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
+	q := must(queue.Open[string](ctx, c, "imports"))(b)
+	require.NoError(t, q.KeepFinished(ctx, time.Hour, 100))
+	must(q.Enqueue(ctx, "rows.csv", queue.Unique("import/7")))(b)
+	b.open("queue?name=imports")
+	b.fill("[name=q]", "import/7")
+	b.click(".search button")
+	b.wait("location.search.includes('q=')")
+	b.click("tbody a")
+	b.see("dl", "import/7")
+
+	for d, err := range q.Jobs(ctx) {
+		require.NoError(t, err)
+		for _, step := range []string{"reading", "writing"} {
+			require.NoError(t, d.SetProgress(step))
+			b.see("#job-progress", step)
+		}
+		require.NoError(t, d.SetResult(map[string]int{"imported": 12}))
+		require.NoError(t, d.Ack(ctx))
+		break
+	}
+	b.see("#job-result", `"imported": 12`)
+	b.see(".title", "succeeded")
+	require.False(t, eval[bool](b, "!!document.querySelector('main button')"))
+	b.click("h1 a:nth-child(2)")
+	b.see("tbody", "import/7")
+}
+
+// TestRedriveByError redrives one of two groups. The page is paused, so it has not counted the last letter.
+func TestRedriveByError(t *testing.T) {
+	c := servertest.One(t).Client()
+	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
+	q := must(queue.Open[string](t.Context(), c, "mail", queue.WithShards(1)))(b)
+	bury(b, q, 3, "timeout")
+	bury(b, q, 2, "timeout again")
+	b.open("queue?name=mail&state=dead")
+	b.click("#live")
+	b.see("#live", "Paused")
+	bury(b, q, 1, "timeout")
+
+	b.click("[data-action=error-redrive] button")
+	b.see("dialog [value=yes]", "Redrive 3 dead letters")
+	b.save("errors-question")
+	b.click("dialog[open] [value=yes]")
+	b.see("#toast", "3 dead letters put back")
+	require.Equal(t, []string{`"timeout"`, `"timeout"`, `"timeout"`}, payloads(b, q, queue.Ready))
+	b.click("#live")
+	b.wait("[...document.querySelectorAll('#errors li:not(.done) .badge')].map(e => e.innerText).join() == '2,1'")
+}

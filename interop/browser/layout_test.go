@@ -10,6 +10,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/console"
@@ -64,8 +65,10 @@ func TestLongNames(t *testing.T) {
 	must(barrier.NewCyclic(c, "b"+long, 2, barrier.WithMember(long)).Join(ctx))(b)
 	must(discovery.Register(ctx, c, discovery.Instance[string]{Service: "s" + long, ID: long, Addr: long, Zone: long, Version: long, Meta: long}))(b)
 	q := must(queue.Open[string](ctx, c, long, queue.WithShards(1)))(b)
-	bury(b, q, 1, long)
-	must(q.Enqueue(ctx, long))(b)
+	require.NoError(t, q.KeepFinished(ctx, time.Hour, 100))
+	bury(b, q, 2, long)
+	require.NoError(t, q.Cancel(ctx, must(q.Enqueue(ctx, long, queue.Unique(long)))(b)))
+	must(q.Enqueue(ctx, long, queue.Unique(long)))(b)
 	background(b, func(ctx context.Context) error {
 		return q.Run(ctx, func(context.Context, *queue.Job[string]) error { return queue.Retry(errors.New(long), time.Hour) })
 	})
@@ -82,6 +85,10 @@ func TestLongNames(t *testing.T) {
 		{"queues", "queues", "", long},
 		{"retrying", "queue?name=*&state=retrying", "", "Run now"},
 		{"dead", "queue?name=*&state=dead&q=*", "", "Redrive"},
+		{"errors", "queue?name=*&state=dead", "", "By error"},
+		{"finished", "queue?name=*&state=finished", "", "canceled"},
+		{"finished-job", "queue?name=*&state=finished", "td a", "Unique key"},
+		{"not-kept", "queue?name=*&state=finished&namespace=*/", "", "latchkey queue keep"},
 		{"workers", "queue?name=*&state=workers", "", "pid"},
 		{"cron", "queue?name=*&state=cron", "", "@every"},
 		{"job", "queue?name=*&state=dead", "td a", "Last error"},
