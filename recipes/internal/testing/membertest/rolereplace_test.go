@@ -2,6 +2,7 @@ package membertest
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -48,5 +49,18 @@ func TestRolesThatReplaceJobs(t *testing.T) {
 		removed, err := remover.CancelUnique(r.ctx, "key")
 		r.ok(err)
 		require.True(t, removed)
+
+		id, err = adder.Enqueue(r.ctx, 4, queue.Unique("key"))
+		r.ok(err, all.Bury(r.ctx, id), all.KeepFinished(r.ctx, time.Hour, 100))
+		_, err = adder.Enqueue(r.ctx, 5, queue.Unique("key"))
+		require.NoError(t, err, "neither a letter nor a record needs a permission of a role that only adds")
+		for _, denial := range []error{errOf(remover.Enqueue(r.ctx, 6, opts...)), errOf(remover.CancelUnique(r.ctx, "key"))} {
+			require.ErrorIs(t, denial, client.ErrPermissionDenied)
+			require.ErrorContains(t, denial, `"shop/q/`+all.Name()+`/r/"`)
+			require.ErrorContains(t, denial, `"shop/q/`+all.Name()+`/x/"`)
+		}
+		r.grant("remover", client.ReadWrite, sections("r", "x"))
+		r.ok(errOf(remover.Enqueue(r.ctx, 7, opts...)))
+		require.ErrorIs(t, errOf(all.Get(r.ctx, id)), queue.ErrNotFound)
 	})
 }

@@ -1,5 +1,26 @@
 package schema
 
+import "github.com/latchkey-go/latchkey/internal/layout"
+
+// This file has dead letters and their pointers.
+//
+// A dead letter holds no unique key, so a pointer leads from the key to the letter. The two are written together. To replace
+// or remove a key's job deletes all of the key's pointers, and as many letters as fit. A letter that has lost its pointer is
+// void: a redrive deletes it.
+
+const (
+	// PointerPrefix has the pointers of all unique keys.
+	PointerPrefix = layout.QueuePointers
+	// LettersMax is how many dead letters a replacement or a removal deletes.
+	LettersMax = 8
+)
+
+// PointersOf is the prefix of a unique key's pointers.
+func PointersOf(hash string) string { return PointerPrefix + hash + "/" }
+
+// PointerKey is written with the dead letter of a job that has held a unique key to its end.
+func PointerKey(it *Item) string { return PointersOf(it.Unique) + it.Job }
+
 // PutLetter returns the writes of the dead letter of a job that has died at a time, in ms since 1970.
 func PutLetter(it *Item, died int64) []Op {
 	letter := *it
@@ -14,4 +35,71 @@ func PutLetter(it *Item, died int64) []Op {
 		ops = append(ops, Put(PointerKey(it), nil))
 	}
 	return ops
+}
+
+// DeleteLetters returns the writes that delete some dead letters of a unique key with their progress, and make its other
+// letters void.
+func DeleteLetters(hash string, jobs []string) []Op {
+	ops := []Op{DeleteAll(PointersOf(hash))}
+	for _, job := range jobs {
+		ops = append(ops, Delete(DeadKey(job)), Delete(ProgressKey(job)))
+	}
+	return ops
+}
+
+// noLetterSince holds if a unique key has no dead letter that was written after a revision.
+func noLetterSince(hash string, rev int64) Compare {
+	pointers := GetAll(PointersOf(hash))
+	return Compare{Key: pointers.Key, End: pointers.End, Field: FieldMod, Less: true, Rev: rev + 1}
+}
+
+// Redrive moves a dead letter back into the queue, due now, with its attempts reset and its unique key held again. The
+// job keeps its ID. If the transaction is refused, [RefusalOfRedrive] interprets the response.
+func Redrive(dead KV, conf *Config, now int64) (Txn, error) {
+	it, err := DecodeItem(dead)
+	n, _, _, ok := ParseJobID(it.Job)
+	if err != nil || !ok {
+		return Txn{}, ErrDamaged
+	}
+	needsPointer := it.Pointed
+	it.Failures = 0
+	it.Crashes = 0
+	it.Expires = 0
+	it.Died = 0
+	it.Pointed = false
+	free, ops := (&Draft{Shard: conf.Keep(n, it.Group), Due: max(1, now), Item: it}).Put()
+	t := Txn{
+		If:   append(free, CreateIs(dead.Key, dead.Create), ModIs(ConfigKey, conf.Mod)),
+		Then: append(ops, Delete(dead.Key), Delete(ResultKey(it.Job))),
+		Else: []Op{Get(dead.Key), Get(ConfigKey)},
+	}
+	if it.Unique != "" { // also a letter that needs no pointer can have that of the job's previous letter
+		t.Then = append(t.Then, Delete(PointerKey(it)))
+		t.Else = append(t.Else, Get(UniqueKey(it.Unique)))
+	}
+	if needsPointer {
+		t.If = append(t.If, Compare{Key: PointerKey(it), Field: FieldValue}) // false only if it is missing
+		t.Else = append(t.Else, Get(PointerKey(it)))
+	}
+	return t, nil
+}
+
+// RedriveRefusal is what a refused [Redrive] has read.
+type RedriveRefusal struct {
+	Letter KV
+	Config KV
+	Key    KV   // zero if the letter has no unique key, or that is free
+	Void   bool // the letter needs a pointer, and has none
+}
+
+// RefusalOfRedrive interprets the response to a [Redrive] that was refused.
+func RefusalOfRedrive(res *Response) RedriveRefusal {
+	r := RedriveRefusal{Letter: res.Results[0].First(), Config: res.Results[1].First()}
+	if len(res.Results) > 2 {
+		r.Key = res.Results[2].First()
+	}
+	if len(res.Results) > 3 {
+		r.Void = len(res.Results[3].KVs) == 0
+	}
+	return r
 }

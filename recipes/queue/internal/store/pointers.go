@@ -8,8 +8,35 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// DeleteStalePointers deletes the pointers whose dead letters were trimmed, or removed by an earlier release.
-func (s *Store) DeleteStalePointers(ctx context.Context) error {
+// This file reads the pointers from unique keys to dead letters, and deletes those that have outlived their letters.
+
+// getPointers reads the pointers to the letters that a replacement or a removal deletes.
+func getPointers(hash string) schema.Op {
+	get := schema.GetAll(schema.PointersOf(hash))
+	get.Limit = schema.LettersMax
+	return get
+}
+
+// lettersOf returns the IDs in the result of getPointers.
+func lettersOf(pointers schema.Result) (jobs []string) {
+	for _, pointer := range pointers.KVs {
+		jobs = append(jobs, schema.Record(pointer.Key))
+	}
+	return jobs
+}
+
+// Letters returns the IDs of up to schema.LettersMax dead letters of a unique key.
+func (q *Queue) Letters(ctx context.Context, hash string) ([]string, error) {
+	res, err := q.Do(ctx, schema.Txn{Then: []schema.Op{getPointers(hash)}})
+	if err != nil {
+		return nil, err
+	}
+	return lettersOf(res.Results[0]), nil
+}
+
+// deleteStalePointers deletes the pointers whose dead letters are gone. Trimming leaves those, because it reads only the
+// letters' keys, and so does a process that knows no pointers.
+func (s *Store) deleteStalePointers(ctx context.Context) error {
 	stale := make(map[string]string) // by the key of the letter
 	for kv, err := range s.Latest().Keys(ctx, Below(schema.PointerPrefix)) {
 		if err != nil {
@@ -28,7 +55,8 @@ func (s *Store) DeleteStalePointers(ctx context.Context) error {
 	}
 	var ops []client.Op
 	for letter, pointer := range stale {
-		ops = append(ops, client.OpTxn([]client.Compare{client.Missing(letter)}, []client.Op{client.OpDelete(pointer)}, nil))
+		stillGone := []client.Compare{client.Missing(letter)} // a job that was redriven may die again
+		ops = append(ops, client.OpTxn(stillGone, []client.Op{client.OpDelete(pointer)}, nil))
 	}
 	for some := range slices.Chunk(ops, NestedMax) {
 		if _, err := s.Client.Txn().Then(some...).Commit(ctx); err != nil {
