@@ -15,6 +15,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
+// newestPageMax limits the keys of one response of newest.
+const newestPageMax = 32 << 10
+
 // Newest yields the dead letters, the last one buried first, from a cursor of its own on.
 func (a *Admin) Newest(ctx context.Context, after string) iter.Seq2[Job, error] {
 	return func(yield func(Job, error) bool) {
@@ -34,34 +37,57 @@ func (a *Admin) Newest(ctx context.Context, after string) iter.Seq2[Job, error] 
 // newest yields the keys below a prefix, the last one created first, from a cursor of burialOf on.
 func (a *Admin) newest(ctx context.Context, prefix, after string) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
-		hex, _, _ := strings.Cut(after, "/")
-		rev, err := strconv.ParseInt(cmp.Or(hex, "0"), 16, 64)
-		if err != nil || rev < 0 {
-			yield(client.KV{}, fmt.Errorf("%w: %q is not a cursor of dead letters", store.ErrOption, after))
+		rev, ok := revisionIn(after)
+		if !ok && after != "" {
+			yield(client.KV{}, fmt.Errorf("%w: %q is not a cursor of this listing", store.ErrOption, after))
 			return
 		}
-		// Each request sorts all letters, so the pages grow.
-		for limit, more := int64(store.PageSize), true; more; limit *= 4 {
-			res, err := a.store.Client.Get(ctx, prefix, client.Prefix(), client.KeysOnly(), client.Limit(limit),
-				client.Descending(client.ByCreateRevision), client.MaxCreateRevision(client.Revision(rev)))
+		// Each request sorts all keys, so the pages grow.
+		for limit := int64(store.PageSize); ; limit = min(4*limit, newestPageMax) {
+			keys, next, err := a.newestKeys(ctx, prefix, rev, limit)
 			if err != nil {
 				yield(client.KV{}, err)
 				return
 			}
-			if more = res.More; more { // the page may lack letters of its last revision
-				rev = int64(res.KVs[len(res.KVs)-1].CreateRevision)
-			}
-			keys := slices.DeleteFunc(res.KVs, func(kv client.KV) bool {
-				return more && int64(kv.CreateRevision) == rev || after != "" && burialOf(kv) >= after
-			})
-			slices.SortFunc(keys, func(a, b client.KV) int { return byBurial(b, a) })
+			keys = slices.DeleteFunc(keys, func(kv client.KV) bool { return after != "" && burialOf(kv) >= after })
 			for kv, err := range a.withValues(ctx, keys) {
 				if !yield(kv, err) || err != nil {
 					return
 				}
 			}
+			if next == 0 {
+				return
+			}
+			rev = next
 		}
 	}
+}
+
+// newestKeys returns the last keys that were created up to a revision, or up to now if that is 0, without their values.
+// It returns all keys of a revision or none. next is the revision at which to continue, or 0 at the end.
+func (a *Admin) newestKeys(ctx context.Context, prefix string, rev client.Revision, limit int64) (keys []client.KV, next client.Revision, _ error) {
+	res, err := a.store.Client.Get(ctx, prefix, client.Prefix(), client.KeysOnly(), client.Limit(limit),
+		client.Descending(client.ByCreateRevision), client.MaxCreateRevision(rev))
+	if err != nil {
+		return nil, 0, err
+	}
+	keys = res.KVs
+	if res.More { // the response may lack keys of its last revision
+		next = keys[len(keys)-1].CreateRevision
+		keys = slices.DeleteFunc(keys, func(kv client.KV) bool { return kv.CreateRevision == next })
+	}
+	slices.SortFunc(keys, func(a, b client.KV) int { return byBurial(b, a) })
+	return keys, next, nil
+}
+
+// revisionIn returns the revision with which a cursor of burialOf begins. ok is false for any other text.
+func revisionIn(cursor string) (_ client.Revision, ok bool) {
+	hex, _, _ := strings.Cut(cursor, "/")
+	rev, err := strconv.ParseUint(hex, 16, 63)
+	if err != nil {
+		return 0, false
+	}
+	return client.Revision(rev), true
 }
 
 // byBurial orders dead letters by their deaths. burialOf returns a text with the same order.

@@ -1,0 +1,150 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
+)
+
+// Jobs yields the jobs that match. A chunk's jobs come one by one.
+func (a *Admin) Jobs(ctx context.Context, f Filter) iter.Seq2[Job, error] {
+	jobs := a.storedJobs(ctx, f)
+	if isFinished(f.State) {
+		jobs = a.finishedJobs(ctx, f)
+	}
+	return func(yield func(Job, error) bool) {
+		n := 0
+		for j, err := range jobs {
+			n++
+			if !yield(j, err) || n == f.Limit {
+				return
+			}
+		}
+	}
+}
+
+// storedJobs yields the items' jobs or the dead letters that match, at one revision and without a limit.
+func (a *Admin) storedJobs(ctx context.Context, f Filter) iter.Seq2[Job, error] {
+	return func(yield func(Job, error) bool) {
+		starts := make(map[string]map[string]int64)
+		emit := func(j Job) bool {
+			if j.Cursor() <= f.After {
+				return true
+			}
+			err := setStarted(ctx, a.store.Latest(), &j, starts)
+			return yield(j, err) && err == nil
+		}
+		err := a.eachItem(ctx, f, true, func(item Job) bool {
+			for part := range item.Chunk {
+				if !item.ended().Has(part) && !emit(item.unpack(part)) {
+					return false
+				}
+			}
+			return item.Chunk > 0 || emit(item)
+		})
+		if err != nil {
+			yield(Job{}, err)
+		}
+	}
+}
+
+// eachItem calls visit with the items that exist now and match, from that of the filter's cursor on, until it returns
+// false. Without snapshot, it outlasts compactions and leaves out items that move meanwhile.
+func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit func(Job) bool) error {
+	if err := f.checkStored(); err != nil {
+		return err
+	}
+	r := a.store.Snapshot()
+	now := time.Now().UnixMilli()
+	claims, err := readClaims(ctx, r, schema.ClaimPrefix)
+	if err != nil {
+		return err
+	}
+	ranges, err := a.rangesOf(ctx, f.State, claims, now)
+	if err != nil {
+		return err
+	}
+	began := r.Revision
+	if !snapshot {
+		r = a.store.Latest()
+	}
+	from, _, inChunk := strings.Cut(f.After, "#")
+	if !inChunk {
+		from += "\x00"
+	}
+	for _, keys := range ranges {
+		keys.From = max(keys.From, from)
+		if keys.From >= keys.End {
+			continue
+		}
+		for kv, err := range r.Items(ctx, keys) {
+			if err != nil {
+				return err
+			}
+			j := jobOf(kv, claims, now)
+			if kv.CreateRevision <= began && f.matches(j) && !visit(j) {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// futureOf is the range of a shard's items that are due after now.
+func futureOf(n int, now int64) store.Range {
+	return store.Range{From: schema.DueKey(n, now+1, ""), End: keyrange.PrefixEnd(schema.DueOf(n))}
+}
+
+// rangesOf returns where the jobs in a state can be, in ascending order and without overlaps.
+func (a *Admin) rangesOf(ctx context.Context, state string, claims map[string]*claim, now int64) (ranges []store.Range, err error) {
+	switch state {
+	case "":
+		return []store.Range{store.Below(schema.ItemPrefix)}, nil
+	case Dead:
+		return []store.Range{store.Below(schema.DeadPrefix)}, nil
+	case Ready, Delayed:
+		q, err := a.store.Load(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, n := range q.All() {
+			keys := futureOf(n, now)
+			if state == Ready {
+				keys = store.Range{From: schema.ItemsOf(n), End: keys.From}
+			}
+			ranges = append(ranges, keys)
+		}
+	}
+	for key, c := range claims { // a claim can put a job into another state than its key does
+		if c.state(now) == state && stateAt(schema.DueTime(key), now) != state {
+			ranges = append(ranges, store.Only(key))
+		}
+	}
+	slices.SortFunc(ranges, func(a, b store.Range) int { return strings.Compare(a.From, b.From) })
+	return ranges, nil
+}
+
+// setStarted looks up when a running job has started. cache has the start times that were read, by worker and job.
+func setStarted(ctx context.Context, r *store.Reader, j *Job, cache map[string]map[string]int64) error {
+	starts, ok := cache[j.Worker]
+	if !ok && j.Worker != "" {
+		kv, err := r.Get(ctx, schema.StartsKey(j.Worker))
+		if err != nil && !errors.Is(err, store.ErrNotFound) {
+			return err
+		}
+		_ = json.Unmarshal(kv.Value, &starts) // only for display
+		cache[j.Worker] = starts
+	}
+	if started := starts[j.Job]; started >= j.Due { // else it is that of an earlier attempt
+		j.Started = started
+	}
+	return nil
+}
