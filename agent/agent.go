@@ -49,8 +49,8 @@ type Config struct {
 	// open to all.
 	Token string
 	// MaxRequests limits the open requests. It applies separately to four kinds, so that no kind can block another: those
-	// that hold, wait for a hold or subscribe, those that add, get or cancel work, those that finish work, and those that
-	// wait for a job's result.
+	// that hold, wait for a hold or subscribe, those that add, get or cancel work, those that finish work or report its
+	// progress, and those that watch a job or wait for its result.
 	MaxRequests int
 }
 
@@ -100,12 +100,14 @@ type route struct {
 // routes has the handler of each /v1/{route}/{name}.
 var routes = map[string]route{
 	"enqueue":   {http.MethodPost, adding, "delay at priority group key until replace attempts keep-result header max-length", (*Agent).enqueue},
-	"get":       {http.MethodGet, adding, "id", (*Agent).getJob},
+	"get":       {http.MethodGet, adding, "id key", (*Agent).getJob},
 	"cancel":    {http.MethodPost, adding, "id key", (*Agent).cancelJob},
 	"wait":      {http.MethodGet, following, "id wait", (*Agent).waitForJob},
+	"watch":     {http.MethodGet, following, "id", (*Agent).watchJob},
 	"publish":   {http.MethodPost, adding, "key header max-age", (*Agent).publish},
 	"take":      {http.MethodPost, lasting, "wait release clock", (*Agent).take},
 	"consume":   {http.MethodPost, lasting, "group wait max-age release clock", (*Agent).consume},
+	"progress":  {http.MethodPost, finishing, "", (*Agent).progress},
 	"complete":  {http.MethodPost, finishing, "result delay at key", (*Agent).complete},
 	"fail":      {http.MethodPost, finishing, "delay dead", (*Agent).fail},
 	"release":   {http.MethodPost, finishing, "", (*Agent).release},
@@ -190,7 +192,7 @@ func (a *Agent) serve(r *request) error {
 	if r.URL.Query().Has("clock") {
 		return serveTime(r, name, route)
 	}
-	r.handlerMayNeed = (verb == "lock" && r.mayBeHandler()) || verb == "wait"
+	r.handlerMayNeed = (verb == "lock" && r.mayBeHandler()) || route.class == following
 	if err := a.admit(route.class, r.handlerMayNeed); err != nil {
 		return err
 	}

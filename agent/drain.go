@@ -6,7 +6,7 @@ import (
 )
 
 // Shutdown drains the agent, and returns when it holds nothing. It refuses new holds and ends waits and subscriptions, but
-// grants locks and waits for results while the handler of a job or message may need them. A leader gets the time that it was
+// grants locks and follows jobs while the handler of a job or message may need that. A leader gets the time that it was
 // last promised. Locks, jobs and messages last until their callers are done or ctx ends; then the callers are told, and the
 // work goes back without counting an attempt. Enqueueing, publishing, getting and canceling keep working. A request with
 // "Latchkey-Handler: false" gets no lock.

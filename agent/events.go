@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -86,22 +87,31 @@ func (a *Agent) serveEvents(ctx context.Context, r *request, id string, follow f
 	if err != nil {
 		return
 	}
+	err = a.withHeartbeats(ctx, e.comment, func(ctx context.Context) error { return follow(ctx, e) })
+	e.end(cmp.Or(err, context.Cause(ctx), context.Canceled))
+}
+
+// withHeartbeats calls follow, and meanwhile calls beat every second in which the cluster is reachable. An error of beat ends
+// follow's context. If follow fails, the result is why its context has ended, or else its error.
+func (a *Agent) withHeartbeats(ctx context.Context, beat func() error, follow func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
+	var beats sync.WaitGroup
+	defer beats.Wait()
 	defer cancel(nil)
-	var comments sync.WaitGroup
-	comments.Go(func() {
+	beats.Go(func() {
 		for backoff.Sleep(ctx, lineInterval) {
 			if a.client.Trouble() != nil {
 				continue
 			}
-			if err := e.comment(); err != nil {
+			if err := beat(); err != nil {
 				cancel(err)
 			}
 		}
 	})
-	cancel(follow(ctx, e))
-	comments.Wait()
-	e.end(context.Cause(ctx))
+	if err := follow(ctx); err != nil {
+		return cause(ctx, err)
+	}
+	return nil
 }
 
 // leaderEvent is the data of an event about an election.

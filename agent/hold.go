@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 const (
@@ -38,6 +39,8 @@ const (
 // errGone is the end of a hold whose connection was closed by the caller, or has broken on the way.
 var errGone = errors.New("the worker's connection closed before it completed or failed the work")
 
+const jsonLines = "application/x-ndjson"
+
 // line is one line of a hold's response.
 type line struct {
 	Event string `json:"event"`
@@ -59,7 +62,7 @@ func (r *response) writeLine(l line, padding int) error {
 	if padding > 0 {
 		text = append(bytes.Repeat([]byte{' '}, padding), text...)
 	}
-	return r.stream("application/x-ndjson", text)
+	return r.stream(jsonLines, text)
 }
 
 // hold is something that a request holds.
@@ -69,8 +72,8 @@ type hold struct {
 	remaining func() time.Duration // of its lease; nil for that of the session
 	// stepDown is set for a leadership, which has no end of its own that a drain could wait for.
 	stepDown <-chan *election.StepDown
-	// isJob is set if the verdict may have a result and a next job.
-	isJob bool
+	// job is nil unless the hold is a job, which alone can have progress, a result and a next job.
+	job *queue.Delivery[[]byte]
 	// mayBlock is set for work whose caller cannot read while its handler blocks its runtime.
 	mayBlock bool
 	// keep gives the hold away with one call of finish, which has the caller's verdict, or else of abandon. The request may
@@ -128,7 +131,7 @@ func (a *Agent) keep(r *request, h *hold) error {
 		h.remaining = session.Remaining
 	}
 	h.stopTime = session.StopTime()
-	h.receipt = a.receipts.open(h.isJob)
+	h.receipt = a.receipts.open(h.job)
 	h.first.Receipt = h.receipt.id
 
 	ended := a.heartbeat(r, h)

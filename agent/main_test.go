@@ -118,7 +118,8 @@ type fields struct {
 	Paused, Removed   bool
 	Canceled          bool
 	Due, Ended        time.Time
-	Result            json.RawMessage
+	Result, Progress  json.RawMessage
+	Time              time.Time
 	Headers           map[string]string
 	ValidMS           int64  `json:"valid_ms"`
 	LastError         string `json:"last_error"`

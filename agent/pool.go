@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/wakeup"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // poolIdle is how long a pool outlives its last caller, who is likely to ask for more work.
@@ -14,7 +15,8 @@ const poolIdle = time.Second
 // delivery is a job or message on its way to a caller.
 type delivery struct {
 	item *item
-	ctx  context.Context // ends when it is lost
+	ctx  context.Context         // ends when it is lost
+	job  *queue.Delivery[[]byte] // nil for a message
 	// settle must be called once. It returns nil if the verdict has taken effect.
 	settle func(context.Context, verdict) error
 }

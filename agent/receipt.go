@@ -38,10 +38,23 @@ func (o outcome) line() line {
 	return line{Event: o.event}
 }
 
+// refusal returns the error for a request that needs another outcome, or a hold that has not ended.
+func (o outcome) refusal() error {
+	switch {
+	case o.event == eventUncertain:
+		return errUncertain.errorf("%w; if it was not stored, a job or message is delivered again, and a lock is free when its lease ends", o.err)
+	case errors.Is(o.err, errCompletionRefused):
+		return errLost.errorf("%w", o.err)
+	case o.event == eventLost:
+		return errLost.errorf("the hold ended first: %w", o.err)
+	}
+	return errConflict.errorf("an earlier request has %s it", o.event)
+}
+
 // receipt connects the request that has a hold with those that finish it.
 type receipt struct {
-	id    string
-	isJob bool
+	id  string
+	job *queue.Delivery[[]byte] // nil for any other hold
 
 	once    sync.Once
 	decided chan struct{} // closed when verdict is set
@@ -82,8 +95,8 @@ type receipts struct {
 	recent, older map[string]outcome
 }
 
-func (rs *receipts) open(isJob bool) *receipt {
-	r := &receipt{id: rand.Text(), isJob: isJob, decided: make(chan struct{}), closed: make(chan struct{})}
+func (rs *receipts) open(job *queue.Delivery[[]byte]) *receipt {
+	r := &receipt{id: rand.Text(), job: job, decided: make(chan struct{}), closed: make(chan struct{})}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.held == nil {
@@ -105,22 +118,30 @@ func (rs *receipts) close(r *receipt, o outcome) {
 	delete(rs.held, r.id)
 }
 
+// find returns an open receipt, or else nil and the outcome of a closed one.
+func (rs *receipts) find(id string) (*receipt, outcome, error) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if r, ok := rs.held[id]; ok {
+		return r, outcome{}, nil
+	}
+	if o, ok := rs.recent[id]; ok {
+		return nil, o, nil
+	}
+	if o, ok := rs.older[id]; ok {
+		return nil, o, nil
+	}
+	return nil, outcome{}, errReceipt.errorf("receipt %q is not from this agent, or the agent has restarted or forgotten it; this request "+
+		"changed nothing, and unless an earlier one completed the work, it is delivered again", id)
+}
+
 // finish decides a receipt unless that has been done, and waits for its outcome.
 func (rs *receipts) finish(ctx context.Context, id string, v verdict) (outcome, error) {
-	rs.mu.Lock()
-	r := rs.held[id]
-	o, known := rs.recent[id]
-	if !known {
-		o, known = rs.older[id]
+	r, o, err := rs.find(id)
+	if r == nil {
+		return o, err
 	}
-	rs.mu.Unlock()
-	switch {
-	case known:
-		return o, nil
-	case r == nil:
-		return o, errReceipt.errorf("receipt %q is not from this agent, or the agent has restarted or forgotten it; this request "+
-			"changed nothing, and unless an earlier one completed the work, it is delivered again", id)
-	case v.needsJob() && !r.isJob:
+	if v.needsJob() && r.job == nil {
 		return o, errInvalid.errorf("receipt %q is not a job's; only a job can have a result or be repeated", id)
 	}
 	r.decide(v)

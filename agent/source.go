@@ -104,7 +104,7 @@ func (a *Agent) queueSource(q *queue.Queue[[]byte]) source {
 				inUse.Done()
 				return a.settleJob(ctx, q, job, v)
 			}
-			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), settle}, jobPatience) {
+			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), job, settle}, jobPatience) {
 				_ = settle(ctx, verdict{event: eventReleased, unsent: true}) // after an error the job is no longer this worker's
 			}
 			if !p.awaitCaller() {
@@ -187,7 +187,7 @@ func offerMessage(handling context.Context, p *pool, m *pubsub.Msg[[]byte]) erro
 		}
 		return err
 	}
-	taken := p.offer(&delivery{messageItem(m), handling, settle}, messagePatience)
+	taken := p.offer(&delivery{item: messageItem(m), ctx: handling, settle: settle}, messagePatience)
 	if !taken {
 		return errGivenBack
 	}

@@ -65,7 +65,7 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 		p.leave()
 		return err
 	}
-	h := &hold{first: line{item: d.item}, ctx: d.ctx, isJob: key.group == "", mayBlock: r.mayBlock()}
+	h := &hold{first: line{item: d.item}, ctx: d.ctx, job: d.job, mayBlock: r.mayBlock()}
 	h.finish = func(ctx context.Context, v verdict) error {
 		defer p.leave() // before the caller can ask for more, or the pool would count it twice
 		return d.settle(ctx, v)
@@ -137,14 +137,8 @@ func (a *Agent) finish(r *request, v verdict) error {
 	switch {
 	case err != nil:
 		return err
-	case o.event == eventUncertain:
-		return errUncertain.errorf("%w; if it was not stored, a job or message is delivered again, and a lock is free when its lease ends", o.err)
-	case errors.Is(o.err, errCompletionRefused):
-		return errLost.errorf("%w", o.err)
-	case o.event == eventLost:
-		return errLost.errorf("the hold ended first: %w", o.err)
 	case o.event != v.event:
-		return errConflict.errorf("an earlier request has %s it", o.event)
+		return o.refusal()
 	}
 	return r.write(http.StatusNoContent, "", nil)
 }

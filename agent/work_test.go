@@ -279,7 +279,7 @@ func TestReceiptsAreBounded(t *testing.T) {
 	var rs receipts
 	var ids []string
 	for range 2*outcomesMax + 1 {
-		r := rs.open(false)
+		r := rs.open(nil)
 		rs.close(r, outcome{event: eventCompleted})
 		ids = append(ids, r.id)
 	}

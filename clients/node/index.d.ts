@@ -120,11 +120,11 @@ export interface RepeatOptions {
   key?: string;
 }
 
-/** A job as `get` finds it. Of a job that has left the queue, only the fields up to `ended` are known. */
+/** A job as `get` finds it. A finished job has `time` and `data` only if the queue's record has its data. */
 export interface JobInfo<T = unknown, R = unknown> {
   readonly id: string;
-  /** "delayed" includes a wait for a retry. "running" means that a worker has claimed the job. */
-  readonly state: "ready" | "delayed" | "running" | "done" | "dead";
+  /** "delayed" includes a wait for a retry. "running" means that a worker has claimed the job. Only "done" is a success. */
+  readonly state: "ready" | "delayed" | "running" | "done" | "dead" | "canceled" | "replaced" | "expired";
   /** What the handler has passed to `setResult`. */
   readonly result?: R;
   readonly lastError?: string;
@@ -246,7 +246,7 @@ export class Agent {
   lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Adds a job once, and returns its id. The value is sent as JSON, unless it is a Uint8Array. */
   enqueue(queue: string, value: unknown, options?: EnqueueOptions): Promise<string>;
-  /** Returns a job's state, and its result once it is done. It rejects with NotFound if neither the job nor a result is stored. */
+  /** Returns a job's state, and its result once it is done. It rejects with NotFound if nothing is kept of the job. */
   get<T = unknown, R = unknown>(queue: string, id: string): Promise<JobInfo<T, R>>;
   /**
    * Waits for a job that was enqueued with `keepResult`, through any outage. It returns the job's result, or undefined.

@@ -126,7 +126,8 @@ func (e *exchange) until(text string) (l line) {
 	for {
 		next, err := e.lines.ReadBytes('\n')
 		require.NoError(e.t, err, "no line has %s", text)
-		if next = bytes.TrimPrefix(next, []byte("data: ")); next[0] != '{' {
+		next = bytes.TrimPrefix(bytes.TrimLeft(next, " "), []byte("data: "))
+		if next[0] != '{' {
 			continue
 		}
 		if e.check(next); bytes.Contains(next, []byte(text)) {
@@ -218,13 +219,18 @@ func (c *checker) followAJob() {
 	c.do(404, "GET get/followed?id="+job.ID, "")
 	c.do(404, "GET wait/followed?id="+job.ID, "")
 	job = c.do(200, "POST take/followed", "").until("receipt")
+	watch := c.do(200, "GET watch/followed?id="+job.ID, "")
+	c.do(204, "POST progress/"+job.Receipt, `{"pages":1}`)
+	watch.until(`"progress"`)
+	c.do(200, "GET get/followed?key=k", "")
 	c.do(204, "POST complete/"+job.Receipt+"?result=body&key=k&delay=1h", `{"pages":[7]}`)
+	watch.until(`"result"`)
 	c.do(200, "GET wait/followed?wait=1m&id="+job.ID, "")
 	c.do(200, "GET get/followed?id="+job.ID, "")
 	c.do(200, "POST cancel/followed?key=k", "")
 	c.do(200, "POST cancel/followed?id="+job.ID, "")
 	for _, request := range []string{
-		"GET get/q", "GET wait/q?id=", "POST cancel/q?key=", "POST enqueue/q?at=tomorrow", "POST enqueue/q?attempts=0",
+		"GET get/q?id=", "GET watch/q", "GET wait/q?id=", "POST cancel/q?key=", "POST enqueue/q?at=tomorrow", "POST enqueue/q?attempts=0",
 		"POST enqueue/q?key=k&until=end", "POST complete/R?result=true",
 	} {
 		c.do(400, request, "")

@@ -32,7 +32,7 @@ export function jobInfo(body) {
   /** @type {JobFields & {result?: R}} */
   const fields = JSON.parse(body);
   const { id, state, result, last_error: lastError, attempts = 0, priority = 0, group, headers = {} } = fields;
-  const rounded = findRounded(body);
+  const rounded = result !== undefined && findRounded(body); // a job without a result may have progress, which is not read
   if (rounded) throw new RangeError(`the result of ${id} has the integer ${rounded}, which JavaScript would round: set it as a string`);
   const data = fields.time ? bytes(fields) : undefined;
   const times = { ended: date(fields.ended), time: date(fields.time), due: date(fields.due) };

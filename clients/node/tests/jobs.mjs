@@ -179,6 +179,20 @@ const scenarios = {
     await assert.rejects(agent.wait(name, id), /9007199254740993, which JavaScript would round/);
   },
 
+  /** The queue keeps finished jobs. The job with the key "k" waits, and has progress that JavaScript would round. */
+  async recorded() {
+    const first = await holder("k");
+    assert.equal((await agent.get(name, first)).state, "delayed");
+    const second = await agent.enqueue(name, 2, { key: "k", replace: true, keepResult: HOUR });
+    await agent.cancel(name, second);
+    for (const [id, state, value] of [[first, "replaced", 1], [second, "canceled", 2]]) {
+      const info = await agent.get(name, id);
+      assert.deepEqual([info.state, info.value], [state, value]);
+      await assert.rejects(agent.wait(name, id), NotFound);
+      await assert.rejects(agent.wait(name, id, { timeout: 0 }), NotFound);
+    }
+  },
+
   /** The agent is unavailable once for each call, and then gives no response. */
   async uncertain() {
     const calls = [() => agent.enqueue(name, 1, { key: "k" }), () => agent.cancel(name, { key: "k" }), () => agent.cancel(name, "7")];

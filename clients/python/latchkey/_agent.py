@@ -97,7 +97,7 @@ class Agent(BaseAgent):
         return self._add(request, idempotency_key, time.monotonic() + self._timeout)
 
     def get(self, queue: str, id: str) -> JobInfo:
-        """Returns a job's state, and its result once it is done. It raises NotFound if neither the job nor a result is stored."""
+        """Returns a job's state, and its result once it is done. It raises NotFound if nothing is kept of the job."""
         return _jobs.get(self._transport, _requests.get(queue, id), time.monotonic() + self._timeout, NEVER)
 
     def wait(self, queue: str, id: str, *, timeout: float | None = None) -> Any:

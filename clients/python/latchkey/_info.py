@@ -11,11 +11,11 @@ from typing import Any, Literal
 
 @dataclasses.dataclass(frozen=True)
 class JobInfo:
-    """A job as Agent.get finds it. Of a job that has left the queue, only the fields up to ended are known."""
+    """A job as Agent.get finds it. A finished job has time and data only if the queue's record has its data."""
 
     id: str
-    state: Literal["ready", "delayed", "running", "done", "dead"]
-    """delayed includes a wait for a retry. running means that a worker has claimed the job."""
+    state: Literal["ready", "delayed", "running", "done", "dead", "canceled", "replaced", "expired"]
+    """delayed includes a wait for a retry. running means that a worker has claimed the job. Only done is a success."""
     result: Any = None
     """What the handler has passed to set_result."""
     last_error: str | None = None

@@ -252,5 +252,19 @@ def uncertain():
         expect.assertIsNone(caught.exception.idempotency_key)
 
 
+def recorded():
+    """The queue keeps finished jobs. The job with the key "k" waits, and has progress."""
+    first = holder("k")
+    expect.assertEqual(agent.get(name, first).state, "delayed")
+    second = agent.enqueue(name, 2, key="k", replace=True, keep_result=3600)
+    agent.cancel(name, second)
+    for id, state, value in ((first, "replaced", 1), (second, "canceled", 2)):
+        info = agent.get(name, id)
+        expect.assertEqual((info.state, info.value), (state, value))
+        for timeout in (None, 0):
+            with expect.assertRaises(latchkey.NotFound):
+                agent.wait(name, id, timeout=timeout)
+
+
 if __name__ == "__main__":
     globals()[scenario]()
