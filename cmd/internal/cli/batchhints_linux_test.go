@@ -19,7 +19,7 @@ func TestTerminalGetsHintsWithoutAllowRetry(t *testing.T) {
 	_, err := sh.albums.Wait(t.Context(), "plain")
 	require.ErrorIs(t, err, batch.ErrFailed)
 	terminal := clitest.NewTerminal(t, "LATCHKEY_ENDPOINTS="+sh.endpoints)
-	for _, command := range []string{"batch status albums plain", "batch failures albums plain", "queue dead resize", "queue redrive resize"} {
+	for _, command := range []string{"batch status albums plain", "batch failures albums plain", "queue dead resize", "queue redrive resize --all"} {
 		terminal.Play("$run "+asLatchkey+" "+command+"\n", "latchkey batch delete albums plain frees the ID", "", "ready>")
 	}
 }

@@ -253,8 +253,8 @@ func TestHintsForTheDeadJobsOfAnEndedBatch(t *testing.T) {
 			require.Regexp(t, note, sh.fails(0, "queue", command, "resize", sh.firstFailure("summer")))
 		}
 		bubble.Sleep(time.Second)
-		for _, command := range []string{"dead", "redrive"} {
-			notes := sh.fails(0, "queue", command, "resize")
+		for _, line := range []string{"queue dead resize", "queue redrive resize --all"} {
+			notes := sh.fails(0, strings.Fields(line)...)
 			require.Equal(t, len(advice), strings.Count(notes, "\n"), notes)
 			for _, want := range advice {
 				require.Regexp(t, want, notes)
@@ -294,7 +294,7 @@ func TestScriptsGetNoHintsWithoutAllowRetry(t *testing.T) {
 		sh.must("", "batch", "failures", "albums", "plain0")
 		sh.must("", "queue", "get", "resize", sh.firstFailure("plain0"))
 		sh.must("", "queue", "dead", "resize")
-		require.Equal(t, "6\n", sh.must("", "queue", "redrive", "resize"))
+		require.Equal(t, "6\n", sh.must("", "queue", "redrive", "resize", "--all"))
 
 		sh.startItems("open", []batch.Item[[]byte]{{Key: "late", Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}}})
 		sh.must("", "batch", "status", "albums", "open", "-wtable")
@@ -321,7 +321,7 @@ func TestBatchAdviceWithoutPermission(t *testing.T) {
 		sh.must("", strings.Fields("--user=root:r role revoke-permission a batch/ --prefix")...)
 		sh.must("", strings.Fields("--user=root:r role grant-permission a readwrite q/ --prefix")...)
 		require.NotEmpty(t, sh.must("", "--user=ann:p", "queue", "dead", "resize"))
-		require.Equal(t, "1\n", sh.must("", "--user=ann:p", "queue", "redrive", "resize"))
+		require.Equal(t, "1\n", sh.must("", "--user=ann:p", "queue", "redrive", "resize", "--all"))
 		for _, command := range []string{"retry", "delete"} {
 			sh.expect(command+" albums summer --user=ann:p", 1, noOutput, "permission denied.*role grant-permission")
 		}

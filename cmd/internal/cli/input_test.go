@@ -24,7 +24,7 @@ func TestInheritedInputIsLeftAlone(t *testing.T) {
 		sh := newShell(t)
 		for _, line := range []string{
 			"put k v", "put k w --swap-with-value=v", "rm k", "queue push q a b", "topic pub t m --unlimited",
-			"counter add c", "counter set c 1", "semaphore limit s 1", "user add bob:x", "queue redrive q",
+			"counter add c", "counter set c 1", "semaphore limit s 1", "user add bob:x", "queue redrive q --all",
 		} {
 			require.Equal(t, cmdutil.ExitOK, run(t.Context(), sh.app(unreadable{t}, io.Discard, io.Discard), strings.Fields(line)), line)
 		}

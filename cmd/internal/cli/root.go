@@ -35,8 +35,11 @@ func newRoot(a *cmdutil.App) *cobra.Command {
 		Example:       rootExample,
 		SilenceErrors: true, // run reports them, in one line
 		SilenceUsage:  true,
-		PersistentPreRunE: func(c *cobra.Command, _ []string) error {
+		PersistentPreRunE: func(c *cobra.Command, args []string) error {
 			if err := cmdutil.CheckFlags(strings.TrimPrefix(c.CommandPath(), "latchkey "), c.Flags()); err != nil {
+				return err
+			}
+			if err := cmdutil.CheckArgs(c, args); err != nil {
 				return err
 			}
 			if err := a.CheckGlobals(); err != nil {

@@ -149,10 +149,10 @@ func TestTopicRedriveSaysHowFarItCame(t *testing.T) {
 		sh.must("", "topic", "trim", "t", "--max-messages=2")
 
 		began := time.Now()
-		refusal := sh.fails(cmdutil.ExitError, "topic", "redrive", "t", "g", "--timeout=20s")
+		refusal := sh.fails(cmdutil.ExitError, "topic", "redrive", "t", "g", "--all", "--timeout=20s")
 		require.Regexp(t, "2 of 3 dead letters redriven, then: .* limit of 2 messages .* then redrive again\n$", refusal)
 		require.Equal(t, 20*time.Second, time.Since(began).Truncate(time.Second))
 		require.Equal(t, "a\nb\n", sh.must("", "topic", "sub", "t", "--group=g", "--count=2"))
-		require.Equal(t, "1\n", sh.must("", "topic", "redrive", "t", "g"))
+		require.Equal(t, "1\n", sh.must("", "topic", "redrive", "t", "g", "--all"))
 	})
 }

@@ -18,6 +18,9 @@ const (
 // ExitBatchFailed is the exit code of `latchkey batch wait` for a batch that has ended without success.
 const ExitBatchFailed = 4
 
+// ExitJobFailed is the same for `latchkey queue get --watch` and a job.
+const ExitJobFailed = ExitBatchFailed
+
 // The exit codes of `latchkey lock` and `elect`, beside those of their command; they are
 // the same that timeout(1) and env(1) have.
 const (

@@ -18,14 +18,16 @@ var (
 	mayBeZero      = []string{
 		"--timeout", "--wait", "--drain", "--grace", "--snooze", "--limit", "--keep-lost", "--bump-revision", "gateway start --retry-delay",
 	}
-	// needsValue are the flags that narrow a deletion or add a guarantee. Their default, such as an unset shell variable
+	// needsValue are the flags that select something or add a guarantee. Their default, such as an unset shell variable
 	// gives, would silently do neither.
 	needsValue = []string{
-		"locks break --token", "queue purge --group", "queue purge --state", "topic delete --durable",
-		"--unique", "--dedup-id", "topic sub --durable", "topic sub --group", "render --check", "queue work --attempts",
+		"--state", "--error", "--since", "--after", "--unique", "--durable", "--dedup-id",
+		"queue list --group", "queue dead --group", "queue redrive --group", "queue purge --group", "topic sub --group",
+		"queue list --until", "queue dead --until", "queue redrive --until", "queue purge --until",
+		"locks break --token", "elect step-down --to", "render --check", "queue work --attempts",
 	}
 	// contradictions are pairs of flags of which only one can take effect.
-	contradictions = [][2]string{{"try", "wait"}, {"purge", "limit"}, {"keys-only", "print-value-only"}}
+	contradictions = [][2]string{{"try", "wait"}, {"purge", "limit"}, {"count", "limit"}, {"keys-only", "print-value-only"}}
 )
 
 var numericType = regexp.MustCompile(`^(u?int\d*|float\d+|duration|size)$`)
@@ -67,12 +69,16 @@ func checkFlag(command string, f *pflag.Flag) error {
 
 func isZero(number string) bool { return number == "0" || number == "0s" }
 
-// isOn reports whether a flag exists and was given with a value other than false, 0 or the empty string.
+// isOn reports whether a flag exists and was given with a value other than false, 0 or the empty string. In a text flag,
+// "false" and "0" are values like any other.
 func isOn(f *pflag.Flag) bool {
 	if f == nil || !f.Changed {
 		return false
 	}
 	value := f.Value.String()
+	if f.Value.Type() == "string" {
+		return value != ""
+	}
 	return value != "" && value != "false" && !isZero(value)
 }
 

@@ -108,6 +108,22 @@ func ParseTime(text string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
+// ParseTimeOrAgo reads the value of a flag that takes a time, or a duration before now.
+func ParseTimeOrAgo(flag, text string, now time.Time) (time.Time, error) {
+	if at, isTime := ParseTime(text); isTime {
+		return at, nil
+	}
+	ago, err := ParseDuration(text)
+	if err != nil {
+		return time.Time{}, UsageErrorf(
+			`--%s %q: neither a duration nor a time, such as 1h, 2026-01-02, "2026-01-02 15:04" or 2026-01-02T15:04:05Z`, flag, text)
+	}
+	if ago < 0 {
+		return time.Time{}, UsageErrorf("--%s %s is negative: 1h means an hour ago", flag, text)
+	}
+	return now.Add(-ago), nil
+}
+
 // AcceptScriptNumbers makes the flags of c and the commands below it read numbers as scripts produce them: integers are
 // decimal despite leading zeros, durations may have days, and white space around either is dropped.
 func AcceptScriptNumbers(c *cobra.Command) {

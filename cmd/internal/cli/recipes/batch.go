@@ -259,7 +259,7 @@ func (a *app) readPending(ctx context.Context, b namedBatch, status batch.Status
 func (a *app) noteFollowUp(name string, followUp followUpJSON, stats batch.Stats) {
 	switch {
 	case followUp.State == queue.Dead:
-		a.Notef("the follow-up is a dead letter of queue %q: latchkey queue redrive runs it again", followUp.Queue)
+		a.Notef("the follow-up is a dead letter of queue %q: latchkey queue redrive QUEUE ID runs it again", followUp.Queue)
 	case followUp.State != queue.Running && stats.Sweeper == "":
 		a.Notef("no process sweeps set %q, so the follow-up waits: start the program that calls Run", name)
 	}

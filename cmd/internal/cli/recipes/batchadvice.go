@@ -127,14 +127,3 @@ func (a *app) batchNote(ctx context.Context, cl *client.Client, letter queue.Inf
 	}
 	return fmt.Sprintf("batch %q of set %q has ended, so OnSuccess does not follow a redrive; %s", b.id, b.name, b.rerunAdvice(ctx, status))
 }
-
-// firstDeadLetters returns the letters for noteBatchesOf before a redrive of all, or none if it cannot read them in time.
-func (a *app) firstDeadLetters(ctx context.Context, q *queue.Queue[[]byte]) []queue.Info {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
-	defer cancel()
-	letters, err := collect(q.Items(ctx, queue.Filter{State: queue.Dead, Limit: adviceJobsMax}), 0)
-	if err != nil {
-		return nil
-	}
-	return letters
-}

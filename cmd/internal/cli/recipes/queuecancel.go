@@ -20,7 +20,8 @@ func newQueueCancelCommand(a *app) *cobra.Command {
 		Long: `Remove jobs, and stop those that run. Name the jobs by their IDs, or one job by its key with --unique. It is an error
 if a job is not in the queue.
 
-A dead letter holds no key, and neither does a job that was pushed with --until=start and has started.`,
+--unique also deletes the dead letters of the key, so that no redrive brings them back. A job that was pushed with
+--until=start has no key once it has started.`,
 		Example: `  latchkey queue cancel mail 0003-00-000000000000002a-8f14e45f-000000000001
   latchkey queue cancel mail 8f14e45f-1   # the short ID that the console shows
   latchkey queue cancel reminders --unique=user-7`,
@@ -38,7 +39,7 @@ A dead letter holds no key, and neither does a job that was pushed with --until=
 	return a.AddGlobals(c)
 }
 
-// idsOrKey checks that cancel has the name of a queue, and either IDs or --unique.
+// idsOrKey checks that a command has the name of a queue, and either IDs or --unique.
 func idsOrKey(c *cobra.Command, args []string) error {
 	byKey := c.Flags().Changed("unique")
 	switch {

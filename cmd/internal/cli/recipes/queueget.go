@@ -1,8 +1,9 @@
 package recipes
 
 import (
+	"context"
+	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -11,56 +12,84 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
+const queueGetLong = `Show a job with its progress or result, and its last failed attempts. A finished job is found only if the queue keeps it
+(see latchkey queue keep), or its result is kept. --unique finds the job that holds a key, or else the key's last dead
+letter.
+
+--watch prints a line for the job now, and another when its state, attempts or progress have changed. It can skip
+changes, but not the job's end. Then it exits with 0 if the job has succeeded, and with 4 if it is dead, canceled,
+replaced or expired. If the job leaves the queue and nothing is kept of it, the exit code is 1, also after a success.`
+
 func newQueueGetCommand(a *app) *cobra.Command {
+	var unique string
+	var watch bool
 	c := &cobra.Command{
-		Use:   "get QUEUE ID",
-		Short: "show a job or dead letter, with its last failed attempts",
+		Use:   "get QUEUE [ID]",
+		Short: "show a job with its progress, result and failed attempts, or follow it",
+		Long:  queueGetLong,
 		Example: `  latchkey queue get mail 0003-00-000000000000002a-8f14e45f-000000000001
-  latchkey queue get mail 8f14e45f-1   # the short ID that the console shows`,
-		Args: cmdutil.Exactly("QUEUE", "ID"),
+  latchkey queue get mail 8f14e45f-1   # the short ID that the console shows
+  latchkey queue get imports --unique=file-7 --watch`,
+		Args: cobra.MatchAll(idsOrKey, cmdutil.Between(1, 2)),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withClientAndQueue(c.Context(), args[0], func(cl *client.Client, q *queue.Queue[[]byte]) error {
-				jobs, err := findJobs(c.Context(), q, args[1:])
-				if err != nil {
-					return err
-				}
-				if err := a.Print(jobAnswer(jobs[0])); err != nil {
-					return err
-				}
-				a.noteBatchesOf(c.Context(), cl, jobs)
-				return nil
+			ctx := c.Context()
+			var conf client.Config
+			if watch {
+				conf.Logger = a.Warnings() // it outlasts outages
+			}
+			return a.WithClientAs(conf, func(cl *client.Client) error {
+				return useQueue(ctx, cl, args[0], []queue.Option{queue.MustExist()}, func(q *queue.Queue[[]byte]) error {
+					job, err := findByIDOrKey(ctx, q, args[1:], unique)
+					if err != nil {
+						return err
+					}
+					if watch {
+						return a.watchJob(ctx, q, job.ID)
+					}
+					if err := a.Print(jobAnswer(job)); err != nil {
+						return err
+					}
+					a.noteBatchesOf(ctx, cl, []queue.Info{job})
+					return nil
+				})
 			})
 		},
 	}
+	c.Flags().StringVar(&unique, "unique", "", "show the job that has this key, instead of the one with an ID")
+	c.Flags().BoolVar(&watch, "watch", false, "print each change until the job has ended")
 	return a.AddGlobals(c)
 }
 
-// attemptJSON is a failed attempt in JSON.
-type attemptJSON struct {
-	Started time.Time `json:"started"`
-	Seconds float64   `json:"seconds"`
-	Worker  string    `json:"worker"`
-	Error   string    `json:"error"`
+// findByIDOrKey returns the job with the one id, or without an id the job with the unique key.
+func findByIDOrKey(ctx context.Context, q *queue.Queue[[]byte], ids []string, key string) (queue.Info, error) {
+	if len(ids) == 0 {
+		return q.GetUnique(ctx, key)
+	}
+	jobs, err := findJobs(ctx, q, ids)
+	if err != nil {
+		return queue.Info{}, err
+	}
+	return jobs[0], nil
 }
 
-// jobAnswer is the job as in a list, followed by its failed attempts.
-func jobAnswer(in queue.Info) cmdutil.Answer {
-	var history []attemptJSON
-	for _, a := range in.History {
-		history = append(history, attemptJSON{a.Started.UTC(), a.Took.Seconds(), a.Worker, a.Error})
+// watchJob prints a job until it has ended. It returns nil only if the job has succeeded.
+func (a *app) watchJob(ctx context.Context, q *queue.Queue[[]byte], id queue.ID) error {
+	defer a.EndWithReader()()
+	var last queue.State
+	for job, err := range q.Watch(ctx, id) {
+		if errors.Is(err, queue.ErrNotFound) {
+			return fmt.Errorf("%w, and its outcome is not kept: see latchkey queue keep --help", err)
+		}
+		if err != nil {
+			return err
+		}
+		if err := a.Print(jobChangeAnswer(job)); err != nil {
+			return err
+		}
+		last = job.State
 	}
-	list := jobsAnswer([]queue.Info{in})
-	return cmdutil.Answer{
-		Simple: func(w *cmdutil.Printer) {
-			list.Simple(w)
-			for _, a := range history {
-				fmt.Fprintf(w, "%s\t%s\t%s\n", a.Started.Format(time.RFC3339), cmdutil.Printable(a.Worker), cmdutil.Printable(a.Error))
-			}
-		},
-		Table: list.Table,
-		JSON: struct {
-			jobJSON
-			History []attemptJSON `json:"history,omitempty"`
-		}{jobOf(in), history},
+	if last != queue.Succeeded {
+		return cmdutil.ExitCode{Code: cmdutil.ExitJobFailed, Err: fmt.Errorf("job %s has not succeeded: its state is %s", id, last)}
 	}
+	return nil
 }

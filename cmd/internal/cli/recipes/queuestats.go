@@ -21,7 +21,10 @@ func newQueueStatsCommand(a *app) *cobra.Command {
 succeeded, "stalled" says for how many seconds.
 
 A group is blocked if its job has been failing for a minute. "blocked" counts such groups. The 20 that have been blocked
-longest follow, each with its error and the command that buries its job.`,
+longest follow, each with its error and the command that buries its job.
+
+If the queue keeps finished jobs (see latchkey queue keep), "finished" counts them, and "keep-age" and "keep-jobs" are
+the limits. Packed jobs that have ended together count as one.`,
 		Example: `  latchkey queue stats mail --output=json`,
 		Args:    oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -96,6 +99,7 @@ func statsAnswer(st queue.Stats, blocked []blockedGroupJSON) cmdutil.Answer {
 	out := map[string]any{
 		"ready": st.Ready, "delayed": st.Delayed, "running": st.Running, "dead": st.Dead, "paused": st.Paused,
 		"shards": st.Shards, "priorities": st.Priorities, "workers": workers,
+		"finished": st.Finished, "keep": keepSetting{st.KeepAge, st.KeepJobs}.toJSON(),
 	}
 	if !st.Oldest.IsZero() {
 		out["oldest"] = st.Oldest.UTC()
@@ -111,10 +115,20 @@ func statsAnswer(st queue.Stats, blocked []blockedGroupJSON) cmdutil.Answer {
 		fmt.Sprint(len(st.Workers)), fmt.Sprint(st.Shards),
 	}
 	// These come last and only if there are any, so the other lines and columns keep their positions.
+	addField := func(name string, value any) {
+		lines += fmt.Sprintf("%s %v\n", name, value)
+		t.Header = append(t.Header, strings.ToUpper(name))
+		row = append(row, fmt.Sprint(value))
+	}
+	if st.KeepJobs > 0 {
+		addField("finished", st.Finished)
+		addField("keep-age", st.KeepAge)
+		addField("keep-jobs", st.KeepJobs)
+	}
 	addTrouble := func(name string, n int64) {
 		if n > 0 {
-			out[name], lines = n, fmt.Sprintf("%s%s %d\n", lines, name, n)
-			t.Header, row = append(t.Header, strings.ToUpper(name)), append(row, fmt.Sprint(n))
+			out[name] = n
+			addField(name, n)
 		}
 	}
 	addTrouble("expired", st.Expired)

@@ -62,17 +62,9 @@ func (s *startFlags) start(now time.Time) (start pubsub.Start, ok bool, err erro
 		start, given = pubsub.After(offset), given+1
 	}
 	if s.since != "" {
-		at, isTime := cmdutil.ParseTime(s.since)
-		if !isTime {
-			ago, err := cmdutil.ParseDuration(s.since)
-			if err != nil {
-				return start, false, cmdutil.UsageErrorf(
-					`--since %q: neither a duration nor a time, such as 1h, 2026-01-02, "2026-01-02 15:04" or 2026-01-02T15:04:05Z`, s.since)
-			}
-			if ago < 0 {
-				return start, false, cmdutil.UsageErrorf("--since %s is negative: 1h means an hour ago", s.since)
-			}
-			at = now.Add(-ago)
+		at, err := cmdutil.ParseTimeOrAgo("since", s.since, now)
+		if err != nil {
+			return start, false, err
 		}
 		start, given = pubsub.Since(at), given+1
 	}

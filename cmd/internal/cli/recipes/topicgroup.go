@@ -211,12 +211,21 @@ func newTopicDead(a *app) *cobra.Command {
 	var limit int
 	var purge bool
 	c := &cobra.Command{
-		Use:     "dead TOPIC GROUP [OFFSET]...",
-		Short:   "list, or delete, the dead letters of a group",
-		Example: "  latchkey topic dead orders billing --output=table\n  latchkey topic dead orders billing 1234.0 --purge",
-		Args:    cmdutil.Between(2, -1),
+		Use:   "dead TOPIC GROUP [OFFSET]...",
+		Short: "list, or delete, the dead letters of a group",
+		Example: `  latchkey topic dead orders billing --output=table
+  latchkey topic dead orders billing 1234.0 --purge
+  latchkey topic dead orders billing --purge --all`,
+		Args: cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
+			err := cmdutil.RefuseFlags(c.Flags(), "without --purge", "all")
+			if purge {
+				err = cmdutil.CheckSelection(c, "an OFFSET", len(args[2:]))
+			}
+			if err != nil {
+				return err
+			}
 			return a.withGroup(ctx, args[0], args[1], func(g *pubsub.Group[[]byte]) error {
 				if purge {
 					return a.changeLetters(ctx, g, args[2:], "purged", g.Purge)
@@ -230,28 +239,34 @@ func newTopicDead(a *app) *cobra.Command {
 		},
 	}
 	c.Flags().IntVar(&limit, "limit", listDefault, "how many are listed at most; 0 for all")
-	c.Flags().BoolVar(&purge, "purge", false, "delete them: those at the offsets, or all")
+	c.Flags().BoolVar(&purge, "purge", false, "delete them: those at the offsets, or with --all every one")
+	c.Flags().Bool("all", false, "with --purge, every dead letter of the group")
 	return a.AddGlobals(c)
 }
 
 func newTopicRedrive(a *app) *cobra.Command {
-	return a.AddGlobals(&cobra.Command{
+	c := &cobra.Command{
 		Use:   "redrive TOPIC GROUP [OFFSET]...",
 		Short: "deliver dead letters to their group again: those named, or all",
-		Long: `Publish dead letters again, for their group only, and delete them: those named, or all.
+		Long: `Publish dead letters again, for their group only, and delete them: those named, or with --all every one.
 
 The copies count against the topic's limits, with about 500 bytes of overhead each. If a copy would push out a message
 that any group or durable subscription still needs, the command waits, up to --timeout for each letter. Then it fails,
 says how many it has redriven and who is behind, and keeps the others. Run it again when that consumer has caught up,
 with a longer --timeout if it is slow. Or raise the limit, or delete an unused consumer with latchkey topic delete.`,
-		Example: "  latchkey topic redrive orders billing",
+		Example: "  latchkey topic redrive orders billing --all\n  latchkey topic redrive orders billing 1234.0",
 		Args:    cmdutil.Between(2, -1),
 		RunE: func(c *cobra.Command, args []string) error {
+			if err := cmdutil.CheckSelection(c, "an OFFSET", len(args[2:])); err != nil {
+				return err
+			}
 			return a.withGroup(c.Context(), args[0], args[1], func(g *pubsub.Group[[]byte]) error {
 				return a.changeLetters(c.Context(), g, args[2:], "redriven", g.Redrive)
 			})
 		},
-	})
+	}
+	c.Flags().Bool("all", false, "every dead letter of the group")
+	return a.AddGlobals(c)
 }
 
 // deadLetters returns the letters at the offsets. Without offsets it returns all, or up to one more than limit.
