@@ -70,7 +70,7 @@ func TestFinishedTabListsTheNewestFirst(t *testing.T) {
 		page := r.show("queue?name=q&state=finished")
 		require.Contains(t, page, "about its last 1,000 finished jobs, each for at most 1d 0h")
 		require.Regexp(t, `Finished <span[^>]*>56<`, page)
-		require.Regexp(t, `(?s)user/7.*sent to ada.*>1\.5s<.*>succeeded<.* ago<.*>canceled<`, page)
+		require.Regexp(t, `(?s)>succeeded<.*user/7.*sent to ada.*>1\.5s<.* ago<.* UTC<.*>canceled<`, page)
 		require.Len(t, buttonsOf(page), 1, "only Pause")
 		for _, search := range []string{"USER/7", "to ada", "last"} {
 			require.Equal(t, ids[:1], r.list("finished", search), search)
@@ -117,7 +117,7 @@ func TestJobPageFollowsAJobToAfterItsEnd(t *testing.T) {
 			return d.Finish(ctx, queue.Retry(errors.New("disk full"), time.Hour))
 		})
 		delayed := r.show("queue?name=q&state=delayed")
-		require.Regexp(t, `(?s)import/7.*due 2000-01-01 01:00:0\d UTC`, delayed)
+		require.Regexp(t, `(?s)import/7.*"Due">2000-01-01 01:00:0\d UTC`, delayed)
 		require.Regexp(t, `(?s)id="job-progress".*writing`, r.show(submatches(`href="(\./job[^"]*)">\w+-\w+<`, delayed)[0]))
 		require.Contains(t, r.show(target+"&state=delayed"), "Look it up", "a list has no progress")
 

@@ -133,7 +133,7 @@ var demoPages = []struct{ name, link, click, text string }{
 	{"queue-dead", "queue?name=emails&state=dead", "", "550 mailbox"},
 	{"queue-finished", "queue?name=exports&state=finished", "", "exports/refunds.csv"},
 	{"queue-not-kept", "queue?name=webhooks&state=finished", "", "latchkey queue keep webhooks"},
-	{"queue-delayed", "queue?name=emails&state=delayed", "", "due 2"},
+	{"queue-delayed", "queue?name=emails&state=delayed", "", " UTC"},
 	{"queue-key", "queue?name=exports&q=export/orders", "", "key export/orders"},
 	{"job-progress", "queue?name=exports&q=export/orders", "td a", `"done": `},
 	{"job-finished", "queue?name=exports&state=finished", "td a", `"file": `},

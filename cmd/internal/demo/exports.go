@@ -35,7 +35,7 @@ func (h host) requestExports(ctx context.Context) error {
 		return err
 	}
 	for {
-		for _, e := range []export{{"orders", 30_000}, {"customers", 8_000}, {"refunds", 1_000}} {
+		for _, e := range []export{{"orders", 1_800_000}, {"customers", 8_000}, {"refunds", 1_000}} {
 			_, err := q.Enqueue(ctx, e, queue.Unique("export/"+e.Table))
 			if err != nil && !errors.Is(err, queue.ErrDuplicate) {
 				return err
