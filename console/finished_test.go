@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -32,10 +33,10 @@ func (r *queueRig) keepFinished() {
 	r.forgetSamples()
 }
 
-// succeed ends the next job with a result, after 1.5 seconds.
+// succeed ends the next job with a result, after 1.5 seconds of the bubble's time.
 func (r *queueRig) succeed(result any) {
 	r.end(func(ctx context.Context, d *delivery) error {
-		time.Sleep(1500 * time.Millisecond)
+		backoff.Sleep(ctx, 1500*time.Millisecond)
 		return errors.Join(d.SetResult(result), d.Ack(ctx))
 	})
 }
