@@ -58,6 +58,14 @@
 //
 // The removal of a free key on a full store writes no fence. So it need not stop the late copy of an uncertain replace.
 //
+// # Finished jobs
+//
+// In these runs the queue keeps a record, on one member or on three. Invariants 1 to 5 hold, and these:
+//
+//  23. Once: no job is recorded twice.
+//  24. Truth: a job with a transaction is done exactly if that has committed. A job is canceled if Cancel has returned nil.
+//  25. Complete: unless the quota fills, each job that has succeeded is recorded.
+//
 // # Seeds
 //
 // A seed fixes the settings, the items and the incidents. The faults of requests and the outcomes of handlers come from the

@@ -75,6 +75,14 @@ func (l *ledger) cancel(it item) {
 	delete(l.expected, it.N)
 }
 
+// expects reports whether the item was acknowledged, and no call has tried to cancel it.
+func (l *ledger) expects(it item) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, ok := l.expected[it.N]
+	return ok
+}
+
 func (l *ledger) succeed(it item) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -26,6 +26,8 @@ func TestModelFindsDefects(t *testing.T) {
 		"groups ignore old shards":           blindReshard,
 		"unique keys are not restored":       lostKey,
 		"expired jobs are not counted":       uncountedExpiry,
+		"pages without comparing the item":   blindRecord,
+		"canceled parts are not recorded":    unrecordedCancel,
 		"unstarted jobs count crashes":       unannouncedCrash,
 		"delayed jobs are overtaken":         unorderedDelay,
 	} {

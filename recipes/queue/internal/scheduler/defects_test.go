@@ -36,6 +36,8 @@ const (
 	retriesFirst
 	forgottenTx
 	lostKey
+	blindRecord
+	unrecordedCancel
 )
 
 func removeOps(t *schema.Txn, match func(schema.Op) bool) { t.Then = slices.DeleteFunc(t.Then, match) }
@@ -58,6 +60,12 @@ func (d defect) tamperWithTxn(t *schema.Txn) {
 		removeOps(t, deletesToken)
 	case d == lostKey:
 		removeOps(t, func(op schema.Op) bool { return op.Key != "" && op.Txn != nil && op.Txn.Then[0].Kind == schema.OpPut })
+	case d == blindRecord:
+		for _, op := range t.Then {
+			if op.Txn != nil && slices.ContainsFunc(op.Txn.Then, isPage) {
+				op.Txn.If = nil
+			}
+		}
 	case d == uncountedExpiry:
 		removeOps(t, func(op schema.Op) bool { return strings.HasPrefix(op.Key, schema.ExpiredPrefix) })
 	case d == forgottenPart && ofJournal:

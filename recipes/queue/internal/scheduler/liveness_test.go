@@ -30,6 +30,7 @@ func (w *world) logUniform(lo, hi int64) int64 {
 func weeks(seed int64, planted defect) *world {
 	w := newWorld(seed, 1<<(seed%5), Config{Limits: Limits{Lanes: 2, Crashes: 50}})
 	w.planted = planted
+	w.recording = seed%4 == 1
 	size := int(w.logUniform(1, 51))
 	if seed%16 == 0 {
 		size = 50
@@ -47,6 +48,7 @@ func weeks(seed int64, planted defect) *world {
 	w.after(2*week, func() { w.deploy(1) })
 	w.run()
 	w.checkRest()
+	w.checkRecord()
 	return w
 }
 
@@ -156,7 +158,7 @@ func (w *world) checkEmpty() {
 		w.fail("%s never ends", id)
 	}
 	for _, key := range w.keys {
-		if !strings.HasPrefix(key, "w/") && !strings.HasPrefix(key, schema.ManagePrefix) {
+		if !strings.HasPrefix(key, "w/") && !strings.HasPrefix(key, schema.ManagePrefix) && !strings.HasPrefix(key, schema.FinishedPrefix) {
 			w.fail("%s is left", key)
 		}
 	}

@@ -56,7 +56,7 @@ type jobHistory struct {
 type counts struct {
 	Lost, Late, Twice, Crashes, Zombies, Steals, Retries, Redriven, Compactions, Drains, Reshards, Txs, Shared, Cancels, Acquittals, Expired int
 
-	Conflicts, Stalled, Fences, Removals, Restored int
+	Conflicts, Stalled, Fences, Removals, Restored, CanceledParts int
 }
 
 // packet is a request in flight.

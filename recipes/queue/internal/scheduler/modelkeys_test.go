@@ -21,7 +21,8 @@ func (x *sim) remove() {
 	}
 	x.seen.Removals++
 	x.cancelled[it.Job] = true
-	x.txn(schema.Txn{Then: []schema.Op{schema.Delete(it.Key), schema.FreeUnique(it), schema.Put(schema.CancelKey(it.Job), nil)}})
+	signal := schema.Put(schema.CancelKey(it.Job), nil)
+	x.txn(schema.Txn{Then: []schema.Op{schema.Delete(it.Key), schema.FreeUnique(it), signal, *pageOf(it, schema.Canceled)}})
 }
 
 // inUse reports whether an old span has an item, or a live worker's claim of a group's job.

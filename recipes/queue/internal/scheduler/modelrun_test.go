@@ -250,13 +250,14 @@ func (x *sim) checkEnd() {
 		x.check(job, it)
 	}
 	x.checkOrder(first)
+	x.checkRecord(first)
 	counted := int64(0)
 	for _, h := range x.hist { // each put adds 1 to the key's version
 		if strings.HasPrefix(h.kv.Key, schema.ExpiredPrefix) {
 			counted += schema.Counted(h.kv.Key, 1)
 		}
 	}
-	if expired := len(x.list(schema.ResultKey(""))); counted != int64(expired) {
+	if expired := len(x.list(schema.ResultKey(""))) - len(x.list(schema.FinishedPrefix)); counted != int64(expired) {
 		x.fail("%d jobs have expired, and %d are counted", expired, counted)
 	}
 }
@@ -378,7 +379,7 @@ func TestModel(t *testing.T) {
 		"shared": all.seen.Shared / 5, "drains": all.seen.Drains, "reshardings": all.seen.Reshards, "zombies": 10 * all.seen.Zombies,
 		"cancellations": 5 * all.seen.Cancels, "acquittals": all.seen.Acquittals, "expired jobs": all.seen.Expired,
 		"conflicts": all.seen.Conflicts, "stalled writes": all.seen.Stalled, "fences": all.seen.Fences,
-		"removals": all.seen.Removals, "restored keys": all.seen.Restored,
+		"removals": all.seen.Removals, "restored keys": all.seen.Restored, "recorded cancellations of packed jobs": 10 * all.seen.CanceledParts,
 	} {
 		require.Greater(t, n, seeds, name)
 	}
@@ -416,4 +417,5 @@ func (c *counts) add(o counts) {
 	c.Fences += o.Fences
 	c.Removals += o.Removals
 	c.Restored += o.Restored
+	c.CanceledParts += o.CanceledParts
 }

@@ -34,7 +34,7 @@ func (w *simWorker) commit(run *simRun) {
 	}
 	w.seen.Txs++
 	run.busy = true
-	t := schema.Txn{If: guard, Then: append(ops, schema.Put(effectPrefix+run.it.Job, nil))}
+	t := schema.Txn{If: guard, Then: append(ops, schema.Put(effectPrefix+run.it.Job, nil), *pageOf(run.it, schema.Succeeded))}
 	w.planted.tamperWithTxn(&t)
 	t.Then = []schema.Op{schema.Nest(schema.Txn{If: []schema.Compare{schema.Missing(frozenKey)}, Then: t.Then})}
 	resent := false

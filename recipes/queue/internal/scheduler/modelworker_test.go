@@ -35,6 +35,10 @@ func (x *sim) boot() *simWorker {
 	x.born++
 	w := &simWorker{sim: x, id: fmt.Sprintf("w%d", x.born), up: true, shards: make(map[int]*Shard)}
 	w.env = newEnv(w.id, x.limits)
+	w.env.recordCanceled = canceledPage
+	if x.planted == unrecordedCancel {
+		w.env.recordCanceled = nil
+	}
 	w.picker = newPicker(&w.env.limits)
 	x.txn(schema.Txn{Then: []schema.Op{schema.Put(schema.WorkerKey(w.id), []byte("1"))}})
 	return w
@@ -204,7 +208,7 @@ func (w *simWorker) start(s *Shard) {
 	}
 	for _, j := range p.Expire {
 		w.seen.Expired++
-		j.Settle(End{Kind: Expired, Result: []byte("expired")})
+		j.Settle(End{Kind: Expired, Result: []byte("expired"), Record: pageOf(j.Item(), schema.Expired)})
 	}
 	if len(w.jobs) >= 4 {
 		return
@@ -314,7 +318,7 @@ func (w *simWorker) finish() {
 		w.commit(run)
 		return
 	default:
-		run.j.Settle(End{Kind: Done})
+		run.j.Settle(success(run.j))
 	}
 	w.forget(run)
 }

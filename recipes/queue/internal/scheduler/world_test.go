@@ -38,6 +38,9 @@ type world struct {
 	// Of the retries beside an idle worker that had not tried the job, those on one that had.
 	passable, stuck int
 	failure         string
+
+	recording bool     // the queue has a record
+	succeeded []string // the IDs of the tasks, while it has
 }
 
 const (
@@ -336,7 +339,7 @@ func (n *node) send(requests []*Request) {
 func (n *node) begin(r Job) {
 	k := n.tasks[r.Item().Job]
 	if k == nil { // it was done, and its worker died before the end was in the store
-		r.Settle(End{Kind: Done})
+		r.Settle(n.withPage(r, End{Kind: Done}))
 		n.later(0, func() {})
 		return
 	}
@@ -395,11 +398,14 @@ func (n *node) end(k *task, e End) {
 	r := n.active[k]
 	delete(n.active, k)
 	k.runsOn, k.readyAt = nil, max(n.now, e.At)
-	n.planted.settle(r, e)
+	n.planted.settle(r, n.withPage(r, e))
 	if e.Kind != Done {
 		return
 	}
 	k.done, n.lastEnd = true, n.now
+	if n.recording {
+		n.succeeded = append(n.succeeded, k.id)
+	}
 	delete(n.tasks, k.id)
 	if k.group != "" {
 		rest := n.groups[k.group][1:]
