@@ -48,7 +48,7 @@ type Checkpointer struct {
 	request chan chan error
 	unsaved atomic.Int64  // approximate bytes of the commands applied since the last checkpoint
 	jitter  atomic.Int64  // bytes, so that the members of a quorum do not all write at the same entry
-	full    wakeup.Signal // unsaved has reached its limit, or the file has versions left to remove
+	full    wakeup.Signal // unsaved has reached its limit, history is urgent, or the file has versions left to remove
 
 	mu sync.Mutex // held while the checkpoint file is written or replaced
 }
@@ -77,9 +77,11 @@ const checkpointInterval = time.Second
 // memory, which takes about three times as much.
 const checkpointBytes = 1 << 20
 
-// NoteApplied counts the bytes of an applied batch toward an early checkpoint.
+// NoteApplied counts the bytes of an applied batch toward an early checkpoint. Compactions follow checkpoints, so urgent
+// history causes one too.
 func (k *Checkpointer) NoteApplied(bytes int64) {
-	if k.unsaved.Add(bytes) >= checkpointBytes+k.jitter.Load() {
+	unsaved := k.unsaved.Add(bytes)
+	if unsaved >= checkpointBytes+k.jitter.Load() || k.cfg.Quota.historyIsUrgent() {
 		k.saveEarly()
 	}
 }

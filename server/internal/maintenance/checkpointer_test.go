@@ -19,12 +19,31 @@ import (
 
 // TestManyCommandsAreCheckpointedEarly: the Checkpointer is woken once its bound is reached, and not before.
 func TestManyCommandsAreCheckpointedEarly(t *testing.T) {
-	k := &Checkpointer{full: make(chan struct{}, 1)}
+	k := NewCheckpointer(CheckpointerConfig{Quota: NewQuota(QuotaConfig{Store: node.NewStore(state.New(state.Config{}))})})
 	k.NoteApplied(checkpointBytes - 1)
 	require.Empty(t, k.full)
 	k.NoteApplied(1)
 	k.NoteApplied(checkpointBytes) // it is not waited for
 	require.Len(t, k.full, 1)
+}
+
+// A delete is a small command, and can turn most of the quota into history.
+func TestUrgentHistoryIsCheckpointedEarly(t *testing.T) {
+	const quota = 8 << 20
+	wakes := func(deletedBytes int) bool {
+		m := state.New(state.Config{})
+		m.Apply(1, 1, []state.Command{
+			{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("a"), Value: make([]byte, deletedBytes)}},
+			{Kind: state.KindDeleteRange, Request: &pb.DeleteRangeRequest{Key: []byte("a")}},
+		})
+		store := node.NewStore(m)
+		store.RefreshSize()
+		k := NewCheckpointer(CheckpointerConfig{Quota: NewQuota(QuotaConfig{Bytes: quota, Store: store})})
+		k.NoteApplied(1)
+		return len(k.full) > 0
+	}
+	require.False(t, wakes(quota*4/10))
+	require.True(t, wakes(quota*6/10))
 }
 
 // What a compaction is still sweeping when the checkpoint is written leaves the next one, although nothing was applied

@@ -117,6 +117,14 @@ func (q *Quota) historyCrowds() bool {
 	return quota > 0 && live > quota/2 && q.cfg.Store.HistoryBytes() > max(0, quota-live)/2
 }
 
+// historyIsUrgent reports whether history takes more than half of the room that live data leaves, and more than
+// historyFloorBytes. Deletes cause that within a moment and with few bytes of commands, as when a backlog drains.
+// Clients see only the live data, and would soon fill the other half.
+func (q *Quota) historyIsUrgent() bool {
+	room := q.cfg.Bytes - q.cfg.Store.LiveBytes()
+	return q.cfg.Bytes > 0 && q.cfg.Store.HistoryBytes() > max(room/2, historyFloorBytes)
+}
+
 // usedBytes is what the quota counts: live keys and values, and the history
 // that is not compacted. Free pages of the checkpoint do not count.
 func (q *Quota) usedBytes() int64 { return q.cfg.Store.LiveBytes() + q.cfg.Store.HistoryBytes() }
