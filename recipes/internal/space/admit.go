@@ -76,7 +76,7 @@ func (w *write) refusal(q client.Quota) error {
 	return fmt.Errorf("no room for %d bytes, as producers stop at %d %% of a quota: %w", w.size, stopPercent, errFull(q))
 }
 
-// errMeasuring means that the measurement of a holding needs another step.
+// errMeasuring means that a decision needs another step: a holding is partly measured, or records were deleted.
 var errMeasuring = errors.New("measurement is unfinished")
 
 // decide calls try under the lock until that has a result. It releases the lock between the steps of a measurement, so
@@ -96,7 +96,7 @@ func (m *meter) decide(ctx context.Context, try func() error) error {
 }
 
 // admit decides on a write to some keys, or returns errMeasuring. The lock is held.
-func (m *meter) admit(ctx context.Context, w *write, to contents) error {
+func (m *meter) admit(ctx context.Context, w *write, to contents, records finishedRecords) error {
 	fits := func(unseen int64) bool {
 		_, refused := m.refusing(w, to, unseen)
 		return !refused
@@ -114,6 +114,9 @@ func (m *meter) admit(ctx context.Context, w *write, to contents) error {
 		return errMeasuring
 	}
 	if q, refused := m.refusing(w, to, 0); refused {
+		if m.displaceRecords(ctx, records, q) {
+			return errMeasuring
+		}
 		return w.refusal(q)
 	}
 	m.charge(to, w.size+to.overhead)

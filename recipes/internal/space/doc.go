@@ -20,6 +20,12 @@
 // Beyond its limit, a producer reads its queue or topic to learn the size, at about 1 MiB a second on average. The
 // producer refuses the write if it lacks permission to read, or if one page takes 5 s.
 //
+// # Records of finished jobs
+//
+// A queue's record of finished jobs never takes a producer's room. It stops growing at the limit of [Finished]. Before a
+// write is refused, [Guard.Admit] deletes the record of the write's own queue, and then those of all queues that count
+// towards the quota. It reaches only the client's namespace, and only what the client's role may read and delete.
+//
 // # Records of failures
 //
 // A queue's worker or a topic's consumer chooses the [Kind] of each record, and handles a refusal:

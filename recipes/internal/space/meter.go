@@ -59,10 +59,12 @@ type meter struct {
 	rotates time.Time
 	// holdings has, by contents.name, the keys that were measured lately.
 	holdings map[string]*holding
+	// searched has, by absolute prefix, when the records of finished jobs below it were deleted; see searchAge.
+	searched map[string]time.Time
 }
 
 func newMeter(read func(context.Context) (measurement, error)) *meter {
-	return &meter{read: read, lock: make(chan struct{}, 1), holdings: make(map[string]*holding)}
+	return &meter{read: read, lock: make(chan struct{}, 1), holdings: make(map[string]*holding), searched: make(map[string]time.Time)}
 }
 
 // usageReporter is a [*client.Client].
@@ -145,6 +147,10 @@ func (m *meter) measure(ctx context.Context) {
 		m.last = found
 		m.written = 0
 		m.expires = time.Now().Add(found.age)
+		stopsRecords := func(q client.Quota) bool { return !rules[Finished].withinLimit(q, 0) }
+		if !slices.ContainsFunc(found.quotas, stopsRecords) {
+			clear(m.searched)
+		}
 	case ctx.Err() != nil:
 		m.expires = time.Now() // the caller gave up, which says nothing about the server
 	default:

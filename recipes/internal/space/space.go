@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
@@ -54,6 +55,7 @@ type Guard struct {
 	namespace string
 	// Beyond its limit, a write depends on all that the queue or topic holds in the store, and on its backlog in a prefix.
 	all, backlog contents
+	records      finishedRecords
 }
 
 // storeMeter is a client's meter of the store.
@@ -62,8 +64,24 @@ type storeMeter struct {
 	meter *meter
 }
 
-// Of returns the guard of the queue or topic whose data is below the prefixes, in c's namespace. The first has its backlog.
-func Of(c *client.Client, prefixes ...string) *Guard {
+// Of returns the guard of the topic or set of batches whose data is below a prefix, in c's namespace.
+func Of(c *client.Client, prefix string) *Guard {
+	g := guardBelow(c, []string{prefix})
+	g.records = finishedRecords{client: c, scopes: []string{layout.QueueRoot}}
+	return g
+}
+
+// OfQueue returns the guard of a queue in c's namespace. The sections have the queue's data, and the first its backlog.
+// They are relative to the queue's prefix, and so are those of a [Record].
+func OfQueue(c *client.Client, name string, sections ...string) *Guard {
+	own := layout.QueuePrefix(name)
+	g := guardBelow(c.Namespace(own), sections)
+	g.records = finishedRecords{client: c, scopes: []string{own + layout.QueueFinished, layout.QueueRoot}}
+	return g
+}
+
+// guardBelow returns a guard with its meters.
+func guardBelow(c *client.Client, prefixes []string) *Guard {
 	store := client.Local[storeMeter](c)
 	store.once.Do(func() { store.meter = newStoreMeter(c, c.Logger()) })
 	over := shared.NewRef(c, prefixes[0], shared.Config[meter]{New: func() *meter { return newPrefixMeter(c, prefixes[0]) }})
@@ -86,6 +104,7 @@ func newGuard(page pageReader, namespace string, prefixes []string) *Guard {
 
 // Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes exceeds both its limit and its
 // allowance under a quota; see rules.go. For a prefix the error wraps a [*client.QuotaError].
+// Before a refusal, it deletes the records of finished jobs that count towards the quota, in the client's namespace.
 // A refusal always rests on a new measurement; close to the store's limit, Admit waits until that includes the latest writes.
 // It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
 func (g *Guard) Admit(ctx context.Context, size int) error {
@@ -96,11 +115,11 @@ func (g *Guard) Admit(ctx context.Context, size int) error {
 func (g *Guard) admitWrite(ctx context.Context, w *write) error {
 	prefixes, release := g.prefixes()
 	defer release()
-	err := prefixes.decide(ctx, func() error { return prefixes.admit(ctx, w, g.backlog) })
+	err := prefixes.decide(ctx, func() error { return prefixes.admit(ctx, w, g.backlog, g.records) })
 	if err != nil || w.replaces { // the store does not grow
 		return err
 	}
-	return g.store.decide(ctx, func() error { return g.store.admit(ctx, w, g.all) })
+	return g.store.decide(ctx, func() error { return g.store.admit(ctx, w, g.all, g.records) })
 }
 
 // Admission is called before each commit of a staged write, and returns an error while that has no room.

@@ -39,10 +39,11 @@ func Compares(cs []schema.Compare) []client.Compare {
 func opOf(op schema.Op) client.Op {
 	switch op.Kind {
 	case schema.OpPut:
-		if op.Lease != 0 {
-			return client.OpPut(op.Key, op.Value, client.WithLease(client.LeaseID(op.Lease)))
+		if op.PutsPage() {
+			recordIsOn := []client.Compare{client.CreateRevision(schema.KeepKey).Greater(0)}
+			return client.OpTxn(recordIsOn, []client.Op{putOf(op)}, nil)
 		}
-		return client.OpPut(op.Key, op.Value)
+		return putOf(op)
 	case schema.OpDelete:
 		if op.End != "" {
 			return client.OpDelete(op.Key, client.Range(op.End))
@@ -62,6 +63,13 @@ func opOf(op schema.Op) client.Op {
 		opts = append(opts, client.MinCreateRevision(client.Revision(op.CreatedAfter+1)))
 	}
 	return client.OpGet(op.Key, opts...)
+}
+
+func putOf(op schema.Op) client.Op {
+	if op.Lease != 0 {
+		return client.OpPut(op.Key, op.Value, client.WithLease(client.LeaseID(op.Lease)))
+	}
+	return client.OpPut(op.Key, op.Value)
 }
 
 // Ops converts operations for the client.

@@ -19,6 +19,14 @@ type watcher struct {
 	epoch  uint64         // identifies the cluster that the member has joined; see client.Client.Epoch
 	life   *lifetime
 	loop   *mailbox
+	// prepare, if set, gets each update before the loop does. It may block.
+	prepare func(context.Context, follow.Update)
+}
+
+// preparing returns a copy of the watcher that has prepare set.
+func (w watcher) preparing(prepare func(context.Context, follow.Update)) *watcher {
+	w.prepare = prepare
+	return &w
 }
 
 // watch starts a task that follows the prefix conf.Key until ctx ends, and calls apply on the loop with each update.
@@ -35,6 +43,9 @@ func (w *watcher) watch(ctx context.Context, conf follow.Config, apply func(foll
 			case update.Epoch != w.epoch:
 				w.life.abort(client.ErrClusterChanged)
 			case update.Reset || len(update.Events) > 0:
+				if w.prepare != nil {
+					w.prepare(ctx, update)
+				}
 				w.loop.post(func() { apply(update) })
 			}
 		}
