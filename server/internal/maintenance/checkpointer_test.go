@@ -38,7 +38,7 @@ func TestUrgentHistoryIsCheckpointedEarly(t *testing.T) {
 		})
 		store := node.NewStore(m)
 		store.RefreshSize()
-		k := NewCheckpointer(CheckpointerConfig{Quota: NewQuota(QuotaConfig{Bytes: quota, Store: store})})
+		k := NewCheckpointer(CheckpointerConfig{Quota: NewQuota(QuotaConfig{Bytes: quota, Store: store, Alarms: new(Alarms)})})
 		k.NoteApplied(1)
 		return len(k.full) > 0
 	}

@@ -119,10 +119,12 @@ func (q *Quota) historyCrowds() bool {
 
 // historyIsUrgent reports whether history takes more than half of the room that live data leaves, and more than
 // historyFloorBytes. Deletes cause that within a moment and with few bytes of commands, as when a backlog drains.
-// Clients see only the live data, and would soon fill the other half.
+// Clients see only the live data, and would soon fill the other half and raise the alarm. Once the alarm is on,
+// compactions follow each noSpaceInterval instead.
 func (q *Quota) historyIsUrgent() bool {
 	room := q.cfg.Bytes - q.cfg.Store.LiveBytes()
-	return q.cfg.Bytes > 0 && q.cfg.Store.HistoryBytes() > max(room/2, historyFloorBytes)
+	large := q.cfg.Store.HistoryBytes() > max(room/2, historyFloorBytes)
+	return q.cfg.Bytes > 0 && large && !q.alarmRaised()
 }
 
 // usedBytes is what the quota counts: live keys and values, and the history
