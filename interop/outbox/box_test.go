@@ -74,6 +74,13 @@ func (b queueBox) consume(ctx context.Context, handle func(string, map[string]st
 	})
 }
 
+// ungrouped is a queueBox whose jobs have no group, so that no transaction waits for another on MySQL.
+type ungrouped struct{ queueBox }
+
+func (b ungrouped) add(ctx context.Context, tx outbox.Tx, value string) error {
+	return b.Enqueue(ctx, tx, []byte(value))
+}
+
 type topicBox struct {
 	*outbox.Topic[[]byte]
 	messages *pubsub.Topic[[]byte]

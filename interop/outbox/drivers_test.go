@@ -71,7 +71,8 @@ func TestDrivers(t *testing.T) {
 func useEveryStatement(r *rig, connect library) {
 	db, transact := connect(r)
 	r = r.withPool(db)
-	r.exec("DROP TABLE latchkey_outbox, latchkey_outbox_source")
+	r.exec("DROP TABLE latchkey_outbox, latchkey_outbox_source, latchkey_outbox_home")
+	r.exec("DROP TABLE IF EXISTS latchkey_outbox_lock")
 	r.createTables()
 	b := r.queue("mail")
 

@@ -38,18 +38,6 @@ func TestAWindowCountsFromTheRelay(t *testing.T) {
 	})
 }
 
-func TestRowsFollowTheirInsertsAndNotTheirCommits(t *testing.T) {
-	onEachDestination(t, func(r *rig, open opener) {
-		b := open(r)
-		slow := r.begin(b, "committed last")
-		r.commit(b, "committed first")
-		require.NoError(r, slow.Commit())
-
-		r.drain(b)
-		require.Equal(r, []string{"committed last", "committed first"}, r.handle(b, 2))
-	})
-}
-
 // Guarantee of recipes/outbox: Order.
 func TestRowsThatAreAddedAfterAWriteFollowTheWrites(t *testing.T) {
 	onEachDestination(t, func(r *rig, open opener) {

@@ -1,6 +1,7 @@
 package outbox_test
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -12,13 +13,15 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/latchkey-go/latchkey/internal/testing/logtest"
 )
 
 // step is a moment before or after an SQL statement or a request to the cluster.
 type step struct {
 	after     bool
 	statement string // empty for a request
-	writes    bool   // the request is a transaction with a put
+	commits   bool   // the request stores a receipt
 }
 
 // probe is called at each step, and may block. Its error replaces the operation, or after it the response.
@@ -65,12 +68,12 @@ func (p probe) intercept(ctx context.Context, method string, request, response a
 		return send()
 	}
 	txn, _ := request.(*pb.TxnRequest)
-	return p.around(ctx, step{writes: hasPut(txn)}, send)
+	return p.around(ctx, step{commits: putsReceipt(txn)}, send)
 }
 
-func hasPut(txn *pb.TxnRequest) bool {
+func putsReceipt(txn *pb.TxnRequest) bool {
 	return slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool {
-		return op.GetRequestPut() != nil || hasPut(op.GetRequestTxn())
+		return bytes.HasPrefix(op.GetRequestPut().GetValue(), []byte(`{"outbox":`)) || putsReceipt(op.GetRequestTxn())
 	})
 }
 
@@ -132,6 +135,7 @@ func (s probedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) 
 type frozenRelay struct {
 	resume chan error // takes the probe's result
 	cancel func()
+	log    *logtest.Recorder
 }
 
 // freeze starts a relay, and returns when it is blocked at the first step that matches.
@@ -140,8 +144,13 @@ func (r *rig) freeze(open opener, matches func(step) bool) frozenRelay {
 	reached := make(chan step, 1)
 	resume := make(chan error, 1)
 	var frozen atomic.Bool
-	b := r.probed(open, func(ctx context.Context, s step) error {
-		if measuresBacklog(s) || !matches(s) {
+	var log *logtest.Recorder
+	openAndNoteLog := func(r *rig) box {
+		log = r.log
+		return open(r)
+	}
+	b := r.probed(openAndNoteLog, func(ctx context.Context, s step) error {
+		if measuresBacklog(s) || sweepsLocks(s) || !matches(s) {
 			return nil
 		}
 		wasFrozen := frozen.Swap(true)
@@ -158,11 +167,14 @@ func (r *rig) freeze(open opener, matches func(step) bool) frozenRelay {
 	})
 	cancel := r.start(b.Run)
 	r.Logf("a relay is frozen at %+v", receive(r, reached))
-	return frozenRelay{resume: resume, cancel: cancel}
+	return frozenRelay{resume: resume, cancel: cancel, log: log}
 }
 
 // measuresBacklog recognizes the statement of Stats, which runs beside a relay's rounds.
 func measuresBacklog(s step) bool { return strings.Contains(s.statement, "created_at") }
 
+// sweepsLocks recognizes the statements that delete unused locks, which run beside the rounds too.
+func sweepsLocks(s step) bool { return strings.Contains(s.statement, "FROM latchkey_outbox_lock") }
+
 // afterCommit matches when the rows are in their destination, but not yet deleted.
-func afterCommit(s step) bool { return s.writes && s.after }
+func afterCommit(s step) bool { return s.commits && s.after }

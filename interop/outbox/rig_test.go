@@ -93,19 +93,25 @@ func (r *rig) run(name string, test func(*rig)) bool {
 		sub.ctx = interoptest.Context(t)
 		sub.exec("DELETE FROM latchkey_outbox")
 		sub.exec("DELETE FROM latchkey_outbox_source")
+		sub.exec("DELETE FROM latchkey_outbox_home")
 		test(sub.withNamespace(newNamespace()))
 	})
 }
 
 // withDatabase returns a copy of r with a new database that has the outbox's tables.
 func (r *rig) withDatabase(server *database.Server) *rig {
+	other := r.withEmptyDatabase(server)
+	other.createTables()
+	return other
+}
+
+func (r *rig) withEmptyDatabase(server *database.Server) *rig {
 	dsn, err := server.NewDatabase(r.ctx)
 	require.NoError(r, err)
 	other := r.withPool(r.openPool(server.Driver(), dsn))
 	other.server = server
 	other.dsn = dsn
 	other.observer = other.db
-	other.createTables()
 	return other
 }
 

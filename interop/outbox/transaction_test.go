@@ -48,11 +48,11 @@ func TestAnOpenTransactionBlocksNoRelayAndMayCommitLate(t *testing.T) {
 		for _, rows := range []struct{ committed, open int }{{1, 0}, {2, 1}, {5, 1}, {20, 100}, {55, 0}, {200, 50}} {
 			r.run(fmt.Sprintf("%+v", rows), func(r *rig) {
 				b := r.queue("mail")
-				early := r.begin(b, "early")
+				early := r.begin(ungrouped{b}, "early")
 				r.commit(b, "damaged")
 				r.exec("UPDATE latchkey_outbox SET data = '' WHERE id = ?", r.waiting()[0])
 				want := r.commit(b, numbered("row", rows.committed)...)
-				abandoned := r.begin(b, numbered("abandoned", rows.open)...)
+				abandoned := r.begin(ungrouped{b}, numbered("abandoned", rows.open)...)
 				r.exec(analyze)
 
 				r.start(b.Run)
@@ -81,7 +81,7 @@ func TestEachIsolationLevelAsTheDefault(t *testing.T) {
 					"default_transaction_isolation="+url.PathEscape(level),
 					"tx_isolation='"+strings.ReplaceAll(level, " ", "-")+"'"))
 				b := r.queue("mail")
-				uncommitted := r.begin(b, "uncommitted")
+				uncommitted := r.begin(ungrouped{b}, "uncommitted")
 				want := r.commit(b, numbered("row", manyRows)...)
 				r.start(r.withClient().queue("mail").Run)
 				r.drain(b)

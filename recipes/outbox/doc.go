@@ -22,9 +22,12 @@
 //   - Relayed once: each committed row becomes one job or message, and a row that was rolled back becomes none. That holds
 //     for any number of relays (calls of Run), however long one of them is paused.
 //   - Order: two rows for the same queue or topic keep their order if they belong to one transaction, or if the first was
-//     committed before the second was inserted. For example, if two transactions UPDATE the same row of your own table, the
-//     second waits at its UPDATE until the first has committed. If each calls Enqueue after its UPDATE, the jobs are
-//     enqueued in the order of the commits.
+//     committed before the second was inserted.
+//   - Commit order: two rows for the same queue or topic follow the order of their commits if they share a [queue.Group],
+//     a [queue.Unique] key, a [pubsub.Key] or a [pubsub.DedupID]. On PostgreSQL, that excludes transactions that share no
+//     lock and commit at the same moment, and those that run SET CONSTRAINTS ALL IMMEDIATE.
+//   - One home: the rows for a queue or topic are relayed from one database to one cluster, and not from a copy of that
+//     database or to another cluster. "Limits and keys" lists the copies that Run cannot notice.
 //   - Several databases: any number of databases may feed one queue or topic.
 //
 // # Failure handling
@@ -51,8 +54,10 @@
 //     gives the format. So a row in which that byte is damaged can look like a row in a newer format, and then blocks the
 //     later rows too.
 //   - No process calls Run: each process that has added rows logs a warning once the oldest row has waited for 30 seconds.
-//   - The database is restored, or fails over to a replica that lags: rows that Run had already moved to the cluster and
-//     deleted can reappear. Their jobs or messages are then enqueued or published again.
+//   - The database is a copy, was restored from a dump or went through pg_upgrade, or Run uses another cluster than the
+//     first relay did: the rows wait, and Run logs the SQL that resolves it.
+//   - The database goes back in time, by a restore or a failover to a replica that lags: rows that Run had already moved to
+//     the cluster and deleted can reappear. Their jobs or messages are then enqueued or published again.
 //   - The cluster is restored: the jobs and messages that Run moved to the cluster after the snapshot was taken are lost.
 //
 // # Limits and keys
@@ -60,14 +65,15 @@
 // Every SQL statement of the outbox must reach the primary database. So do not connect to a replica, or through a proxy that
 // sends reads to a replica. Do not turn off durable commits.
 //
-// All processes that call Run on one database, for the same namespace and the same queue or topic name, must use the same
-// cluster. If they use two different clusters, each row goes unpredictably to one of the clusters or to both, without any
-// error or warning. Give each cluster its own database, its own namespace, or its own queue and topic names.
+// To feed several clusters from one database, give each its own namespace, or its own queue and topic names.
 //
-// If you copy a database, as for testing, empty both outbox tables in the copy before any process calls Run on the copy.
-// Otherwise the rows that were waiting when you made the copy are delivered from both databases. If both databases feed the
-// same cluster, rows that are added after the copy can be delivered twice too, because the cluster cannot tell the two
-// databases apart.
+// Run does not notice a copy of the database that feeds the same cluster, if it is a physical clone of PostgreSQL, or has
+// the same name on MySQL. Such a copy looks like a failover. Empty its tables latchkey_outbox, latchkey_outbox_source and
+// latchkey_outbox_home before any process calls Run on it. Otherwise rows can be delivered twice.
+//
+// On PostgreSQL, a commit updates each row with a group or key, and the later rows of its transaction. On MySQL, adding
+// such a row locks its group and keys until the transaction ends, which can deadlock like any row lock. Run deletes the rows
+// of those locks after a minute or two without use.
 //
 // While Run is idle, it queries the database at least every 250 ms. Run queries sooner if its own process has added a row,
 // using the same [client.Client]. Run keeps no SQL transaction open. Processes that call Run or add rows also run a query
@@ -82,8 +88,8 @@
 //
 // For each row with a [queue.Unique] key or a [pubsub.DedupID], Run makes one more read of the cluster.
 //
-// The cluster has one key under "outbox/" for each pair of a database and a queue or topic. [docs/internals/keys.md]
-// describes that key and the rows.
+// The cluster has two keys under "outbox/" for each pair of a database and a queue or topic. [docs/internals/keys.md]
+// describes those keys and the rows.
 //
 // [Core and extras]: https://github.com/latchkey-go/latchkey/blob/main/docs/recipes/README.md#core-and-extras
 // [docs/internals/keys.md]: https://github.com/latchkey-go/latchkey/blob/main/docs/internals/keys.md

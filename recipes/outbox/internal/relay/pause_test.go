@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -28,8 +29,12 @@ const (
 	slowCommit    = 10 * time.Millisecond
 )
 
+const settledHome = "token place"
+
 // polledTable is a Table with at most one row, and a writer in the relay's process.
 type polledTable struct {
+	Table // nil: a relay calls no other method while its home is right
+
 	member *fixture.Member
 	added  wakeup.Signal
 	found  chan time.Time // takes the end of the first poll after a commit
@@ -43,6 +48,8 @@ type polledTable struct {
 func startRelay(t *testing.T) *polledTable {
 	p := &polledTable{member: fixture.Start(t), added: wakeup.New(), found: make(chan time.Time, 1)}
 	c := p.member.Client()
+	_, err := c.Put(t.Context(), layout.OutboxHome(layout.OutboxReceipt("mail", "database")), []byte(settledHome))
+	require.NoError(t, err)
 	conf := Config{
 		Client:      c,
 		Destination: "mail",
@@ -58,16 +65,16 @@ func startRelay(t *testing.T) *polledTable {
 	return p
 }
 
-func (p *polledTable) Poll(context.Context) (string, error) {
+func (p *polledTable) Poll(context.Context) (table.Origin, error) {
 	p.polls.Add(1)
 	p.member.Elapse(statementTime)
 	if p.row.Load() == nil {
-		return "", nil
+		return table.Origin{}, nil
 	}
 	if p.unseen.Swap(false) {
 		p.found <- time.Now()
 	}
-	return "database", nil
+	return table.Origin{Source: "database", Place: "place", Home: settledHome}, nil
 }
 
 func (p *polledTable) Oldest(context.Context, string, int, int) ([]table.Row, error) {

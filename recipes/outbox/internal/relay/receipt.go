@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
 )
 
@@ -18,6 +18,10 @@ type receipt struct {
 	key   string
 	value []byte // nil if the key is missing
 	rows  []string
+
+	// The cluster's home at the same time. Both are zero if it has none.
+	home         home
+	homeRevision client.Revision
 }
 
 type receiptValue struct {
@@ -28,20 +32,32 @@ type receiptValue struct {
 func readReceipt(ctx context.Context, c *client.Client, key string) (receipt, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout())
 	defer cancel()
-	kv, err := c.GetOne(ctx, key)
-	if errors.Is(err, client.ErrNotFound) {
-		return receipt{key: key}, nil
-	}
+	found, err := c.Get(ctx, key, client.Prefix())
 	if err != nil {
 		return receipt{}, err
 	}
+	r := receipt{key: key}
+	for _, kv := range found.KVs {
+		switch kv.Key {
+		case key:
+			r.value = kv.Value
+			r.rows, err = decodeReceipt(key, kv.Value)
+		case layout.OutboxHome(key):
+			r.home = home(kv.Value)
+			r.homeRevision = kv.ModRevision
+		}
+	}
+	return r, err
+}
+
+func decodeReceipt(key string, value []byte) (rows []string, _ error) {
 	var r receiptValue
-	err = json.Unmarshal(kv.Value, &r)
+	err := json.Unmarshal(value, &r)
 	if err != nil || r.Format != receiptFormat {
-		return receipt{}, fmt.Errorf("key %q is not a receipt of format %d; upgrade this process, "+
+		return nil, fmt.Errorf("key %q is not a receipt of format %d; upgrade this process, "+
 			"or delete a damaged key, which may repeat %d rows", key, receiptFormat, roundRowsMax)
 	}
-	return receipt{key: key, value: kv.Value, rows: r.Rows}, nil
+	return r.Rows, nil
 }
 
 // replace makes tx store the receipt for other rows, and conflict if r is outdated. No value recurs, because no row does.
@@ -51,12 +67,17 @@ func (r receipt) replace(tx *client.Tx, rows []table.Row) {
 	} else {
 		tx.If(client.Value(r.key).Equal(r.value))
 	}
+	tx.If(r.homeIsUnchanged())
 	next := receiptValue{Format: receiptFormat}
 	for _, row := range rows {
 		next.Rows = append(next.Rows, row.ID)
 	}
 	value, _ := json.Marshal(next) // strings always encode
 	tx.Put(r.key, value)
+}
+
+func (r receipt) homeIsUnchanged() client.Compare {
+	return client.ModRevision(layout.OutboxHome(r.key)).Equal(r.homeRevision)
 }
 
 // wasReplaced reports whether the key is known to have another value now.

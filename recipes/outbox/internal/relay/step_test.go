@@ -1,12 +1,12 @@
 package relay_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -65,20 +65,35 @@ func markSent(opts []grpc.CallOption) {
 }
 
 func putsReceipt(op *pb.RequestOp) bool {
-	return bytes.HasPrefix(op.GetRequestPut().GetKey(), []byte(layout.OutboxRoot))
+	key := string(op.GetRequestPut().GetKey())
+	return strings.HasPrefix(key, layout.OutboxRoot) && !strings.HasSuffix(key, layout.OutboxHome(""))
 }
 
 // steppedTable makes a step of each statement.
 type steppedTable struct{ table relay.Table }
 
-func (s steppedTable) Poll(ctx context.Context) (source string, err error) {
+func (s steppedTable) Poll(ctx context.Context) (origin table.Origin, err error) {
 	bubble.Sleep(time.Millisecond) // so that a relay that never pauses cannot stop the clock
 	err = step(ctx, "Poll", func() error {
-		source, err = s.table.Poll(ctx)
+		origin, err = s.table.Poll(ctx)
 		return err
 	})
-	return source, err
+	return origin, err
 }
+
+func (s steppedTable) Homes(ctx context.Context) (homes []string, err error) {
+	err = step(ctx, "Homes", func() error {
+		homes, err = s.table.Homes(ctx)
+		return err
+	})
+	return homes, err
+}
+
+func (s steppedTable) CreateHome(ctx context.Context, home string) error {
+	return step(ctx, "CreateHome", func() error { return s.table.CreateHome(ctx, home) })
+}
+
+func (s steppedTable) Remedies() table.Remedies { return s.table.Remedies() }
 
 func (s steppedTable) Oldest(ctx context.Context, source string, rowsMax, bytesMax int) (rows []table.Row, err error) {
 	err = step(ctx, "Oldest", func() error {

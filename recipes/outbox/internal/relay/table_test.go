@@ -1,6 +1,7 @@
 package relay_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
@@ -13,16 +14,18 @@ import (
 
 // memoryTable is a relay.Table in memory. Like a statement, each call is atomic.
 type memoryTable struct {
+	place    string
 	removed  wakeup.Signal // notified when a row stops waiting
 	keepRows atomic.Bool   // Delete succeeds without an effect, as under a trigger or a policy
 
 	mu      sync.Mutex
+	home    string
 	waiting []table.Row
 	refused map[string]string // reasons by id
 }
 
 func newMemoryTable() *memoryTable {
-	return &memoryTable{removed: wakeup.New(), refused: make(map[string]string)}
+	return &memoryTable{place: rand.Text(), removed: wakeup.New(), refused: make(map[string]string)}
 }
 
 // insert commits a row, and returns its id.
@@ -56,12 +59,25 @@ func (m *memoryTable) awaitDrained(ctx context.Context) error {
 	return nil
 }
 
-func (m *memoryTable) Poll(context.Context) (string, error) {
-	if m.waitingRows() == 0 {
-		return "", nil
+func (m *memoryTable) Poll(context.Context) (table.Origin, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.waiting) == 0 {
+		return table.Origin{}, nil
 	}
-	return "database", nil
+	return table.Origin{Source: "database", Place: m.place, Home: m.home}, nil
 }
+
+func (m *memoryTable) Homes(context.Context) ([]string, error) { return nil, nil }
+
+func (m *memoryTable) CreateHome(_ context.Context, home string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.home = cmp.Or(m.home, home)
+	return nil
+}
+
+func (m *memoryTable) Remedies() table.Remedies { return table.Remedies{} }
 
 func (m *memoryTable) Oldest(_ context.Context, _ string, rowsMax, bytesMax int) ([]table.Row, error) {
 	m.mu.Lock()

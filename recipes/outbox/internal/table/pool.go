@@ -64,3 +64,6 @@ func queryOne[R any](ctx context.Context, db *sql.DB, scan func(*sql.Rows, *R) e
 	}
 	return rows[0], nil
 }
+
+// scanValue scans a row of one column.
+func scanValue[V any](r *sql.Rows, value *V) error { return r.Scan(value) }
