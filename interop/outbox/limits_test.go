@@ -14,27 +14,27 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-func TestAWindowCountsFromTheRelay(t *testing.T) {
+// Guarantee of recipes/outbox: Windows.
+func TestAWindowCountsFromTheInsert(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
-		const window = 100 * time.Millisecond
+		const short = 50 * time.Millisecond
 		mail := r.queue("mail")
-		news := r.topic("news", pubsub.WithDedupWindow(window))
-		commit := func(value, key string) {
-			mail.commit(value, queue.Unique(key, queue.Window(window)))
-			news.commit(value, pubsub.DedupID(key))
+		news := r.topic("news", pubsub.WithDedupWindow(short))
+		commit := func(value string) {
+			mail.commit(value, queue.Unique("short", queue.Window(short)))
+			mail.commit(value+" of the hour", queue.Unique("long", queue.Window(time.Hour)))
+			news.commit(value, pubsub.DedupID("short"))
 		}
-		commit("first", "digest")
-		commit("first period", "digest/1")
-		backoff.Sleep(r.ctx, window+window/10+time.Second) // a window is rounded up
-		commit("second", "digest")
-		commit("second period", "digest/2")
+		commit("first")
+		backoff.Sleep(r.ctx, 2*short)
+		commit("second")
 
 		r.start(news.Run)
 		r.drain(mail)
-		r.requireStored(mail, "first", "first period", "second period")
-		r.requireStored(news, "first", "first period", "second period")
+		r.requireStored(mail, "first", "first of the hour", "second")
+		r.requireStored(news, "first", "second")
 		require.Equal(r, 1, r.hooks.dropped("queue/mail", hooks.Duplicate))
-		require.Equal(r, 1, r.hooks.dropped("topic/news", hooks.Duplicate))
+		require.Zero(r, r.hooks.dropped("topic/news", hooks.Duplicate))
 	})
 }
 

@@ -28,6 +28,8 @@
 //     lock and commit at the same moment, and those that run SET CONSTRAINTS ALL IMMEDIATE.
 //   - One home: the rows for a queue or topic are relayed from one database to one cluster, and not from a copy of that
 //     database or to another cluster. "Limits and keys" lists the copies that Run cannot notice.
+//   - Windows: a row with a [queue.Window] or a [pubsub.DedupID] is a duplicate of another row only if the two were inserted
+//     less than a window apart, by the clocks of their writers. That holds however long the rows have waited.
 //   - Several databases: any number of databases may feed one queue or topic.
 //
 // # Failure handling
@@ -41,12 +43,8 @@
 //   - A row's [queue.Unique] key or [pubsub.DedupID] marks it as a duplicate, or its [queue.TTL] has passed: the row
 //     becomes no job or message. Run deletes the row, and logs "outbox row was dropped". If a lost response from the
 //     cluster leaves Run unsure of the outcome, Run logs "outbox row may have been dropped" instead.
-//   - Rows with a [queue.Window] or a DedupID are delayed in the table: the delay can change which rows count as
-//     duplicates. The window for duplicates starts when Run moves a row to the cluster, not when the row is committed. So
-//     if two rows with the same key were committed far apart but are moved together, the second is deleted as a duplicate.
-//     If they were committed close together but are moved far apart, both are accepted. To get one job for each period,
-//     such as a day, put the period (the date, for example) into the unique key. Also make the window longer than the
-//     period plus the longest outage that you expect.
+//   - Two rows with the same [queue.Window] key or DedupID are relayed more than a window apart: both are accepted, even if
+//     they were inserted together.
 //   - A row is damaged, or the queue or topic refuses its size or its options: Run writes the reason into the row's column
 //     "refused", and continues with later rows. To try that row again, set the column to NULL.
 //   - A newer release of Latchkey has written a row in a format that this release cannot read: that row and all later rows
@@ -86,7 +84,8 @@
 // is accessed through a view, or if a vacuum has left only a few rows in a large outbox table. Run ANALYZE on the table to
 // restore the speed. By default, autovacuum runs ANALYZE within a minute.
 //
-// For each row with a [queue.Unique] key or a [pubsub.DedupID], Run makes one more read of the cluster.
+// For each row with a [queue.Unique] key or a [pubsub.DedupID], Run makes one more read of the cluster, or two if a
+// window holds the key.
 //
 // The cluster has two keys under "outbox/" for each pair of a database and a queue or topic. [docs/internals/keys.md]
 // describes those keys and the rows.

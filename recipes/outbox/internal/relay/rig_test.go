@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,6 +76,7 @@ type rig struct {
 	reader *client.Client
 	open   opener
 	log    logtest.Recorder // of the relays
+	drops  atomic.Int64     // rows that the relays have reported as dropped
 
 	name        string
 	destination destination
@@ -132,6 +134,7 @@ type process struct {
 func (r *rig) start(reach probe) *process {
 	c, _ := r.member.ClientWith(client.Config{
 		Logger:      r.log.Logger(slog.LevelWarn),
+		Hooks:       hooks.Set{Drop: func(d hooks.Drop) { r.drops.Add(int64(d.Count)) }},
 		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(requestStep)},
 	})
 	conf := relay.Config{

@@ -2,6 +2,7 @@ package publish
 
 import (
 	"context"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/portable"
@@ -12,6 +13,9 @@ import (
 func (w *Writer) Encode(ctx context.Context, d *Draft) portable.Encoded {
 	span := w.begin(ctx, d)
 	m := portable.Message{Content: portable.NewContent(d.Payload, d.Header), Key: []byte(d.Key), DedupID: []byte(d.Dedup)}
+	if d.Dedup != "" {
+		m.At = time.Now().UnixMicro()
+	}
 	return portable.Encoded{Data: portable.Marshal(m), Keys: m.Keys(), Span: span}
 }
 
@@ -22,6 +26,9 @@ func (w *Writer) StageEncoded(tx *client.Tx, data []byte) error {
 		return err
 	}
 	d := &Draft{Message: store.Message{Key: string(m.Key), Header: m.Header(), Payload: m.Payload}, Dedup: string(m.DedupID)}
+	if d.Dedup != "" {
+		d.rowWindow = portable.Window{Start: m.At, Length: w.conf.DedupWindow}
+	}
 	if err := d.Check(); err != nil {
 		return err
 	}

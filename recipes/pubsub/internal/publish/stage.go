@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
+	"github.com/latchkey-go/latchkey/recipes/internal/portable"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
@@ -41,8 +42,8 @@ type stagedTopic struct {
 	messages uint64
 	topic    *store.Topic
 	seed     client.Revision
-	round    int             // of the commit, in which topic and seed were read
-	dedup    map[string]bool // the ids of the messages
+	round    int                        // of the commit, in which topic and seed were read
+	dedup    map[string]portable.Window // the ids of the messages, with the windows of those that are relayed
 	windows  leasepool.Confirmed
 }
 
@@ -67,7 +68,7 @@ func (w *Writer) stage(tx *client.Tx, d *Draft, admit func(ctx context.Context, 
 	if err != nil {
 		return err
 	}
-	if err := w.refuseTaken(tx, s, d.Dedup); err != nil {
+	if err := w.refuseTaken(tx, s, d); err != nil {
 		return err
 	}
 	admission, err := admit(ctx, d.StoredBytes())
@@ -79,7 +80,10 @@ func (w *Writer) stage(tx *client.Tx, d *Draft, admit func(ctx context.Context, 
 	s.messages++
 	ops := 1
 	if d.Dedup != "" {
-		s.dedup[d.Dedup] = true
+		s.dedup[d.Dedup] = d.rowWindow
+		ops++
+	}
+	if d.rowWindow.IsKnown() {
 		ops++
 	}
 	tx.In(w.client).StageLate(ops, func(ctx context.Context, round int) ([]client.Compare, []client.Op, error) {
@@ -98,11 +102,15 @@ func (w *Writer) stage(tx *client.Tx, d *Draft, admit func(ctx context.Context, 
 
 // refuseTaken returns store.ErrDuplicate if a dedup id is taken, in the store or in the transaction. It returns a conflict
 // instead if the caller's reads are outdated: the write that took the id may have changed them.
-func (w *Writer) refuseTaken(tx *client.Tx, s *stagedTopic, id string) error {
-	if s.dedup[id] {
-		return w.conf.Duplicate(id, store.Offset{})
+func (w *Writer) refuseTaken(tx *client.Tx, s *stagedTopic, d *Draft) error {
+	earlier, staged := s.dedup[d.Dedup]
+	if !earlier.Covers(d.rowWindow.Start) { // a transaction cannot write the key twice
+		return portable.ErrNextRound
 	}
-	err := w.checkDedup(tx.Context(), s.topic, id)
+	if staged {
+		return w.conf.Duplicate(d.Dedup, store.Offset{})
+	}
+	err := w.checkDedup(tx.Context(), s.topic, d)
 	if errors.Is(err, store.ErrDuplicate) {
 		return cmp.Or(tx.CheckReads(), err)
 	}
@@ -122,7 +130,7 @@ func (w *Writer) stagedIn(ctx context.Context, all *staging) (*stagedTopic, erro
 	if err != nil {
 		return nil, err
 	}
-	s := &stagedTopic{name: name, topic: t, seed: w.client.Seen(), dedup: make(map[string]bool)}
+	s := &stagedTopic{name: name, topic: t, seed: w.client.Seen(), dedup: make(map[string]portable.Window)}
 	all.topics[name] = s
 	return s, nil
 }
@@ -155,7 +163,7 @@ func (w *Writer) catchUp(ctx context.Context, s *stagedTopic, d *Draft, round in
 		s.seed = w.client.Seen()
 		s.round = round
 	}
-	err := w.checkDedup(ctx, s.topic, d.Dedup)
+	err := w.checkDedup(ctx, s.topic, d)
 	if errors.Is(err, store.ErrDuplicate) { // the caller must learn of it
 		return fmt.Errorf("%w: %w", client.ErrConflict, err)
 	}
@@ -178,7 +186,10 @@ func (w *Writer) build(ctx context.Context, s *stagedTopic, d *Draft, id sequenc
 	if err != nil {
 		return nil, nil, err
 	}
-	conditions = append(conditions, client.Missing(c.dedupKey))
+	conditions = append(conditions, dedupAvailable(c.dedupKey, d))
 	ops = append(ops, client.OpPut(c.dedupKey, []byte(c.id.String()), client.WithLease(lease)))
+	if d.rowWindow.IsKnown() {
+		ops = append(ops, client.OpPut(rowWindowKey(t, d.Dedup), d.rowWindow.Value(), client.WithLease(lease)))
+	}
 	return conditions, ops, nil
 }

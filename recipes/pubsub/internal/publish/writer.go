@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/portable"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -59,6 +60,11 @@ func NewWriter(conf Config) *Writer {
 type Draft struct {
 	store.Message
 	Dedup string // may be empty
+
+	// rowWindow is the window of a relayed message's dedup id, by the clock of the row's writer. It is zero if the row has no time.
+	rowWindow portable.Window
+	// endedWindow is the mod revision of a dedup key whose window does not cover the message's row; 0 for none.
+	endedWindow client.Revision
 
 	span report.Span // in a Publisher; it is here because a Pending must stay comparable
 }

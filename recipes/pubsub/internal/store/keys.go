@@ -36,6 +36,7 @@ type Keys struct {
 	Redriven      string // orders the redrives to a topic with a size limit
 	DurableLosses string // + name
 	Dedup         string // + hash
+	RowWindows    string // + hash
 	Windows       string // + lease
 	Durables      string // + name
 	GroupNames    string // + name
@@ -48,7 +49,7 @@ func KeysOf(name string) Keys {
 	return Keys{
 		Settings: layout.TopicSettings.Key(name), Prefix: p, Log: p + layout.TopicLog, Floor: p + layout.TopicFloor,
 		History: p + "segments", Counted: p + "counted", AgeGuard: p + "fresh", Timed: p + "timed", DurableLosses: p + "lost/",
-		Dedup: p + layout.TopicDedup, Windows: p + layout.TopicWindows, Redriven: p + "redriven",
+		Dedup: p + layout.TopicDedup, Windows: p + layout.TopicWindows, RowWindows: p + layout.TopicRowWindows, Redriven: p + "redriven",
 		Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + layout.TopicGroups,
 	}
 }

@@ -124,6 +124,9 @@ func ResultKey(job string) string { return layout.QueueResults + job }
 // UniqueKey names the job that holds a unique key.
 func UniqueKey(hash string) string { return layout.QueueUnique + hash }
 
+// RowWindowKey has the window of the outbox row that holds a unique key, by the clock of the row's writer.
+func RowWindowKey(hash string) string { return layout.QueueRowWindows + hash }
+
 // ProducerKey has the number of a writer's last batch.
 func ProducerKey(id string) string { return layout.QueueProducers + id }
 
