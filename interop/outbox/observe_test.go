@@ -75,7 +75,7 @@ func TestAWriterSeesThatAnotherProcessMovesRows(t *testing.T) {
 func TestAStuckRelayReportsItsBacklog(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
 		r.commitBacklog(r.queue("mail"))
-		r.replaceData(r.waiting()[0], "\x02")
+		r.replaceData(r.waiting()[0], "\x03")
 		relay := r.withClient()
 		stop := relay.start(relay.queue("mail").Run)
 		relay.awaitLog(logOldRows + "; this process runs a relay")

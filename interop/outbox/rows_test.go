@@ -62,7 +62,7 @@ func TestARowOfALaterVersionHoldsBackLaterRows(t *testing.T) {
 		b := open(r)
 		want := r.commit(b, "before", "later version", "after")
 		id := r.waiting()[1]
-		readable := r.replaceData(id, "\x02unknown")
+		readable := r.replaceData(id, "\x03unknown")
 		r.start(b.Run)
 		r.awaitTrouble(hooks.Failed)
 		r.awaitWaiting(2)

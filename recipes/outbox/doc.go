@@ -28,6 +28,8 @@
 //     lock and commit at the same moment, and those that run SET CONSTRAINTS ALL IMMEDIATE.
 //   - One home: the rows for a queue or topic are relayed from one database to one cluster, and not from a copy of that
 //     database or to another cluster. "Limits and keys" lists the copies that Run cannot notice.
+//   - Changes of a key: rows that enqueue with a [queue.Unique] key, [queue.Replace] its job or cancel it with
+//     [Queue.CancelUnique] take effect in their order, each once. A row with Replace whose [queue.TTL] has passed still cancels.
 //   - Windows: a row with a [queue.Window] or a [pubsub.DedupID] is a duplicate of another row only if the two were inserted
 //     less than a window apart, by the clocks of their writers. That holds however long the rows have waited.
 //   - Several databases: any number of databases may feed one queue or topic.
@@ -85,7 +87,7 @@
 // restore the speed. By default, autovacuum runs ANALYZE within a minute.
 //
 // For each row with a [queue.Unique] key or a [pubsub.DedupID], Run makes one more read of the cluster, or two if a
-// window holds the key.
+// window holds the key. A row that replaces or cancels needs up to four.
 //
 // The cluster has two keys under "outbox/" for each pair of a database and a queue or topic. [docs/internals/keys.md]
 // describes those keys and the rows.
