@@ -78,7 +78,7 @@ func (p batchPage) DeleteEffect() string {
 		effect += " It can then no longer be retried."
 	}
 	if p.Failed > 0 {
-		effect += " Its dead letters stay in their queues."
+		effect += " Its dead letters are deleted too, and those that were redriven are canceled."
 	}
 	return effect
 }

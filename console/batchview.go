@@ -55,7 +55,7 @@ func (b batchView) State() batchState {
 	case b.Abandoned:
 		return batchState{"abandoned", "bad", "It was not sealed in time, so jobs may be missing."}
 	case !b.Sealed:
-		return batchState{"unsealed", "warn", "Its producer is still adding jobs, or has stopped and must call Start again."}
+		return batchState{"unsealed", "warn", "Its producer is still adding jobs, or has stopped and must call Create or Start again."}
 	case b.Open():
 		return batchState{"running", "", "It is sealed, and ends after its last job."}
 	case b.Err() != nil:

@@ -91,7 +91,7 @@ func deleteFreesAnID(r *batchRig) {
 	require.NoError(r, r.set.Delete(r.ctx, batchID))
 	require.Empty(r, r.keys(layout.BatchRoot))
 	require.Empty(r, r.keys(layout.QueuePrefix(r.jobs.Name())+layout.QueueResults))
-	require.Len(r, r.jobsIn(queue.Dead), manyJobs/2)
+	require.Empty(r, r.jobsIn(queue.Dead))
 
 	require.NoError(r, r.create(batchID, numberedJobs(3)))
 	r.follow()

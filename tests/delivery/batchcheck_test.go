@@ -71,6 +71,10 @@ func checkBatches(t *testing.T, admin *batchView, l *batchLedger) {
 		}
 	}
 	t.Logf("totals: %v", totals)
+	for _, q := range admin.queues { // a dead letter keeps its batch
+		_, err := q.Purge(t.Context(), queue.Filter{State: queue.Dead})
+		require.NoError(t, err)
+	}
 	checkCleanup(t, admin.client, l.histories)
 	checkResults(t, admin.client, l.histories)
 }

@@ -29,12 +29,8 @@ func checkRetries(r *retries) {
 			c.checkCounts()
 			c.checkEffects()
 			c.checkReasons(r.ledger.canceledJobs)
-			// A deletion that loses against a retry may have deleted the result of a job that was redriven by hand.
-			isSafe := i == len(plans)-1 && p.keep > shortTime
-			if isSafe || len(life.ends) == 1 {
-				c.checkRedriven()
-			}
-			if isSafe {
+			c.checkRedriven()
+			if i == len(plans)-1 && p.keep > shortTime {
 				c.checkRepair(r.ledger.canceledJobs)
 			}
 			checkHolds(r.t, life, r.calls.all)

@@ -127,6 +127,8 @@ func (l *timeline) changed(id string, before, after storedBatch) {
 		l.ended(id, before, after)
 	case [2]phase{phaseEnded, phaseOpen}:
 		l.reopened(id, before, after)
+	case [2]phase{phaseEnded, phaseEnded}:
+		l.retryForbidden(id, before, after)
 	case [2]phase{phaseEnded, phaseMissing}:
 		l.deleted(id, before, after)
 	default:
@@ -196,19 +198,24 @@ func (l *timeline) reopened(id string, before, after storedBatch) {
 	l.held(id, after)
 }
 
-// deleted allows only the results of jobs that were redriven after the end.
+func (l *timeline) retryForbidden(id string, before, after storedBatch) {
+	assert.True(l.t, before.header.Retryable && !after.header.Retryable, "keys: the ended %s was rewritten as %s", id, after.header.raw)
+	assert.Equal(l.t, before.header.FollowUp, after.header.FollowUp, "atomicity: the follow-up of %s", id)
+	assert.Equal(l.t, before.jobs, after.jobs, "keys: the jobs of %s when its deletion begins", id)
+}
+
+// deleted allows no dead letter and no result.
 func (l *timeline) deleted(id string, before, after storedBatch) {
 	assert.Equal(l.t, storedBatch{phase: phaseMissing}, after, "atomicity: what is left of %s", id)
-	endedAt := l.closeEnd(id).from
+	l.closeEnd(id)
 	for _, job := range before.failedJobs {
-		written, hasResult := l.mirror.results[job]
-		assert.False(l.t, hasResult && written < endedAt, "atomicity: %s has left the result of job %s", id, job)
+		assert.NotContains(l.t, l.mirror.letters, job, "atomicity: %s has left a dead letter", id)
+		assert.NotContains(l.t, l.mirror.results, job, "atomicity: %s has left a result", id)
 	}
 }
 
 // closeEnd notes that the ended header is gone.
-func (l *timeline) closeEnd(id string) end {
+func (l *timeline) closeEnd(id string) {
 	ends := l.current[id].ends
 	ends[len(ends)-1].until = l.revision
-	return ends[len(ends)-1]
 }

@@ -16,6 +16,9 @@ import (
 // albumsMax stops the uploads while batches are not deleted, as when a visitor has paused their follow-ups.
 const albumsMax = 40
 
+// albumsKept is how long an ended batch is kept.
+const albumsKept = 5 * time.Minute
+
 // photo is the value of a job in an album's batch.
 type photo struct {
 	Album  int64 `json:"album"`
@@ -26,12 +29,12 @@ type photo struct {
 func (p photo) damaged() bool { return p.Album%4 == 1 && p.Number == 3 }
 
 func openAlbums(ctx context.Context, c *client.Client) (*batch.Set[int64], error) {
-	return batch.Open[int64](ctx, c, "albums", batch.AllowRetry(), batch.WithKeep(5*time.Minute), batch.WithSealTimeout(time.Minute))
+	return batch.Open[int64](ctx, c, "albums", batch.AllowRetry(), batch.WithKeep(albumsKept), batch.WithSealTimeout(time.Minute))
 }
 
-// openPhotos keeps enough dead letters for the batches that are kept.
+// openPhotos keeps dead letters a little longer than ended batches are kept. A failed batch stays until its letter is gone.
 func openPhotos(ctx context.Context, c *client.Client) (*queue.Queue[photo], error) {
-	return queue.Open[photo](ctx, c, "photos", queue.WithShards(4), queue.WithDeadMaxCount(albumsMax))
+	return queue.Open[photo](ctx, c, "photos", queue.WithShards(4), queue.WithDeadMaxAge(albumsKept+time.Minute))
 }
 
 // uploadAlbum starts a batch with the photos of a product, and waits for its end.

@@ -52,6 +52,7 @@ func batchRows() []sweep.Row {
 		batchRow("Set.Run", followBatch),
 		batchRow("Set.Delete", deleteFailedBatch),
 		batchRow("Set.Delete/last", deleteLastBatch),
+		batchRow("Set.Delete/redriven", deleteRedrivenBatch),
 		batchRow("Set.Retry", retryEndedBatch),
 		batchRow("Set.Retry/open", retryOpenBatch),
 	}

@@ -3,8 +3,6 @@ package rows
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -64,20 +62,17 @@ func (t batchTrial) endAndFollow() {
 	require.Equal(t, 1, purged, "follow-ups of one end")
 }
 
-// versions returns the revision of each key that has none of the prefixes.
-func (t batchTrial) versions(except []string) map[string]client.Revision {
+// versions returns the revision of each key.
+func (t batchTrial) versions() map[string]client.Revision {
 	versions := make(map[string]client.Revision)
 	for _, kv := range t.Keys("") {
-		if !slices.ContainsFunc(except, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) }) {
-			versions[kv.Key] = kv.ModRevision
-		}
+		versions[kv.Key] = kv.ModRevision
 	}
 	return versions
 }
 
-// forbidPartialEffects requires that a call whose error is not client.ErrUncertain has changed no key, except those
-// with the given prefixes.
-func (t batchTrial) forbidPartialEffects(op *sweep.Op, except ...string) {
+// forbidPartialEffects requires that a call whose error is not client.ErrUncertain has changed no key.
+func (t batchTrial) forbidPartialEffects(op *sweep.Op) {
 	call := op.Call
 	interfere := op.Interfere
 	var interfered atomic.Bool
@@ -86,17 +81,17 @@ func (t batchTrial) forbidPartialEffects(op *sweep.Op, except ...string) {
 		interfere()
 	}
 	op.Call = func(ctx context.Context) error {
-		before := t.versions(except)
+		before := t.versions()
 		err := call(ctx)
 		refused := err != nil && !errors.Is(err, client.ErrUncertain)
 		if refused && !t.Destroyed() && !interfered.Load() {
-			require.Equal(t, before, t.versions(except), "keys after the error: %v", err)
+			require.Equal(t, before, t.versions(), "keys after the error: %v", err)
 		}
 		return err
 	}
 }
 
-// deleteBatch has its effect when the header is gone. Nothing of the batch may be left then, except its dead letter.
+// deleteBatch has its effect when the header is gone. Nothing of the batch may be left then.
 func deleteBatch(t batchTrial, op *sweep.Op) {
 	op.Call = func(ctx context.Context) error { return t.set.Delete(ctx, batchID) }
 	op.Effects = func() int {
@@ -106,14 +101,12 @@ func deleteBatch(t batchTrial, op *sweep.Op) {
 		require.Empty(t, t.Keys(setPrefix+layout.BatchJobs+batchID+"/"), "jobs of the deleted batch")
 		require.Empty(t, t.Keys(setPrefix+layout.BatchExpiries), "expiry of the deleted batch")
 		require.Empty(t, t.Keys(queuePrefix+layout.QueueResults), "results of the deleted batch")
-		if !t.Destroyed() {
-			require.Len(t, t.jobs.subjects(true), 1, "dead letters")
-		}
+		require.Empty(t, t.Keys(queuePrefix+layout.QueueDead), "dead letters of the deleted batch")
+		require.Empty(t, t.Keys(queuePrefix+layout.QueueItems), "redriven jobs of the deleted batch")
 		return 1
 	}
 	op.Keeps = []string{layout.QueueRoot, setPrefix + layout.BatchOpen + neighborID, setPrefix + layout.BatchJobs + neighborID}
-	// The results of the dead jobs go first. The other writer of deleteFailedBatch shows that a retry does without them.
-	t.forbidPartialEffects(op, queuePrefix+layout.QueueResults)
+	t.forbidPartialEffects(op)
 }
 
 func (t batchTrial) startNeighbor() {
@@ -128,7 +121,7 @@ func deleteFailedBatch(t batchTrial, op *sweep.Op) {
 	var retried atomic.Bool
 	op.Interfere = func() {
 		_, err := t.otherSet.Retry(t.Ctx, batchID)
-		require.NoError(t, ignore(err, batch.ErrNotFound))
+		require.NoError(t, ignore(ignore(err, batch.ErrNotFound), batch.ErrNotRetryable))
 		retried.Store(err == nil)
 	}
 	op.Works = func(ctx context.Context) error {
@@ -142,6 +135,12 @@ func deleteFailedBatch(t batchTrial, op *sweep.Op) {
 	}
 	deleteBatch(t, op)
 	op.Keeps = append(op.Keeps, setPrefix+layout.BatchSet)
+}
+
+// deleteRedrivenBatch lets the other writer redrive the dead letter by hand.
+func deleteRedrivenBatch(t batchTrial, op *sweep.Op) {
+	deleteLastBatch(t, op)
+	op.Interfere = func() { require.NoError(t, errorOf(t.jobs.other.Redrive(t.Ctx, queue.Filter{State: queue.Dead}))) }
 }
 
 // deleteLastBatch also deletes the key by which tools find the set, unless the other writer has started a batch.

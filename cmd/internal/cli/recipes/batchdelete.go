@@ -12,7 +12,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/batch"
 )
 
-const batchDeleteLong = `Delete an ended batch, which frees its ID and its space. Its dead letters stay in their queues.
+const batchDeleteLong = `Delete an ended batch, which frees its ID and its space. It also deletes the batch's outputs and dead letters, and
+cancels those that were redriven, so no job of the batch runs later.
 
 It prints 1, or 0 if the set has no such batch, so it is safe to repeat. A set that no program has opened is an error.
 It is refused with exit code 1 until the batch has ended and its follow-up has left the queue SET.done.`
@@ -51,7 +52,7 @@ func openEvenIfEmpty(ctx context.Context, cl *client.Client, name string) (*batc
 
 // deleteBatch calls Delete also for a missing batch, which finishes a call that was interrupted.
 func (a *app) deleteBatch(ctx context.Context, b namedBatch) error {
-	status, err := b.set.Status(ctx, b.id)
+	_, err := b.set.Status(ctx, b.id)
 	missing := errors.Is(err, batch.ErrNotFound)
 	if err != nil && !missing {
 		return err
@@ -68,8 +69,6 @@ func (a *app) deleteBatch(ctx context.Context, b namedBatch) error {
 		list := b.shell.Suggest("batch list", b.setArg())
 		a.Notef("nothing was deleted: set %q has no batch %q; %s prints its batches", b.name, b.id, list)
 		return a.printCount("deleted", 0, nil)
-	case status.Failed > 0:
-		a.Notef("if the batch had dead letters, they stay: latchkey queue dead QUEUE lists them")
 	}
 	return a.printCount("deleted", 1, nil)
 }

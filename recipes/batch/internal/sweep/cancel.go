@@ -30,10 +30,8 @@ func (s *Sweeper) CancelJobs(ctx context.Context, b store.Batch) error {
 	case now.Token != b.Token || !now.IsOpen():
 		return nil // b has ended, and the jobs may be those of a later batch with its ID
 	}
-	compacted := func(err error) bool { return errors.Is(err, client.ErrCompacted) }
 	for name, ids := range byQueue {
-		err := retry.While(ctx, compacted, func() error { return s.cancelIn(ctx, name, ids) })
-		if err != nil && !errors.Is(err, queue.ErrNoQueue) {
+		if _, err := s.cancelIn(ctx, name, slices.Collect(maps.Keys(ids))); err != nil {
 			return err
 		}
 	}
@@ -78,11 +76,20 @@ func (s *Sweeper) unfinished(ctx context.Context, ref store.Ref) (map[string]job
 	return byQueue, nil
 }
 
-func (s *Sweeper) cancelIn(ctx context.Context, name string, ids jobIDs) error {
-	q, err := openExisting(ctx, s.conf.Client, name)
-	if err != nil {
+// cancelIn removes jobs from a queue, and returns how many, also with an error. A deleted queue has none.
+func (s *Sweeper) cancelIn(ctx context.Context, name string, ids []queue.ID) (removed int, _ error) {
+	compacted := func(err error) bool { return errors.Is(err, client.ErrCompacted) }
+	err := retry.While(ctx, compacted, func() error {
+		q, err := openExisting(ctx, s.conf.Client, name)
+		if err != nil {
+			return err
+		}
+		n, err := q.CancelAll(ctx, ids...)
+		removed += n
 		return err
+	})
+	if errors.Is(err, queue.ErrNoQueue) {
+		return removed, nil
 	}
-	_, err = q.CancelAll(ctx, slices.Collect(maps.Keys(ids))...)
-	return err
+	return removed, err
 }

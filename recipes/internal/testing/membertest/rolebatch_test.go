@@ -78,6 +78,8 @@ func useBatches(r *roleRig, a, b *client.Client) {
 	followed := runBatches(r, openBatches(r, b))
 	r.member.Elapse(25 * time.Second)
 	require.Len(r, followed, 2)
+	r.ok(errOf(q.Purge(r.ctx, queue.Filter{State: queue.Dead})))
+	r.member.Elapse(5 * time.Second)
 	require.ErrorIs(r, errOf(set.Status(r.ctx, "deleted")), batch.ErrNotFound)
 
 	r.ok(createBatch(r, openBatches(r, a, batch.AllowRetry()), q))

@@ -165,12 +165,19 @@ func TestBatchFailsAgainAfterADeniedRedrive(t *testing.T) {
 	})
 }
 
+// deleteRole is the manual's row, which refers to the grants of the queue.
+func deleteRole(t *testing.T) callRole {
+	role := manualCallRole(t, "Delete")
+	role.readWrite = append(role.readWrite, manualRoles(t)["queue"].grants...)
+	return role
+}
+
 func TestLeastRoleThatDeletesABatch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFailedBatch(t)
-		f.ok(f.deleteAs(f.addOperator(manualCallRole(t, "Delete"))))
+		f.ok(f.deleteAs(f.addOperator(deleteRole(t))))
 		f.requireNoDenials()
-		for _, prefix := range []string{"batch/", jobsPrefix + "r/"} {
+		for _, prefix := range []string{"batch/", jobsPrefix + "r/", jobsPrefix + "x/"} {
 			res, err := f.root.Get(f.ctx, prefix, client.Prefix())
 			f.ok(err)
 			require.Empty(t, res.KVs, prefix)
@@ -178,9 +185,15 @@ func TestLeastRoleThatDeletesABatch(t *testing.T) {
 	})
 }
 
-// A denied Delete may have deleted the results of the dead jobs, which a retry does not need.
 func TestRetryFollowsADeniedDelete(t *testing.T) {
-	for lacking, role := range manualCallRole(t, "Delete").lesser() {
+	withoutQueue := manualCallRole(t, "Delete")
+	roles := withoutQueue.lesser()
+	for lacking, role := range roles {
+		role.readWrite = slices.Concat(role.readWrite, manualRoles(t)["queue"].grants)
+		roles[lacking] = role
+	}
+	roles["the queue"] = withoutQueue
+	for lacking, role := range roles {
 		t.Run(lacking, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
@@ -195,6 +208,19 @@ func TestRetryFollowsADeniedDelete(t *testing.T) {
 	}
 }
 
+func TestDeleteThatMayOnlyReadTheQueueIsContinued(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFailedBatch(t)
+		role := manualCallRole(t, "Delete")
+		role.read = append(role.read, manualRoles(t)["queue"].grants...)
+		err := f.deleteAs(f.addOperator(role))
+		require.ErrorIs(t, err, client.ErrPermissionDenied)
+		require.ErrorIs(t, err, client.ErrUncertain)
+		require.ErrorIs(t, f.retryAs(f.root), batch.ErrNotRetryable)
+		f.ok(f.deleteAs(f.root))
+	})
+}
+
 // The producer has the manual's role for a set whose new jobs go to another queue than those of the expired batch.
 func TestCreateNeedsPermissionToDeleteAnExpiredBatch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -207,7 +233,7 @@ func TestCreateNeedsPermissionToDeleteAnExpiredBatch(t *testing.T) {
 		f.ok(set.Start(f.ctx, failedID, "", addNothing))
 		require.Equal(t, before, f.revision())
 
-		f.grant("operator", client.ReadWrite, manualCallRole(t, "Delete").readWrite)
+		f.grant("operator", client.ReadWrite, deleteRole(t).readWrite)
 		f.ok(set.Create(f.ctx, failedID, "", addNothing))
 		f.ok(f.end())
 	})
