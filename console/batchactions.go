@@ -73,7 +73,7 @@ func (p batchPage) RetryEffect() string {
 
 // DeleteEffect says what a deletion does.
 func (p batchPage) DeleteEffect() string {
-	effect := "The batch's ID and space become free."
+	effect := "The batch's ID and space become free, and its outputs are deleted."
 	if p.Retryable {
 		effect += " It can then no longer be retried."
 	}

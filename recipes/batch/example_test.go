@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -128,6 +130,33 @@ func ExampleSet_Of() {
 	// Output:
 	// batch has not succeeded: 1 of 4 jobs failed in "monday"
 	// /old dead not found
+}
+
+// Each job writes its result, and the follow-up adds them up.
+func ExampleSet_Outputs() {
+	ctx, c, stop := cluster()
+	defer stop()
+	texts := must(queue.Open[string](ctx, c, "texts"))
+	counts := must(batch.Open[struct{}](ctx, c, "counts"))
+	defer work(ctx, texts, func(_ context.Context, j *queue.Job[string]) error {
+		id := counts.Of(j.RawJob).ID()
+		j.Tx().Put(counts.Outputs(id)+string(j.ID), []byte(strconv.Itoa(len(strings.Fields(j.Value)))))
+		return nil
+	})()
+	defer followUp(ctx, counts, func(ctx context.Context, j *queue.Job[batch.Ended[struct{}]]) error {
+		words := 0
+		for _, output := range must(c.Get(ctx, counts.Outputs(j.Value.ID), client.Prefix())).KVs {
+			words += must(strconv.Atoi(string(output.Value)))
+		}
+		fmt.Println(words, "words")
+		return nil
+	})()
+
+	check(counts.Create(ctx, "book", struct{}{}, func(b *batch.Batch) error {
+		return errors.Join(batch.Add(ctx, b, texts, "1", "call me Ishmael"), batch.Add(ctx, b, texts, "2", "the end"))
+	}))
+	must(counts.WaitFollowUp(ctx, "book"))
+	// Output: 5 words
 }
 
 // work runs a worker until stop is called.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
-	"github.com/latchkey-go/latchkey/recipes/names"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 

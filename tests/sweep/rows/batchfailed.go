@@ -93,12 +93,13 @@ func (t batchTrial) forbidPartialEffects(op *sweep.Op) {
 
 // deleteBatch has its effect when the header is gone. Nothing of the batch may be left then.
 func deleteBatch(t batchTrial, op *sweep.Op) {
+	require.NoError(t, errorOf(t.Other.Put(t.Ctx, t.otherSet.Outputs(batchID)+"first", nil)))
 	op.Call = func(ctx context.Context) error { return t.set.Delete(ctx, batchID) }
 	op.Effects = func() int {
 		if t.status().ID != "" {
 			return 0
 		}
-		require.Empty(t, t.Keys(setPrefix+layout.BatchJobs+batchID+"/"), "jobs of the deleted batch")
+		require.Empty(t, t.Keys(setPrefix+layout.BatchJobs+batchID+"/"), "jobs and outputs of the deleted batch")
 		require.Empty(t, t.Keys(setPrefix+layout.BatchExpiries), "expiry of the deleted batch")
 		require.Empty(t, t.Keys(queuePrefix+layout.QueueResults), "results of the deleted batch")
 		require.Empty(t, t.Keys(queuePrefix+layout.QueueDead), "dead letters of the deleted batch")
