@@ -56,7 +56,8 @@ func discardAll(context.Context, *queue.Job[int]) error { return queue.Discard(e
 
 func createReportsATakenID(r *batchRig) {
 	r.createUnsealed(batchID, numberedJobs(1))
-	require.ErrorIs(r, r.set.Create(r.ctx, batchID, "other data", r.adding(numberedJobs(5))), batch.ErrExists)
+	require.ErrorIs(r, r.set.Create(r.ctx, batchID, "other data", r.adding(numberedJobs(5))), batch.ErrInvalid)
+	require.ErrorIs(r, r.create(batchID, []batch.Item[int]{{Key: "0", Value: 1}}), batch.ErrInvalid, "another value")
 	require.NoError(r, r.create(batchID, numberedJobs(2)), "the same data continues the batch")
 	require.ErrorIs(r, r.create(batchID, numberedJobs(5)), batch.ErrExists, "sealed")
 	require.Len(r, r.jobsIn(queue.Ready), 2)
