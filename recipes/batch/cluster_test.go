@@ -122,7 +122,7 @@ func endWhileFull(t *testing.T, r *rig) {
 	must(r.c.Put(client.WithReserve(r.ctx), "fill/reserve", make([]byte, 256<<10)))
 	r.member.Elapse(15 * time.Second)
 	require.ErrorIs(t, r.tryStart("new", items(1)...), client.ErrNoSpace)
-	r.start("runs")
+	require.ErrorIs(t, r.tryStart("runs"), batch.ErrExists)
 
 	r.run()
 	r.work(succeed)

@@ -39,15 +39,16 @@ func TestRepeatedStartAddsTheRest(t *testing.T) {
 		require.Empty(t, r.ended)
 		require.Equal(t, counts{succeeded: 40}, r.counts("a"))
 
-		r.start("a", append(items(100), items(100)[99])...)
+		require.ErrorIs(t, r.tryStart("a", items(100)...), batch.ErrInvalid, "other data")
+		require.NoError(t, r.set.Start(r.ctx, "a", "first data", func(b *batch.Batch) error {
+			return batch.AddAll(r.ctx, b, r.q, append(items(100), items(100)[99])...)
+		}))
 		ended := r.followUp()
 		require.Equal(t, "first data", ended.Data)
 		require.Equal(t, counts{succeeded: 100}, countsOf(ended.Status))
 		require.Equal(t, ended.Status, must(r.set.Wait(r.ctx, "a")))
-		require.Len(t, r.log.Lines("other data"), 1)
 
-		require.NoError(t, r.set.Start(r.ctx, "a", "", func(*batch.Batch) error { return errCrash }))
-		require.Contains(t, r.log.Lines("already sealed")[0], "state=succeeded")
+		require.ErrorIs(t, r.set.Start(r.ctx, "a", "first data", func(*batch.Batch) error { return errCrash }), batch.ErrExists)
 		time.Sleep(10 * time.Second)
 		require.Empty(t, r.ended)
 	})
@@ -55,6 +56,7 @@ func TestRepeatedStartAddsTheRest(t *testing.T) {
 
 func TestStartSucceedsIfAnotherHasSealed(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
+		r.ctx = asOneJob(r.ctx)
 		require.NoError(t, r.set.Start(r.ctx, "a", "", func(b *batch.Batch) error {
 			r.start("a", items(2)...)
 			require.ErrorIs(t, batch.AddAll(r.ctx, b, r.q, items(2)...), batch.ErrClosed)
@@ -92,7 +94,7 @@ func TestUnsealedBatchIsLoggedAndAbandoned(t *testing.T) {
 		require.WithinDuration(t, ended.Started.Add(6*time.Minute), ended.Ended, 5*time.Second)
 		require.NotEmpty(t, r.log.Lines("batch is not sealed"))
 		require.Len(t, r.log.Lines("batch was abandoned"), 1)
-		require.ErrorIs(t, r.tryStart("a"), batch.ErrClosed)
+		require.ErrorIs(t, r.tryStart("a"), batch.ErrExists)
 	})
 }
 

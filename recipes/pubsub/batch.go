@@ -3,11 +3,13 @@ package pubsub
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/origin"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
@@ -72,7 +74,7 @@ func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opt
 
 // hand passes the messages of a call to the loop, unless that has stopped, and waits for its body.
 func (g *Group[T]) hand(ctx context.Context, call *group.Call, out chan<- *Batch[T], stopped <-chan struct{}) error {
-	b := &Batch[T]{Partition: call.Messages[0].Partition, call: call, ctx: ctx, end: make(chan error, 1)}
+	b := &Batch[T]{Partition: call.Messages[0].Partition, call: call, end: make(chan error, 1)}
 	for i := range call.Messages {
 		m, err := g.topic.deliver(&call.Messages[i])
 		if err != nil {
@@ -80,6 +82,11 @@ func (g *Group[T]) hand(ctx context.Context, call *group.Call, out chan<- *Batch
 		}
 		b.Messages = append(b.Messages, m)
 	}
+	var only fmt.Stringer // with several messages, it is unknown which of them a call with the context concerns
+	if len(b.Messages) == 1 {
+		only = &b.Messages[0].uid
+	}
+	b.ctx = origin.With(ctx, g.name, only)
 	select {
 	case out <- b:
 		return <-b.end

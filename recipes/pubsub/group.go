@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/origin"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
@@ -59,9 +60,9 @@ func (g *Group[T]) do(operation string, f func() error) error {
 // client's permanent errors.
 func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T]) error, opts ...RunOption) error {
 	conf := newRunConfig(opts)
-	if conf.Handle = g.topic.handler(h); len(conf.middleware) > 0 {
+	if conf.Handle = g.topic.handler(g.name, h); len(conf.middleware) > 0 {
 		raw := &Topic[[]byte]{topic: g.topic.topic, codec: client.Raw()}
-		conf.Handle = raw.handler(attempt.Chain(g.topic.decoding(h), conf.middleware))
+		conf.Handle = raw.handler(g.name, attempt.Chain(g.topic.decoding(h), conf.middleware))
 	}
 	return retry.Wait(ctx, g.topic.handle.Client, func() error { return g.run(ctx, conf) })
 }
@@ -90,14 +91,14 @@ func (g *Group[T]) run(ctx context.Context, options runConfig) error {
 	})
 }
 
-// handler returns the handler that calls h with the one message of a call.
-func (t *Topic[T]) handler(h func(context.Context, *Msg[T]) error) func(context.Context, *group.Call) error {
+// handler returns the handler that calls h with the one message of a call in a group.
+func (t *Topic[T]) handler(groupName string, h func(context.Context, *Msg[T]) error) func(context.Context, *group.Call) error {
 	return func(ctx context.Context, call *group.Call) error {
 		m, err := t.deliver(&call.Messages[0])
 		if err != nil {
 			return err
 		}
-		return h(ctx, m)
+		return h(origin.With(ctx, groupName, &m.uid), m)
 	}
 }
 

@@ -36,6 +36,8 @@ func (p batchProgram) start(ctx context.Context, planned *plan) error {
 		case err == nil:
 			p.ledger.update(planned.name, func(h *history) { h.started = true })
 			return nil
+		case errors.Is(err, batch.ErrExists): // it is sealed, canceled or abandoned
+			return nil
 		case errors.Is(err, batch.ErrClosed):
 			p.ledger.update(planned.name, func(h *history) { h.refused = true })
 			return nil

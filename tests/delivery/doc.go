@@ -39,7 +39,7 @@
 //
 //  11. Ends: each end has one follow-up, which commits before the batch is opened again or deleted. OnSuccess is the last.
 //  12. Keys: an end stores the numbers of the job keys. It keeps the data and those keys if the batch is retryable.
-//  13. Atomicity: a batch is open or ended at each revision, and is deleted with all its keys and results.
+//  13. Atomicity: a batch is open or ended at each revision, and is deleted with all its keys, dead letters and results.
 //  14. Hold: a batch is opened again with a hold, and does not end in it. An early release follows the redrive of all letters.
 //  15. Refusal: a Retry whose error is not ErrUncertain has stored no hold, and has redriven nothing.
 //  16. Repair: once the handlers are repaired, one Retry leads to OnSuccess, or is refused for a cause that the run gave.

@@ -48,6 +48,9 @@ func (b tokenBatch) noteFull(next queue.EnqueueFunc) queue.EnqueueFunc {
 func (b tokenBatch) start(ctx context.Context) error {
 	for {
 		err := b.set.Start(ctx, b.token, b.token, func(open *batch.Batch) error { return batch.Add(ctx, open, b.jobs, "job", "") })
+		if errors.Is(err, batch.ErrExists) { // an earlier call has sealed it
+			return nil
+		}
 		if !isRepeatable(err) || ctx.Err() != nil {
 			return err
 		}
@@ -154,6 +157,9 @@ func addToFullQueue(ctx context.Context, b tokenBatch) error {
 		}
 		return nil
 	})
+	if errors.Is(err, batch.ErrExists) { // an earlier call has sealed it
+		return nil
+	}
 	refused := errors.Is(err, client.ErrClusterChanged) || errors.Is(err, client.ErrNoSpace)
 	requestFailed := !waitFailed && isRepeatable(err)
 	if (refused || requestFailed) && ctx.Err() == nil {

@@ -2,6 +2,7 @@ package outage
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -206,13 +207,17 @@ func TestBatchThroughFailover(t *testing.T) {
 
 	killLeader := sync.OnceFunc(f.killLeader)
 	f.mustDo(func(ctx context.Context) error {
-		return set.Start(ctx, "id", "", func(b *batch.Batch) error {
+		err := set.Start(ctx, "id", "", func(b *batch.Batch) error {
 			if err := batch.Add(ctx, b, jobs, "before", ""); err != nil {
 				return err
 			}
 			killLeader()
 			return batch.Add(ctx, b, jobs, "after", "")
 		})
+		if errors.Is(err, batch.ErrExists) { // an earlier call has sealed it
+			return nil
+		}
+		return err
 	})
 	select {
 	case <-followed.Done():

@@ -56,7 +56,7 @@ func (h host) uploadAlbum(ctx context.Context) error {
 		return err
 	}
 	id := fmt.Sprintf("album-%d", album)
-	err = albums.Start(ctx, id, album, func(b *batch.Batch) error {
+	err = albums.Create(ctx, id, album, func(b *batch.Batch) error {
 		return batch.AddAll(ctx, b, photos, photosOf(album)...)
 	})
 	if err != nil {

@@ -140,7 +140,7 @@ func (t batchTrial) end() {
 
 // works starts the batch if necessary, cancels it, and requires that it ends with one follow-up and without a job.
 func (t batchTrial) works(ctx context.Context) error {
-	if err := startWith(ctx, t.set, t.jobs.q, "probe"); err != nil {
+	if err := startWith(ctx, t.set, t.jobs.q, "probe"); ignore(err, batch.ErrExists) != nil {
 		return err
 	}
 	if err := t.set.Cancel(ctx, batchID); err != nil {
@@ -167,8 +167,13 @@ func openBatches(t *sweep.Trial) sweep.Op {
 }
 
 // startBatch counts the subjects of an open, sealed batch. The other writer is a producer that adds the same job and gives up.
-func startBatch(t batchTrial, op *sweep.Op) {
-	op.Call = func(ctx context.Context) error { return startWith(ctx, t.set, t.jobs.q, "first", subjectJob) }
+func startBatch(t batchTrial, op *sweep.Op) { startBatchIn(t.handlerContext(), t, op) }
+
+// startBatchIn makes the calls of both writers as attempts of one handler.
+func startBatchIn(handler context.Context, t batchTrial, op *sweep.Op) {
+	op.Call = func(ctx context.Context) error {
+		return startWith(inHandler{ctx, handler}, t.set, t.jobs.q, "first", subjectJob)
+	}
 	op.Effects = func() int {
 		status := t.status()
 		if !status.Sealed || !status.Ended.IsZero() {
@@ -179,7 +184,7 @@ func startBatch(t batchTrial, op *sweep.Op) {
 	}
 	op.Interfere = func() {
 		gaveUp := errors.New("gave up")
-		err := t.otherSet.Start(t.Ctx, batchID, "data", func(b *batch.Batch) error {
+		err := t.otherSet.Start(inHandler{t.Ctx, handler}, batchID, "data", func(b *batch.Batch) error {
 			require.NoError(t, batch.Add(t.Ctx, b, t.jobs.other, subjectJob, subjectJob))
 			return gaveUp
 		})

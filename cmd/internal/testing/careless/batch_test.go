@@ -104,9 +104,8 @@ type (
 type batchRig struct {
 	*process
 	set *batchSet
-	// produce is Start or Create, and ifSealed is what that call returns for a sealed batch.
-	produce  func(s *batchSet, ctx context.Context, id string, data []byte, fill func(*batch.Batch) error) error
-	ifSealed error
+	// produce is Start or Create.
+	produce func(s *batchSet, ctx context.Context, id string, data []byte, fill func(*batch.Batch) error) error
 }
 
 func newBatchRig(t *testing.T, call string) *batchRig {
@@ -121,7 +120,6 @@ func newBatchRig(t *testing.T, call string) *batchRig {
 	r := &batchRig{process: p, produce: (*batchSet).Start}
 	if call == "Set.Create" {
 		r.produce = (*batchSet).Create
-		r.ifSealed = batch.ErrExists
 	}
 	r.open()
 	return r
@@ -337,7 +335,7 @@ func fillReusesBuffers(r *batchRig) {
 		}
 		return nil
 	}))
-	require.ErrorIs(r, r.fill(func(*batch.Batch) error { return errCareless }), r.ifSealed) // the function is not called
+	require.ErrorIs(r, r.fill(func(*batch.Batch) error { return errCareless }), batch.ErrExists) // the function is not called
 	r.requireCarefulFollowUp()
 }
 
@@ -381,7 +379,7 @@ func fillCallsItself(r *batchRig) {
 		require.NoError(r, r.fill(r.addBoth))
 		return r.addBoth(b)
 	})
-	require.ErrorIs(r, err, r.ifSealed)
+	require.ErrorIs(r, err, batch.ErrExists)
 	r.requireCarefulFollowUp()
 }
 

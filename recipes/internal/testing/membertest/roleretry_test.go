@@ -230,7 +230,7 @@ func TestCreateNeedsPermissionToDeleteAnExpiredBatch(t *testing.T) {
 		addNothing := func(*batch.Batch) error { return nil }
 		before := f.revision()
 		require.ErrorIs(t, set.Create(f.ctx, failedID, "", addNothing), batch.ErrExists)
-		f.ok(set.Start(f.ctx, failedID, "", addNothing))
+		require.ErrorIs(t, set.Start(f.ctx, failedID, "", addNothing), batch.ErrExists)
 		require.Equal(t, before, f.revision())
 
 		f.grant("operator", client.ReadWrite, deleteRole(t).readWrite)
