@@ -35,7 +35,7 @@ func runBatches(t *testing.T, endpoints []string) {
 		"success": batchSucceeds, "failures": batchFails, "crawler": batchGrows, "cancel": batchIsCanceled,
 		"redrive": batchAwaitsARedrive, "listing": batchesAreListed, "cleanup": batchesAreDeleted,
 		"skip": skipLeavesOutADuplicate, "idle": idleSetNoticesABatch, "cancel-among-others": cancelLeavesOtherJobs,
-		"create": createReportsATakenID, "delete": deleteFreesAnID, "expired": expiredIDIsFree,
+		"create": createReportsATakenID, "delete": deleteFreesAnID, "expired": expiredIDIsFree, "stages": stagesRunAgain,
 		"retry": retrySucceeds, "retry-busy": retryWaitsForTheFollowUp, "retry-refused": retryIsRefused,
 	} {
 		t.Run(name, func(t *testing.T) {

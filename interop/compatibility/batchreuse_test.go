@@ -99,6 +99,41 @@ func deleteFreesAnID(r *batchRig) {
 	r.requireFollowUp("success: 3 succeeded, 0 failed")
 }
 
+// stagesRunAgain replaces a first stage whose second stage has an output and a dead letter.
+func stagesRunAgain(r *batchRig) {
+	first, err := batch.Open[string](r.ctx, r.client, "first")
+	require.NoError(r, err)
+	startSecond := func(ctx context.Context, j *queue.Job[batch.Ended[string]]) error {
+		return r.set.Start(ctx, batchID, j.Value.Data, r.adding(numberedJobs(2)))
+	}
+	r.background(func() error {
+		return first.Run(r.ctx, batch.FollowUp[string]{OnSuccess: startSecond, OnFailure: startSecond})
+	})
+	r.work(func(ctx context.Context, j *queue.Job[int]) error {
+		if j.Value == 0 {
+			return discardAll(ctx, j)
+		}
+		j.Tx().Put(r.set.Outputs(batchID)+string(j.ID), nil)
+		return nil
+	})
+	var earlier string
+	for range 2 {
+		require.NoError(r, first.Delete(r.ctx, batchID))
+		require.NoError(r, first.Create(r.ctx, batchID, "data", r.adding(nil)))
+		_, err := first.WaitFollowUp(r.ctx, batchID)
+		require.NoError(r, err)
+		_, err = r.set.Wait(r.ctx, batchID)
+		require.ErrorIs(r, err, batch.ErrFailed)
+		r.cancelFollowUp(batchID)
+
+		require.Len(r, r.jobsIn(queue.Dead), 1)
+		outputs := r.keys(r.set.Outputs(batchID))
+		require.Len(r, outputs, 1)
+		require.NotEqual(r, earlier, outputs[0].Key)
+		earlier = outputs[0].Key
+	}
+}
+
 // expiredIDIsFree has no Run, which would delete the batches itself. They expire in the order of their ends.
 func expiredIDIsFree(r *batchRig) {
 	r.open(batch.WithKeep(time.Millisecond))

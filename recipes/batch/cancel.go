@@ -18,9 +18,15 @@ import (
 //
 // If the error is [client.ErrUncertain], the batch may be closed. A sweep or another call then cancels the remaining jobs.
 func (s *Set[T]) Cancel(ctx context.Context, id string) error {
-	var b store.Batch
+	load := func(ctx context.Context) (store.Batch, error) { return s.load(ctx, id) }
+	_, err := s.cancel(ctx, load)
+	return wrap("cancel", s.name, id, err)
+}
+
+// cancel cancels the batch that load returns, unless that has ended, and returns it.
+func (s *Set[T]) cancel(ctx context.Context, load func(context.Context) (store.Batch, error)) (b store.Batch, _ error) {
 	err := s.store.Repeat(ctx, func(ctx context.Context) (err error) {
-		b, err = s.load(ctx, id)
+		b, err = load(ctx)
 		if err != nil || !b.IsOpen() || b.Canceled {
 			return err
 		}
@@ -28,11 +34,10 @@ func (s *Set[T]) Cancel(ctx context.Context, id string) error {
 		return s.store.Save(ctx, b)
 	})
 	if err != nil || !b.IsOpen() {
-		return wrap("cancel", s.name, id, err)
+		return b, err
 	}
-	err = s.sweeper.CancelJobs(ctx, b)
-	if err != nil {
-		return wrap("cancel", s.name, id, fmt.Errorf("%w: some jobs may remain: %w", client.ErrUncertain, err))
+	if err := s.sweeper.CancelJobs(ctx, b); err != nil {
+		return b, fmt.Errorf("%w: some jobs may remain: %w", client.ErrUncertain, err)
 	}
-	return nil
+	return b, nil
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/sweep"
-	"github.com/latchkey-go/latchkey/recipes/internal/origin"
 )
 
 const (
@@ -54,6 +53,8 @@ func (p prepared) whyNoRepeat() string {
 		return "Start skips a batch only with the context of the job or message that has started it"
 	case p.creator.By == "":
 		return "it has no record that this job or message has started it"
+	case p.caller.Follows.Batch != "" && p.caller.Follows == p.creator.Follows:
+		return "an earlier follow-up of the same batch has started it, before a retry"
 	}
 	return "another job or message has started it: " + p.creator.By
 }
@@ -100,7 +101,10 @@ func (s *Set[T]) prepare(ctx context.Context, id string, data T, fill func(*Batc
 		Keep:      max(s.opts.keep, sweep.KeepMin),
 		Retryable: s.opts.allowRetry,
 	}
-	caller := store.Origin{By: origin.Of(ctx)}
+	caller, err := callerOf(ctx)
+	if err != nil {
+		return prepared{}, err
+	}
 	for { // a restore can bring the deleted batch back
 		found, err = s.loadOrCreate(ctx, h, caller, data, value)
 		if err != nil || !found.Expired(now) {

@@ -38,6 +38,7 @@ func batchRows() []sweep.Row {
 		{Name: "batch.Open", Setup: openBatches},
 		batchRow("Set.Start", startBatch),
 		batchRow("Set.Start/expired", afterExpiry(startBatch)),
+		batchRow("Set.Start/stage", replaceStage),
 		batchRow("Set.Create", createBatch),
 		batchRow("Set.Create/expired", afterExpiry(createBatch)),
 		addRow("Add", func(ctx context.Context, b *batch.Batch, q *jobQueue) error {

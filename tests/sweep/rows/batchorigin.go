@@ -5,7 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/tests/sweep"
 )
 
 // inHandler is the context of a call, with the values of a handler's context too.
@@ -31,4 +33,29 @@ func (t batchTrial) handlerContext() context.Context {
 	defer release()
 	require.NoError(t, deliveries[0].Ack(t.Ctx))
 	return deliveries[0].Context()
+}
+
+// followUpContext runs the batch of an earlier stage again, and returns the context that its follow-up has had.
+func (t batchTrial) followUpContext() (handler context.Context) {
+	first, err := batch.Open[string](t.Ctx, t.Other, "earlier")
+	require.NoError(t, err)
+	require.NoError(t, first.Delete(t.Ctx, batchID))
+	require.NoError(t, first.Create(t.Ctx, batchID, "data", func(*batch.Batch) error { return nil }))
+	require.NoError(t, errorOf(first.Wait(t.Ctx, batchID)))
+	ctx, stop := context.WithCancel(t.Ctx)
+	defer stop()
+	capture := func(ctx context.Context, _ *queue.Job[batch.Ended[string]]) error {
+		handler = ctx
+		stop()
+		return nil
+	}
+	require.NoError(t, first.Run(ctx, batch.FollowUp[string]{OnSuccess: capture, OnFailure: capture}))
+	return handler
+}
+
+// replaceStage gives startBatch an ID that has the ended stage of an earlier run.
+func replaceStage(t batchTrial, op *sweep.Op) {
+	require.NoError(t, startWith(inHandler{t.Ctx, t.followUpContext()}, t.otherSet, t.jobs.other))
+	t.endAndFollow()
+	startBatchIn(t.followUpContext(), t, op)
 }

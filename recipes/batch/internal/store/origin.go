@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"encoding/json"
+	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
@@ -13,6 +14,20 @@ import (
 type Origin struct {
 	// By is the handler's job or message, as package origin names it.
 	By string `json:"by"`
+	// Follows is set if the handler was a follow-up.
+	Follows Run `json:"follows,omitzero"`
+}
+
+// Run names one of the batches that have had an ID.
+type Run struct {
+	// Batch is the prefix of the batch's jobs, with its namespace. It is quoted, because JSON would change invalid UTF-8.
+	Batch string `json:"batch"`
+	Token string `json:"token"`
+}
+
+// RunOf returns the run of a batch.
+func (s *Store) RunOf(b Batch) Run {
+	return Run{Batch: strconv.QuoteToASCII(s.client.Prefix() + s.jobsOf(b.Ref())), Token: b.Token}
 }
 
 func (s *Store) originKey(ref Ref) string { return s.jobsOf(ref) + layout.BatchOrigin }
