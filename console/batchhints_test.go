@@ -44,7 +44,8 @@ func TestDeadLetterLeadsToItsBatch(t *testing.T) {
 		require.Equal(t, []string{trip}, batchLinks(b.current(deadPhotos)))
 		require.Contains(t, b.ask(redrive, "").text, "dead letters of a batch")
 
-		require.NoError(t, r.set.Delete(t.Context(), "trip"))
+		_, err = c.Delete(t.Context(), "batch/albums/", client.Prefix()) // as an earlier release does, which leaves the letter
+		require.NoError(t, err)
 		newBatchRig(t, c, "albums").fail("trip")
 		require.Empty(t, batchLinks(b.current(letter)), "the letter is of the deleted batch")
 		require.Contains(t, b.page(jobLinks(b.page(trip))[0]), "does not make the batch succeed")

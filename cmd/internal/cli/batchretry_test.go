@@ -134,7 +134,7 @@ func TestBatchRefusalsSayWhatToType(t *testing.T) {
 
 		sh.must("", "queue", "purge", "resize", "--state=dead")
 		sh.expect("retry albums summer", 1, noOutput, "cannot be retried.*latchkey batch delete albums summer frees")
-		sh.expect("delete albums summer", 0, "^1\n$", "dead letters")
+		sh.expect("delete albums summer", 0, "^1\n$", noOutput)
 	})
 }
 
@@ -155,9 +155,9 @@ func TestBatchDelete(t *testing.T) {
 		require.Equal(t, before, sh.revision())
 
 		sh.expect("delete albums summer", 0, "^1\n$", noOutput)
-		sh.expect("delete albums winter -wjson", 0, `^{"deleted":1}\n$`, "latchkey queue dead")
+		sh.expect("delete albums winter -wjson", 0, `^{"deleted":1}\n$`, noOutput)
 		sh.expect("list", 0, noOutput, noOutput)
-		require.NotEmpty(t, sh.must("", "queue", "dead", "resize"))
+		require.Empty(t, sh.must("", "queue", "dead", "resize"))
 		before = sh.revision()
 		sh.expect("delete albums winter -wjson", 0, `^{"deleted":0}\n$`, "nothing was deleted")
 		sh.expect("delete albums \xff", 1, noOutput, `"\\xff".*UTF-8`)

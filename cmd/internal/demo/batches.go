@@ -32,9 +32,9 @@ func openAlbums(ctx context.Context, c *client.Client) (*batch.Set[int64], error
 	return batch.Open[int64](ctx, c, "albums", batch.AllowRetry(), batch.WithKeep(albumsKept), batch.WithSealTimeout(time.Minute))
 }
 
-// openPhotos keeps dead letters a little longer than ended batches are kept. A failed batch stays until its letter is gone.
+// openPhotos limits the age of dead letters, because a failed batch stays until its letter is gone.
 func openPhotos(ctx context.Context, c *client.Client) (*queue.Queue[photo], error) {
-	return queue.Open[photo](ctx, c, "photos", queue.WithShards(4), queue.WithDeadMaxAge(albumsKept+time.Minute))
+	return queue.Open[photo](ctx, c, "photos", queue.WithShards(4), queue.WithDeadMaxAge(albumsKept))
 }
 
 // uploadAlbum starts a batch with the photos of a product, and waits for its end.
