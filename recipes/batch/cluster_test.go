@@ -52,7 +52,7 @@ func (r *rig) snapshot() (restore func()) {
 func TestRestoreDuringStartPreventsTheSeal(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.run()
-		err := r.set.Start(r.ctx, "a", "", func(b *batch.Batch) error {
+		err := r.set.Start(r.ctx, "a", "data of a", func(b *batch.Batch) error {
 			require.NoError(t, batch.AddAll(r.ctx, b, r.q, items(2)...))
 			restore := r.snapshot()
 			require.NoError(t, batch.AddAll(r.ctx, b, r.q, items(5)...))

@@ -172,6 +172,7 @@ func startBatch(t batchTrial, op *sweep.Op) { startBatchIn(t.handlerContext(), t
 
 // startBatchIn makes the calls of both writers as attempts of one handler.
 func startBatchIn(handler context.Context, t batchTrial, op *sweep.Op) {
+	op.Keeps = append(op.Keeps, setPrefix+layout.BatchJobs+batchID+"/"+layout.BatchOrigin)
 	op.Call = func(ctx context.Context) error {
 		return startWith(inHandler{ctx, handler}, t.set, t.jobs.q, "first", subjectJob)
 	}

@@ -5,10 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/tests/sweep"
 )
+
+// earlierSet has the stage before that of the trial's set.
+const earlierSet = "earlier"
 
 // inHandler is the context of a call, with the values of a handler's context too.
 type inHandler struct {
@@ -37,7 +41,7 @@ func (t batchTrial) handlerContext() context.Context {
 
 // followUpContext runs the batch of an earlier stage again, and returns the context that its follow-up has had.
 func (t batchTrial) followUpContext() (handler context.Context) {
-	first, err := batch.Open[string](t.Ctx, t.Other, "earlier")
+	first, err := batch.Open[string](t.Ctx, t.Other, earlierSet)
 	require.NoError(t, err)
 	require.NoError(t, first.Delete(t.Ctx, batchID))
 	require.NoError(t, first.Create(t.Ctx, batchID, "data", func(*batch.Batch) error { return nil }))
@@ -58,4 +62,5 @@ func replaceStage(t batchTrial, op *sweep.Op) {
 	require.NoError(t, startWith(inHandler{t.Ctx, t.followUpContext()}, t.otherSet, t.jobs.other))
 	t.endAndFollow()
 	startBatchIn(t.followUpContext(), t, op)
+	op.Keeps = append(op.Keeps, layout.BatchPrefix(earlierSet))
 }
