@@ -27,10 +27,10 @@ func TestOutputsLastAsLongAsTheirBatch(t *testing.T) {
 		"Delete": func(r *rig) { require.NoError(r.t, r.set.Delete(r.ctx, "a")) },
 		"Run": func(r *rig) {
 			r.run()
-			time.Sleep(70 * time.Second)
+			r.member.Elapse(70 * time.Second)
 		},
 		"Create": func(r *rig) {
-			time.Sleep(70 * time.Second)
+			r.member.Elapse(70 * time.Second)
 			require.NoError(r.t, r.create("a", ""))
 		},
 	} {
@@ -64,7 +64,7 @@ func TestJobThatOutlivesItsBatchLeavesNoOutput(t *testing.T) {
 	for name, begin := range map[string]func(*rig, queue.Handler[int]){
 		"canceled": func(r *rig, h queue.Handler[int]) {
 			r.work(h)
-			time.Sleep(time.Second)
+			r.member.Elapse(time.Second)
 			require.NoError(r.t, r.set.Cancel(r.ctx, "a"))
 			r.finish("a")
 		},
@@ -74,7 +74,7 @@ func TestJobThatOutlivesItsBatchLeavesNoOutput(t *testing.T) {
 			stop()
 			r.work(h)
 			must(r.q.Redrive(r.ctx, queue.Filter{State: queue.Dead}))
-			time.Sleep(time.Second)
+			r.member.Elapse(time.Second)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
