@@ -104,6 +104,9 @@ func TestFinishedJobsAreShownButNotChanged(t *testing.T) {
 		}
 		require.Equal(t, "2", sh.do("list --state=finished --count"))
 		require.Equal(t, "b", sh.jobs(onMail("list --state=Replaced")...)[0].Job)
+		for _, name := range []string{"done", "succeeded"} {
+			require.Equal(t, sh.do("get "+done), sh.do("list --state="+name))
+		}
 
 		for _, command := range []string{"cancel", "bury", "reschedule"} {
 			refusal := sh.fails(cmdutil.ExitError, onMail(command+" "+waiting+" "+done)...)
@@ -112,6 +115,10 @@ func TestFinishedJobsAreShownButNotChanged(t *testing.T) {
 		require.Contains(t, sh.fails(cmdutil.ExitError, onMail("redrive "+done)...), "not a dead letter")
 		require.Equal(t, "1", sh.do("list --count"))
 		require.Contains(t, sh.fails(cmdutil.ExitError, onMail("get --unique=other")...), "not in the queue")
+
+		require.Equal(t, "2", sh.do("purge --state=finished"))
+		require.Empty(t, sh.do("list --state=finished"))
+		require.Equal(t, "1", sh.do("list --count"))
 	})
 }
 

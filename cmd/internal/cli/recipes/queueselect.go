@@ -42,7 +42,7 @@ func (s *selectors) bind(c *cobra.Command) {
 
 // bindWithState adds all flags.
 func (s *selectors) bindWithState(c *cobra.Command) {
-	c.Flags().StringVar(&s.state, "state", "", "ready, delayed, running, dead, or finished: done, canceled, replaced, expired")
+	c.Flags().StringVar(&s.state, "state", "", "ready, delayed, running, dead, or finished: done (or succeeded), canceled, replaced, expired")
 	// It fails only for a flag that is not there.
 	_ = c.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(jobStates, cobra.ShellCompDirectiveNoFileComp))
 	s.bind(c)
@@ -51,6 +51,9 @@ func (s *selectors) bindWithState(c *cobra.Command) {
 // filter returns what the flags select.
 func (s *selectors) filter(now time.Time) (f queue.Filter, err error) {
 	state := strings.ToLower(s.state)
+	if state == "succeeded" { // as the console shows it, and Go names it
+		state = string(queue.Succeeded)
+	}
 	if state != "" && !slices.Contains(jobStates, state) {
 		return f, cmdutil.UsageErrorf("--state %q: choose one of %s", s.state, strings.Join(jobStates, ", "))
 	}
