@@ -94,7 +94,7 @@ func lossy(seed uint64) probe {
 	return func(string) error {
 		mu.Lock()
 		defer mu.Unlock()
-		time.Sleep(time.Duration(random.IntN(3)) * time.Millisecond)
+		bubble.Sleep(time.Duration(random.IntN(3)) * time.Millisecond)
 		if random.IntN(40) == 0 {
 			return errInjected
 		}
@@ -117,7 +117,7 @@ func TestRowsChangeAKeyInTheirOrderAndOnce(t *testing.T) {
 				for i := range 90 {
 					r.addRandomRow(random, m, strconv.Itoa(i))
 					if random.IntN(15) == 0 {
-						time.Sleep(500 * time.Millisecond)
+						bubble.Sleep(500 * time.Millisecond)
 					}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -140,7 +140,7 @@ func TestAnExpiredReplacementStillCancels(t *testing.T) {
 		r.enqueue("expires", "b", queue.Replace(), queue.TTL(time.Second))
 		r.enqueue("follows", "b")
 		r.enqueue("expires without Replace", "b", queue.TTL(time.Second))
-		time.Sleep(time.Second)
+		bubble.Sleep(time.Second)
 		r.want = []string{"follows"}
 		r.start(nil)
 		r.requireDrained()

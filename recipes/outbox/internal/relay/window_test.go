@@ -90,7 +90,7 @@ func TestWindowsOfWaitingRowsCountFromTheirInserts(t *testing.T) {
 	withWindows(t, func(t *testing.T, r windowRig) {
 		for i := range 7 {
 			r.insert(strconv.Itoa(i), "k")
-			time.Sleep(window / 3)
+			bubble.Sleep(window / 3)
 		}
 		r.want = []string{"0", "3", "6"}
 		r.start(nil)
@@ -105,7 +105,7 @@ func TestWindowsOfWaitingRowsCountFromTheirInserts(t *testing.T) {
 func TestARowIsComparedWithOneOfAnEarlierRound(t *testing.T) {
 	withWindows(t, func(t *testing.T, r windowRig) {
 		r.insert("first", "k")
-		time.Sleep(window - 10*time.Second)
+		bubble.Sleep(window - 10*time.Second)
 		r.start(nil)
 		r.want = []string{"first"}
 		r.requireDrained()
@@ -113,13 +113,13 @@ func TestARowIsComparedWithOneOfAnEarlierRound(t *testing.T) {
 		r.requireDrained()
 		require.EqualValues(t, 1, r.drops.Load())
 
-		time.Sleep(10 * time.Second)
+		bubble.Sleep(10 * time.Second)
 		r.insert("outside", "k")
 		r.insert("inside the second window", "k")
 		r.want = append(r.want, "outside")
 		r.requireDrained()
 
-		time.Sleep(2 * window)
+		bubble.Sleep(2 * window)
 		left, err := r.reader.Get(t.Context(), "", client.Prefix(), client.KeysOnly())
 		require.NoError(t, err)
 		for _, kv := range left.KVs {
@@ -131,7 +131,7 @@ func TestARowIsComparedWithOneOfAnEarlierRound(t *testing.T) {
 func TestAKeyThatIsHeldWithoutARowRefusesRows(t *testing.T) {
 	withWindows(t, func(t *testing.T, r windowRig) {
 		r.insert("long before", "k")
-		time.Sleep(10 * window)
+		bubble.Sleep(10 * window)
 		require.NoError(t, r.send("direct", "k"))
 		r.want = []string{"direct"}
 		r.start(nil)
@@ -147,13 +147,13 @@ func TestAWindowEndsDuringARound(t *testing.T) {
 		for n := 1; passed; n++ {
 			key := strconv.Itoa(n)
 			r.insert("first", key)
-			time.Sleep(window)
+			bubble.Sleep(window)
 			first := r.start(nil)
 			r.want = append(r.want, "first")
 			r.requireDrained()
 			first.stop()
 
-			time.Sleep(window / 5) // the second row gets another lease
+			bubble.Sleep(window / 5) // the second row gets another lease
 			r.insert("second", key)
 			r.want = append(r.want, "second")
 			leases := r.windowLeases()
@@ -223,7 +223,7 @@ func TestTheWindowIsThatOfTheRowThatHoldsTheKey(t *testing.T) {
 		q := portable.Of(r.jobs())
 		for _, length := range []time.Duration{time.Second, time.Hour, time.Second} {
 			insertValue(r, q, length.String(), queue.Unique("k", queue.Window(length)))
-			time.Sleep(time.Minute)
+			bubble.Sleep(time.Minute)
 		}
 		r.want = []string{"1s", "1h0m0s"}
 		r.start(nil)
@@ -238,7 +238,7 @@ func TestADuplicateNamesTheMessageThatHasTakenItsID(t *testing.T) {
 		r.want = []string{"first", "second"}
 		for _, payload := range r.want {
 			insertValue(r, portable.Of(topic), payload, pubsub.DedupID("k"))
-			time.Sleep(window)
+			bubble.Sleep(window)
 		}
 		r.start(nil)
 		r.requireDrained()
