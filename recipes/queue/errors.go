@@ -42,7 +42,8 @@ var (
 	ErrMismatch = store.ErrMismatch
 	// ErrNoQueue means that the queue was deleted, or does not exist and MustExist was given.
 	ErrNoQueue = store.ErrNoQueue
-	// ErrNotFound means that the job is not in the queue.
+	// ErrNotFound means that the job is not in the queue. From Get, GetUnique and Watch, it also means that nothing is
+	// kept of the job.
 	ErrNotFound = store.ErrNotFound
 	// ErrTooLarge means that a job, a batch or a result is over its limit. The error states both.
 	ErrTooLarge = store.ErrTooLarge

@@ -198,6 +198,11 @@ var timedWaits = []timedWait{
 		return endOf(func(ctx context.Context) iter.Seq2[*queue.Delivery[string], error] { return q.Jobs(ctx) })
 	}},
 	{name: "Queue.Departures", prepare: func(s waitStage) waitFunc { return endOf(s.queue(s.c).Departures) }},
+	{name: "Queue.Watch", prepare: func(s waitStage) waitFunc {
+		q := s.queue(s.c)
+		id := got(q.Enqueue(s.ctx, ""))
+		return endOf(func(ctx context.Context) iter.Seq2[queue.Info, error] { return q.Watch(ctx, id) })
+	}},
 	{name: "Queue.Wait", prepare: func(s waitStage) waitFunc {
 		q := s.queue(s.c)
 		id := got(q.Enqueue(s.ctx, "", queue.KeepResult(time.Hour)))

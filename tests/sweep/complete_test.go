@@ -39,7 +39,7 @@ var noRow = []string{
 	"lock.WriteHeld.Check",
 	"queue.List", "queue.Queue.Departures", "queue.Queue.EstimateStats", "queue.Queue.Get", "queue.Queue.Items",
 	"queue.Queue.Stats", "queue.Queue.Wait", "queue.DeadLetters.Newest", "queue.Queue.CronEntries", "queue.Queue.Resolve",
-	"queue.Queue.EstimateCounts", "client.Tx.CheckReads",
+	"queue.Queue.EstimateCounts", "queue.Queue.GetUnique", "queue.Queue.Watch", "client.Tx.CheckReads",
 	"pubsub.Inspect", "pubsub.List", "pubsub.Match", "pubsub.Merge", "pubsub.Pending.Wait", "pubsub.Topic.Extent", "pubsub.Topic.Groups", "pubsub.Topic.Durables",
 	"pubsub.Topic.DurableLag", "pubsub.Group.Lag", "pubsub.Group.EstimateLag", "pubsub.Group.Dead", "pubsub.Group.DeadCount", "pubsub.Group.DeadPage",
 	"pubsub.Group.DeadBefore", "pubsub.Group.PreviewSeek", "pubsub.Topic.EstimateDurableLag", "pubsub.Topic.Retained",

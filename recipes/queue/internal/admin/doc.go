@@ -1,4 +1,5 @@
-// Package admin reads and changes a queue's jobs from outside the fleet: it lists, counts, cancels, buries, reschedules and purges.
+// Package admin reads and changes a queue's jobs from outside the fleet: it lists, counts, watches,
+// cancels, buries, reschedules and purges.
 //
 // A job's state is in two places: its item, and the entry of a journal if a worker has claimed it or given it back. The
 // entry also says which jobs of a chunk have ended.
@@ -15,4 +16,6 @@
 //     the shard again before it claims anything.
 //  4. A transaction that deletes a claimed item tells its worker: by a cancel key, or on a full store by deleting the
 //     tokens. The job's Tx compares the item, so it does not commit in any case.
+//  5. A job that is shown to a user has its item and its claim from one revision. Of two revisions, a job that ends
+//     in between would look ready.
 package admin
