@@ -183,6 +183,113 @@ func TestRemovalDeletesTheProgressForGood(t *testing.T) {
 	}
 }
 
+func TestPurgeDeletesTheProgressOfManyFullChunks(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const chunks, size = 60, 64
+		p := r.open(queue.WithShards(1))
+		for range chunks {
+			p.pack(make([]string, size)...)
+		}
+		p.work(func(ctx context.Context, j *queue.Job[string]) error {
+			assert.NoError(t, j.SetProgress(1))
+			return untilStopped(ctx, j)
+		}, queue.WithConcurrency(chunks*size))
+		r.Elapse(3 * time.Second)
+		require.Len(t, p.keys(progressPrefix), chunks*size)
+		require.NoError(t, errorOf(p.Purge(t.Context(), queue.Filter{State: queue.Running})))
+		r.Elapse(3 * time.Second)
+		require.Empty(t, p.keysBelow("i/", progressPrefix))
+	})
+}
+
+// Bury splits the chunk, so its other job starts again.
+func TestBuryKeepsTheProgressOfAChunksJobs(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		ids := p.pack("buried", "other")
+		p.work(func(ctx context.Context, j *queue.Job[string]) error {
+			if r.add(j.Value, 1) == 1 {
+				assert.NoError(t, j.SetProgress(7))
+			}
+			return untilStopped(ctx, j)
+		})
+		r.Elapse(3 * time.Second)
+		require.NoError(t, p.Bury(t.Context(), ids[0]))
+		r.Elapse(3 * time.Second)
+		require.Equal(t, 2, r.count("other"))
+		for _, id := range ids {
+			require.Equal(t, "7", string(p.get(id).Progress), p.get(id).State)
+		}
+	})
+}
+
+// The first call ignores the end of its context, and keeps reporting.
+func TestBuriedRunDoesNotDisturbTheProgressOfTheNext(t *testing.T) {
+	forEachFormOfImport(t, func(t *testing.T, p *process, id queue.ID) {
+		p.work(imports(func(_ context.Context, j *queue.Job[string]) error {
+			call := p.rig.add("calls", 1)
+			for row := range 100 {
+				assert.NoError(t, j.SetProgress(fmt.Sprint("call ", call, " row ", row)))
+				p.rig.Elapse(100 * time.Millisecond)
+			}
+			return nil
+		}))
+		p.rig.Elapse(2 * time.Second)
+		require.NoError(t, p.Bury(t.Context(), id))
+		require.NoError(t, errorOf(p.Dead().Redrive(t.Context(), id)))
+		for p.rig.count("calls") < 2 {
+			p.rig.Elapse(100 * time.Millisecond)
+		}
+		p.rig.Elapse(3 * time.Second)
+		require.Contains(t, string(p.get(id).Progress), "call 2")
+		require.NotContains(t, p.rig.logged(), "refused")
+	})
+}
+
+func TestNextWorkerReadsTheProgressOfOneThatWasCutOff(t *testing.T) {
+	forEachFormOfImport(t, func(t *testing.T, p *process, _ queue.ID) {
+		lost := p.rig.open()
+		lost.work(imports(func(ctx context.Context, j *queue.Job[string]) error {
+			assert.NoError(t, j.SetProgress(7))
+			return untilStopped(ctx, j)
+		}))
+		p.rig.Elapse(3 * time.Second)
+		lost.cut(2 * time.Minute)
+		p.work(func(ctx context.Context, j *queue.Job[string]) error {
+			var rows int
+			assert.NoError(t, j.Progress(ctx, &rows))
+			p.rig.add("resumed at", rows)
+			return nil
+		})
+		p.rig.Elapse(3 * time.Minute)
+		require.Equal(t, 7, p.rig.count("resumed at"))
+		require.Empty(t, p.keys(progressPrefix))
+	})
+}
+
+func TestNextReceiveReadsTheLastProgress(t *testing.T) {
+	forEachFormOfImport(t, func(t *testing.T, p *process, _ queue.ID) {
+		for round := range 3 {
+			jobs, cleanup, err := p.Receive(t.Context(), 2, queue.WithCollectTime(3*time.Second))
+			require.NoError(t, err)
+			for _, j := range jobs {
+				var rounds int
+				require.NoError(t, j.Progress(t.Context(), &rounds))
+				require.Equal(t, round, rounds)
+				require.NoError(t, j.SetProgress(round+1))
+				switch round {
+				case 1:
+					require.NoError(t, j.Finish(t.Context(), errDown))
+				case 2:
+					require.NoError(t, j.Ack(t.Context()))
+				}
+			}
+			cleanup()
+		}
+		require.Empty(t, p.keysBelow("i/", progressPrefix))
+	})
+}
+
 // Jobs end just before, at and just after the second at which their progress is written.
 func TestNoProgressOutlivesItsJob(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {

@@ -17,14 +17,18 @@ func (e End) recordOps() []schema.Op {
 	return []schema.Op{*e.Record}
 }
 
-// recordCancellation records a packed job with the write of the journal that marks it as done. The caller has made sure that
-// the job has no other end.
+// recordCancellation records a packed job, and deletes its progress, with the write of the journal that marks it as done. The
+// caller has made sure that the job has no other end.
 func (s *Shard) recordCancellation(j Job) {
-	if s.env.recordCanceled == nil {
-		return
+	ch := &change{job: j}
+	if ops := j.deleteProgress(); ops != nil { // the job outlasts a chunk that was split
+		ch.ops = []schema.Op{schema.Nest(schema.Txn{If: []schema.Compare{j.claim.exists()}, Then: ops})}
 	}
-	if put := s.env.recordCanceled(j); put != nil {
-		s.journal.addChange(&change{job: j, record: put})
+	if s.env.recordCanceled != nil {
+		ch.record = s.env.recordCanceled(j)
+	}
+	if ch.ops != nil || ch.record != nil {
+		s.journal.addChange(ch)
 	}
 }
 
