@@ -30,6 +30,8 @@ type sim struct {
 	workers []*simWorker
 	born    int // workers so far
 
+	reporting bool // handlers report their progress
+
 	jobHistory
 	seen    counts
 	failure string
@@ -46,6 +48,7 @@ type jobHistory struct {
 	dead      map[string]bool // that was redriven
 	cancelled map[string]bool // for which a cancellation was written
 	mayLack   map[string]bool // whose unique key was freed by a write that its sender had given up
+	unstored  map[string]bool // that has had a retry which the store does not show
 	acquitted map[string]int  // workers that had it when they lost their session, and joined again
 
 	written map[string]int64 // the revision that first had it, as far as looked says
@@ -56,7 +59,7 @@ type jobHistory struct {
 type counts struct {
 	Lost, Late, Twice, Crashes, Zombies, Steals, Retries, Redriven, Compactions, Drains, Reshards, Txs, Shared, Cancels, Acquittals, Expired int
 
-	Conflicts, Stalled, Fences, Removals, Restored, CanceledParts int
+	Conflicts, Stalled, Fences, Removals, Restored, CanceledParts, Reports int
 }
 
 // packet is a request in flight.
@@ -77,11 +80,12 @@ func newSim(seed int64, planted defect) *sim {
 			want: make(map[string]bool), due: make(map[string]int64), runs: make(map[string]int),
 			killed: make(map[string]int), dead: make(map[string]bool),
 			announced: make(map[string]int), cancelled: make(map[string]bool), acquitted: make(map[string]int),
-			written: make(map[string]int64), mayLack: make(map[string]bool),
+			written: make(map[string]int64), mayLack: make(map[string]bool), unstored: make(map[string]bool),
 		},
 	}
 	x.sharing = seed%2 == 0
 	x.packing = seed%4 >= 2
+	x.reporting = seed%3 == 1
 	if seed%3 == 0 {
 		x.limits.Weights = []int{3, 1}
 	}

@@ -22,7 +22,8 @@ func (x *sim) remove() {
 	x.seen.Removals++
 	x.cancelled[it.Job] = true
 	signal := schema.Put(schema.CancelKey(it.Job), nil)
-	x.txn(schema.Txn{Then: []schema.Op{schema.Delete(it.Key), schema.FreeUnique(it), signal, *pageOf(it, schema.Canceled)}})
+	deleteProgress := schema.Delete(schema.ProgressKey(it.Job))
+	x.txn(schema.Txn{Then: []schema.Op{schema.Delete(it.Key), schema.FreeUnique(it), signal, deleteProgress, *pageOf(it, schema.Canceled)}})
 }
 
 // inUse reports whether an old span has an item, or a live worker's claim of a group's job.

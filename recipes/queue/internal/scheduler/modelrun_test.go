@@ -251,6 +251,7 @@ func (x *sim) checkEnd() {
 	}
 	x.checkOrder(first)
 	x.checkRecord(first)
+	x.checkProgress()
 	counted := int64(0)
 	for _, h := range x.hist { // each put adds 1 to the key's version
 		if strings.HasPrefix(h.kv.Key, schema.ExpiredPrefix) {
@@ -380,6 +381,7 @@ func TestModel(t *testing.T) {
 		"cancellations": 5 * all.seen.Cancels, "acquittals": all.seen.Acquittals, "expired jobs": all.seen.Expired,
 		"conflicts": all.seen.Conflicts, "stalled writes": all.seen.Stalled, "fences": all.seen.Fences,
 		"removals": all.seen.Removals, "restored keys": all.seen.Restored, "recorded cancellations of packed jobs": 10 * all.seen.CanceledParts,
+		"writes of progress": all.seen.Reports,
 	} {
 		require.Greater(t, n, seeds, name)
 	}
@@ -418,4 +420,5 @@ func (c *counts) add(o counts) {
 	c.Removals += o.Removals
 	c.Restored += o.Restored
 	c.CanceledParts += o.CanceledParts
+	c.Reports += o.Reports
 }

@@ -29,6 +29,9 @@ type simRun struct {
 	busy bool // in its transaction
 
 	fencing bool // it waits for Job.TxFenced
+
+	number   int    // among the runs of its job
+	progress []byte // its last report
 }
 
 func (x *sim) boot() *simWorker {
@@ -226,8 +229,8 @@ func (w *simWorker) start(s *Shard) {
 		j.Settle(End{Kind: Return, Unstarted: true})
 		return
 	}
-	w.jobs = append(w.jobs, &simRun{j: j, it: it, tx: string(it.Payload) == "tx"})
 	w.runs[it.Job]++
+	w.jobs = append(w.jobs, &simRun{j: j, it: it, tx: string(it.Payload) == "tx", number: w.runs[it.Job]})
 	if w.trace != nil {
 		w.trace("%s starts %s group %q payload %s", w.id, it.Job, it.Group, it.Payload)
 	}
@@ -295,6 +298,10 @@ func (w *simWorker) finish() {
 		return
 	}
 	run := w.jobs[w.r.Intn(len(w.jobs))]
+	if w.reporting && w.r.Intn(3) == 0 {
+		w.report(run)
+		return
+	}
 	if run.fencing {
 		w.awaitFence(run)
 		return
@@ -306,14 +313,15 @@ func (w *simWorker) finish() {
 	switch {
 	case roll == 0 && run.it.Failures < 3:
 		w.seen.Retries++
-		run.j.Settle(End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Error: "failed"})
+		run.j.Settle(End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Error: "failed", Progress: run.progress})
 	case roll == 1 && run.it.Group == "" && w.r.Intn(4) == 0:
-		run.j.Settle(End{Kind: Dead, Error: "unwanted"})
+		run.j.Settle(End{Kind: Dead, Error: "unwanted", Progress: run.progress})
 	case roll == 3 && run.it.Failures < 3:
+		w.unstored[run.it.Job] = true
 		w.env.room = Room(w.r.Intn(int(NoRoom) + 1))
 		run.j.Settle(End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Unstored: true})
 	case roll == 2:
-		run.j.Settle(End{Kind: Return, Failures: w.r.Intn(2)})
+		run.j.Settle(End{Kind: Return, Failures: w.r.Intn(2), Progress: run.progress})
 	case run.tx:
 		w.commit(run)
 		return
