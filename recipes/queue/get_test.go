@@ -154,6 +154,7 @@ func TestGetUniqueOfAKeyThatChangesHandsBeforeEveryRequest(t *testing.T) {
 			return clienttest.Arrives
 		})
 		in, err := reader.GetUnique(t.Context(), "k")
+		wire.Before(nil)
 		require.NoError(t, err)
 		require.Equal(t, queue.Ready, in.State)
 	})
