@@ -39,14 +39,14 @@ var noRow = []string{
 	"lock.WriteHeld.Check",
 	"queue.List", "queue.Queue.Departures", "queue.Queue.EstimateStats", "queue.Queue.Get", "queue.Queue.Items",
 	"queue.Queue.Stats", "queue.Queue.Wait", "queue.DeadLetters.Newest", "queue.Queue.CronEntries", "queue.Queue.Resolve",
-	"queue.Queue.EstimateCounts", "queue.Queue.GetUnique", "queue.Queue.Watch", "client.Tx.CheckReads",
+	"queue.Queue.EstimateCounts", "queue.Queue.GetUnique", "queue.Queue.Watch", "queue.RawJob.Progress", "client.Tx.CheckReads",
 	"pubsub.Inspect", "pubsub.List", "pubsub.Match", "pubsub.Merge", "pubsub.Pending.Wait", "pubsub.Topic.Extent", "pubsub.Topic.Groups", "pubsub.Topic.Durables",
 	"pubsub.Topic.DurableLag", "pubsub.Group.Lag", "pubsub.Group.EstimateLag", "pubsub.Group.Dead", "pubsub.Group.DeadCount", "pubsub.Group.DeadPage",
 	"pubsub.Group.DeadBefore", "pubsub.Group.PreviewSeek", "pubsub.Topic.EstimateDurableLag", "pubsub.Topic.Retained",
 
 	// They only change the process.
 	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Admit", "fence.Gate.Do", "fence.Gate.DoContext",
-	"fence.Gate.Forget", "fence.Gate.Raise", "batch.Batch.Skip",
+	"fence.Gate.Forget", "fence.Gate.Raise", "batch.Batch.Skip", "queue.RawJob.SetProgress",
 	"election.Election.IsLeader", "cache.Cache.Close", "discovery.Provider.Close", "client.Client.Begin", "client.Client.Go", "client.Client.Namespace",
 	"client.Client.BeginWait", "client.Wait.End", "client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
 	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.Tx.StageLate", "client.TxLocal", "client.WithReserve",
