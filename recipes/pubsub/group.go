@@ -60,7 +60,8 @@ func (g *Group[T]) do(operation string, f func() error) error {
 // client's permanent errors.
 func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T]) error, opts ...RunOption) error {
 	conf := newRunConfig(opts)
-	if conf.Handle = g.topic.handler(g.name, h); len(conf.middleware) > 0 {
+	conf.Handle = g.topic.handler(g.name, h)
+	if len(conf.middleware) > 0 {
 		raw := &Topic[[]byte]{topic: g.topic.topic, codec: client.Raw()}
 		conf.Handle = raw.handler(g.name, attempt.Chain(g.topic.decoding(h), conf.middleware))
 	}
