@@ -27,10 +27,15 @@ func TestManyCommandsAreCheckpointedEarly(t *testing.T) {
 	require.Len(t, k.full, 1)
 }
 
-// A delete is a small command, and can turn most of the quota into history.
+// follower is a member that does not lead.
+type follower struct{ Proposer }
+
+func (follower) Leading() bool { return false }
+
+// A delete is a small command, and can turn most of the quota into history. Only the leader can compact that.
 func TestUrgentHistoryIsCheckpointedEarly(t *testing.T) {
 	const quota = 8 << 20
-	wakes := func(deletedBytes int) bool {
+	wakes := func(member Proposer, deletedBytes int) bool {
 		m := state.New(state.Config{})
 		m.Apply(1, 1, []state.Command{
 			{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("a"), Value: make([]byte, deletedBytes)}},
@@ -38,12 +43,13 @@ func TestUrgentHistoryIsCheckpointedEarly(t *testing.T) {
 		})
 		store := node.NewStore(m)
 		store.RefreshSize()
-		k := NewCheckpointer(CheckpointerConfig{Quota: NewQuota(QuotaConfig{Bytes: quota, Store: store, Alarms: new(Alarms)})})
+		k := NewCheckpointer(CheckpointerConfig{Quota: NewQuota(QuotaConfig{Bytes: quota, Node: member, Store: store, Alarms: new(Alarms)})})
 		k.NoteApplied(1)
 		return len(k.full) > 0
 	}
-	require.False(t, wakes(quota*4/10))
-	require.True(t, wakes(quota*6/10))
+	require.False(t, wakes(new(idleLeader), quota*4/10))
+	require.True(t, wakes(new(idleLeader), quota*6/10))
+	require.False(t, wakes(follower{}, quota*6/10))
 }
 
 // What a compaction is still sweeping when the checkpoint is written leaves the next one, although nothing was applied

@@ -117,14 +117,14 @@ func (q *Quota) historyCrowds() bool {
 	return quota > 0 && live > quota/2 && q.cfg.Store.HistoryBytes() > max(0, quota-live)/2
 }
 
-// historyIsUrgent reports whether history takes more than half of the room that live data leaves, and more than
-// historyFloorBytes. Deletes cause that within a moment and with few bytes of commands, as when a backlog drains.
-// Clients see only the live data, and would soon fill the other half and raise the alarm. Once the alarm is on,
-// compactions follow each noSpaceInterval instead.
+// historyIsUrgent reports whether this member must propose a compaction at once: it leads, and history takes more than
+// half of the room that live data leaves, and more than historyFloorBytes. Deletes cause that within a moment and with few
+// bytes of commands, as when a backlog drains. Clients see only the live data, and would soon fill the other half and raise
+// the alarm. Once the alarm is on, compactions follow each noSpaceInterval instead.
 func (q *Quota) historyIsUrgent() bool {
 	room := q.cfg.Bytes - q.cfg.Store.LiveBytes()
 	large := q.cfg.Store.HistoryBytes() > max(room/2, historyFloorBytes)
-	return q.cfg.Bytes > 0 && large && !q.alarmRaised()
+	return q.cfg.Bytes > 0 && large && q.cfg.Node.Leading() && !q.alarmRaised()
 }
 
 // usedBytes is what the quota counts: live keys and values, and the history
