@@ -2,7 +2,10 @@ package space
 
 import (
 	"context"
+	"slices"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
 )
 
 // Record is data that a consumer can do without when space is short, such as the error text of a failed attempt.
@@ -19,6 +22,9 @@ type Record struct {
 	// Prefixes select the keys whose size is compared with the allowance, such as a queue's dead letters. Without
 	// Prefixes, the record is admitted only within its limit.
 	Prefixes []string
+	// Routine marks a record that is written when nothing has failed. A measurement of any age admits it, for as many
+	// bytes as that measurement is used, so such records cause few requests.
+	Routine bool
 }
 
 // AdmitRecord returns an error that wraps [client.ErrNoSpace] if a recent measurement leaves no room for r. Otherwise
@@ -39,7 +45,7 @@ func (g *Guard) AdmitRecord(ctx context.Context, r Record) error {
 // admitRecord checks a record against each of the meter's quotas. to is the keys below r.Prefixes. admitRecord
 // returns errMeasuring if more of those keys must be read, and is then called again. The caller holds m.lock.
 func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
-	if m.outdated(0) {
+	if m.outdated(0) && !m.coversRoutine(r) {
 		m.measure(ctx)
 	}
 	growth := m.written + r.Unwritten + r.Size // since the last measurement
@@ -60,4 +66,11 @@ func (m *meter) admitRecord(ctx context.Context, r Record, to contents) error {
 	m.written += r.Rewritten
 	m.charge(to, r.Size)
 	return nil
+}
+
+// coversRoutine reports whether r is a routine record that the last measurement admits. The caller holds m.lock.
+func (m *meter) coversRoutine(r Record) bool {
+	withinBudget := m.written+r.Size <= m.last.budget
+	refuses := func(q client.Quota) bool { return !rules[r.Kind].withinLimit(q, m.written+r.Unwritten+r.Size) }
+	return r.Routine && withinBudget && !slices.ContainsFunc(m.last.quotas, refuses)
 }

@@ -255,7 +255,7 @@ func (p *spacePolicy) admitCopy(j *job, resultBytes int) bool {
 	if growth <= 0 {
 		return true
 	}
-	err := p.admit(j, space.Record{Kind: space.Detail, Size: int64(growth)})
+	err := p.admit(j, space.Record{Kind: space.Detail, Size: int64(growth), Routine: true})
 	if errors.Is(err, client.ErrNoSpace) {
 		p.conf.subject.Blocked("no room to store the times and attempts of jobs with their results", err, "error", err)
 	}
