@@ -56,10 +56,10 @@ func TestRolesThatReplaceJobs(t *testing.T) {
 		require.NoError(t, err, "neither a letter nor a record needs a permission of a role that only adds")
 		for _, denial := range []error{errOf(remover.Enqueue(r.ctx, 6, opts...)), errOf(remover.CancelUnique(r.ctx, "key"))} {
 			require.ErrorIs(t, denial, client.ErrPermissionDenied)
-			require.ErrorContains(t, denial, `"shop/q/`+all.Name()+`/r/"`)
+			require.NotContains(t, denial.Error(), `"shop/q/`+all.Name()+`/r/"`, "a removal goes on without its record")
 			require.ErrorContains(t, denial, `"shop/q/`+all.Name()+`/x/"`)
 		}
-		r.grant("remover", client.ReadWrite, sections("r", "x"))
+		r.grant("remover", client.ReadWrite, sections("x"))
 		r.ok(errOf(remover.Enqueue(r.ctx, 7, opts...)))
 		require.ErrorIs(t, errOf(all.Get(r.ctx, id)), queue.ErrNotFound)
 	})
