@@ -50,7 +50,7 @@ func succeedAsNamed(_ context.Context, j *queue.Job[string]) error {
 	return nil
 }
 
-// Whatever the store has against a page or its lease, jobs succeed, expire and are canceled, and no attempt fails.
+// Whatever the store has against a page or its lease, jobs succeed, expire, are canceled and replaced, and no attempt fails.
 func TestJobsEndWithoutTheirRefusedPages(t *testing.T) {
 	grantsAge := func(req any) bool {
 		grant, _ := req.(*pb.LeaseGrantRequest)
@@ -79,6 +79,11 @@ func TestJobsEndWithoutTheirRefusedPages(t *testing.T) {
 				require.NoError(t, p.KeepFinished(t.Context(), time.Hour, 100))
 				require.NoError(t, p.Cancel(t.Context(), p.pack("canceled", "plain", "tx")[0]))
 				require.NoError(t, p.Cancel(t.Context(), p.enqueue("canceled")))
+				p.enqueue("replaced", queue.Unique("key"))
+				p.enqueue("canceled", queue.Unique("key"), queue.Replace())
+				removed, err := p.CancelUnique(t.Context(), "key")
+				require.NoError(t, err)
+				require.True(t, removed)
 				p.enqueue("stale", queue.TTL(time.Millisecond))
 				p.enqueue("plain")
 				p.enqueue("tx")

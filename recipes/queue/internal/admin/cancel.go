@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/errclass"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -45,9 +44,7 @@ func (c *cancellation) try(ctx context.Context, q *store.Queue, j Job, journals 
 	case j.chunk == nil:
 		return c.removeItem(ctx, q, j)
 	case j.claim == nil || schema.IsParked(j.claim.journal):
-		return c.removePart(ctx, j, func(remains []schema.Op) error {
-			return q.Try(ctx, withOps(leaveChunk(j, journals), remains))
-		})
+		return q.Try(ctx, withOps(leaveChunk(j, journals), c.partRemains(ctx, j)))
 	}
 	return c.removeClaimedPart(ctx, q, j)
 }
@@ -64,33 +61,25 @@ func (c *cancellation) readKeep(ctx context.Context) error {
 	return nil
 }
 
-// recorded calls write with the put of the job's page. It returns false if the job is to be removed without a page: it gets
-// none, or the store has refused the write.
-func (c *cancellation) recorded(ctx context.Context, j Job, write func(page []schema.Op) error) (decided bool, _ error) {
+// page returns the put that records the job, or none.
+func (c *cancellation) page(ctx context.Context, j Job) []schema.Op {
 	j.Job = c.id // a damaged item lacks it
-	page := c.admin.store.RecordRemoval(ctx, *c.keep, j.Item, schema.Canceled)
-	if len(page) == 0 {
-		return false, nil
-	}
-	err := write(page)
-	if errclass.IsRefusal(err) && !errors.Is(err, client.ErrUncertain) {
-		c.admin.store.ReportOmitted(err)
-		return false, nil
-	}
-	return true, err
+	return c.admin.store.RecordRemoval(ctx, *c.keep, j.Item, schema.Canceled)
 }
 
 // removeItem removes a job that has a key of its own, and notifies its worker.
 func (c *cancellation) removeItem(ctx context.Context, q *store.Queue, j Job) error {
-	decided, err := c.recorded(ctx, j, func(page []schema.Op) error {
-		return c.admin.withCancelLease(ctx, func(lease client.LeaseID) error {
-			return q.Try(ctx, withOps(itemRemoval(j, cancelSignal(j.Job, lease)), page))
-		})
-	})
-	if decided {
-		return err
+	page := c.page(ctx, j)
+	if len(page) == 0 {
+		return c.removeUnrecorded(ctx, q, j)
 	}
-	return c.removeUnrecorded(ctx, q, j)
+	err := c.admin.withCancelLease(ctx, func(lease client.LeaseID) error {
+		return q.Try(ctx, withOps(itemRemoval(j, cancelSignal(j.Job, lease)), page))
+	})
+	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) { // also the signal has no room
+		return c.removeUnrecorded(ctx, q, j)
+	}
+	return err
 }
 
 func (c *cancellation) removeUnrecorded(ctx context.Context, q *store.Queue, j Job) error {
@@ -101,14 +90,9 @@ func (c *cancellation) removeUnrecorded(ctx context.Context, q *store.Queue, j J
 	return err
 }
 
-// removePart calls write, which takes a job out of its chunk, with what else its transaction is to do.
-func (c *cancellation) removePart(ctx context.Context, j Job, write func(remains []schema.Op) error) error {
-	deleteProgress := schema.Delete(schema.ProgressKey(j.Job))
-	decided, err := c.recorded(ctx, j, func(page []schema.Op) error { return write(append(page, deleteProgress)) })
-	if decided {
-		return err
-	}
-	return write([]schema.Op{deleteProgress})
+// partRemains returns what else the transaction does that takes a job out of its chunk.
+func (c *cancellation) partRemains(ctx context.Context, j Job) []schema.Op {
+	return append(c.page(ctx, j), schema.Delete(schema.ProgressKey(j.Job)))
 }
 
 // removeClaimedPart removes a job whose chunk is in a worker's journal. A live worker drops and records the job itself, so
@@ -119,10 +103,9 @@ func (c *cancellation) removeClaimedPart(ctx context.Context, q *store.Queue, j 
 	case err != nil:
 		return err
 	case !drops:
-		return c.removePart(ctx, j, func(remains []schema.Op) error {
-			return c.admin.withCancelLease(ctx, func(lease client.LeaseID) error {
-				return q.Try(ctx, withOps(splitChunk(j, lease), remains))
-			})
+		remains := c.partRemains(ctx, j)
+		return c.admin.withCancelLease(ctx, func(lease client.LeaseID) error {
+			return q.Try(ctx, withOps(splitChunk(j, lease), remains))
 		})
 	case c.signaled:
 		return client.ErrConflict

@@ -76,7 +76,7 @@ func (q *Queue) Write(ctx context.Context, ops ...client.Op) (*client.TxnResult,
 // without a response may have been executed. If so, an error matches client.ErrUncertain.
 func (q *Queue) Commit(ctx context.Context, t schema.Txn) (res *schema.Response, repeated bool, err error) {
 	err = retry.Do(ctx, func() (err error) {
-		res, err = q.Do(ctx, t)
+		res, err = q.doOrOmit(ctx, t)
 		repeated = repeated || errors.Is(err, client.ErrUncertain)
 		return err
 	})
@@ -85,7 +85,7 @@ func (q *Queue) Commit(ctx context.Context, t schema.Txn) (res *schema.Response,
 
 // Try is Do for a transaction whose reads are of no interest. It returns client.ErrConflict if a condition did not hold.
 func (q *Queue) Try(ctx context.Context, t schema.Txn) error {
-	res, err := q.Do(ctx, t)
+	res, err := q.doOrOmit(ctx, t)
 	if err == nil && !res.Succeeded {
 		return client.ErrConflict
 	}
