@@ -266,3 +266,41 @@ func TestQueuesThatKeepFinishedJobs(t *testing.T) {
 		r.requireNoRemains()
 	})
 }
+
+// All dead letters are redriven before each transaction of Delete in turn.
+//
+// Guarantee of recipes/batch: No remains.
+func TestDeleteRemovesJobsThatAreRedrivenMeanwhile(t *testing.T) {
+	for name, size := range map[string]int{"few": 4, "many": 140} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.open(batch.AllowRetry())
+				r.run()
+				jobs := items(size)
+				jobs[0].Opts = []queue.EnqueueOption{queue.Unique("first")}
+				jobs[2].Opts = []queue.EnqueueOption{queue.Group("third")}
+				for turn := 1; ; turn++ {
+					stop := r.work(new(outage).handle)
+					r.start("a", jobs...)
+					r.finish("a")
+					stop()
+
+					txns := 0
+					require.NoError(t, r.openWithTxnHook(func(*pb.TxnRequest) error {
+						txns++
+						if txns == turn {
+							must(r.q.Redrive(r.ctx, queue.Filter{State: queue.Dead}))
+						}
+						return nil
+					}).Delete(r.ctx, "a"))
+					r.requireNoRemains()
+					_, err := r.q.GetUnique(r.ctx, "first")
+					require.ErrorIs(t, err, queue.ErrNotFound)
+					if txns < turn {
+						return
+					}
+				}
+			})
+		})
+	}
+}

@@ -190,3 +190,66 @@ func TestOriginOutlastsAnEarlierRelease(t *testing.T) {
 		require.JSONEq(t, `{"by":"job of \"test\""}`, string(must(r.c.GetOne(r.ctx, "batch/albums/j/a/origin")).Value))
 	})
 }
+
+func TestStartKnowsItsJobWhereverThatWasStored(t *testing.T) {
+	with := func(opts ...queue.EnqueueOption) func(*rig, *queue.Queue[int]) {
+		return func(r *rig, nights *queue.Queue[int]) { must(nights.Enqueue(r.ctx, 1, opts...)) }
+	}
+	for name, enqueue := range map[string]func(*rig, *queue.Queue[int]){
+		"grouped": with(queue.Group("import")),
+		"unique":  with(queue.Unique("import", queue.Start())),
+		"delayed": with(queue.Delay(time.Minute)),
+		"packed": func(r *rig, nights *queue.Queue[int]) {
+			p := must(nights.Producer())
+			for value := range 3 {
+				must(p.Send(r.ctx, value))
+			}
+			check(p.Close(r.ctx))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				nights := must(queue.Open[int](r.ctx, r.c, "nights", queue.WithShards(1)))
+				enqueue(r, nights)
+				started := make(chan error, 10)
+				outcomes := make(chan error)
+				r.background(func(ctx context.Context) error {
+					return nights.Run(ctx, func(ctx context.Context, j *queue.Job[int]) error {
+						if j.Value != 1 {
+							return nil
+						}
+						started <- r.startNight(ctx)
+						return <-outcomes
+					})
+				})
+				defer close(outcomes)
+				for _, outcome := range []error{errCrash, queue.Snooze(time.Second), queue.Discard(errCrash)} {
+					require.NoError(t, <-started)
+					outcomes <- outcome
+				}
+				time.Sleep(time.Second)
+				require.NoError(t, nights.Reshard(r.ctx, 4))
+				require.Equal(t, 1, must(nights.Redrive(r.ctx, queue.Filter{State: queue.Dead})))
+				require.NoError(t, <-started)
+			})
+		})
+	}
+}
+
+func TestStartDoesNotSkipTheNextTick(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		nights := must(queue.Open[int](r.ctx, r.c, "nights"))
+		started := make(chan error, 100)
+		r.background(func(ctx context.Context) error {
+			return nights.Run(ctx, func(ctx context.Context, _ *queue.Job[int]) error {
+				started <- r.startNight(ctx)
+				return nil
+			})
+		})
+		r.background(func(ctx context.Context) error {
+			return nights.Cron(ctx, queue.Cron[int]{Name: "import", Schedule: "* * * * *", Job: func(time.Time) int { return 1 }})
+		})
+		require.NoError(t, <-started)
+		require.ErrorIs(t, <-started, batch.ErrExists)
+	})
+}

@@ -158,3 +158,26 @@ func TestHandlerOfAnEarlierRunLeavesTheLaterStage(t *testing.T) {
 		require.False(t, must(r.set.Status(r.ctx, "a")).Canceled)
 	})
 }
+
+func TestRedrivenFollowUpReplacesTheStage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.run()
+		first := r.stage("first", func(ctx context.Context, j *followUpJob) error {
+			if err := r.startAlbum(ctx, j); err != nil {
+				return queue.Discard(err)
+			}
+			return nil
+		})
+		r.runAgain(first, "file")
+		require.NoError(t, first.Delete(r.ctx, "night"))
+		require.NoError(t, first.Create(r.ctx, "night", "corrected file", addNothing))
+		_, err := first.WaitFollowUp(r.ctx, "night")
+		require.ErrorIs(t, err, queue.ErrDead)
+		require.True(t, r.finish("a").Canceled)
+
+		r.work(succeed)
+		followUps := must(queue.Open[batch.Ended[string]](r.ctx, r.c, batch.FollowUpQueue("first")))
+		require.Equal(t, 1, must(followUps.Redrive(r.ctx, queue.Filter{State: queue.Dead})))
+		require.Equal(t, "corrected file", r.finish("a").Data)
+	})
+}
