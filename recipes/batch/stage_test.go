@@ -181,3 +181,21 @@ func TestRedrivenFollowUpReplacesTheStage(t *testing.T) {
 		require.Equal(t, "corrected file", r.finish("a").Data)
 	})
 }
+
+// The guide removes all stages before it runs the first again, so that no job of the old input is left meanwhile.
+func TestRemovedStageIsStartedAgain(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.run()
+		r.work(discardFirst)
+		first := r.stage("first", r.startAlbum)
+		r.runAgain(first, "file")
+		r.finish("a")
+		require.NoError(t, first.Delete(r.ctx, "night"))
+		require.Equal(t, 1, r.letters())
+		require.NoError(t, r.set.Delete(r.ctx, "a"))
+		require.Zero(t, r.letters())
+
+		r.runAgain(first, "corrected file")
+		require.Equal(t, "corrected file", r.finish("a").Data)
+	})
+}
