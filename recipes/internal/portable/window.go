@@ -41,7 +41,7 @@ func (w Window) Value() []byte {
 }
 
 // Refuses reports whether a key, which was read as held, makes a row that was inserted at a time a duplicate. windowKey has
-// the holder's Window. If it does not, the row may take the key, provided that the key is not newer than held.
+// the holder's Window. A row that is not refused may take the key, provided that the key is not newer than held.
 func Refuses(ctx context.Context, c *client.Client, held client.KV, windowKey string, at int64) (bool, error) {
 	if at == 0 {
 		return true, nil
