@@ -105,6 +105,21 @@ func TestTheMigrationNeedsNewGrantsOnlyForNewProcesses(t *testing.T) {
 	requireCommitOrder(r, r.queue("orders"))
 }
 
+// A log escapes double quotes, so SQL with them cannot be pasted from it.
+func TestTheGrantForAPlainRoleCanBePastedFromTheLog(t *testing.T) {
+	t.Parallel()
+	owner := newRig(t, database.PostgreSQL)
+	name := "app_" + strings.ToLower(rand.Text())
+	owner.exec("CREATE ROLE " + name + " LOGIN")
+	owner.exec("GRANT SELECT, UPDATE ON ALL TABLES IN SCHEMA public TO " + name)
+	owner.commit(owner.queue("mail"), "row")
+
+	r := owner.withParameters("user=" + name)
+	r.start(r.queue("mail").Run)
+	grant := r.awaitAdvice("permission denied")[0]
+	require.Contains(r, r.log.String(), grant)
+}
+
 func TestMissingGrantsAreAdvisedBeforeACommitFails(t *testing.T) {
 	t.Parallel()
 	owner := newRig(t, database.PostgreSQL)

@@ -53,8 +53,9 @@ func (t *Table) grantAdvice() string {
 	return "If the user lacks a privilege, run as an administrator " + script(t.sql.grants(t.session.user)...)
 }
 
-func postgreSQLGrants(user string) []string {
-	return []string{grant + "latchkey_outbox, latchkey_outbox_source, latchkey_outbox_home TO " + quote(user, `"`)}
+// postgreSQLGrants takes a role that the server has quoted only if necessary, because a log escapes double quotes.
+func postgreSQLGrants(role string) []string {
+	return []string{grant + "latchkey_outbox, latchkey_outbox_source, latchkey_outbox_home TO " + role}
 }
 
 // mySQLGrants takes an account as user@host, of which only the user can contain another @.
