@@ -60,7 +60,9 @@ func TestTheFirstCommitTakesAKey(t *testing.T) {
 		r.requireStored(mail, order[0])
 
 		news := r.topic("news")
-		order = r.overtake(func(tx *sql.Tx, value string) error { return news.Publish(r.ctx, tx, []byte(value), pubsub.DedupID("k")) })
+		order = r.overtake(func(tx *sql.Tx, value string) error {
+			return news.Publish(r.ctx, tx, []byte(value), pubsub.DedupID("k"))
+		})
 		r.drain(news)
 		r.requireStored(news, order[0])
 	})
