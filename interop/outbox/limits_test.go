@@ -17,7 +17,7 @@ import (
 // Guarantee of recipes/outbox: Windows.
 func TestAWindowCountsFromTheInsert(t *testing.T) {
 	onEachDatabase(t, func(r *rig) {
-		const short = 50 * time.Millisecond
+		const short = time.Second // the least that a topic allows
 		mail := r.queue("mail")
 		news := r.topic("news", pubsub.WithDedupWindow(short))
 		commit := func(value string) {
@@ -26,7 +26,7 @@ func TestAWindowCountsFromTheInsert(t *testing.T) {
 			news.commit(value, pubsub.DedupID("short"))
 		}
 		commit("first")
-		backoff.Sleep(r.ctx, 2*short)
+		backoff.Sleep(r.ctx, short+short/10)
 		commit("second")
 
 		r.start(news.Run)
