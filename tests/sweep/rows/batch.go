@@ -185,13 +185,17 @@ func startBatchIn(handler context.Context, t batchTrial, op *sweep.Op) {
 		return t.jobs.queued()
 	}
 	op.Interfere = func() {
-		gaveUp := errors.New("gave up")
-		err := t.otherSet.Start(inHandler{t.Ctx, handler}, batchID, "data", func(b *batch.Batch) error {
-			require.NoError(t, batch.Add(t.Ctx, b, t.jobs.other, subjectJob, subjectJob))
-			return gaveUp
-		})
-		require.NoError(t, ignore(err, gaveUp))
+		err := t.otherSet.Start(inHandler{t.Ctx, handler}, batchID, "data", t.addSubjectAndGiveUp)
+		require.NoError(t, ignore(err, errGaveUp))
 	}
+}
+
+var errGaveUp = errors.New("gave up")
+
+// addSubjectAndGiveUp is the other writer's fill.
+func (t batchTrial) addSubjectAndGiveUp(b *batch.Batch) error {
+	require.NoError(t, batch.Add(t.Ctx, b, t.jobs.other, subjectJob, subjectJob))
+	return errGaveUp
 }
 
 // createBatch is startBatch with Create. Only after an uncertain call may the next one find that the batch exists.
@@ -209,6 +213,14 @@ func createBatch(t batchTrial, op *sweep.Op) {
 		return err
 	}
 	op.Repeat = func(ctx context.Context) error { return ignore(op.Call(ctx), batch.ErrExists) }
+	op.Interfere = func() {
+		err := t.otherSet.Create(t.Ctx, batchID, "data", t.addSubjectAndGiveUp)
+		if errors.Is(err, batch.ErrExists) {
+			require.True(t, t.status().Sealed, "the ID is taken only once the call has sealed the batch")
+			return
+		}
+		require.ErrorIs(t, err, errGaveUp)
+	}
 }
 
 // addRow adds the subject to a sealed batch, as the handler of one of its jobs does.
