@@ -8,6 +8,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // Delete deletes an ended batch whose follow-up has left its queue. It forbids a retry, removes the dead jobs from their
@@ -53,7 +55,7 @@ func (s *Sweeper) cancelDead(ctx context.Context, b store.Batch) error {
 		return err
 	}
 	for name, ids := range byQueue {
-		removed, err := s.cancelIn(ctx, name, ids)
+		removed, err := s.cancelDeadIn(ctx, name, ids)
 		if removed > 0 {
 			s.conf.Subject.Log.Info("dead jobs are deleted with their batch", "id", b.ID, "queue", name, "jobs", removed)
 		}
@@ -62,6 +64,25 @@ func (s *Sweeper) cancelDead(ctx context.Context, b store.Batch) error {
 		}
 	}
 	return nil
+}
+
+// cancelAttempts limits how often a deletion cancels the jobs of one queue.
+const cancelAttempts = 3
+
+// cancelDeadIn is cancelIn, repeated if a response is lost before its time is up. The jobs' IDs are never used again, so a
+// repetition removes no other job.
+func (s *Sweeper) cancelDeadIn(ctx context.Context, name string, ids []queue.ID) (removed int, _ error) {
+	attempts := 0
+	responseLost := func(err error) bool {
+		return attempts < cancelAttempts && errors.Is(err, client.ErrUncertain) && !errors.Is(err, context.DeadlineExceeded)
+	}
+	err := retry.While(ctx, responseLost, func() error {
+		attempts++
+		n, err := s.cancelIn(ctx, name, ids)
+		removed += n
+		return err
+	})
+	return removed, err
 }
 
 // firstLetter returns the key of a dead letter of an ended batch, or "" if none of its dead jobs is in its queue. A job that
