@@ -63,4 +63,12 @@ func replaceStage(t batchTrial, op *sweep.Op) {
 	t.endAndFollow()
 	startBatchIn(t.followUpContext(), t, op)
 	op.Keeps = append(op.Keeps, layout.BatchPrefix(earlierSet))
+	op.Works = func(ctx context.Context) error {
+		if !t.status().Ended.IsZero() { // the earlier stage is still there, so the follow-up is retried
+			if err := op.Call(ctx); err != nil {
+				return err
+			}
+		}
+		return t.works(ctx)
+	}
 }
