@@ -77,7 +77,7 @@ func followUpUsesItsBatch(r *batchRig) {
 	require.NoError(r, r.fill(r.addBoth))
 	r.follow(func(j *followUpJob, _ int) error {
 		assert.ErrorIs(r, r.add(r.set.Of(j.RawJob), "third"), batch.ErrNotFound)
-		assert.NoError(r, r.fill(r.addBoth))
+		assert.ErrorIs(r, r.fill(r.addBoth), batch.ErrExists)
 		assert.NoError(r, r.set.Cancel(r.Context(), batchID))
 		_, err := r.set.Wait(r.Context(), batchID)
 		return err
