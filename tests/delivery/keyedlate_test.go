@@ -30,7 +30,7 @@ type twoLostRequests struct {
 
 func (l *twoLostRequests) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	txn, isTxn := req.(*pb.TxnRequest)
-	if !isTxn || !slices.ContainsFunc(txn.Success, func(op *pb.RequestOp) bool { return op.GetRequestDeleteRange() != nil }) {
+	if !isTxn || !deletesAKey(txn) {
 		return invoke(ctx, method, req, reply, cc, opts...)
 	}
 	switch l.deletes.Add(1) {
@@ -44,6 +44,13 @@ func (l *twoLostRequests) intercept(ctx context.Context, method string, req, rep
 		return invoke(ctx, method, req, reply, cc, opts...)
 	}
 	return conformance.BrokenConnection(opts)
+}
+
+// deletesAKey reports whether a transaction, or one that is nested in it, deletes a key when it succeeds.
+func deletesAKey(txn *pb.TxnRequest) bool {
+	return slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool {
+		return op.GetRequestDeleteRange() != nil || deletesAKey(op.GetRequestTxn())
+	})
 }
 
 // The late copy of a replace arrives between two copies of a later removal, and cancels the job that the removal has read.
