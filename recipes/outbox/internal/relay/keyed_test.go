@@ -206,7 +206,7 @@ func TestACancellationStopsARunningJob(t *testing.T) {
 }
 
 func TestACancellationMakesRoomForTheNextRow(t *testing.T) {
-	withKeys(t, func(t *testing.T, r keyedRig) {
+	withKeys(t, func(_ *testing.T, r keyedRig) {
 		r.send("old", "a")
 		r.cancel("a")
 		r.enqueue("first", "b")

@@ -134,13 +134,14 @@ type process struct {
 func (r *rig) start(reach probe) *process {
 	c, _ := r.member.ClientWith(client.Config{
 		Logger:      r.log.Logger(slog.LevelWarn),
-		Hooks:       hooks.Set{Drop: func(d hooks.Drop) { r.drops.Add(int64(d.Count)) }},
+		Hooks:       hooks.Set{Drop: func(d hooks.Drop) { r.drops.Add(d.Count) }},
 		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(requestStep)},
 	})
 	conf := relay.Config{
 		Client:      c,
 		Destination: r.name,
 		Table:       steppedTable{r.table},
+		HomeTable:   steppedTable{r.table},
 		Stage:       r.open(r.t, c, r.name).stage,
 		Subject:     (&report.Recipe{Name: hooks.Outbox}).For(c, r.name),
 	}

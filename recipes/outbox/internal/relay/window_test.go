@@ -142,7 +142,7 @@ func TestAKeyThatIsHeldWithoutARowRefusesRows(t *testing.T) {
 
 // The lease of the first row ends at each point of the round that relays the second.
 func TestAWindowEndsDuringARound(t *testing.T) {
-	withWindows(t, func(t *testing.T, r windowRig) {
+	withWindows(t, func(_ *testing.T, r windowRig) {
 		passed := true
 		for n := 1; passed; n++ {
 			key := strconv.Itoa(n)
