@@ -172,7 +172,8 @@ func TestAnEmptyOrInvalidSelectionChangesNothing(t *testing.T) {
 		require.Equal(t, 1, strings.Count(r.logged(), "was given no ID"))
 
 		var newest string
-		for in := range p.Dead().Newest(t.Context(), "") {
+		for in, err := range p.Dead().Newest(t.Context(), "") {
+			require.NoError(t, err)
 			newest = in.Cursor()
 		}
 		listError := func(f queue.Filter) (last error) {

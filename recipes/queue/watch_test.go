@@ -257,7 +257,8 @@ func TestWatchEndsWithItsContextItsClientOrARefusal(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(1))
 		id := p.enqueue("x")
-		for range p.Watch(t.Context(), id) {
+		for _, err := range p.Watch(t.Context(), id) {
+			require.NoError(t, err)
 			break
 		}
 
@@ -294,7 +295,10 @@ func TestWatchGoesOnWhenAnotherLoopStopsOrStalls(t *testing.T) {
 		})
 		r.Elapse(time.Second)
 		r.background(func(ctx context.Context) error {
-			for in := range p.Watch(ctx, reporting) {
+			for in, err := range p.Watch(ctx, reporting) {
+				if err != nil && ctx.Err() == nil {
+					return err
+				}
 				if in.Progress != nil {
 					<-ctx.Done()
 				}
