@@ -14,7 +14,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/recipes/outbox/internal/relay"
 	"github.com/latchkey-go/latchkey/recipes/outbox/internal/table"
 )
 
@@ -70,7 +69,7 @@ func putsReceipt(op *pb.RequestOp) bool {
 }
 
 // steppedTable makes a step of each statement.
-type steppedTable struct{ table relay.Table }
+type steppedTable struct{ table *memoryTable }
 
 func (s steppedTable) Poll(ctx context.Context) (origin table.Origin, err error) {
 	bubble.Sleep(time.Millisecond) // so that a relay that never pauses cannot stop the clock
