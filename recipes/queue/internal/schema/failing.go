@@ -3,7 +3,7 @@ package schema
 // blockedAfter is for how many ms the job of a group must have been failing, before the group is blocked.
 const blockedAfter = 60_000
 
-// Failing describes a job of an ordered group that has failed and has not ended. Such a job always has an entry, in a parked
+// Failing describes a job of a group that has failed and has not ended. Such a job always has an entry, in a parked
 // journal or in that of its worker, and Failing moves with the entry. The zero value is for all other jobs.
 type Failing struct {
 	Since int64  // ms since 1970: its first failure
