@@ -39,7 +39,7 @@ func TestLimitOfAttempts(t *testing.T) {
 	}{
 		"group":                {enqueue: []queue.EnqueueOption{group}, limit: none},
 		"no group":             {limit: 20},
-		"group without order":  {enqueue: []queue.EnqueueOption{group}, run: []queue.RunOption{queue.WithGroupLimit(2)}, limit: 20},
+		"tenant":               {enqueue: []queue.EnqueueOption{queue.Tenant("t")}, limit: 20},
 		"limit of the worker":  {open: []queue.Option{queue.WithMaxAttempts(20)}, enqueue: []queue.EnqueueOption{group}, limit: 20},
 		"limit of the job":     {enqueue: []queue.EnqueueOption{group, queue.Attempts(3)}, limit: 3},
 		"job before the other": {open: []queue.Option{queue.WithMaxAttempts(2)}, enqueue: []queue.EnqueueOption{group, queue.Attempts(3)}, limit: 3},

@@ -42,6 +42,7 @@ type Info struct {
 	Due       time.Time // of a delayed job
 	Died      time.Time // of a dead letter; zero if it was not recorded
 	Group     string
+	Tenant    string
 	Priority  int
 	Header    map[string]string
 	LastError string
@@ -85,7 +86,7 @@ func infoOf(j admin.Job) Info {
 		ID: ID(j.Job), State: State(j.State), Payload: j.Payload, Messages: j.Jobs(), Attempts: j.Failures, Crashes: j.Crashes,
 		Group: j.Group, Priority: j.Lane, Header: j.Header, LastError: j.LastError, Worker: j.Worker, Unique: j.KeyText,
 		Enqueued: timeOf(j.Enqueued), Due: timeOf(j.Due), Started: timeOf(j.Started), Died: timeOf(j.Died), Ended: timeOf(j.Ended),
-		Progress: j.Progress, cursor: j.Cursor(),
+		Tenant: j.Tenant, Progress: j.Progress, cursor: j.Cursor(),
 	}
 	if len(j.Value) > 0 {
 		in.Result = j.Value

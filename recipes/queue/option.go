@@ -56,8 +56,7 @@ func WithSession(s *client.Session) Option { return func(o *options) { o.session
 // WithMaxAttempts sets the number of failed attempts after which a job becomes a dead letter. The later jobs of its
 // [Group] then run without it. [Attempts] overrides the limit for a job.
 //
-// Default: no limit for a job in a Group, and 20 for other jobs. With a [WithGroupLimit] above 1, groups have no order to
-// keep, so the default is 20 for all jobs.
+// Default: no limit for a job in a Group, and 20 for other jobs.
 func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = &n } }
 
 // WithMaxCrashes sets the number of worker crashes after which a job becomes a dead letter. Default 5. The first crash

@@ -14,6 +14,7 @@ import (
 // Filter selects jobs. Package queue documents the fields.
 type Filter struct {
 	State, Group, After string
+	Tenant              string
 	Limit               int
 	Error               string
 	Since, Until        time.Time
@@ -45,6 +46,8 @@ func (f Filter) matches(j Job) bool {
 	case f.State != "" && f.State != Finished && f.State != j.State:
 		return false
 	case f.Group != "" && f.Group != j.Group:
+		return false
+	case f.Tenant != "" && f.Tenant != j.Tenant:
 		return false
 	case !strings.Contains(j.LastError, f.Error):
 		return false

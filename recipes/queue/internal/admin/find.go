@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -84,9 +85,8 @@ func (a *Admin) find(ctx context.Context, r *store.Reader, id string) (client.KV
 	if !errors.Is(err, store.ErrNotFound) {
 		return kv, err
 	}
-	// A job that was redriven after a Reshard can be in another shard.
-	if q, err := a.store.Load(ctx); err == nil && !q.Current(n) {
-		if kv, err = findDue(ctx, r, q.All(), record); !errors.Is(err, store.ErrNotFound) {
+	if q, err := a.store.Load(ctx); err == nil && !slices.Equal(q.Places(n, record), []int{n}) {
+		if kv, err = findDue(ctx, r, q.Places(n, record), record); !errors.Is(err, store.ErrNotFound) {
 			return kv, err
 		}
 	} else if err != nil && !errors.Is(err, store.ErrNoQueue) {

@@ -121,10 +121,17 @@ func (a *Admin) rangesOf(ctx context.Context, state string, claims map[string]*c
 				keys = store.Range{From: schema.ItemsOf(n), End: keys.From}
 			}
 			ranges = append(ranges, keys)
+			if q.HasTenants() && state == Ready {
+				ranges = append(ranges, store.Below(schema.ReadyLinesOf(n)))
+			}
+			if q.HasTenants() {
+				ranges = append(ranges, store.Below(schema.DueLinesOf(n)))
+			}
 		}
 	}
 	for key, c := range claims { // a claim can put a job into another state than its key does
-		if c.state(now) == state && stateAt(schema.DueTime(key), now) != state {
+		inDueLine := state != Running && schema.LineOf(key) != "" && schema.IsDue(key)
+		if c.state(now) == state && stateAt(schema.DueTime(key), now) != state && !inDueLine {
 			ranges = append(ranges, store.Only(key))
 		}
 	}

@@ -30,6 +30,7 @@ type Stats struct {
 	BlockedGroupCount             int
 	Finished                      int
 	Keep                          schema.Keep
+	PausedTenants                 int
 }
 
 // Stats counts the jobs exactly, at one revision if possible.
@@ -172,5 +173,6 @@ func newStats(v *view, ready, delayed int, totals counters) Stats {
 		BlockedGroupCount: len(blockingClaims(v)),
 		Finished:          totals.finished,
 		Keep:              v.fleet.keep,
+		PausedTenants:     len(v.fleet.pausedTenants),
 	}
 }

@@ -13,11 +13,11 @@ type BlockedGroup struct {
 	schema.Failing
 }
 
-// noteFailure records a failed attempt if the claim's job holds up an ordered group. It must precede the change of the
+// noteFailure records a failed attempt if the claim's job holds up a group. It must precede the change of the
 // claim's history.
 func (c *claim) noteFailure(summary string) {
 	e := c.shard.env
-	if c.Group == "" || !e.limits.ordered() {
+	if c.Group == "" {
 		return
 	}
 	c.Failing = schema.Failing{Since: cmp.Or(c.FailingSince(), e.clock.now), Error: cmp.Or(summary, c.Failing.Error)}

@@ -57,7 +57,7 @@ type spacePolicy struct {
 
 // jobSpace is what spacePolicy knows about a job.
 type jobSpace struct {
-	retryNeedsNoSpace bool  // a retry only rewrites a stored one, as in an ordered group, and so is never refused
+	retryNeedsNoSpace bool  // a retry only rewrites a stored one, as in a group, and so is never refused
 	retryBytes        int64 // by how much a retry grows the store, without its error and history
 	workers           int64 // the number of the queue's workers when the job started
 	unwritten         int64 // the job's part of spacePolicy.unwritten
