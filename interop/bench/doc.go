@@ -87,6 +87,12 @@
 //	recent  the key was just replaced
 //	moved   the job was rescheduled
 //
+// # Tenants
+//
+// Those of "tenants" use this project's client, also on etcd, and have fresh clusters. -scale sets their
+// backlogs and starts, and -duration the window in which they count slots. The workers get half of
+// -duration before that window. docs/internals/benchmarks.md has the method.
+//
 // # Large stores
 //
 // The scenario "large" runs once for each -size and side, one cluster at a time, with

@@ -24,6 +24,7 @@ const (
 	replaceLoadGroup = "replaceload"
 	replaceFullGroup = "replacefull"
 	replaceTimeGroup = "replacetime"
+	tenantsGroup     = "tenants"
 )
 
 // settleTime is between the end of the work and the look at the memory: what a
@@ -66,6 +67,11 @@ var scaleScenarios = []scaleScenario{
 	{replaceTimeGroup, "replace200k", "the same among 200,000", measureReplaceTime(200_000)},
 	{replaceTimeGroup, "replace20k-1shard", "replace20k in one shard", measureReplaceTime(20_000, queue.WithShards(1))},
 	{replaceTimeGroup, "replace200k-1shard", "replace200k in one shard", measureReplaceTime(200_000, queue.WithShards(1))},
+	{tenantsGroup, "tenantwait", "the wait of 20 new tenants beside one with 1,000,000 jobs", measureNewTenants},
+	{tenantsGroup, "tenantreads", "what workers receive for each of 10,000 starts of tenants' jobs", measureTenantReads},
+	{tenantsGroup, "tenantslots", "the slots that a tenant without a limit uses", measureTenantSlots},
+	{tenantsGroup, "tenantceiling", "the slots that a tenant with a limit of 1,000 uses", measureTenantCeiling},
+	{tenantsGroup, "tenantforward", "a new limit moves 20,000 jobs to their tenant's home shard", measureForwarding},
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
