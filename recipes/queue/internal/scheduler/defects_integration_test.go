@@ -44,6 +44,27 @@ func TestModelFindsDefects(t *testing.T) {
 	}
 }
 
+func TestModelFindsDefectsOfTenants(t *testing.T) {
+	t.Parallel()
+	skip := map[defect]int64{uncountedTenant: 98}
+	for name, planted := range map[string]defect{
+		"lines are not searched for":            unsearchedLines,
+		"jobs start outside their home":         unforwardedJobs,
+		"other workers' claims are not counted": uncountedTenant,
+	} {
+		t.Run(name, func(t *testing.T) {
+			for i := range int64(fullSeeds) {
+				seed := tenantSeeds + (skip[planted]+i)%fullSeeds
+				if x := runSeed(seed, planted); x.failure != "" {
+					t.Logf("seed %d: %s", seed, x.failure)
+					return
+				}
+			}
+			t.Fatal("not found")
+		})
+	}
+}
+
 func TestLivenessFindsDefects(t *testing.T) {
 	t.Parallel()
 	for name, planted := range map[string]defect{
