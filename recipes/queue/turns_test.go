@@ -14,6 +14,7 @@ import (
 )
 
 // Guarantee of recipes/queue: Turns.
+// Guarantee of docs/guarantees.md: Tenants.
 func TestNewTenantPassesBacklogs(t *testing.T) {
 	for name, c := range map[string]struct{ shards, limit int }{
 		"spread":           {shards: 8},
