@@ -11,7 +11,7 @@ import (
 // its keys, but only a few items ahead. The pages of several lines share a request.
 
 const (
-	linePageFirst   = 8 // the most items of a line's first page; each further page has twice as many
+	linePageFirst   = 8 // the most unclaimed items of a line's first page; each further page has twice as many
 	linePageMin     = 2 // items of a page, however many lines there are
 	linePagesAhead  = 4 // ordinary pages that all lines of a shard get together
 	lineRequestsMax = 4 // requests for the pages of a shard's lines that are in flight
@@ -39,10 +39,18 @@ func (f *feed) itemSizeOf(l *lane) int64 {
 	return cmp.Or(l.line.itemSize, f.env.readAhead.itemSize, pageBytes/pageFirst)
 }
 
-// pageSizeOf returns how many items a line's next page has.
+// pageSizeOf returns how many items a line's next page has. The first also has the tenant's claimed items, with which a
+// line begins.
 func (f *feed) pageSizeOf(l *lane) int64 {
-	return max(1, min(l.line.page, f.lineShare(), pageBytes/f.itemSizeOf(l)))
+	size := min(l.line.page, f.lineShare())
+	if l.unopened() {
+		size += int64(f.backlog.running[schema.TenantOf(l.pager.prefix)])
+	}
+	return max(1, min(size, f.env.readAhead.pageLimit(), pageBytes/f.itemSizeOf(l)))
 }
+
+// unopened reports whether no item of a line was read, and the line may have some.
+func (l *lane) unopened() bool { return l.pager.horizon == l.pager.prefix }
 
 // limitLine follows an item that the watch has reported. If the line has enough waiters, later items are left for a page.
 func (f *feed) limitLine(l *lane) {
@@ -59,7 +67,7 @@ func (f *feed) needsPage(l *lane) bool {
 	switch {
 	case l.reading || l.pager.horizon == end:
 		return false
-	case l.pager.horizon == l.pager.prefix:
+	case l.unopened():
 		return true
 	}
 	return l.line.timers == 0 && int64(l.claimable) <= (f.pageSizeOf(l)+2)/4
@@ -126,10 +134,10 @@ func (f *feed) sendLinePages(reads []pageRead) {
 // advanceLine moves a line's horizon past a page, and chooses the next page's size and stretch.
 func (f *feed) advanceLine(r pageRead, page schema.Result) {
 	l, p := r.lane.line, &r.lane.pager
-	wasUnopened := p.horizon == p.prefix
+	wasUnopened := r.lane.unopened()
 	p.advance(r.op, page.KVs)
 	p.window = "" // the stretch takes its place
-	if wasUnopened && p.horizon != p.prefix {
+	if wasUnopened && !r.lane.unopened() {
 		f.lanes.lines.unopened--
 	}
 	if len(page.KVs) > 0 {
@@ -137,7 +145,7 @@ func (f *feed) advanceLine(r pageRead, page schema.Result) {
 	}
 	full := int64(len(page.KVs)) >= r.op.Limit
 	if full {
-		l.page = max(linePageFirst, 2*r.op.Limit)
+		l.page = max(linePageFirst, 2*min(l.page, r.op.Limit))
 	}
 	f.advanceStretch(p, full, page.Count)
 }
