@@ -256,3 +256,16 @@ func TestLimitedTenantDrainsAFullStore(t *testing.T) {
 		require.Zero(t, stats.Ready+stats.Running+stats.Delayed+stats.Dead)
 	})
 }
+
+// Each forwarded job takes a turn of its tenant, but not one in which a job could have started.
+func TestTenantKeepsRunningWhileItsBacklogIsForwarded(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(8))
+		p.sendBacklog(1000, "50ms", queue.Tenant("limited"))
+		p.sendBacklog(500, "50ms", queue.Tenant("other"))
+		require.NoError(t, p.LimitTenant(t.Context(), "limited", queue.TenantLimits{Running: 2}))
+		f := r.turnFleet()
+		f.start(1, 8)
+		require.Greater(t, f.observe(2 * time.Second).byTenant["limited"], 35, "of 80 that its limit allows")
+	})
+}

@@ -9,10 +9,10 @@ import (
 // This file moves the jobs of a tenant with limits to its home shard (invariant 18). They were stored elsewhere before the
 // tenant had limits, or before a Reshard.
 
-// isAway reports whether a claim's job may start only from another shard.
-func (s *Shard) isAway(c *claim) bool {
-	t, tenant := &s.env.tenants, schema.TenantOf(c.Key)
-	return c.startable() && t.conf.IsLimited(tenant) && !t.isHome(s.number, tenant)
+// isAway reports whether an item's job may start only from another shard.
+func (s *Shard) isAway(key string) bool {
+	t, tenant := &s.env.tenants, schema.TenantOf(key)
+	return t.conf.IsLimited(tenant) && !t.isHome(s.number, tenant)
 }
 
 // forward moves a claimed job to its tenant's home, without a run. The job keeps its ID, its due time and its counts.
