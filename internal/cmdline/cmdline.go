@@ -14,7 +14,7 @@ var plain = regexp.MustCompile(`^[\w./:@,+-]+$`)
 func Latchkey(namespace, command string, args ...string) string {
 	words := []string{"latchkey", command}
 	if namespace != "" {
-		words = append(words, "--namespace="+quote(namespace))
+		words = append(words, Flag("namespace", namespace))
 	}
 	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
 		words = append(words, "--")
@@ -24,6 +24,9 @@ func Latchkey(namespace, command string, args ...string) string {
 	}
 	return strings.Join(words, " ")
 }
+
+// Flag returns a flag with its value as one word, which can follow the name in the command of [Latchkey].
+func Flag(name, value string) string { return "--" + name + "=" + quote(value) }
 
 func quote(word string) string {
 	if plain.MatchString(word) {
