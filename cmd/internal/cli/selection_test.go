@@ -13,11 +13,18 @@ import (
 func TestEmptyOrContradictorySelectionIsRefused(t *testing.T) {
 	t.Parallel()
 	refusals := map[string]string{
-		"queue redrive q":                  "needs an ID, --group, --error, --since, --until or --all",
+		"queue redrive q":                  "needs an ID, --group, --tenant, --error, --since, --until or --all",
 		"queue redrive q --all=false":      "nothing is selected",
 		"queue redrive q 1 --all":          "--all and an ID argument contradict each other",
 		"queue redrive q 1 --group=0":      "--group and an ID argument contradict each other",
 		"queue redrive q --all --error=0":  "--error and --all contradict each other",
+		"queue redrive q --all --tenant=0": "--tenant and --all contradict each other",
+		"queue redrive q 1 --tenant=a":     "--tenant and an ID argument contradict each other",
+		"queue list --tenant=a":            "--tenant has no effect without a QUEUE",
+		"queue pause q --tenant=":          "--tenant is empty",
+		"queue resume q --tenant _":        "--tenant is empty",
+		"queue push q job --tenant=":       "--tenant is empty",
+		"queue limit q --tenant= --rate=1": "--tenant is empty",
 		"queue dead q 1 --since=1h":        "--since and an ID argument contradict each other",
 		"queue dead q --count --limit=5":   "--count and --limit contradict each other",
 		"queue list --count":               "--count has no effect without a QUEUE",
@@ -46,7 +53,7 @@ func TestEmptyOrContradictorySelectionIsRefused(t *testing.T) {
 		for flags, want := range map[string]string{
 			"--error=": "--error is empty", "--group=": "--group is empty", "--since=": "--since is empty", "--until=": "--until is empty",
 			"--until=soon": "neither a duration nor a time", "--until=-1h": "is negative", "--until=0001-01-01T00:00:00Z": "was not set",
-			"--since=1h --until=2h": "must be earlier",
+			"--since=1h --until=2h": "must be earlier", "--tenant=": "--tenant is empty",
 		} {
 			refusals["queue "+command+" q "+flags] = want
 		}

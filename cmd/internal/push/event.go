@@ -31,6 +31,7 @@ type Event struct {
 	Time    time.Time
 	Attempt int
 	Key     string // events with the same key are handled in order; may be empty
+	Tenant  string // of a job; may be empty
 	Header  map[string]string
 	Data    []byte
 }
@@ -41,6 +42,7 @@ func (e Event) header() http.Header {
 	attributes := map[string]string{
 		"specversion": "1.0", "type": e.Type, "source": (&url.URL{Path: e.Source}).EscapedPath(), "id": e.ID,
 		"time": e.Time.UTC().Format(time.RFC3339Nano), "attempt": strconv.Itoa(e.Attempt), "partitionkey": e.Key, "offset": e.Offset,
+		"tenant": e.Tenant,
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.Header)) {
 		value, lower := e.Header[name], strings.ToLower(name)

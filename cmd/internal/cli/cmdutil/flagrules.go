@@ -21,7 +21,7 @@ var (
 	// needsValue are the flags that select something or add a guarantee. Their default, such as an unset shell variable
 	// gives, would silently do neither.
 	needsValue = []string{
-		"--state", "--error", "--since", "--after", "--unique", "--durable", "--dedup-id",
+		"--state", "--error", "--since", "--after", "--unique", "--durable", "--dedup-id", "--tenant",
 		"queue list --group", "queue dead --group", "queue redrive --group", "queue purge --group", "topic sub --group",
 		"queue list --until", "queue dead --until", "queue redrive --until", "queue purge --until",
 		"locks break --token", "elect step-down --to", "render --check", "queue work --attempts",

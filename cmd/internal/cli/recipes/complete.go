@@ -20,10 +20,13 @@ import (
 type nameSource func(ctx context.Context, c *client.Client, args []string, prefix string) []string
 
 // AddCompletion makes c and the commands below it complete the arguments that their use lines call QUEUE, TOPIC,
-// GROUP and SET, the IDs of batches, and the names of locks and elections.
+// GROUP and SET, the IDs of batches, the names of locks and elections, and the flag --tenant.
 func AddCompletion(shared *cmdutil.App, c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		AddCompletion(shared, sub)
+	}
+	if c.Flags().Lookup("tenant") != nil {
+		completeTenants(shared, c)
 	}
 	var sources []nameSource
 	for _, word := range strings.Fields(c.Use)[1:] {

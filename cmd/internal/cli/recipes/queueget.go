@@ -18,7 +18,9 @@ letter.
 
 --watch prints a line for the job now, and another when its state, attempts or progress have changed. It can skip
 changes, but not the job's end. Then it exits with 0 if the job has succeeded, and with 4 if it is dead, canceled,
-replaced or expired. If the job leaves the queue and nothing is kept of it, the exit code is 1, also after a success.`
+replaced or expired. If the job leaves the queue and nothing is kept of it, the exit code is 1, also after a success.
+
+` + waitingLong + ` --watch shows no reason.`
 
 func newQueueGetCommand(a *app) *cobra.Command {
 	var unique string
@@ -46,7 +48,11 @@ func newQueueGetCommand(a *app) *cobra.Command {
 					if watch {
 						return a.watchJob(ctx, q, job.ID)
 					}
-					if err := a.Print(jobAnswer(job)); err != nil {
+					reasons, err := a.whyWaiting(ctx, q, job)
+					if err != nil {
+						return err
+					}
+					if err := a.Print(jobAnswer(job, reasons[job.ID])); err != nil {
 						return err
 					}
 					a.noteBatchesOf(ctx, cl, []queue.Info{job})

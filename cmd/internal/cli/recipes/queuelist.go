@@ -13,8 +13,11 @@ import (
 
 const queueListLong = `List the waiting and running jobs of a queue, or those in a state. Without QUEUE, list all queues.
 
-A line has a job's ID, state and payload, separated by tabs. Those of due=, group=, unique=, ended= and result= that the
-job has follow. Finished jobs come newest first, and only from a queue that keeps them: see latchkey queue keep.
+A line has a job's ID, state and payload, separated by tabs. Those of due=, group=, tenant=, unique=, ended= and
+result= that the job has follow. Finished jobs come newest first, and only from a queue that keeps them: see
+latchkey queue keep.
+
+` + waitingLong + `
 
 ` + selectorsLong
 
@@ -27,6 +30,7 @@ func newQueueListCommand(a *app) *cobra.Command {
 		Long:  queueListLong,
 		Example: `  latchkey queue list mail --output=table
   latchkey queue list mail --state=delayed --limit=1000
+  latchkey queue list exports --tenant=acme
   latchkey queue list mail --state=finished --since=1h --count`,
 		Args: cmdutil.Between(0, 1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -62,7 +66,12 @@ func (a *app) listJobs(ctx context.Context, q *queue.Queue[[]byte], filter queue
 	if len(jobs) == 0 && isFinished(filter.State) {
 		a.noteMissingRecord(ctx, q)
 	}
-	return a.Print(jobsAnswer(cutList(a, jobs, limit)))
+	jobs = cutList(a, jobs, limit)
+	reasons, err := a.whyWaiting(ctx, q, jobs...)
+	if err != nil {
+		return err
+	}
+	return a.Print(jobsAnswer(jobs, reasons))
 }
 
 // isFinished reports whether a state selects jobs of the record.
@@ -109,7 +118,7 @@ func newQueueDeadCommand(a *app) *cobra.Command {
 					return err
 				}
 				letters = cutList(a, letters, limit)
-				if err := a.Print(jobsAnswer(letters)); err != nil {
+				if err := a.Print(jobsAnswer(letters, nil)); err != nil {
 					return err
 				}
 				a.noteBatchesOf(ctx, cl, letters)

@@ -15,23 +15,25 @@ import (
 
 // jobJSON is a job in JSON.
 type jobJSON struct {
-	ID        queue.ID        `json:"id"`
-	State     queue.State     `json:"state"`
-	Job       cmdutil.Text    `json:"job"`
-	Messages  int             `json:"messages,omitempty"`
-	Attempts  int             `json:"attempts"`
-	Crashes   int             `json:"crashes,omitempty"`
-	Enqueued  time.Time       `json:"enqueued,omitzero"`
-	Due       time.Time       `json:"due,omitzero"`
-	Ended     time.Time       `json:"ended,omitzero"` // when it finished or died
-	Group     string          `json:"group,omitempty"`
-	Unique    cmdutil.Text    `json:"unique,omitempty"`
-	Priority  int             `json:"priority,omitempty"`
-	Worker    string          `json:"worker,omitempty"`
-	LastError string          `json:"last_error,omitempty"`
-	Progress  json.RawMessage `json:"progress,omitempty"`
-	Result    json.RawMessage `json:"result,omitempty"`
-	History   []attemptJSON   `json:"history,omitempty"` // lists leave it out
+	ID        queue.ID         `json:"id"`
+	State     queue.State      `json:"state"`
+	Job       cmdutil.Text     `json:"job"`
+	Messages  int              `json:"messages,omitempty"`
+	Attempts  int              `json:"attempts"`
+	Crashes   int              `json:"crashes,omitempty"`
+	Enqueued  time.Time        `json:"enqueued,omitzero"`
+	Due       time.Time        `json:"due,omitzero"`
+	Ended     time.Time        `json:"ended,omitzero"` // when it finished or died
+	Group     string           `json:"group,omitempty"`
+	Tenant    cmdutil.Text     `json:"tenant,omitempty"`
+	Waiting   queue.WaitReason `json:"waiting,omitempty"`
+	Unique    cmdutil.Text     `json:"unique,omitempty"`
+	Priority  int              `json:"priority,omitempty"`
+	Worker    string           `json:"worker,omitempty"`
+	LastError string           `json:"last_error,omitempty"`
+	Progress  json.RawMessage  `json:"progress,omitempty"`
+	Result    json.RawMessage  `json:"result,omitempty"`
+	History   []attemptJSON    `json:"history,omitempty"` // lists leave it out
 }
 
 // attemptJSON is a failed attempt in JSON.
@@ -47,7 +49,7 @@ func jobOf(in queue.Info) jobJSON {
 		ID: in.ID, State: in.State, Job: cmdutil.Text(in.Payload), Attempts: in.Attempts, Crashes: in.Crashes,
 		Enqueued: in.Enqueued.UTC(), Due: in.Due.UTC(), Ended: cmp.Or(in.Ended, in.Died).UTC(),
 		Group: in.Group, Unique: cmdutil.Text(in.Unique), Priority: in.Priority, Worker: in.Worker, LastError: in.LastError,
-		Progress: in.Progress, Result: in.Result,
+		Tenant: cmdutil.Text(in.Tenant), Progress: in.Progress, Result: in.Result,
 	}
 	if in.Messages > 1 {
 		out.Messages = in.Messages
@@ -82,7 +84,8 @@ func labeled(name, value string) string {
 // line is the simple form of a job, without a line break. Scripts rely on the positions of the first three fields.
 func (j jobJSON) line() string {
 	line := fmt.Sprintf("%s\t%s\t%s", j.ID, j.State, cmdutil.Printable(string(j.Job)))
-	line += labeled("due", timeText(j.Due)) + labeled("group", j.Group) + labeled("unique", string(j.Unique))
+	line += labeled("due", timeText(j.Due)) + labeled("group", j.Group) + labeled("tenant", string(j.Tenant))
+	line += labeled("unique", string(j.Unique)) + labeled("waiting", string(j.Waiting))
 	if isFinished(j.State) {
 		line += labeled("ended", timeText(j.Ended))
 	}
@@ -104,15 +107,33 @@ func (j jobJSON) cells() []string {
 	}
 }
 
-// jobsAnswer lists jobs.
-func jobsAnswer(jobs []queue.Info) cmdutil.Answer {
+// addOptionalColumns appends those columns that one of the table's jobs has a value for. They come last, so that the others
+// keep their positions.
+func addOptionalColumns(t *cmdutil.Table, jobs ...jobJSON) {
+	add := func(name string, cell func(jobJSON) string) {
+		if !slices.ContainsFunc(jobs, func(j jobJSON) bool { return cell(j) != "" }) {
+			return
+		}
+		t.Header = append(t.Header, name)
+		for i, j := range jobs {
+			t.Rows[i] = append(t.Rows[i], cell(j))
+		}
+	}
+	add("TENANT", func(j jobJSON) string { return string(j.Tenant) })
+	add("WAITING", func(j jobJSON) string { return string(j.Waiting) })
+}
+
+// jobsAnswer lists jobs, with the reasons why some of them wait.
+func jobsAnswer(jobs []queue.Info, reasons map[queue.ID]queue.WaitReason) cmdutil.Answer {
 	t := &cmdutil.Table{Header: slices.Clone(jobColumns)}
 	out := make([]jobJSON, 0, len(jobs))
 	for _, in := range jobs {
 		j := jobOf(in)
+		j.Waiting = reasons[in.ID]
 		out = append(out, j)
 		t.Add(j.cells()...)
 	}
+	addOptionalColumns(t, out...)
 	return cmdutil.Answer{
 		Simple: func(w *cmdutil.Printer) {
 			for _, j := range out {
@@ -125,10 +146,12 @@ func jobsAnswer(jobs []queue.Info) cmdutil.Answer {
 }
 
 // jobAnswer is the job as in a list, followed by its failed attempts.
-func jobAnswer(in queue.Info) cmdutil.Answer {
+func jobAnswer(in queue.Info, reason queue.WaitReason) cmdutil.Answer {
 	j := jobWithHistory(in)
+	j.Waiting = reason
 	t := &cmdutil.Table{Header: slices.Concat(jobColumns, []string{"PROGRESS", "RESULT"})}
 	t.Add(append(j.cells(), string(j.Progress), string(j.Result))...)
+	addOptionalColumns(t, j)
 	return cmdutil.Answer{
 		Simple: func(w *cmdutil.Printer) {
 			fmt.Fprintln(w, j.line())

@@ -20,6 +20,7 @@ func newQueuePurgeCommand(a *app) *cobra.Command {
 		Short: "delete the jobs that wait, or those in a state",
 		Long:  queuePurgeLong,
 		Example: `  latchkey queue purge mail
+  latchkey queue purge exports --tenant=acme
   latchkey queue purge mail --state=dead
   latchkey queue purge mail --state=dead --until=7d --count`,
 		Args: oneQueue,

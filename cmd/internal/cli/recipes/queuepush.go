@@ -19,6 +19,7 @@ type pushFlags struct {
 	delay, ttl    time.Duration
 	timeout       time.Duration
 	group, unique string
+	tenant        string
 	until         string
 	replace       bool
 	priority      int
@@ -36,6 +37,8 @@ func (f pushFlags) check(untilGiven bool) error {
 	switch {
 	case f.ttl > 0 && f.delay >= f.ttl:
 		return cmdutil.UsageErrorf("--delay %v and --ttl %v contradict each other: the TTL drops the job before it is due", f.delay, f.ttl)
+	case f.tenant != "" && f.group != "":
+		return cmdutil.UsageErrorf("--tenant and --group contradict each other: a tenant's jobs have no order, and a group's take no turns")
 	case !known:
 		return cmdutil.UsageErrorf("--until %q: choose done or start", f.until)
 	case f.replace && f.unique == "":
@@ -68,6 +71,9 @@ func (f pushFlags) options() (opts []queue.EnqueueOption) {
 	if f.group != "" {
 		opts = append(opts, queue.Group(f.group))
 	}
+	if f.tenant != "" {
+		opts = append(opts, queue.Tenant(f.tenant))
+	}
 	if f.unique != "" {
 		opts = append(opts, queue.Unique(f.unique, untilValues[strings.ToLower(f.until)]))
 	}
@@ -77,21 +83,27 @@ func (f pushFlags) options() (opts []queue.EnqueueOption) {
 	return append(opts, queue.Priority(f.priority), queue.Attempts(f.attempts), queue.TTL(f.ttl), queue.Timeout(f.timeout))
 }
 
-func newQueuePushCommand(a *app) *cobra.Command {
-	var flags pushFlags
-	c := &cobra.Command{
-		Use:   "push QUEUE [JOB|-]...",
-		Short: "put jobs into a queue, creating it if necessary",
-		Long: `Put jobs into a queue, each of them durable when its id is printed. With - or without a JOB, the standard input is one
+const queuePushLong = `Put jobs into a queue, each of them durable when its id is printed. With - or without a JOB, the standard input is one
 job, byte for byte; otherwise it is not read. With --lines, each line of it that is not blank is a job, and is enqueued
 as soon as it has been read.
 
 --unique gives one job a key, and the push fails while another job holds that key. With --replace, that job is canceled
 instead, in the same transaction, and the new job gets a new id. A job that runs is stopped too. To let it finish, push
-each job with --until=start; with a --group as well, the next job waits for it.`,
+each job with --until=start; with a --group as well, the next job waits for it.
+
+--tenant says whose jobs they are. Tenants take turns, so one tenant's backlog does not hold back the others. After a
+queue's first tenant, releases up to 0.8.0 cannot use the queue, so the push fails while one of their workers runs.`
+
+func newQueuePushCommand(a *app) *cobra.Command {
+	var flags pushFlags
+	c := &cobra.Command{
+		Use:   "push QUEUE [JOB|-]...",
+		Short: "put jobs into a queue, creating it if necessary",
+		Long:  queuePushLong,
 		Example: `  latchkey queue push mail '{"to":"ada"}' '{"to":"bob"}'
   latchkey queue push reports --delay=1h --unique=monthly <report.json
   latchkey queue push urls --lines <urls.txt
+  latchkey queue push exports invoices --tenant=acme
 
   # Add a reminder, or move it. "latchkey queue cancel reminders --unique=user-7" removes it.
   latchkey queue push reminders '{"user":7}' --unique=user-7 --replace --delay=24h
@@ -125,6 +137,7 @@ each job with --until=start; with a --group as well, the next job waits for it.`
 	cmdutil.TTLVar(f, &flags.ttl, 0, "drop them if they were not started by then (no limit)")
 	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (the worker's setting)")
 	f.StringVar(&flags.group, "group", "", "jobs of a group run one after the other, in order")
+	f.StringVar(&flags.tenant, "tenant", "", "the `NAME` of the tenant whose jobs they are; tenants take turns")
 	f.StringVar(&flags.unique, "unique", "", "refuse the job while one with this key is in the queue")
 	f.BoolVar(&flags.replace, "replace", false, "cancel the job that holds the key of --unique, and take the key")
 	f.StringVar(&flags.until, "until", "done", "when the job frees the key of --unique: done or start")

@@ -25,6 +25,7 @@ func newQueueRedriveCommand(a *app) *cobra.Command {
 		Long:  queueRedriveLong,
 		Example: `  latchkey queue redrive mail --all
   latchkey queue redrive mail --error=503 --since=2h
+  latchkey queue redrive exports --tenant=acme
   latchkey queue redrive mail 0003-00-000000000000002a-8f14e45f-000000000001`,
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -12,11 +12,12 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-const selectorsLong = `A job must match all of --error, --group, --since and --until. The last two take a time, such as "2026-01-02 15:04", or
-a duration ago, such as 1h. They apply to when a job has died or finished, or else to when it was enqueued.`
+const selectorsLong = `A job must match all of --error, --group, --tenant, --since and --until. The last two take a time, such as
+"2026-01-02 15:04", or a duration ago, such as 1h. They apply to when a job has died or finished, or else to when it
+was enqueued.`
 
 // selectorNames are the flags that narrow a selection of jobs.
-var selectorNames = []string{"state", "group", "error", "since", "until"}
+var selectorNames = []string{"state", "group", "tenant", "error", "since", "until"}
 
 // jobStates are the values of --state.
 var jobStates = []string{
@@ -26,14 +27,15 @@ var jobStates = []string{
 
 // selectors are the flags with which list, dead, redrive and purge select jobs.
 type selectors struct {
-	state, group, errorText, since, until string
-	count                                 bool
+	state, group, tenant, errorText, since, until string
+	count                                         bool
 }
 
 // bind adds all flags but --state.
 func (s *selectors) bind(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&s.group, "group", "", "only the jobs of this group")
+	f.StringVar(&s.tenant, "tenant", "", "only the jobs of the tenant with this `NAME`")
 	f.StringVar(&s.errorText, "error", "", "only the jobs whose last error contains this `TEXT`")
 	f.StringVar(&s.since, "since", "", "only the jobs from this `TIME` on, or from this long ago")
 	f.StringVar(&s.until, "until", "", "only the jobs before this `TIME`, or before this long ago")
@@ -57,7 +59,7 @@ func (s *selectors) filter(now time.Time) (f queue.Filter, err error) {
 	if state != "" && !slices.Contains(jobStates, state) {
 		return f, cmdutil.UsageErrorf("--state %q: choose one of %s", s.state, strings.Join(jobStates, ", "))
 	}
-	f = queue.Filter{State: queue.State(state), Group: s.group, Error: s.errorText}
+	f = queue.Filter{State: queue.State(state), Group: s.group, Tenant: s.tenant, Error: s.errorText}
 	if f.Since, err = timeLimit("since", s.since, now); err != nil {
 		return f, err
 	}

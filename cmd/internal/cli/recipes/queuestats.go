@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -24,7 +25,11 @@ A group is blocked if its job has been failing for a minute. "blocked" counts su
 longest follow, each with its error and the command that buries its job.
 
 If the queue keeps finished jobs (see latchkey queue keep), "finished" counts them, and "keep-age" and "keep-jobs" are
-the limits. Packed jobs that have ended together count as one.`,
+the limits. Packed jobs that have ended together count as one.
+
+"tenant-running", "tenant-rate" and "tenant-burst" are the limits of each tenant (see latchkey queue limit).
+"paused-tenants" counts the tenants that are paused. The 20 with the most jobs follow, each with the command that
+resumes it.`,
 		Example: `  latchkey queue stats mail --output=json`,
 		Args:    oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -33,7 +38,11 @@ the limits. Packed jobs that have ended together count as one.`,
 				if err != nil {
 					return err
 				}
-				return a.Print(statsAnswer(st, blockedGroupsOf(st, cl.Prefix(), q.Name())))
+				paused, err := readPausedTenants(c.Context(), q, st, cl.Prefix())
+				if err != nil {
+					return err
+				}
+				return a.Print(statsAnswer(st, blockedGroupsOf(st, cl.Prefix(), q.Name()), paused))
 			})
 		},
 	}
@@ -81,6 +90,44 @@ func blockedText(groups []blockedGroupJSON) string {
 	return text.String()
 }
 
+// pausedTenantsMax is how many paused tenants stats names.
+const pausedTenantsMax = 20
+
+// pausedTenantJSON is a paused tenant in JSON.
+type pausedTenantJSON struct {
+	Tenant cmdutil.Text `json:"tenant"`
+	Ready  int          `json:"ready"`
+	Resume cmdutil.Text `json:"resume"` // the command
+}
+
+// readPausedTenants returns the paused tenants with the most jobs. It reads nothing if st counts none.
+func readPausedTenants(ctx context.Context, q *queue.Queue[[]byte], st queue.Stats, namespace string) (paused []pausedTenantJSON, _ error) {
+	if st.PausedTenants == 0 {
+		return nil, nil
+	}
+	tenants, err := q.Tenants(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sortLargestFirst(tenants)
+	for _, t := range tenants {
+		if t.Paused && len(paused) < pausedTenantsMax {
+			resume := cmdline.Latchkey(namespace, "queue resume "+cmdline.Flag("tenant", t.Name), q.Name())
+			paused = append(paused, pausedTenantJSON{Tenant: cmdutil.Text(t.Name), Ready: t.Ready, Resume: cmdutil.Text(resume)})
+		}
+	}
+	return paused, nil
+}
+
+// pausedText describes each paused tenant in two lines.
+func pausedText(tenants []pausedTenantJSON) string {
+	var text strings.Builder
+	for _, t := range tenants {
+		fmt.Fprintf(&text, "tenant %q is paused, with %d ready\n  %s\n", t.Tenant, t.Ready, cmdutil.Printable(string(t.Resume)))
+	}
+	return text.String()
+}
+
 // stalledSeconds returns for how long a queue or group has been stalled, or 0.
 func stalledSeconds(since time.Time) int64 {
 	if since.IsZero() {
@@ -89,7 +136,8 @@ func stalledSeconds(since time.Time) int64 {
 	return int64(time.Since(since).Seconds())
 }
 
-func statsAnswer(st queue.Stats, blocked []blockedGroupJSON) cmdutil.Answer {
+// statsJSON returns the JSON of stats, without the fields that report trouble.
+func statsJSON(st queue.Stats) map[string]any {
 	workers := make([]workerJSON, 0, len(st.Workers))
 	for _, w := range st.Workers {
 		workers = append(workers, workerJSON{
@@ -107,6 +155,15 @@ func statsAnswer(st queue.Stats, blocked []blockedGroupJSON) cmdutil.Answer {
 	if f := st.Failures; f.Count > 0 {
 		out["failures"] = map[string]any{"count": f.Count, "error": f.Error, "job": f.Job, "last": f.Last.UTC()}
 	}
+	if st.HasTenants {
+		out["tenant_limits"] = limitsJSON(st.TenantLimits)
+		out["paused_tenant_count"] = st.PausedTenants
+	}
+	return out
+}
+
+func statsAnswer(st queue.Stats, blocked []blockedGroupJSON, paused []pausedTenantJSON) cmdutil.Answer {
+	out := statsJSON(st)
 	lines := fmt.Sprintf("ready %d\ndelayed %d\nrunning %d\ndead %d\npaused %v\nworkers %d\n",
 		st.Ready, st.Delayed, st.Running, st.Dead, st.Paused, len(st.Workers))
 	t := &cmdutil.Table{Header: []string{"READY", "DELAYED", "RUNNING", "DEAD", "PAUSED", "WORKERS", "SHARDS"}}
@@ -135,9 +192,23 @@ func statsAnswer(st queue.Stats, blocked []blockedGroupJSON) cmdutil.Answer {
 	addTrouble("abandoned", int64(st.Abandoned))
 	addTrouble("stalled", stalledSeconds(st.StalledSince))
 	addTrouble("blocked", int64(st.BlockedGroupCount))
+	if st.TenantLimits.Running > 0 {
+		addField("tenant-running", st.TenantLimits.Running)
+	}
+	if st.TenantLimits.PerSecond > 0 {
+		addField("tenant-rate", limitText(st.TenantLimits.PerSecond))
+		addField("tenant-burst", st.TenantLimits.Burst)
+	}
+	if st.PausedTenants > 0 {
+		addField("paused-tenants", st.PausedTenants)
+	}
 	if len(blocked) > 0 {
 		out["blocked_groups"] = blocked
 		lines += blockedText(blocked)
+	}
+	if len(paused) > 0 {
+		out["paused_tenants"] = paused
+		lines += pausedText(paused)
 	}
 	t.Add(row...)
 	return cmdutil.Answer{Simple: func(w *cmdutil.Printer) { fmt.Fprint(w, lines) }, Table: t, JSON: out}

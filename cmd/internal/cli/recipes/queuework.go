@@ -20,7 +20,8 @@ import (
 )
 
 const queueWorkLong = `Run a command for each job of a queue. The command gets the job on its standard input, and finds its id, which
-attempt it is and its group in LATCHKEY_JOB_ID, LATCHKEY_JOB_ATTEMPT and LATCHKEY_JOB_GROUP.
+attempt it is, its group and its tenant in LATCHKEY_JOB_ID, LATCHKEY_JOB_ATTEMPT, LATCHKEY_JOB_GROUP and
+LATCHKEY_JOB_TENANT.
 
 ` + workerLong + `
 
@@ -209,8 +210,11 @@ func jobTask(name string, j *queue.Job[[]byte]) task {
 	return task{
 		Event: push.Event{
 			Type: "latchkey.job", Source: "/queues/" + name, ID: string(j.ID), Time: j.Enqueued, Attempt: j.Attempt,
-			Key: j.Group, Header: j.Header, Data: j.Value,
+			Key: j.Group, Tenant: j.Tenant, Header: j.Header, Data: j.Value,
 		},
-		variables: []string{"LATCHKEY_JOB_ID=" + string(j.ID), "LATCHKEY_JOB_ATTEMPT=" + strconv.Itoa(j.Attempt), "LATCHKEY_JOB_GROUP=" + j.Group},
+		variables: []string{
+			"LATCHKEY_JOB_ID=" + string(j.ID), "LATCHKEY_JOB_ATTEMPT=" + strconv.Itoa(j.Attempt),
+			"LATCHKEY_JOB_GROUP=" + j.Group, "LATCHKEY_JOB_TENANT=" + j.Tenant,
+		},
 	}
 }
