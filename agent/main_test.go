@@ -109,7 +109,7 @@ type reply struct {
 
 // fields has those of all responses.
 type fields struct {
-	Event, Stopping, Cause, Receipt, ID, Data, Group, Key, Type, Detail, State string
+	Event, Stopping, Cause, Receipt, ID, Data, Group, Tenant, Key, Type, Detail, State string
 
 	Token, Until      int64
 	Attempt, Priority int

@@ -172,6 +172,7 @@ func TestOpenAPI(t *testing.T) {
 	}
 	c.do(404, "POST complete/R", "")
 	c.followAJob()
+	c.manageTenants()
 	c.do(201, "POST enqueue/q?key=k", "text")
 	c.do(409, "POST enqueue/q?key=k", "")
 	c.do(429, "POST enqueue/q?max-length=1", "")
@@ -233,6 +234,23 @@ func (c *checker) followAJob() {
 		"GET get/q?id=", "GET watch/q", "GET wait/q?id=", "POST cancel/q?key=", "POST enqueue/q?at=tomorrow", "POST enqueue/q?attempts=0",
 		"POST enqueue/q?key=k&until=end", "POST complete/R?result=true",
 	} {
+		c.do(400, request, "")
+	}
+}
+
+// manageTenants uses the routes for tenants, and reads a tenant's job.
+func (c *checker) manageTenants() {
+	c.do(404, "GET tenants/shared", "")
+	c.do(204, "POST limit/shared?running=3&rate=0", "")
+	c.do(204, "POST limit/shared?tenant=a&running=0&rate=0.5&burst=2", "")
+	c.do(204, "POST pause/shared?tenant=a", "")
+	c.do(201, "POST enqueue/shared?tenant=a&key=k", "")
+	c.do(200, "GET tenants/shared", "")
+	c.do(200, "GET get/shared?key=k", "")
+	c.do(204, "POST limit/shared?tenant=a&reset=true", "")
+	c.do(204, "POST resume/shared?tenant=a", "")
+	c.do(204, "POST complete/"+c.do(200, "POST take/shared", "").until(`"tenant":"a"`).Receipt, "")
+	for _, request := range []string{"POST enqueue/q?tenant=", "POST pause/q", "POST resume/q?tenant=", "POST limit/q?running=0&rate=-1"} {
 		c.do(400, request, "")
 	}
 }
