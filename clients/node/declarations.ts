@@ -28,6 +28,13 @@ export async function following(agent: declared.Agent): Promise<number> {
   return agent.wait<number>("reports", id, { timeout: 1000 });
 }
 
+export async function tenants(agent: declared.Agent): Promise<string | undefined> {
+  await agent.setTenantLimits("exports", { running: 3, perSecond: 0.5 });
+  await agent.work("exports", (job) => job.tenant?.length);
+  const id = await agent.enqueue("exports", {}, { tenant: "acme" });
+  return (await agent.get("exports", id)).tenant;
+}
+
 // A program's tests call its callbacks with values of their own, so these types must not gain required members.
 export async function fakes(agent: declared.Agent, item: declared.Item, holder: declared.Holder<void>, handler: declared.Handler): Promise<void> {
   const { signal } = new AbortController();

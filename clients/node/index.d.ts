@@ -17,7 +17,7 @@ export interface AgentOptions {
    */
   cacert?: string | Uint8Array;
   /**
-   * Limits enqueue, publish, get and cancel, with their repetitions. Default: 30 s.
+   * Limits enqueue, publish, get, cancel and setTenantLimits, with their repetitions. Default: 30 s.
    *
    * It does not limit a release or a job's completion. Those are repeated for as long as the agent keeps the hold, up to 100
    * times, which can take `timeout` plus four minutes.
@@ -77,6 +77,8 @@ export interface Item<T = unknown> {
   readonly time: Date;
   /** The message's key or the job's group. It is not the job's unique key. */
   readonly key?: string;
+  /** Whose job it is. A message has none. */
+  readonly tenant?: string;
   readonly headers: Record<string, string>;
   readonly data: Uint8Array;
   /** The data, decoded as JSON. Reading it throws Discard if they are not JSON, and RangeError if an integer would be rounded. */
@@ -137,6 +139,7 @@ export interface JobInfo<T = unknown, R = unknown> {
   readonly attempts: number;
   readonly priority: number;
   readonly group?: string;
+  readonly tenant?: string;
   readonly headers: Record<string, string>;
   readonly data?: Uint8Array;
   /** The data, decoded as JSON. Reading it throws SyntaxError if they are not JSON, and RangeError if an integer would be rounded. */
@@ -182,10 +185,24 @@ export interface EnqueueOptions extends AddOptions {
   keepResult?: number;
   /** The jobs of a group run one at a time, in order. */
   group?: string;
+  /** Whose job it is. Tenants take turns, and a tenant's jobs run in any order. It excludes `group`. */
+  tenant?: string;
   /** 0 is first. */
   priority?: number;
   /** A queue with this many jobs rejects with Full. */
   maxLength?: number;
+}
+
+/** They hold for all workers together. A limit that is 0 or left out is no limit. */
+export interface TenantLimits {
+  /** How many jobs of a tenant run at once. */
+  running?: number;
+  /** How many attempts of a tenant's jobs begin in a second. */
+  perSecond?: number;
+  /** How many attempts may begin at once within that rate. Default: 1. */
+  burst?: number;
+  /** Gives this tenant limits of its own, which replace all those of the queue. `tenant: undefined` is refused. */
+  tenant?: string;
 }
 
 export interface WaitOptions {
@@ -262,6 +279,8 @@ export class Agent {
    * just afterwards. A request that may have been applied is not sent again: the call rejects with Uncertain.
    */
   cancel(queue: string, job: string | { key: string }): Promise<boolean>;
+  /** Replaces the limits of each tenant of a queue, or those of one tenant. After Uncertain, call it again. */
+  setTenantLimits(queue: string, limits: TenantLimits): Promise<void>;
   /** Publishes a message like enqueue, and returns its offset. */
   publish(topic: string, value: unknown, options?: PublishOptions): Promise<string>;
   /**

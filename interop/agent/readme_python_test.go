@@ -34,6 +34,7 @@ var pythonExamples = []struct {
 	{name: "lock", check: func(e pythonExample) { e.expect("wrote row").succeed() }},
 	{name: "enqueue", check: pythonExample.addsAJob},
 	{name: "work", check: pythonExample.sendsMail},
+	{name: "tenants", check: pythonExample.addsAJob},
 	{name: "consume", check: func(e pythonExample) { e.expect("billed 7") }},
 	{name: "subscribe", hasTopic: true, check: pythonExample.printsANewOrder},
 	{name: "async-subscribe", check: pythonExample.printsAnOrder},
@@ -62,7 +63,7 @@ func TestPythonReadmeExamplesRun(t *testing.T) {
 // startExample runs an example that has imports as a whole program, and any other as an excerpt.
 func (p *programs) startExample(url, source string) *caller {
 	name := strconv.Quote(p.name)
-	source = strings.NewReplacer(`"nightly"`, name, `"mail"`, name, `"orders"`, name).Replace(source)
+	source = strings.NewReplacer(`"nightly"`, name, `"mail"`, name, `"exports"`, name, `"orders"`, name).Replace(source)
 	file := p.path("example.py")
 	require.NoError(p.t, os.WriteFile(file, []byte(source), 0o600))
 	p.env = []string{"PYTHONUNBUFFERED=1"}

@@ -31,6 +31,7 @@ func TestClientsWorkWithTheReleasedAgent(t *testing.T) {
 	url := s.releasedAgent(program)
 	eachLanguage(s, func(p *programs) {
 		p.useEveryCall(url, p.inClients(languages[p.language].script))
+		p.startJobs(url, "tenantless", p.name).succeed()
 	})
 }
 

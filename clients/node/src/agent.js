@@ -9,7 +9,7 @@ import { lockHeaders } from "./drain.js";
 import { LatchkeyError, Unavailable, Uncertain, describe, isCausedByLoss, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
 import { GRACE, SILENCE, Transport, duration } from "./http.js";
-import { cancel, enqueueWithKey, get, jobParams, waitForResult } from "./jobs.js";
+import { cancel, enqueueWithKey, get, jobParams, setTenantLimits, waitForResult } from "./jobs.js";
 import { encode } from "./json.js";
 import { findStart, follow } from "./subscribe.js";
 import { work } from "./work.js";
@@ -91,6 +91,11 @@ export class Agent {
   /** @param {string} queue @param {string | {key: string}} job */
   async cancel(queue, job) {
     return cancel(this.#transport, queue, job);
+  }
+
+  /** @param {string} queue @param {import("../index.js").TenantLimits} limits */
+  async setTenantLimits(queue, limits) {
+    return setTenantLimits(this.#transport, queue, limits);
   }
 
   /** @param {string} topic @param {unknown} value @param {import("../index.js").PublishOptions} options */

@@ -4,19 +4,20 @@ import { decodeText, findRounded } from "./json.js";
 
 /**
  * @typedef {{data?: string, data_base64?: string}} Payload
- * @typedef {Payload & {id: string, uid: string, time: string, key?: string, group?: string, headers?: Record<string, string>}} ItemFields
+ * @typedef {Payload & {id: string, uid: string, time: string, key?: string, group?: string, tenant?: string,
+ *   headers?: Record<string, string>}} ItemFields
  * @typedef {Payload & {id: string, state: import("../index.js").JobInfo["state"], last_error?: string, ended?: string, time?: string,
- *   due?: string, attempts?: number, priority?: number, group?: string, headers?: Record<string, string>}} JobFields
+ *   due?: string, attempts?: number, priority?: number, group?: string, tenant?: string, headers?: Record<string, string>}} JobFields
  */
 
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
 export function item(fields) {
-  const { id, uid, time, key, group, headers = {} } = fields;
+  const { id, uid, time, key, group, tenant, headers = {} } = fields;
   const data = bytes(fields);
   /** @type {{value: T} | undefined} */
   let decoded;
   return {
-    id, uid, time: new Date(time), key: key ?? group, headers, data,
+    id, uid, time: new Date(time), key: key ?? group, tenant, headers, data,
     get value() {
       decoded ??= { value: decodeOrDiscard(id, data) };
       return decoded.value;
@@ -31,12 +32,12 @@ export function item(fields) {
 export function jobInfo(body) {
   /** @type {JobFields & {result?: R}} */
   const fields = JSON.parse(body);
-  const { id, state, result, last_error: lastError, attempts = 0, priority = 0, group, headers = {} } = fields;
+  const { id, state, result, last_error: lastError, attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
   const rounded = result !== undefined && findRounded(body); // a job without a result may have progress, which is not read
   if (rounded) throw new RangeError(`the result of ${id} has the integer ${rounded}, which JavaScript would round: set it as a string`);
   const data = fields.time ? bytes(fields) : undefined;
   const times = { ended: date(fields.ended), time: date(fields.time), due: date(fields.due) };
-  const info = { id, state, result, lastError, ...times, attempts, priority, group, headers, data };
+  const info = { id, state, result, lastError, ...times, attempts, priority, group, tenant, headers, data };
   // It is not enumerable, so that JSON.stringify accepts a job with any data.
   return Object.defineProperty(info, "value", { get: () => data && decode(id, data) });
 }

@@ -1,4 +1,4 @@
-// The options of a job, and the calls that name a job by its id or its unique key.
+// The options of a job, and the calls that name a job by its id or its unique key, or that limit tenants.
 import { inspect, types } from "node:util";
 
 import { Dead, LatchkeyError, Pending, Unavailable, Uncertain, isTransient, milliseconds, refuseUnknown } from "./errors.js";
@@ -21,12 +21,13 @@ const ID_START = /^[0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}/;
  * Returns only the parameters that differ from their defaults.
  * @param {Omit<import("../index.js").EnqueueOptions, keyof import("../index.js").AddOptions>} options
  */
-export function jobParams({ delay, at, group, priority, key, until, replace, attempts, keepResult, maxLength, ...rest }) {
+export function jobParams({ delay, at, group, tenant, priority, key, until, replace, attempts, keepResult, maxLength, ...rest }) {
   refuseUnknown(rest);
   return {
     "delay": duration("delay", delay),
     "at": timestamp(at),
     group,
+    "tenant": tenant === undefined || tenant === null ? undefined : tenantName(tenant),
     priority,
     "key": uniqueKey(key),
     until,
@@ -45,6 +46,25 @@ export function uniqueKey(key) {
   if (key === undefined || key === null) return undefined;
   if (!["string", "number", "bigint"].includes(typeof key)) throw new TypeError(`key: ${inspect(key)} must be a string`);
   return key;
+}
+
+/**
+ * Refuses an object, as uniqueKey does. The agent refuses an empty name.
+ * @param {string | undefined} name
+ */
+function tenantName(name) {
+  if (!["string", "number", "bigint"].includes(typeof name)) throw new TypeError(`tenant: ${inspect(name)} must be a string`);
+  return name;
+}
+
+/** @param {Transport} transport @param {string} queue @param {import("../index.js").TenantLimits} limits */
+export async function setTenantLimits(transport, queue, limits) {
+  if (typeof limits !== "object" || limits === null) throw new TypeError("the last argument must be limits, such as { running }");
+  const { running = 0, perSecond = 0, burst = 0, tenant, ...rest } = limits;
+  refuseUnknown(rest);
+  // A name that is undefined must not change the limits of all tenants.
+  const params = { tenant: "tenant" in limits ? tenantName(tenant) : undefined, running, rate: perSecond, burst };
+  await writeOnce(transport, { route: "limit", name: queue, params }, `limit the tenants of ${JSON.stringify(queue)}`);
 }
 
 /** @param {Date | undefined} at */

@@ -193,6 +193,29 @@ const scenarios = {
     }
   },
 
+  /** Its caller checks the limits that remain. */
+  async tenants() {
+    await agent.setTenantLimits(name, { running: 3 });
+    await agent.setTenantLimits(name, { tenant: "a b&ä", perSecond: 0.5, burst: 2 });
+    for (const tenant of [undefined, null, []]) await assert.rejects(agent.setTenantLimits(name, { tenant, running: 9 }), TypeError);
+    await assert.rejects(agent.setTenantLimits(name, 9), TypeError);
+    await assert.rejects(agent.setTenantLimits(name, { tenant: "", running: 9 }), Refused);
+    await assert.rejects(agent.enqueue(name, 1, { tenant: [] }), TypeError);
+    await assert.rejects(agent.enqueue(name, 1, { tenant: "" }), Refused);
+    await assert.rejects(agent.enqueue(name, 1, { tenant: "a", group: "g" }), Refused);
+
+    const id = await agent.enqueue(name, 1, { tenant: "a b&ä" });
+    assert.equal((await agent.get(name, id)).tenant, "a b&ä");
+    const [job] = await take(() => {});
+    assert.deepEqual([job.id, job.tenant, job.key], [id, "a b&ä", undefined]);
+  },
+
+  /** The agent is from before tenants. */
+  async tenantless() {
+    await assert.rejects(agent.enqueue(name, 1, { tenant: "a" }), /unknown parameter "tenant"/);
+    await assert.rejects(agent.setTenantLimits(name, { running: 3 }), /no route/);
+  },
+
   /** The agent is unavailable once for each call, and then gives no response. */
   async uncertain() {
     const calls = [() => agent.enqueue(name, 1, { key: "k" }), () => agent.cancel(name, { key: "k" }), () => agent.cancel(name, "7")];

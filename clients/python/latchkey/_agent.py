@@ -24,8 +24,9 @@ class Agent(BaseAgent):
     http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. cacert is the path of a PEM file with the CA of the
     agent's certificate; the default is $LATCHKEY_AGENT_CACERT, or else the system's roots.
 
-    timeout limits enqueue, publish, get and cancel, with their repetitions. It does not limit a release or a job's completion.
-    Those are repeated for as long as the agent keeps the hold, up to 100 times, which can take timeout plus four minutes.
+    timeout limits enqueue, publish, get, cancel and set_tenant_limits, with their repetitions. It does not limit a release or a
+    job's completion. Those are repeated for as long as the agent keeps the hold, up to 100 times, which can take timeout plus
+    four minutes.
 
     TLS:
 
@@ -73,7 +74,7 @@ class Agent(BaseAgent):
         self, queue: str, value: object, *, delay: float = 0, group: str | None = None, priority: int | None = None,
         max_length: int | None = None, headers: Mapping[str, str] | None = None, idempotency_key: str | None = None,
         at: datetime.datetime | None = None, key: str | None = None, until: _requests.Until | None = None, replace: bool = False,
-        attempts: float | None = None, keep_result: float | None = None,
+        attempts: float | None = None, keep_result: float | None = None, tenant: str | None = None,
     ) -> str:
         """Adds a job once, and returns its id. The value is sent as JSON, unless it is bytes.
 
@@ -86,13 +87,14 @@ class Agent(BaseAgent):
         - attempts is the number of failures that make the job a dead letter; math.inf means no limit. The default is
           20, and no limit for a job with a group.
         - keep_result is how long get and wait find the job's outcome after its end.
+        - tenant says whose job it is. Tenants take turns, and a tenant's jobs run in any order. It excludes group.
 
         A job has one unique key, so key excludes idempotency_key. A request with a key is not sent again if it may have been
         applied: the call raises Uncertain.
         """
         request = _requests.enqueue(
             queue, value, delay=delay, at=at, group=group, priority=priority, key=key, until=until, replace=replace,
-            attempts=attempts, keep_result=keep_result, max_length=max_length, headers=headers,
+            attempts=attempts, keep_result=keep_result, max_length=max_length, headers=headers, tenant=tenant,
         )
         return self._add(request, idempotency_key, time.monotonic() + self._timeout)
 
@@ -115,6 +117,17 @@ class Agent(BaseAgent):
         start just afterwards. The request is not sent again if it may have been applied: the call raises Uncertain.
         """
         return _jobs.cancel(self._transport, _requests.cancel(queue, id, key), time.monotonic() + self._timeout, NEVER)
+
+    def set_tenant_limits(
+        self, queue: str, *, running: int = 0, per_second: float = 0, burst: int = 0, tenant: str = _requests.EACH_TENANT,
+    ) -> None:
+        """Replaces the limits of each tenant of a queue, which hold for all workers together. 0 is no limit.
+
+        running limits a tenant's jobs at once, and per_second the attempts that begin. burst of those may begin at once.
+        With tenant, that tenant gets limits of its own, which replace all those of the queue. After Uncertain, call it again.
+        """
+        request = _requests.limit(queue, running, per_second, burst, tenant)
+        _jobs.limit(self._transport, request, time.monotonic() + self._timeout, NEVER)
 
     def publish(
         self, topic: str, value: object, *, key: str | None = None, max_age: float | None = None,

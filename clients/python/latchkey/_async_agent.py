@@ -98,7 +98,7 @@ class AsyncAgent(BaseAgent):
         self, queue: str, value: object, *, delay: float = 0, group: str | None = None, priority: int | None = None,
         max_length: int | None = None, headers: Mapping[str, str] | None = None, idempotency_key: str | None = None,
         at: datetime.datetime | None = None, key: str | None = None, until: _requests.Until | None = None, replace: bool = False,
-        attempts: float | None = None, keep_result: float | None = None,
+        attempts: float | None = None, keep_result: float | None = None, tenant: str | None = None,
     ) -> str:
         """Adds a job once like Agent.enqueue, and returns its id.
 
@@ -106,7 +106,7 @@ class AsyncAgent(BaseAgent):
         """
         request = _requests.enqueue(
             queue, value, delay=delay, at=at, group=group, priority=priority, key=key, until=until, replace=replace,
-            attempts=attempts, keep_result=keep_result, max_length=max_length, headers=headers,
+            attempts=attempts, keep_result=keep_result, max_length=max_length, headers=headers, tenant=tenant,
         )
         return await self._await_add(request, idempotency_key)
 
@@ -129,6 +129,13 @@ class AsyncAgent(BaseAgent):
         """Removes a job like Agent.cancel, and returns whether there was one. A canceled call may have removed the job."""
         request = _requests.cancel(queue, id, key)
         return await self._await_request(request, lambda deadline, stop: _jobs.cancel(self._transport, request, deadline, stop))
+
+    async def set_tenant_limits(
+        self, queue: str, *, running: int = 0, per_second: float = 0, burst: int = 0, tenant: str = _requests.EACH_TENANT,
+    ) -> None:
+        """Replaces the limits of tenants like Agent.set_tenant_limits. A canceled call may have replaced them."""
+        request = _requests.limit(queue, running, per_second, burst, tenant)
+        await self._await_request(request, lambda deadline, stop: _jobs.limit(self._transport, request, deadline, stop))
 
     async def publish(
         self, topic: str, value: object, *, key: str | None = None, max_age: float | None = None,

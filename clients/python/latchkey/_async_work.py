@@ -37,6 +37,7 @@ class AsyncDelivery(Item, AsyncHolding):
         self.id = delivery.id
         self.uid = delivery.uid
         self.key = delivery.key
+        self.tenant = delivery.tenant
         self.headers = delivery.headers
         self.data = delivery.data
         self._time = delivery._time

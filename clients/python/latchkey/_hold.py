@@ -337,6 +337,8 @@ class Item:
         """Names this job or message and no other, in every delivery. Use it as an idempotency key."""
         self.key: str | None = fields.get("key") or fields.get("group")
         """The message's key or the job's group. It is not the job's unique key."""
+        self.tenant: str | None = fields.get("tenant")
+        """Whose job it is. A message has none."""
         self.headers: dict[str, str] = fields.get("headers", {})
         self.data: bytes = parse_data(fields)
         self._time: str = fields["time"]

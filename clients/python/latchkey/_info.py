@@ -30,6 +30,7 @@ class JobInfo:
     group: str | None = None
     headers: dict[str, str] = dataclasses.field(default_factory=dict)
     data: bytes | None = None
+    tenant: str | None = None
 
     @property
     def value(self) -> Any:
@@ -54,6 +55,7 @@ def parse_info(body: bytes) -> JobInfo:
         attempts=fields.get("attempts", 0),
         priority=fields.get("priority", 0),
         group=fields.get("group"),
+        tenant=fields.get("tenant"),
         headers=fields.get("headers", {}),
         data=parse_data(fields) if "time" in fields else None,
     )

@@ -1,4 +1,4 @@
-"""The blocking calls that name a job by its id or its unique key."""
+"""The blocking calls that name a job by its id or its unique key, or that limit tenants."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import math
 import re
 import time
-from typing import Any, Callable
+from typing import Callable
 
 from ._errors import Dead, Pending, Unavailable, Uncertain, seconds
 from ._http import GRACE, SILENCE, Request, Transport, duration, log, persist
@@ -19,15 +19,19 @@ ID_START = "[0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}"  # how a job's id begins; it i
 
 
 def enqueue_with_key(transport: Transport, request: Request, deadline: float, stop: Stop) -> str:
-    return str(_write_once(transport, request, deadline, stop)["id"])
+    return str(json.loads(_write_once(transport, request, deadline, stop))["id"])
 
 
 def cancel(transport: Transport, request: Request, deadline: float, stop: Stop) -> bool:
-    removed = bool(_write_once(transport, request, deadline, stop)["removed"])
+    removed = bool(json.loads(_write_once(transport, request, deadline, stop))["removed"])
     id = request.params["id"]
     if not removed and isinstance(id, str) and not re.match(ID_START, id):
         log.warning("latchkey: cancel: %r is not a job's id; for a unique key, pass key=", id)
     return removed
+
+
+def limit(transport: Transport, request: Request, deadline: float, stop: Stop) -> None:
+    _write_once(transport, request, deadline, stop)
 
 
 def get(transport: Transport, request: Request, deadline: float, stop: Stop) -> JobInfo:
@@ -64,7 +68,7 @@ def _read(request: Request, attempt: Callable[[], bytes], deadline: float, stop:
         raise Unavailable(f"{what}: {error}") from error
 
 
-def _write_once(transport: Transport, request: Request, deadline: float, stop: Stop) -> dict[str, Any]:
+def _write_once(transport: Transport, request: Request, deadline: float, stop: Stop) -> bytes:
     """Repeats only a request that had no effect. A second copy could run a job twice, or undo another caller's change."""
     what = action(request)
 
@@ -72,8 +76,6 @@ def _write_once(transport: Transport, request: Request, deadline: float, stop: S
         return transport.open(request, max(deadline - time.monotonic(), GRACE)).rest()
 
     try:
-        body = persist(what, attempt, deadline=deadline, stop=stop, despite=(Unavailable,))
+        return persist(what, attempt, deadline=deadline, stop=stop, despite=(Unavailable,))
     except Uncertain as error:
         raise Uncertain(f"{what} may have been applied: {error}; repeat the call if it is still wanted") from error
-    fields: dict[str, Any] = json.loads(body)
-    return fields

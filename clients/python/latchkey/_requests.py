@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
-from typing import Literal, Mapping
+from typing import Any, Literal, Mapping
 
 from ._errors import seconds
 from ._http import Request, duration
@@ -12,9 +12,10 @@ from ._http import Request, duration
 NOUNS = {"lock": "lock", "campaign": "leadership", "take": "queue", "consume": "topic"}
 ACTIONS = {
     "enqueue": "enqueue to", "publish": "publish to", "get": "get a job of", "wait": "wait for a job of",
-    "cancel": "cancel a job of",
+    "cancel": "cancel a job of", "limit": "limit the tenants of",
 }
 ATTEMPTS_MAX = 2**31 - 1  # an agent on any machine accepts it, and no job reaches it
+EACH_TENANT: Any = ...  # not None, so that a missing name does not change the limits of all tenants
 
 Until = Literal["done", "start"]
 
@@ -41,7 +42,7 @@ def lead(name: str, value: object) -> Request:
 def enqueue(
     queue: str, value: object, *, delay: float, at: datetime.datetime | None, group: str | None, priority: int | None,
     key: str | None, until: Until | None, replace: bool, attempts: float | None, keep_result: float | None,
-    max_length: int | None, headers: Mapping[str, str] | None,
+    max_length: int | None, headers: Mapping[str, str] | None, tenant: str | None,
 ) -> Request:
     """Sends only the parameters that differ from their defaults."""
     if isinstance(keep_result, bool):
@@ -50,6 +51,7 @@ def enqueue(
         "delay": duration(seconds("delay", delay) or None),
         "at": timestamp(at),
         "group": group,
+        "tenant": None if tenant is None else _tenant(tenant),
         "priority": priority,
         "key": unique_key(key),
         "until": until,
@@ -73,6 +75,15 @@ def cancel(queue: str, id: str | None, key: str | None) -> Request:
     if (id is None) == (key is None):
         raise TypeError("cancel needs either a job's id or key=")
     return Request("cancel", queue, {"id": None if id is None else _job_id(id), "key": unique_key(key)})
+
+
+def limit(queue: str, running: int, per_second: float, burst: int, tenant: str) -> Request:
+    return Request("limit", queue, {
+        "tenant": None if tenant is EACH_TENANT else _tenant(tenant),
+        "running": running,
+        "rate": str(per_second),
+        "burst": burst,
+    })
 
 
 def publish(topic: str, value: object, key: str | None, max_age: float | None, headers: Mapping[str, str] | None) -> Request:
@@ -118,6 +129,13 @@ def _job_id(id: str) -> str:
     if not isinstance(id, str):
         raise TypeError(f"id={id!r} must be the str that enqueue has returned")
     return id
+
+
+def _tenant(name: str) -> str:
+    """Refuses an object, as unique_key does. The agent refuses an empty name."""
+    if not isinstance(name, (str, int)):
+        raise TypeError(f"tenant={name!r} must be a str")
+    return name
 
 
 def _attempts(attempts: float | None) -> str | None:

@@ -266,5 +266,30 @@ def recorded():
                 agent.wait(name, id, timeout=timeout)
 
 
+def tenants():
+    """Its caller checks the limits that remain."""
+    agent.set_tenant_limits(name, running=3)
+    agent.set_tenant_limits(name, tenant="a b&ä", per_second=0.5, burst=2)
+    for error, tenant in ((TypeError, None), (TypeError, []), (latchkey.Refused, "")):
+        with expect.assertRaises(error):
+            agent.set_tenant_limits(name, tenant=tenant, running=9)
+    for error, tenant, group in ((TypeError, [], None), (latchkey.Refused, "", None), (latchkey.Refused, "a", "g")):
+        with expect.assertRaises(error):
+            agent.enqueue(name, 1, tenant=tenant, group=group)
+
+    id = agent.enqueue(name, 1, tenant="a b&ä")
+    expect.assertEqual(agent.get(name, id).tenant, "a b&ä")
+    [job] = take(lambda job: None)
+    expect.assertEqual((job.id, job.tenant, job.key), (id, "a b&ä", None))
+
+
+def tenantless():
+    """The agent is from before tenants."""
+    with expect.assertRaisesRegex(latchkey.Refused, 'unknown parameter "tenant"'):
+        agent.enqueue(name, 1, tenant="a")
+    with expect.assertRaisesRegex(latchkey.Refused, "no route"):
+        agent.set_tenant_limits(name, running=3)
+
+
 if __name__ == "__main__":
     globals()[scenario]()
