@@ -44,6 +44,8 @@ type action struct {
 	leaves bool
 	// target is nil if the parameters are an identity already, as a token or a revision is.
 	target *target
+	// allTenants marks an action on a queue that cannot be limited to one tenant.
+	allTenants bool
 
 	// run changes the one target that the parameters name.
 	run runner
@@ -57,12 +59,12 @@ type action struct {
 }
 
 // pageParams are passed from an action to the page that shows its result.
-var pageParams = []string{"name", "group", "key", "state", "q", "kind"}
+var pageParams = []string{"name", "group", "key", "state", "q", "kind", paramTenant}
 
 // runner makes a change and says what it has done.
 type runner func(ctx context.Context, v *visitor, p url.Values) (string, error)
 
-var actions = merged(generalActions, queueActions, batchActions, topicActions)
+var actions = merged(generalActions, queueActions, tenantActions, batchActions, topicActions)
 
 func merged(tables ...map[string]action) map[string]action {
 	all := make(map[string]action)
@@ -96,6 +98,9 @@ var placeholder = regexp.MustCompile(`\{[a-z]+\}`)
 func (a action) prepare(ctx context.Context, v *visitor, p url.Values) (out plan, err error) {
 	epoch := v.client.Epoch()
 	if err := checkEpoch(p, epoch); err != nil {
+		return plan{}, err
+	}
+	if err := a.checkTenant(p); err != nil {
 		return plan{}, err
 	}
 	planOf := a.plan
@@ -141,6 +146,7 @@ type button struct {
 	Name, Label, URL string
 	Asks             bool   // a confirmation follows
 	Search           string // the parameter "q"
+	OfTenant         bool   // it is limited to one tenant
 	Target           string // changes when the target is replaced
 }
 
@@ -156,6 +162,7 @@ func (r request) Button(name string, pairs ...string) (button, error) {
 		return button{}, fmt.Errorf("action %q needs the parameter %q", name, paramIdentity)
 	}
 	b.Search = query.Get("q")
+	b.OfTenant = query.Has(paramTenant)
 	b.Target = query.Get(paramEpoch) + "/" + query.Get(paramIdentity)
 	return b, nil
 }
@@ -254,6 +261,7 @@ func (c *Console) act(r *http.Request, a action) (outcome, error) {
 		v.sampler.Refresh()
 		v.endedBatches.Forget()
 		v.letterCensuses.Forget()
+		v.tenantCensuses.forget(p.params.Get("name"))
 		v.views.Forget()
 	} else if p.params == nil {
 		p.params = r.Form

@@ -24,6 +24,10 @@
 //     key, the header values and the error.
 //   - Jobs: a delayed job is marked "retrying" if it has failed, and otherwise "scheduled". The jobs of a dead worker
 //     count as ready, but are listed under Running until another worker takes them over.
+//   - Tenants: the parameter "tenant" limits a list of jobs, its search and its actions to the tenant with exactly that
+//     name. Other tenants' jobs do not count towards the limits of a search. A tenant's dead letters are neither sorted
+//     by their time nor grouped by error. A name is quoted as in Go if it has a space at an end, a quote, a backslash or a
+//     character that does not print.
 //   - Dead letters by error: a queue's letters are grouped if there are several, within the limits of one page of a
 //     search. Errors that differ only in numbers count as one, as in [queue.Failures].
 //   - Order: messages are listed oldest first. Dead letters are listed newest first, but redriven oldest first, which
@@ -139,6 +143,7 @@
 // The pages have these actions:
 //
 //	Queues        run now, cancel, pause, resume, redrive, delete, purge
+//	Tenants       pause, resume, purge
 //	Batches       retry, delete
 //	Topics        seek, redrive, delete
 //	Locks         request release, break
@@ -154,7 +159,7 @@
 //   - Jobs are followed by ID, so deleting a ready job stops it if it has started since the question.
 //   - The redrive of one error's letters takes those that the page has counted. A job that has died since then, also
 //     for a second time, stays dead. The log leaves out the error, which can quote a payload.
-//   - An empty selection is refused. Finished jobs have no actions.
+//   - An empty selection is refused, and so is an empty tenant. Finished jobs have no actions.
 //   - In a seek, "latest" is the end at the time of the question. Running consumers change the question's counts until
 //     it is answered. A bare number is refused, and so is a position in the future.
 //   - "All" takes at most 250,000 rows and scans for at most 30 seconds. The question says if it stopped.
@@ -182,6 +187,10 @@
 //   - The overview: a few failed jobs and dead letters, for their errors.
 //   - Jobs or keys: 50 rows, however many there are. For dead letters and finished jobs, the server sorts the keys of all
 //     of them.
+//   - Ready jobs: the workers' claims and the pauses, to say why the jobs wait.
+//   - The tab Tenants: some keys of each tenant. They are read when the tab is opened, reloaded, searched or paged, and
+//     after an action on the queue. Updates reuse the result, and the page shows its age.
+//   - One tenant's dead letters or finished jobs: those of all tenants, until the page is full.
 //   - Dead letters by error: at most 10,000 letters. The counts are reused for a second per 1,000 letters, and the page
 //     shows their age.
 //   - A job that has moved or ended: the keys of its shard's delayed jobs. From 1,000 delayed jobs on, the page of
@@ -330,7 +339,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.serveLogout(w, r)
 	case name == "metrics":
 		c.serveMetrics(w, r)
-	case r.Header.Get("Accept") == "text/event-stream":
+	case wantsEvents(r):
 		c.serveEvents(shutdown, w, r, name)
 	default:
 		c.servePage(w, r, name)

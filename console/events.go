@@ -15,6 +15,9 @@ import (
 	"github.com/latchkey-go/latchkey/internal/httpguard"
 )
 
+// wantsEvents reports whether a request is for the updates of an open page.
+func wantsEvents(r *http.Request) bool { return r.Header.Get("Accept") == "text/event-stream" }
+
 // serveEvents sends a page now and whenever it has changed, until shutdown ends.
 func (c *Console) serveEvents(shutdown context.Context, w http.ResponseWriter, r *http.Request, name string) {
 	ctx, cancel := ctxjoin.WithCancel(r.Context(), c.ctx)

@@ -14,9 +14,9 @@ import (
 
 // queueActions has the actions by their names, which are part of the routes. The two named "retry" redrive dead letters.
 var queueActions = map[string]action{
-	"queue-pause": {label: "Pause", page: "queue", target: queueTarget, run: onQueue(pauseQueue),
+	"queue-pause": {label: "Pause", page: "queue", target: queueTarget, allTenants: true, run: onQueue(pauseQueue),
 		question: "Pause {name}? Running jobs finish, and no others start until it is resumed."},
-	"queue-resume":  {label: "Resume", page: "queue", target: queueTarget, run: onQueue(resumeQueue)},
+	"queue-resume":  {label: "Resume", page: "queue", target: queueTarget, allTenants: true, run: onQueue(resumeQueue)},
 	"queue-purge":   {label: "Purge all", page: "queue", target: queueTarget, plan: with(selectJobs(deleteJobs), "all", "yes")},
 	"queue-redrive": {label: "Redrive all", page: "queue", target: queueTarget, plan: with(with(selectJobs(redriveJobs), "all", "yes"), "state", "dead")},
 
@@ -24,7 +24,7 @@ var queueActions = map[string]action{
 	"jobs-run":    {label: "Run now", page: "queue", target: queueTarget, plan: selectJobs(runJobs)},
 	"jobs-delete": {label: "Delete", page: "queue", target: queueTarget, plan: selectJobs(deleteJobs)},
 
-	"error-redrive": {label: "Redrive", page: "queue", target: queueTarget, plan: planRedriveGroup},
+	"error-redrive": {label: "Redrive", page: "queue", target: queueTarget, allTenants: true, plan: planRedriveGroup},
 
 	"job-run":   {label: "Run now", page: "queue", target: queueTarget, run: onQueue(runJob)},
 	"job-retry": {label: "Redrive", page: "queue", target: queueTarget, run: onQueue(redriveJob)},
@@ -57,7 +57,7 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 		if err != nil {
 			return plan{}, err
 		}
-		s, err := newJobQuery(ctx, q, p.Get("state"), p.Get("q"))
+		s, err := newJobQuery(ctx, q, p.Get("state"), p)
 		if err != nil {
 			return plan{}, err
 		}
@@ -82,7 +82,7 @@ func selectJobs(describe func(jobQuery) (change[queue.ID], func(queue.Info) bool
 				return job, err
 			},
 		}, keep)
-		what.of = "queue " + q.Name()
+		what.of = ownerOfJobs(q.Name(), s.tenant)
 		if batchLetters {
 			what.effect += batchLettersWarning
 		}
@@ -102,6 +102,8 @@ func deleteJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 	case "dead":
 		c.noun, c.effect = "dead letter", "This cannot be undone."
 		c.apply = func(ctx context.Context, ids []queue.ID) (int, error) { return deleteLetters(ctx, s.queue, ids...) }
+	case "waiting":
+		c.effect = "These are the ready and delayed ones; running jobs and dead letters stay. " + c.effect
 	case "running":
 		c.verb, c.effect = "Stop and delete", "This cannot be undone."
 	case "all":

@@ -41,7 +41,11 @@ func (v *visitor) job(ctx context.Context, r request) (jobPage, error) {
 	if err != nil {
 		return jobPage{}, err
 	}
-	return jobPage{jobView: viewJob(job, v.sampler.Queue(ctx, q.Name())), Listed: listed, Created: created, Batch: v.batchOf(ctx, job)}, nil
+	why, err := explainWaits(ctx, q, job)
+	if err != nil {
+		return jobPage{}, err
+	}
+	return jobPage{jobView: viewJob(job, v.sampler.Queue(ctx, q.Name()), why), Listed: listed, Created: created, Batch: v.batchOf(ctx, job)}, nil
 }
 
 // findListed looks for a job on the page of a list that r names; see [queuePage.JobLink]. It leaves errors to Get.
@@ -50,7 +54,7 @@ func findListed(ctx context.Context, q *rawQueue, id queue.ID, r request) (_ que
 		return queue.Info{}, false
 	}
 	n := 0
-	for job, err := range (jobQuery{queue: q, list: r.Get("state")}).rows(ctx, r.Get("from")) {
+	for job, err := range (jobQuery{queue: q, list: r.Get("state"), tenant: r.Get(paramTenant)}).rows(ctx, r.Get("from")) {
 		if job.ID == id {
 			return job, true
 		}

@@ -44,6 +44,8 @@ type page struct {
 	section string // the entry of the navigation that it belongs to
 	load    loader
 	static  bool // a form, which an update would disturb
+	// onOpen, if set, is called when a visitor opens or reloads the page, and not for its updates.
+	onOpen func(*visitor, request)
 }
 
 // loader reads what a page shows and renders it.
@@ -94,7 +96,7 @@ var pages = map[string]page{
 	"barriers":   {section: "Barriers", load: show((*visitor).barriers)},
 	"barrier":    {section: "Barriers", load: show((*visitor).barrier)},
 	"queues":     {section: "Queues", load: show((*visitor).queues)},
-	"queue":      {section: "Queues", load: show((*visitor).queue)},
+	"queue":      {section: "Queues", load: show((*visitor).queue), onOpen: (*visitor).rereadTenants},
 	"job":        {section: "Queues", load: show((*visitor).job)},
 	"batches":    {section: "Batches", load: show((*visitor).batches)},
 	"batch":      {section: "Batches", load: show((*visitor).batch)},
@@ -142,10 +144,15 @@ type view struct {
 	status  int
 }
 
-// servePage sends a page, or leads to it in the namespace that a form has named.
+// servePage sends a page, or leads to it with the parameters or in the namespace that a form has named.
 func (c *Console) servePage(w http.ResponseWriter, r *http.Request, name string) {
 	query := r.URL.Query()
-	if _, ok := pages[name]; ok && query.Has("namespace") {
+	_, known := pages[name]
+	if known && query.Has(paramEncoded) {
+		redirect(w, withQuery(name, decodeKept(query), nil))
+		return
+	}
+	if known && query.Has("namespace") {
 		namespace := query.Get("namespace")
 		redirect(w, relocate(topOf(r), namespace, withQuery(name, query, []string{"namespace", ""})))
 		return
@@ -172,6 +179,9 @@ func (c *Console) view(r *http.Request, name string) view {
 	case v == nil || err != nil && needsQuorum:
 		out = problemView(err)
 	default:
+		if p.onOpen != nil && !wantsEvents(r) {
+			p.onOpen(v, req)
+		}
 		load := func() (view, error) { return v.render(p, req) }
 		var loadErr error
 		if p.static {

@@ -34,7 +34,8 @@ var templates = sync.OnceValue(func() map[bool]*template.Template {
 			"preview": preview, "shorten": shorten, "format": format, "spark": spark, "plural": plural[int],
 			"less": func(n int) int { return n - 1 }, "stale": func(t time.Time) bool { return time.Since(t) > 3*refreshEvery },
 			"buttons": func(b ...button) []button { return b }, "searchbox": newSearchBox, "position": position,
-			"visible": escaper(visible), "visibleLines": escaper(visibleLines),
+			"tenantLabel": tenantLabel,
+			"visible":     escaper(visible), "visibleLines": escaper(visibleLines),
 		}).ParseFS(files, "templates/*.html"))
 		escapeOutputs(sets[readOnly])
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"iter"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -115,7 +116,7 @@ func unescapeJSON(text []byte) []byte {
 // searchBox is a form that searches the list of a page from its start.
 type searchBox struct {
 	Fields []searchField
-	Kept   url.Values // the page's other parameters
+	Kept   url.Values // the page's other parameters, as hidden fields
 	List   string     // the link with those
 }
 
@@ -133,5 +134,33 @@ func newSearchBox(r request, hint string, more ...string) searchBox {
 		dropped = append(dropped, field[0], "")
 	}
 	box.List = withQuery(r.Page, box.Kept, dropped)
+	box.Kept = encodeKept(box.Kept)
 	return box
+}
+
+// paramEncoded is a query with the parameters that a hidden field would change, such as a name with a line break.
+const paramEncoded = "encoded"
+
+// encodeKept moves such parameters into paramEncoded.
+func encodeKept(params url.Values) url.Values {
+	fields, encoded := url.Values{}, url.Values{}
+	for name := range params {
+		if value := params.Get(name); visible(value) == value {
+			fields.Set(name, value)
+		} else {
+			encoded.Set(name, value)
+		}
+	}
+	if len(encoded) > 0 {
+		fields.Set(paramEncoded, encoded.Encode())
+	}
+	return fields
+}
+
+// decodeKept undoes encodeKept.
+func decodeKept(fields url.Values) url.Values {
+	params, _ := url.ParseQuery(fields.Get(paramEncoded)) // as in a link, a malformed parameter is left out
+	maps.Copy(params, fields)
+	params.Del(paramEncoded)
+	return params
 }

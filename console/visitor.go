@@ -57,6 +57,7 @@ type visitor struct {
 	errorSamples   memo.Map[map[string]int] // of the overview
 	endedBatches   memo.Map[endedList]
 	letterCensuses memo.Map[letterCensus]
+	tenantCensuses tenantCensuses
 	// The API pages neither the leases nor the keys of a lease.
 	leaseIDs   memo.Value[leaseList]
 	leaseInfos memo.Map[leaseRow]
@@ -339,6 +340,7 @@ func (v *visitor) tidy() {
 	v.errorSamples.Prune()
 	v.endedBatches.Prune()
 	v.letterCensuses.Prune()
+	v.tenantCensuses.prune()
 }
 
 // sessionID returns the id in the request's cookie.
