@@ -53,6 +53,8 @@
 //     for its queue or topic wait until a process with the newer release calls Run. The first byte of the column "data"
 //     gives the format. So a row in which that byte is damaged can look like a row in a newer format, and then blocks the
 //     later rows too.
+//   - A row has its queue's first [queue.Tenant] while a worker of release 0.8.0 or earlier runs: that row and all later rows
+//     for the queue wait until the worker has stopped. Run logs its host and process.
 //   - No process calls Run: each process that has added rows logs a warning once the oldest row has waited for 30 seconds.
 //   - The database is a copy, was restored from a dump or went through pg_upgrade, or Run uses another cluster than the
 //     first relay did: the rows wait, and Run logs the SQL that resolves it.
