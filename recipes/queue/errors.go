@@ -39,6 +39,7 @@ var (
 	// AllowKubernetes.
 	ErrKubernetes = errors.New("cluster stores Kubernetes objects; see AllowKubernetes")
 	// ErrMismatch means that the queue exists with other settings, or in a format that this version does not support.
+	// It also refuses the queue's first [Tenant] while a worker of a release without tenants runs.
 	ErrMismatch = store.ErrMismatch
 	// ErrNoQueue means that the queue was deleted, or does not exist and MustExist was given.
 	ErrNoQueue = store.ErrNoQueue

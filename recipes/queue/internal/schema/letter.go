@@ -57,7 +57,7 @@ func noLetterSince(hash string, rev int64) Compare {
 // job keeps its ID. If the transaction is refused, [RefusalOfRedrive] interprets the response.
 func Redrive(dead KV, conf *Config, now int64) (Txn, error) {
 	it, err := DecodeItem(dead)
-	n, _, _, ok := ParseJobID(it.Job)
+	n, _, record, ok := ParseJobID(it.Job)
 	if err != nil || !ok {
 		return Txn{}, ErrDamaged
 	}
@@ -67,7 +67,11 @@ func Redrive(dead KV, conf *Config, now int64) (Txn, error) {
 	it.Expires = 0
 	it.Died = 0
 	it.Pointed = false
-	free, ops := (&Draft{Shard: conf.Keep(n, it.Group), Due: max(1, now), Item: it}).Put()
+	shard := conf.Keep(n, it.Group)
+	if tenant := RecordTenant(record); conf.IsLimited(tenant) {
+		shard = conf.Home(tenant)
+	}
+	free, ops := (&Draft{Shard: shard, Due: max(1, now), Item: it}).Put()
 	t := Txn{
 		If:   append(free, CreateIs(dead.Key, dead.Create), ModIs(ConfigKey, conf.Mod)),
 		Then: append(ops, Delete(dead.Key), Delete(ResultKey(it.Job))),

@@ -58,3 +58,14 @@ func TestDropOptionalLeavesSharedOperationsAlone(t *testing.T) {
 	require.False(t, txn.DropOptional())
 	require.Len(t, shared[2].Txn.Then, 2)
 }
+
+func TestPageKeepsTheTenantOfTheLargestJob(t *testing.T) {
+	name, large := strings.Repeat("t", 256), strings.Repeat("x", 2*PageBytesMax)
+	it := &Item{
+		Job: strings.Repeat("j", 80), Tenant: name, KeyText: KeyText(large), LastError: large,
+		Header: map[string]string{"h": large}, Payload: []byte(large),
+	}
+	page := Finished{Item: it, State: Succeeded, Worker: strings.Repeat("w", 270), Result: []byte(large)}.Encode()
+	require.LessOrEqual(t, len(page), PageBytesMax)
+	require.Equal(t, name, DecodePage(page)[0].Item.Tenant)
+}

@@ -16,7 +16,8 @@ type Outcome struct {
 	Error   string    `json:"error,omitempty"`
 	Expired bool      `json:"expired,omitempty"`
 	Ended   time.Time `json:"ended"`
-	// Job is set for a success. It is the job's page of the record, without payload, headers and result.
+	// Job is set for a success. It is the job's page of the record, without payload, headers and result. For a tenant's
+	// expired job, it is a page with only the tenant.
 	Job []byte `json:"job,omitempty"`
 }
 

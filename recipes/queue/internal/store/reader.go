@@ -113,7 +113,7 @@ func (r *Reader) Count(ctx context.Context, keys Range) (int, error) {
 }
 
 // CountJobs counts the jobs of a range of items that may be chunks. A chunk counts in full until its last job has ended.
-// An item with a due time is one job, so when a page ends among those, the rest of its shard is counted and not listed.
+// An item with a due time or a tenant is one job, so when a page ends among those, their rest is counted and not listed.
 func (r *Reader) CountJobs(ctx context.Context, keys Range) (jobs int, _ error) {
 	for limit := int64(keysPageSize); keys.From < keys.End; {
 		page, err := r.read(ctx, keys, client.Limit(limit), client.KeysOnly())
@@ -129,11 +129,11 @@ func (r *Reader) CountJobs(ctx context.Context, keys Range) (jobs int, _ error) 
 		last := page.KVs[len(page.KVs)-1].Key
 		keys.From = last + "\x00"
 		limit = keysPageSize
-		due := schema.DueOf(schema.ShardOf(last))
-		if !strings.HasPrefix(last, due) {
+		end, single := endOfSingleJobs(last)
+		if !single {
 			continue
 		}
-		rest := Range{From: keys.From, End: min(keys.End, keyrange.PrefixEnd(due))}
+		rest := Range{From: keys.From, End: min(keys.End, end)}
 		n, err := r.Count(ctx, rest)
 		if err != nil {
 			return 0, err
@@ -145,4 +145,14 @@ func (r *Reader) CountJobs(ctx context.Context, keys Range) (jobs int, _ error) 
 		}
 	}
 	return jobs, nil
+}
+
+// endOfSingleJobs returns up to where the items that follow a key cannot be chunks. It reports false for a key in a lane.
+func endOfSingleJobs(key string) (end string, ok bool) {
+	shard := schema.ShardOf(key)
+	if schema.LineOf(key) != "" { // the lines are the last keys of a shard
+		return keyrange.PrefixEnd(schema.ItemsOf(shard)), true
+	}
+	due := schema.DueOf(shard)
+	return keyrange.PrefixEnd(due), strings.HasPrefix(key, due)
 }

@@ -68,7 +68,7 @@ func (q *Queue) Reconfigure(ctx context.Context, next schema.Config, also schema
 	switch {
 	case err != nil, repeated && slices.Equal(now.Encode(), value):
 		return now, err
-	case repeated && now.Mod != q.Mod:
+	case repeated: // an earlier attempt was overwritten, or may arrive when the other conditions hold again
 		return nil, fmt.Errorf("%w: %w", client.ErrUncertain, client.ErrConflict)
 	}
 	return nil, client.ErrConflict
@@ -164,9 +164,12 @@ func (q *Queue) ForgetShards(ctx context.Context) (*Queue, error) {
 		end := s.First + s.Shards - 1
 		items := schema.Compare{Key: schema.ItemsOf(s.First), End: keyrange.PrefixEnd(schema.ItemsOf(end))}
 		t.If = append(t.If, items) // no key of the range has a create revision
-		t.Then = append(t.Then,
-			schema.Op{Kind: schema.OpDelete, Key: schema.MarkKey(s.First, 0), End: schema.MarkKey(end, LanesMax)},
-			schema.Op{Kind: schema.OpDelete, Key: schema.OfferKey(s.First), End: schema.OfferKey(end) + "\x00"})
+		marks := schema.Op{Kind: schema.OpDelete, Key: schema.MarkKey(s.First, 0), End: schema.MarkKey(end, LanesMax)}
+		if q.HasTenants() { // a shard's buckets follow its marks
+			marks.End = keyrange.PrefixEnd(schema.BucketsOf(end))
+		}
+		offers := schema.Op{Kind: schema.OpDelete, Key: schema.OfferKey(s.First), End: schema.OfferKey(end) + "\x00"}
+		t.Then = append(t.Then, marks, offers)
 	}
 	if len(next.Old) == len(q.Old) {
 		return q, nil

@@ -64,5 +64,10 @@ func (j *job) failureResult(value json.RawMessage, failure error) []byte {
 	if !j.keepsResult() {
 		return nil
 	}
-	return store.Outcome{Value: value, Dead: true, Error: failure.Error(), Expired: j.expired, Ended: time.Now()}.Encode()
+	result := store.Outcome{Value: value, Dead: true, Error: failure.Error(), Expired: j.expired, Ended: time.Now()}
+	if j.expired && j.item.Tenant != "" { // no dead letter says whose job it was
+		item := &schema.Item{Job: j.item.Job, Tenant: j.item.Tenant}
+		result.Job = schema.Finished{Item: item, State: schema.Expired, Ended: result.Ended.UnixMilli()}.Encode()
+	}
+	return result.Encode()
 }
