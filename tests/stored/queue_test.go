@@ -134,6 +134,21 @@ func finishReplacedJob(t *testing.T, m *member) {
 	requireJobs(t, openQueue[string](t, m, "reminders"), time.Second, firstCalls("replacement")...)
 }
 
+func finishTenants(t *testing.T, m *member) {
+	q := openQueue[string](t, m, "exports")
+	tenants, err := q.Tenants(t.Context())
+	require.NoError(t, err)
+	require.Len(t, tenants, 2)
+	require.Equal(t, queue.TenantLimits{Running: 2}, tenants[0].Limits)
+	require.Equal(t, queue.TenantLimits{PerSecond: 5, Burst: 3}, tenants[1].Limits)
+
+	calls, jobs := runJobs(t, q, 2*time.Minute)
+	require.Equal(t, firstCalls("ready", "delayed"), calls)
+	require.Equal(t, "ann", jobs["delayed"].Tenant)
+	require.NoError(t, q.ResumeTenant(t.Context(), "bob"))
+	requireJobs(t, q, time.Second, firstCalls("paused")...)
+}
+
 func continueCron(t *testing.T, m *member) {
 	const period = 3 * time.Second
 	q, last := openQueue[time.Time](t, m, "reports"), note[time.Time](t, m, "tick")

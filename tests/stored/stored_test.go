@@ -60,6 +60,7 @@ var work = []struct {
 	{"packed jobs", "0.1.0", finishPackedJobs},
 	{"paused queue", "0.1.0", resumeQueue},
 	{"replaced job", "0.8.0", finishReplacedJob},
+	{"tenants", "0.9.0", finishTenants},
 	{"cron", "0.1.0", continueCron},
 	{"batches", "0.7.0", finishBatches},
 	{"retryable batch", "0.8.0", retryBatch},
