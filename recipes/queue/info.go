@@ -62,7 +62,8 @@ type Info struct {
 	// Result is the JSON of [RawJob.SetResult], of a job that has succeeded.
 	Result json.RawMessage
 
-	cursor string
+	cursor  string
+	created int64 // the create revision of its item
 }
 
 // FailedAttempt is a run of a job that has failed.
@@ -86,7 +87,7 @@ func infoOf(j admin.Job) Info {
 		ID: ID(j.Job), State: State(j.State), Payload: j.Payload, Messages: j.Jobs(), Attempts: j.Failures, Crashes: j.Crashes,
 		Group: j.Group, Priority: j.Lane, Header: j.Header, LastError: j.LastError, Worker: j.Worker, Unique: j.KeyText,
 		Enqueued: timeOf(j.Enqueued), Due: timeOf(j.Due), Started: timeOf(j.Started), Died: timeOf(j.Died), Ended: timeOf(j.Ended),
-		Tenant: j.Tenant, Progress: j.Progress, cursor: j.Cursor(),
+		Tenant: j.Tenant, Progress: j.Progress, cursor: j.Cursor(), created: j.Create,
 	}
 	if len(j.Value) > 0 {
 		in.Result = j.Value

@@ -18,8 +18,9 @@ type TenantStats struct {
 	OwnLimits bool
 }
 
-// Tenants returns the tenants that have jobs, are paused or have limits of their own, sorted by name. What it reads grows
-// with the tenants, and not with their jobs. It is a request.
+// Tenants returns the tenants that have jobs, are paused or have limits of their own, sorted by name. Like [Queue.Stats], it
+// counts at one revision if it can. It reads a few keys for each shard in which a tenant has jobs, and one or two of each
+// tenant's jobs, however many there are. So call it on demand, and poll [Queue.EstimateStats]. It is a request.
 func (q *core) Tenants(ctx context.Context) ([]TenantStats, error) {
 	tenants, err := q.admin.Tenants(ctx)
 	var out []TenantStats

@@ -21,11 +21,15 @@ const (
 )
 
 // WhyWaiting returns a reason for each of the jobs, which come from [Queue.Items] or [Queue.Get]. It is empty for a job that
-// was not [Ready]. The reasons are those of the moment of the call. It reads no payload. It is a request.
+// was not [Ready]. The reasons are those of the moment of the call. It reads no payload, and nothing at all unless a job
+// was ready. It is a request.
+//
+// An earlier job of a group is noticed if it has been claimed or is among the given jobs. A delayed one is also assumed if a
+// worker has a free slot and the group's shard has delayed jobs.
 func (q *core) WhyWaiting(ctx context.Context, jobs ...Info) ([]WaitReason, error) {
 	waiting := make([]admin.Waiting, len(jobs))
 	for i, j := range jobs {
-		waiting[i] = admin.Waiting{ID: string(j.ID), State: string(j.State), Group: j.Group, Tenant: j.Tenant}
+		waiting[i] = admin.Waiting{ID: string(j.ID), State: string(j.State), Group: j.Group, Create: j.created}
 	}
 	reasons, err := q.admin.WhyWaiting(ctx, waiting)
 	return convertIDs[WaitReason](reasons), q.wrap("explain the jobs of", err)

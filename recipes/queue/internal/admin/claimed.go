@@ -3,8 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -14,28 +12,26 @@ import (
 // This file counts the claimed jobs for Stats. A worker claims an item (one job, or a chunk of jobs) with an entry in
 // its journal. The item's key does not change, so only the claims show which jobs are running.
 
-// readLiveClaims returns the claims whose items still exist, by the items' keys.
-func readLiveClaims(ctx context.Context, from source) (map[string]*claim, error) {
-	claims, err := readClaims(ctx, from.reader, schema.ClaimPrefix)
-	if err != nil {
-		return nil, err
-	}
-	keys := slices.Collect(maps.Keys(claims))
+// dropEndedClaims checks the claims of some keys, and deletes those whose items no longer exist.
+func dropEndedClaims(ctx context.Context, from source, claims map[string]*claim, keys []string) error {
 	at := from.atRevision()
 	items, err := getAll(ctx, from.client, len(keys), func(i int) client.Op {
 		return client.OpGet(keys[i], client.KeysOnly(), at)
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for i, key := range keys {
-		found := items[i].KVs
-		exists := len(found) > 0 && int64(found[0].CreateRevision) == claims[key].Create
-		if !exists {
+		if !claims[key].isOf(items[i]) {
 			delete(claims, key)
 		}
 	}
-	return claims, nil
+	return nil
+}
+
+// isOf reports whether a read of the claim's key has found the item that was claimed.
+func (c *claim) isOf(item *client.GetResult) bool {
+	return len(item.KVs) > 0 && int64(item.KVs[0].CreateRevision) == c.Create
 }
 
 // byAge orders claims by the creation of their items, the oldest first.

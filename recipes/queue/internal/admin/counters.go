@@ -54,7 +54,7 @@ func readCounters(ctx context.Context, v *view) (counters, error) {
 	}
 	c.recent = store.Merge(reports)
 
-	dead, err := v.reader.Count(ctx, store.Below(schema.DeadPrefix))
+	dead, err := countDead(ctx, v)
 	if err != nil {
 		return counters{}, err
 	}
@@ -67,4 +67,12 @@ func readCounters(ctx context.Context, v *view) (counters, error) {
 		}
 	}
 	return c, nil
+}
+
+// countDead counts the dead letters, unless the view has their number.
+func countDead(ctx context.Context, v *view) (int, error) {
+	if v.dead != nil {
+		return *v.dead, nil
+	}
+	return v.reader.Count(ctx, store.Below(schema.DeadPrefix))
 }

@@ -7,6 +7,8 @@
 // An item is the key of one job, or of a chunk of several jobs. A journal is a key that lists one worker's claims in a
 // shard. A parked journal has no worker, and keeps a claim that was given back.
 //
+// A tenant's items are in lines; see package schema. lines.go counts them, and linesample.go estimates them.
+//
 // The invariants:
 //
 //  1. A call changes one incarnation of the queue, and only items that still have the create revision that it has read.

@@ -55,6 +55,9 @@ func (f Filter) matches(j Job) bool {
 	return f.covers(cmp.Or(j.Ended, j.Died, j.Enqueued))
 }
 
+// isReached reports whether so many jobs use up the filter's limit.
+func (f Filter) isReached(jobs int) bool { return f.Limit > 0 && jobs >= f.Limit }
+
 // covers reports whether any part of a millisecond since 1970 is in the filter's period. Jobs have no finer times.
 func (f Filter) covers(ms int64) bool {
 	start := time.UnixMilli(ms)

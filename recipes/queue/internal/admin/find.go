@@ -85,17 +85,31 @@ func (a *Admin) find(ctx context.Context, r *store.Reader, id string) (client.KV
 	if !errors.Is(err, store.ErrNotFound) {
 		return kv, err
 	}
-	if q, err := a.store.Load(ctx); err == nil && !slices.Equal(q.Places(n, record), []int{n}) {
-		if kv, err = findDue(ctx, r, q.Places(n, record), record); !errors.Is(err, store.ErrNotFound) {
-			return kv, err
-		}
-	} else if err != nil && !errors.Is(err, store.ErrNoQueue) {
+	kv, err = a.findElsewhere(ctx, r, n, record)
+	if !errors.Is(err, store.ErrNotFound) {
 		return kv, err
 	}
 	if chunk, _, packed := schema.ParsePartID(record); packed {
 		return r.Get(ctx, schema.ItemKey(n, lane, chunk))
 	}
 	return kv, store.ErrNotFound
+}
+
+// findElsewhere searches for a job that is not in shard n, which its ID names. It may have been forwarded to its tenant's
+// home, or have changed its shard after a Reshard.
+func (a *Admin) findElsewhere(ctx context.Context, r *store.Reader, n int, record string) (client.KV, error) {
+	q, err := a.store.Load(ctx)
+	if errors.Is(err, store.ErrNoQueue) {
+		return client.KV{}, store.ErrNotFound
+	}
+	if err != nil {
+		return client.KV{}, err
+	}
+	shards := q.Places(n, record)
+	if q.Current(n) {
+		shards = slices.DeleteFunc(shards, func(shard int) bool { return shard == n })
+	}
+	return findDue(ctx, r, shards, record)
 }
 
 // findDue searches the jobs that were delayed or retried: their keys have a time, which the ID does not tell.

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -29,8 +31,13 @@ func (c *claim) due() int64 { return cmp.Or(c.NotBefore, schema.DueTime(c.Key)) 
 
 // readClaims returns the entries of the journals below a prefix, by the keys of their items. An entry may outlive its item.
 func readClaims(ctx context.Context, r *store.Reader, prefix string) (map[string]*claim, error) {
+	return claimsIn(r.Values(ctx, store.Below(prefix)))
+}
+
+// claimsIn is readClaims for a scan of journals.
+func claimsIn(journals iter.Seq2[client.KV, error]) (map[string]*claim, error) {
 	claims := make(map[string]*claim)
-	for kv, err := range r.Values(ctx, store.Below(prefix)) {
+	for kv, err := range journals {
 		if err != nil {
 			return nil, err
 		}

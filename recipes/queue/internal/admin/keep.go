@@ -146,7 +146,7 @@ func ageOf(page client.KV) time.Duration {
 func (a *Admin) purgeFinished(ctx context.Context, q *store.Queue, f Filter) (purged int, _ error) {
 	var batch []client.KV
 	selected := 0 // jobs
-	for page, err := range a.newest(ctx, schema.FinishedPrefix, f.After) {
+	for page, err := range a.newest(ctx, schema.FinishedPrefix, f) {
 		if err != nil {
 			return purged, err
 		}

@@ -68,7 +68,7 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 	if err != nil {
 		return err
 	}
-	ranges, err := a.rangesOf(ctx, f.State, claims, now)
+	ranges, err := a.rangesOf(ctx, f, claims, now)
 	if err != nil {
 		return err
 	}
@@ -80,12 +80,17 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 	if !inChunk {
 		from += "\x00"
 	}
+	skipper := lineSkipper{state: f.State, now: now, claims: claims}
 	for _, keys := range ranges {
 		keys.From = max(keys.From, from)
 		if keys.From >= keys.End {
 			continue
 		}
-		for kv, err := range r.Items(ctx, keys) {
+		items := skipper.items(ctx, r, keys)
+		if f.State == Dead && f.Tenant != "" {
+			items = lettersOfTenant(ctx, source{client: a.store.Client, reader: r}, keys, f)
+		}
+		for kv, err := range items {
 			if err != nil {
 				return err
 			}
@@ -103,40 +108,45 @@ func futureOf(n int, now int64) store.Range {
 	return store.Range{From: schema.DueKey(n, now+1, ""), End: keyrange.PrefixEnd(schema.DueOf(n))}
 }
 
-// rangesOf returns where the jobs in a state can be, in ascending order and without overlaps.
-func (a *Admin) rangesOf(ctx context.Context, state string, claims map[string]*claim, now int64) (ranges []store.Range, err error) {
-	switch state {
-	case "":
-		return []store.Range{store.Below(schema.ItemPrefix)}, nil
-	case Dead:
+// rangesOf returns where the jobs of a filter's state and tenant can be, in ascending order and without overlaps.
+func (a *Admin) rangesOf(ctx context.Context, f Filter, claims map[string]*claim, now int64) (ranges []store.Range, _ error) {
+	switch {
+	case f.State == Dead:
 		return []store.Range{store.Below(schema.DeadPrefix)}, nil
-	case Ready, Delayed:
+	case f.State == "" && f.Tenant == "":
+		return []store.Range{store.Below(schema.ItemPrefix)}, nil
+	case f.State != Running:
 		q, err := a.store.Load(ctx)
 		if err != nil {
 			return nil, err
 		}
 		for _, n := range q.All() {
-			keys := futureOf(n, now)
-			if state == Ready {
-				keys = store.Range{From: schema.ItemsOf(n), End: keys.From}
+			if f.Tenant == "" {
+				ranges = append(ranges, rangeWithoutTenant(n, f.State, now))
 			}
-			ranges = append(ranges, keys)
-			if q.HasTenants() && state == Ready {
-				ranges = append(ranges, store.Below(schema.ReadyLinesOf(n)))
-			}
-			if q.HasTenants() {
-				ranges = append(ranges, store.Below(schema.DueLinesOf(n)))
+			if q.HasTenants() && f.Group == "" {
+				ranges = append(ranges, lineRanges(n, f)...)
 			}
 		}
 	}
+	hash := f.hash()
 	for key, c := range claims { // a claim can put a job into another state than its key does
-		inDueLine := state != Running && schema.LineOf(key) != "" && schema.IsDue(key)
-		if c.state(now) == state && stateAt(schema.DueTime(key), now) != state && !inDueLine {
+		isCovered := stateAt(schema.DueTime(key), now) == f.State || f.State != Running && schema.IsDue(schema.LineOf(key))
+		if c.state(now) == f.State && !isCovered && (hash == "" || hash == schema.TenantOf(key)) {
 			ranges = append(ranges, store.Only(key))
 		}
 	}
 	slices.SortFunc(ranges, func(a, b store.Range) int { return strings.Compare(a.From, b.From) })
 	return ranges, nil
+}
+
+// rangeWithoutTenant returns the range of a shard's ready or delayed items that have no tenant.
+func rangeWithoutTenant(n int, state string, now int64) store.Range {
+	future := futureOf(n, now)
+	if state == Ready {
+		return store.Range{From: schema.ItemsOf(n), End: future.From}
+	}
+	return future
 }
 
 // setStarted looks up when a running job has started. cache has the start times that were read, by worker and job.

@@ -21,7 +21,7 @@ const newestPageMax = 32 << 10
 // Newest yields the dead letters, the last one buried first, from a cursor of its own on.
 func (a *Admin) Newest(ctx context.Context, after string) iter.Seq2[Job, error] {
 	return func(yield func(Job, error) bool) {
-		for kv, err := range a.newest(ctx, schema.DeadPrefix, after) {
+		for kv, err := range a.newest(ctx, schema.DeadPrefix, Filter{After: after}) {
 			var j Job
 			if err == nil {
 				j = jobOf(kv, nil, 0)
@@ -34,8 +34,11 @@ func (a *Admin) Newest(ctx context.Context, after string) iter.Seq2[Job, error] 
 	}
 }
 
-// newest yields the keys below a prefix, the last one created first, from a cursor of burialOf on.
-func (a *Admin) newest(ctx context.Context, prefix, after string) iter.Seq2[client.KV, error] {
+// newest yields the keys below a prefix, the last one created first, from a cursor of burialOf on. Of the filter,
+// it applies only the cursor and the tenant.
+func (a *Admin) newest(ctx context.Context, prefix string, f Filter) iter.Seq2[client.KV, error] {
+	after := f.After
+	isWanted := f.byJobID()
 	return func(yield func(client.KV, error) bool) {
 		rev, ok := revisionIn(after)
 		if !ok && after != "" {
@@ -49,7 +52,9 @@ func (a *Admin) newest(ctx context.Context, prefix, after string) iter.Seq2[clie
 				yield(client.KV{}, err)
 				return
 			}
-			keys = slices.DeleteFunc(keys, func(kv client.KV) bool { return after != "" && burialOf(kv) >= after })
+			keys = slices.DeleteFunc(keys, func(kv client.KV) bool {
+				return !isWanted(kv.Key) || after != "" && burialOf(kv) >= after
+			})
 			for kv, err := range a.withValues(ctx, keys) {
 				if !yield(kv, err) || err != nil {
 					return
@@ -99,9 +104,14 @@ func burialOf(kv client.KV) string { return schema.Bound(int64(kv.CreateRevision
 
 // withValues yields the keys again with their values, except those that are gone or were created again.
 func (a *Admin) withValues(ctx context.Context, keys []client.KV) iter.Seq2[client.KV, error] {
+	return latestOf(a.store).withValues(ctx, keys)
+}
+
+// withValues is [Admin.withValues] at the source's revision.
+func (s source) withValues(ctx context.Context, keys []client.KV) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
 		for pager, left := paging.NewPager(itemsPerTxn), keys; len(left) > 0; {
-			found, err := pager.Read(ctx, func(limit int) ([]client.KV, error) { return a.reread(ctx, left[:min(limit, len(left))]) })
+			found, err := pager.Read(ctx, func(limit int) ([]client.KV, error) { return s.reread(ctx, left[:min(limit, len(left))]) })
 			if err != nil {
 				yield(client.KV{}, err)
 				return
@@ -117,8 +127,8 @@ func (a *Admin) withValues(ctx context.Context, keys []client.KV) iter.Seq2[clie
 }
 
 // reread returns each key with its value, or the zero KV if it is gone.
-func (a *Admin) reread(ctx context.Context, keys []client.KV) ([]client.KV, error) {
-	found, err := getAll(ctx, a.store.Client, len(keys), func(i int) client.Op { return client.OpGet(keys[i].Key) })
+func (s source) reread(ctx context.Context, keys []client.KV) ([]client.KV, error) {
+	found, err := getAll(ctx, s.client, len(keys), func(i int) client.Op { return client.OpGet(keys[i].Key, s.atRevision()) })
 	if err != nil {
 		return nil, err
 	}

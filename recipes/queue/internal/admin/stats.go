@@ -55,12 +55,13 @@ type readFunc func(context.Context, source, precision) (_ Stats, estimated bool,
 // precision says how much of the backlog a readFunc reads.
 type precision struct {
 	headKeys   int // how many keys of unclaimed items are read from the start of each range of ready items
+	readView   func(context.Context, source) (*view, error)
 	countReady func(ctx context.Context, v *view, heads []head, legacyChunkSize int) (readyCount, error)
 }
 
 var (
-	exact   = precision{headKeys: 64, countReady: countReadyExactly}
-	sampled = precision{headKeys: 16, countReady: estimateReady}
+	exact   = precision{headKeys: 64, readView: readViewWithLines, countReady: countReadyExactly}
+	sampled = precision{headKeys: 16, readView: readViewWithSample, countReady: estimateReady}
 )
 
 // readExactly calls read at one revision. If that revision is compacted meanwhile, readExactly starts again, and each
@@ -89,7 +90,7 @@ func (a *Admin) readWithBoundedCost(ctx context.Context, read readFunc) (_ Stats
 
 // readCounts returns the fields of Stats that need no item's value.
 func readCounts(ctx context.Context, from source, p precision) (_ Stats, estimated bool, _ error) {
-	v, err := readView(ctx, from)
+	v, err := p.readView(ctx, from)
 	if err != nil {
 		return Stats{}, false, err
 	}
@@ -105,13 +106,13 @@ func readCounts(ctx context.Context, from source, p precision) (_ Stats, estimat
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
-	return newStats(v, ready.jobs, items.delayed, totals), ready.estimated, nil
+	return newStats(v, ready.jobs, items.delayed, totals), ready.estimated || v.tenants.estimated, nil
 }
 
 // readStats returns all fields of Stats. It takes the steps of readCounts, and also reads some items' values to find
 // the most crashed job, the oldest job, the jobs of blocked groups and a stall.
 func readStats(ctx context.Context, from source, p precision) (_ Stats, estimated bool, _ error) {
-	v, err := readView(ctx, from)
+	v, err := p.readView(ctx, from)
 	if err != nil {
 		return Stats{}, false, err
 	}
@@ -136,6 +137,16 @@ func readStats(ctx context.Context, from source, p precision) (_ Stats, estimate
 		return Stats{}, ready.estimated, err
 	}
 
+	var success *client.KV
+	if v.fleet.config.HasTenants() {
+		jobs, kv, err := readOldestOfTenants(ctx, v)
+		if err != nil {
+			return Stats{}, ready.estimated, err
+		}
+		oldest.jobs = append(oldest.jobs, jobs...)
+		success = &kv
+	}
+
 	stats := newStats(v, ready.jobs, items.delayed, totals)
 	stats.Crashes = crashed.crashes
 	stats.CrashedJob = crashed.id
@@ -144,22 +155,22 @@ func readStats(ctx context.Context, from source, p precision) (_ Stats, estimate
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
-	stall := stallFinder{view: v, stats: stats, runnable: oldest.jobs, lastFailure: totals.lastFailure}
+	stall := stallFinder{view: v, stats: stats, runnable: oldest.jobs, lastFailure: totals.lastFailure, success: success}
 	stats.StalledSince, err = stall.find(ctx)
 	if err != nil {
 		return Stats{}, ready.estimated, err
 	}
-	return stats, ready.estimated, nil
+	return stats, ready.estimated || v.tenants.estimated, nil
 }
 
 // newStats combines the counts. ready and delayed were counted by the items' keys, as if no job were claimed, so
-// newStats corrects them for the claims. Without a fixed revision, a claimed item can end before the keys are counted,
-// which could make a sum negative.
+// newStats corrects them for the claims, and adds the view's items of tenants. Without a fixed revision, a claimed item
+// can end before the keys are counted, which could make a sum negative.
 func newStats(v *view, ready, delayed int, totals counters) Stats {
 	correction := correctionFor(v.claimsByAge, v.now)
 	return Stats{
-		Ready:   max(0, ready+correction.ready),
-		Delayed: max(0, delayed+correction.delayed),
+		Ready:   max(0, ready+v.tenants.ready+correction.ready),
+		Delayed: max(0, delayed+v.tenants.delayed+correction.delayed),
 		Running: correction.running,
 		Dead:    totals.dead,
 		Expired: totals.expired,

@@ -26,30 +26,59 @@ func latestOf(s *store.Store) source { return source{client: s.Client, reader: s
 // atRevision returns the option that makes a read through s.client use the same revision as s.reader.
 func (s source) atRevision() client.GetOption { return client.AtRevision(s.reader.Revision) }
 
-// view is the common input of the steps that compute Stats: the time, the workers, and the items that the workers have
-// claimed. The steps do not change a view.
+// firstKeys returns the read of the first keys of a range, without their values, and of the number of all its keys.
+func (s source) firstKeys(keys store.Range, limit int) client.Op {
+	return client.OpGet(keys.From, client.Range(keys.End), client.KeysOnly(), client.Limit(int64(limit)), s.atRevision())
+}
+
+// view is the common input of the steps that compute Stats: the time, the workers, the items that the workers have
+// claimed, and the lines of tenants. The steps do not change a view.
 type view struct {
 	source
 	now         int64 // ms since 1970
 	fleet       fleet
 	claims      map[string]*claim // by the item's key; only claims whose items exist
 	claimsByAge []*claim          // the same claims, the oldest item first
+	holds       *holds
+	tenants     tenantItems // zero unless the view is from readViewWithLines or readViewWithSample
+	dead        *int        // the number of dead letters, if it was read with the lines
 }
 
 // readView reads the fleet and the claims.
-func readView(ctx context.Context, from source) (_ *view, err error) {
+func readView(ctx context.Context, from source) (*view, error) {
+	v, err := readFleetView(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	return v, v.readClaims(ctx)
+}
+
+// readFleetView returns a view that has no claims yet.
+func readFleetView(ctx context.Context, from source) (_ *view, err error) {
 	v := &view{source: from, now: time.Now().UnixMilli()}
-	v.fleet, err = readFleet(ctx, from.reader)
+	v.fleet, err = readFleet(ctx, from)
+	return v, err
+}
+
+// readClaims reads and sets the claims whose items exist.
+func (v *view) readClaims(ctx context.Context) error {
+	claims, err := readClaims(ctx, v.reader, schema.ClaimPrefix)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	v.claims, err = readLiveClaims(ctx, from)
-	if err != nil {
-		return nil, err
+	if err := dropEndedClaims(ctx, v.source, claims, slices.Collect(maps.Keys(claims))); err != nil {
+		return err
 	}
-	v.claimsByAge = slices.SortedFunc(maps.Values(v.claims), byAge)
+	v.setClaims(claims)
+	return nil
+}
+
+// setClaims sets the claims, and what follows from them.
+func (v *view) setClaims(claims map[string]*claim) {
+	v.claims = claims
+	v.claimsByAge = slices.SortedFunc(maps.Values(claims), byAge)
 	estimateRunning(v.claimsByAge, v.fleet.workers, v.now)
-	return v, nil
+	v.holds = newHolds(v.fleet, v.claimsByAge, v.now)
 }
 
 // readJob reads an item, and combines it with its claim. The error is store.ErrNotFound if the item no longer exists.

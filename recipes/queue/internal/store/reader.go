@@ -31,6 +31,8 @@ func Only(key string) Range { return Range{key, key + "\x00"} }
 type Reader struct {
 	// Revision is that of a snapshot, from its first read on. Otherwise it is zero, which means the present.
 	Revision client.Revision
+	// LastRevision is the store's revision at the last read.
+	LastRevision client.Revision
 
 	client   *client.Client
 	snapshot bool
@@ -51,10 +53,14 @@ func (s *Store) Latest() *Reader { return &Reader{client: s.Client} }
 func (r *Reader) read(ctx context.Context, keys Range, opts ...client.GetOption) (*client.GetResult, error) {
 	req := paging.Request{From: keys.From, End: keys.End, Revision: r.Revision}
 	res, err := req.Get(ctx, r.client, opts...)
-	if err == nil && r.snapshot && r.Revision == 0 {
+	if err != nil {
+		return nil, err
+	}
+	r.LastRevision = res.Revision
+	if r.snapshot && r.Revision == 0 {
 		r.Revision = res.Revision
 	}
-	return res, err
+	return res, nil
 }
 
 // Get reads one key, or returns ErrNotFound.
@@ -68,6 +74,11 @@ func (r *Reader) Get(ctx context.Context, key string) (client.KV, error) {
 // Values yields the keys of a range with their values, which must be small.
 func (r *Reader) Values(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
 	return r.scan(ctx, keys, client.Limit(PageSize))
+}
+
+// Pages is Values with pages of another length.
+func (r *Reader) Pages(ctx context.Context, keys Range, length int64) iter.Seq2[client.KV, error] {
+	return r.scan(ctx, keys, client.Limit(length))
 }
 
 // Items is Values for jobs and dead letters. Their pages are limited in bytes.
