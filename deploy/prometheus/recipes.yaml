@@ -53,9 +53,11 @@ groups:
             {{- with $labels.namespace }} in {{ . }}{{ end }} has blocked partitions
           description: "All keys wait for messages that are snoozed, failing or slow. Use a queue for long delays."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#partition-blocked
+      # The age of the oldest job leaves out the jobs of paused tenants.
       - alert: LatchkeyNoWorker
         expr: |
-          (latchkey_queue_jobs{state="ready"} > 0 and ignoring (state) (latchkey_queue_workers + latchkey_queue_paused == 0))
+          (latchkey_queue_jobs{state="ready"} > 0 and ignoring (state) (latchkey_queue_workers + latchkey_queue_paused == 0)
+            unless ignoring (state) (latchkey_queue_throttled == 1 and latchkey_queue_oldest_job_age_seconds == 0))
           or (latchkey_topic_group_lag_messages > 0 and latchkey_topic_group_unowned_partitions > 0)
         for: 5m
         labels: {severity: critical}
@@ -66,11 +68,13 @@ groups:
           description: "Start a worker or member. If none is meant to run, pause the queue or delete the group."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#no-worker
       # Growth has to last for 15 minutes: 10 in the expression, and "for".
+      # Where tenants are paused or limited, growth counts only while a job that could run has waited for a minute.
       - alert: LatchkeyBacklog
         expr: |
           label_replace(
             min_over_time(latchkey_queue_jobs{state="ready"}[10m]) > 1000
-            and min_over_time(deriv(latchkey_queue_jobs{state="ready"}[10m])[10m:1m]) > 0,
+            and min_over_time(deriv(latchkey_queue_jobs{state="ready"}[10m])[10m:1m]) > 0
+            unless ignoring (state) (latchkey_queue_throttled == 1 and latchkey_queue_oldest_job_age_seconds < 60),
             "symptom", "growth", "", "")
           or label_replace(
             min_over_time(latchkey_topic_group_lag_messages[10m]) > 1000

@@ -38,6 +38,36 @@ tests:
               summary: "queue a keeps falling behind"
               description: "Work comes faster than it is done. Add workers or concurrency, or look for a slow dependency."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#backlog
+  # Both queues have paused tenants. In "held", no other job waits.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_queue_jobs{queue="a",state="ready"}', values: 2000+100x30}
+      - {series: 'latchkey_queue_oldest_job_age_seconds{queue="a"}', values: 60+10x30}
+      - {series: 'latchkey_queue_throttled{queue="a"}', values: 1+0x30}
+      - {series: 'latchkey_queue_workers{queue="a"}', values: 0+0x30}
+      - {series: 'latchkey_queue_paused{queue="a"}', values: 0+0x30}
+      - {series: 'latchkey_queue_jobs{queue="held",state="ready"}', values: 2000+100x30}
+      - {series: 'latchkey_queue_oldest_job_age_seconds{queue="held"}', values: 0+0x30}
+      - {series: 'latchkey_queue_throttled{queue="held"}', values: 1+0x30}
+      - {series: 'latchkey_queue_workers{queue="held"}', values: 0+0x30}
+      - {series: 'latchkey_queue_paused{queue="held"}', values: 0+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LatchkeyBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: a, state: ready, symptom: growth}
+            exp_annotations:
+              summary: "queue a keeps falling behind"
+              description: "Work comes faster than it is done. Add workers or concurrency, or look for a slow dependency."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#backlog
+      - eval_time: 30m
+        alertname: LatchkeyNoWorker
+        exp_alerts:
+          - exp_labels: {severity: critical, queue: a, state: ready}
+            exp_annotations:
+              summary: "queue a has jobs and no worker"
+              description: "Start a worker or member. If none is meant to run, pause the queue or delete the group."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#no-worker
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_oldest_job_age_seconds{queue="a"}', values: 0+60x30}

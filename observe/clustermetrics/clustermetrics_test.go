@@ -88,13 +88,14 @@ func TestMetricsEqualStatsAndLag(t *testing.T) {
 		require.NoError(t, deliveries[0].Finish(ctx, queue.Discard(errors.New("failed"))))
 		done()
 		require.NoError(t, q.Pause(ctx))
+		require.NoError(t, q.PauseTenant(ctx, "acme"))
 		stats, lag := read()
 		require.Equal(t, []int{199, 1, 1, 200}, []int{stats.Ready, stats.Delayed, stats.Dead, lag})
 		require.Subset(t, scrape(t, s, Config{}), map[string]int{
 			"latchkey_queue_jobs jobs ready": 199, "latchkey_queue_jobs jobs delayed": 1,
 			"latchkey_queue_jobs jobs running": 0, "latchkey_queue_jobs jobs dead": 1, "latchkey_queue_paused jobs": 1,
 			"latchkey_topic_group_lag_messages readers events": 200, "latchkey_topic_group_unowned_partitions readers events": 8,
-			"latchkey_sample_success queues": 1, "latchkey_sample_success topics": 1,
+			"latchkey_sample_success queues": 1, "latchkey_sample_success topics": 1, "latchkey_queue_throttled jobs": 1,
 		})
 	})
 }

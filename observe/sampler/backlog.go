@@ -13,7 +13,7 @@ import (
 type Queue struct {
 	Name string
 	queue.Stats
-	Estimated   bool    // Ready was extrapolated from a sample
+	Estimated   bool    // Ready, and with tenants also Delayed, was extrapolated from a sample
 	Depth       History // of Ready
 	Expiring    Loss    // of Expired
 	MissedCrons []MissedCron
