@@ -193,3 +193,18 @@ func cpuTime(b *testing.B) time.Duration {
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
+
+// One member with its disk, and a Producer whose jobs have tenants, so that each is a key.
+func BenchmarkSendWithTenants(b *testing.B) {
+	q, err := queue.Open[string](b.Context(), servertest.One(b).Client(), "bench")
+	require.NoError(b, err)
+	p, err := q.Producer()
+	require.NoError(b, err)
+	b.ResetTimer()
+	for i := range b.N {
+		_, err := p.Send(b.Context(), "sixteen bytes.", queue.Tenant(fmt.Sprint(i%20)))
+		require.NoError(b, err)
+	}
+	require.NoError(b, p.Close(b.Context()))
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "jobs/s")
+}
