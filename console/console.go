@@ -70,7 +70,9 @@
 //     A loss is a warning for a minute, and then a note for 15 minutes. Losses from before the console's start or the
 //     visitor's login count as new.
 //   - Backlogs: a backlog or lag of 100 or more that has grown in the last minute, a job that has waited for 5 minutes,
-//     or a paused queue with jobs.
+//     or a paused queue with jobs. A job that its tenant's limit, rate or pause holds back causes neither this finding
+//     nor a stall. So while a queue has limits or paused tenants, its growth is reported only if a job that could run
+//     has waited for a minute.
 //   - Batches: open batches that no Run has swept for a minute, an unsealed batch that has gained no job for 5 minutes,
 //     or a dead follow-up. A Wait sweeps its own batch but runs no follow-up, so it does not end the first finding. A
 //     console that has just started also reports a slow producer's batch as unsealed, until it sees the next job.
@@ -94,6 +96,8 @@
 //   - The lag of a consumer group, beyond about 256 records. It comes from EstimateLag, whereas Lag reads every key.
 //   - The ready jobs of a queue that a Producer writes to, beyond 1,024 keys. The number comes from EstimateStats,
 //     whereas Stats reads every key. Both estimates are right if all keys hold equally many messages or jobs.
+//   - The ready and delayed jobs of a queue with tenants, beyond 1,024 keys, if a sample has not shown which are due.
+//     The tab Tenants is exact.
 //   - The size of a namespace; see [sampler.Sampler.Sizes].
 //
 // The store has no clock, so the time for which a lock has been held counts from the scan that first saw the holder.
@@ -190,7 +194,7 @@
 //   - Ready jobs: the workers' claims and the pauses, to say why the jobs wait.
 //   - The tab Tenants: some keys of each tenant. They are read when the tab is opened, reloaded, searched or paged, and
 //     after an action on the queue. Updates reuse the result, and the page shows its age.
-//   - One tenant's dead letters or finished jobs: those of all tenants, until the page is full.
+//   - One tenant's dead letters or finished jobs: also the keys of the other tenants' ones, until the page is full.
 //   - Dead letters by error: at most 10,000 letters. The counts are reused for a second per 1,000 letters, and the page
 //     shows their age.
 //   - A job that has moved or ended: the keys of its shard's delayed jobs. From 1,000 delayed jobs on, the page of
