@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -86,7 +87,32 @@ type meter struct {
 
 func newMeter(t *testing.T, n int) *meter {
 	cluster := servertest.One(t)
-	m := &meter{lease: fill(t, cluster.Client(), n)}
+	lease := fill(t, cluster.Client(), n)
+	m := meterOf(t, cluster)
+	m.lease = lease
+	return m
+}
+
+// newTenantMeter returns the meter of a queue whose jobs are divided among some tenants, of which "small" has one.
+func newTenantMeter(t *testing.T, tenants, jobs int) *meter {
+	cluster := servertest.One(t)
+	q, err := queue.Open[int](t.Context(), cluster.Client(), "shared", queue.WithShards(4))
+	require.NoError(t, err)
+	items := make([]queue.Item[int], jobs)
+	for i := range items {
+		items[i].Opts = []queue.EnqueueOption{queue.Tenant(fmt.Sprint("tenant-", i%(tenants-1)))}
+	}
+	items[0].Opts = []queue.EnqueueOption{queue.Tenant("small")}
+	for batch := range slices.Chunk(items, 50) {
+		_, err := q.EnqueueBatch(t.Context(), batch...)
+		require.NoError(t, err)
+	}
+	require.NoError(t, q.PauseTenant(t.Context(), "tenant-0"))
+	return meterOf(t, cluster)
+}
+
+func meterOf(t *testing.T, cluster *servertest.Cluster) *meter {
+	m := &meter{}
 	c, err := client.New(client.Config{Endpoints: cluster.Endpoints(), DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(m.intercept)}})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
@@ -116,12 +142,20 @@ func (m *meter) cost(target string, tabs int) (calls, bytes int64) {
 		m.bytes.Store(0)
 		var wg sync.WaitGroup
 		for range tabs {
-			wg.Go(func() { assert.Equal(m.t, 200, (&browser{t: m.t, handler: m.handler}).status(target)) })
+			wg.Go(func() { assert.Equal(m.t, 200, m.poll(target)) })
 		}
 		wg.Wait()
 		calls, bytes = min(calls, m.calls.Load()), min(bytes, m.bytes.Load())
 	}
 	return calls, bytes
+}
+
+// poll returns the status of a page's update, or of a scrape.
+func (m *meter) poll(target string) int {
+	if target == "metrics" {
+		return (&browser{t: m.t, handler: m.handler}).status(target)
+	}
+	return m.update(target).status
 }
 
 // To print what each page reads from a larger store:
@@ -149,4 +183,23 @@ func TestCostDependsOnNeitherDataNorTabs(t *testing.T) {
 	assert.Contains(t, large.page("queue?name=packed"), "≈")
 	assert.NotContains(t, large.page("queue?name=jobs"), "≈")
 	assert.Contains(t, large.page("metrics"), `latchkey_queue_estimated{queue="packed"} 1`)
+}
+
+func TestCostDoesNotDependOnTenants(t *testing.T) {
+	t.Parallel()
+	const tab = "queue?name=shared&state=tenants"
+	few, many := newTenantMeter(t, 20, *largeSize), newTenantMeter(t, *largeSize, *largeSize)
+	require.Len(t, rowsOf(few.page(tab)), 20)
+	opened := many.page(tab)
+	require.Len(t, rowsOf(opened), pageSize)
+	require.Contains(t, opened, count(*largeSize)+" in all")
+	for _, target := range []string{
+		"", "queues", "queue?name=shared", "queue?name=shared&state=delayed", "queue?name=shared&state=running",
+		"queue?name=shared&tenant=small", tab, "metrics",
+	} {
+		calls, bytes := few.cost(target, 1)
+		moreCalls, moreBytes := many.cost(target, 1)
+		t.Logf("/%s: %d reads of %d bytes with 20 tenants, %d of %d with %d", target, calls, bytes, moreCalls, moreBytes, *largeSize)
+		assert.LessOrEqual(t, moreCalls, calls, target)
+	}
 }

@@ -82,6 +82,40 @@ func rowTexts(page string) (texts []string) {
 	return texts
 }
 
+func TestTenantsAreListedLargestFirst(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx, r := t.Context(), newQueueRig(t)
+		r.enqueue("mail", "of nobody", queue.Delay(time.Hour))
+		require.NotContains(t, r.current("queue?name=q"), "enant")
+		require.Contains(t, r.page(tenantsPage), "No tenants")
+
+		require.NoError(t, errors.Join(
+			r.q.SetTenantLimits(ctx, queue.TenantLimits{Running: 2}),
+			r.q.LimitTenant(ctx, "beta", queue.TenantLimits{PerSecond: 0.5, Burst: 4}),
+			r.q.PauseTenant(ctx, "beta"), r.q.PauseTenant(ctx, "alpha")))
+		r.enqueueFor("beta", 1)
+		r.enqueueFor("zeta", 5)
+		r.enqueueFor("zeta", 1, queue.Delay(time.Hour))
+		r.work(8, time.Hour)
+		time.Sleep(90*time.Second + time.Second/2)
+
+		require.Equal(t, []string{
+			"zeta 3 1 2 1m 30s 2 at once Dead letters Pause Purge",
+			"beta paused 1 0 0 1m 30s 0.5 a second, bursts of 4 own Dead letters Resume Purge",
+			"alpha paused 0 0 0 – 2 at once Dead letters Resume",
+		}, rowTexts(r.current(tenantsPage)))
+		for _, target := range []string{"queues", "queue?name=q"} {
+			paused := submatches(`href="([^"]*)">2 paused tenants<`, r.current(target))
+			require.Len(t, paused, 1, target)
+			require.Equal(t, []string{"beta", "alpha"}, r.keysOfAllPages(paused[0]))
+		}
+		readOnly := open(t, r.client, Config{ReadOnly: true}).page(tenantsPage)
+		require.Len(t, rowsOf(readOnly), 3)
+		require.Empty(t, buttonsOf(readOnly))
+	})
+}
+
 func TestTenantsArePagedAndSearched(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
