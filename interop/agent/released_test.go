@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,17 +22,46 @@ import (
 
 var lastRelease = release.Earlier[len(release.Earlier)-1]
 
-func TestClientsWorkWithTheReleasedAgent(t *testing.T) {
-	// The build comes before t.Parallel, so that it takes no CPU time from tests that hold leases. Package upgrade shares it.
-	program, err := harness.BuildRelease(t.Context(), lastRelease.Commit)
+// buildRelease returns its program. Call it before t.Parallel, so that it takes no CPU time from tests that hold leases.
+// Package upgrade shares the build.
+func buildRelease(t *testing.T, r release.Release) string {
+	program, err := harness.BuildRelease(t.Context(), r.Commit)
 	if errors.Is(err, harness.ErrNoHistory) {
 		testrun.Missing(t, err)
 	}
 	require.NoError(t, err)
+	return program
+}
+
+func TestClientsWorkWithTheReleasedAgent(t *testing.T) {
+	program := buildRelease(t, lastRelease)
 	s := newParallelSite(t, 1)
 	url := s.releasedAgent(program)
 	eachLanguage(s, func(p *programs) {
 		p.useEveryCall(url, p.inClients(languages[p.language].script))
+	})
+}
+
+func TestTenantsAreRefusedByAndBesideAnEarlierAgent(t *testing.T) {
+	beforeTenants := slices.IndexFunc(release.Earlier, func(r release.Release) bool { return r.Version == "0.8.0" })
+	program := buildRelease(t, release.Earlier[beforeTenants])
+	c := newChecker(newParallelSite(t, 1))
+	url := c.releasedAgent(program)
+	c.do(201, "POST enqueue/q", "1")
+	take, err := http.NewRequestWithContext(c.ctx, http.MethodPost, url+"/v1/take/q", nil)
+	require.NoError(t, err)
+	take.Header.Set("Authorization", "Bearer secret")
+	held, err := http.DefaultClient.Do(take)
+	require.NoError(t, err)
+	require.Equal(t, http.StatusOK, held.StatusCode)
+	defer held.Body.Close()
+	c.readAhead(held.Body)
+
+	for _, request := range []string{"POST enqueue/q?tenant=a", "POST limit/q?running=1&rate=0"} {
+		require.Contains(t, string(c.do(409, request, "").body), "upgrade", request)
+	}
+	eachLanguage(c.site, func(p *programs) {
+		p.env = append(p.env, "LATCHKEY_AGENT_TOKEN=secret")
 		p.startJobs(url, "tenantless", p.name).succeed()
 	})
 }
