@@ -28,13 +28,13 @@ func TestTenantsAreListedLargestFirst(t *testing.T) {
 		sh.do("pause --tenant=b")
 		time.Sleep(90 * time.Second)
 
-		require.Equal(t, "b\t2\t0\t0\tmax-running=3\tpaused=true\n"+
+		require.Equal(t, "b\t2\t0\t0\toldest=1m30s\tmax-running=3\tpaused=true\n"+
 			"a\t0\t1\t0\tmax-running=3\n"+
 			"c\t0\t0\t0\tmax-running=3\trate=0.5\tburst=1\town-limits=true", sh.do("tenants"))
-		require.Regexp(t, `\nb +2 +0 +0 +3 +false +true\n`, sh.do("tenants --output=table"))
+		require.Regexp(t, `\nb +2 +0 +0 +1m30s +3 +false +true\n`, sh.do("tenants --output=table"))
 		_, first, note := sh.run("", onMail("tenants --limit=1 --output=json")...)
 		require.Contains(t, note, "showing only the first 1")
-		require.Regexp(t, `^{"tenants":\[{"name":"b","ready":2,"delayed":0,"running":0,`+
+		require.Regexp(t, `^{"tenants":\[{"name":"b","ready":2,"delayed":0,"running":0,"oldest":"[^"]+",`+
 			`"limits":{"running":3,"rate":0,"burst":0},"own_limits":false,"paused":true}\]}\n$`, first)
 		require.Equal(t, []string{"a", "b", "c"}, sh.complete("queue pause mail --tenant "))
 	})
