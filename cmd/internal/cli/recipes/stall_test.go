@@ -15,7 +15,7 @@ import (
 func TestStallIsShownOnlyWhileThereIsOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		answers := func(since time.Time) (header []string, queueJSON, groupJSON string) {
-			stats := statsAnswer(queue.Stats{StalledSince: since}, nil)
+			stats := statsAnswer(queue.Stats{StalledSince: since}, nil, nil)
 			q, err := json.Marshal(stats.JSON)
 			require.NoError(t, err)
 			g, err := json.Marshal(groupOf("g", pubsub.Lag{StalledSince: since}))
