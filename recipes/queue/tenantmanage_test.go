@@ -175,7 +175,10 @@ func (p *process) forwardedJob(beforeLimit func(), opts []queue.EnqueueOption) q
 	}
 	beforeLimit()
 	require.NoError(t, p.LimitTenant(t.Context(), "a", queue.TenantLimits{PerSecond: 1.0 / 60}))
-	p.enqueue("", queue.Tenant("a"), queue.Priority(1)) // takes the only token
+	bucket := schema.BucketKey(p.storedConfig().Home(schema.TenantHash("a")), schema.TenantHash("a"))
+	empty := schema.Bucket(time.Now().Add(time.Minute).UnixMicro())
+	_, err := p.client.Put(t.Context(), "q/q/"+bucket, empty.Encode())
+	require.NoError(t, err)
 	stop := p.work(succeed)
 	p.rig.Elapse(10 * time.Second)
 	stop()
