@@ -99,6 +99,24 @@ func TestListingSkipsOtherLines(t *testing.T) {
 	})
 }
 
+func TestListingOfReadyJobsReadsNoDelayedJobOfManyTenants(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.addBacklogs(numberedTenants(1000), 2, queue.Delay(time.Hour))
+		due := p.enqueue("", queue.Tenant("tenant-7"), queue.Delay(time.Second))
+		r.Elapse(time.Minute)
+		q, traffic := r.metered()
+		before := traffic.Requests.Load()
+		var ids []queue.ID
+		for job, err := range q.Items(t.Context(), queue.Filter{State: queue.Ready}) {
+			require.NoError(t, err)
+			ids = append(ids, job.ID)
+		}
+		require.Equal(t, []queue.ID{due}, ids)
+		require.Less(t, traffic.Requests.Load()-before, int64(10), "pages of values would take twice as many")
+	})
+}
+
 func TestPurgeDeletesABacklogThatIsBeingForwarded(t *testing.T) {
 	for _, tenant := range []string{"a", ""} {
 		withRig(t, func(t *testing.T, r *rig) {

@@ -80,17 +80,17 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 	if !inChunk {
 		from += "\x00"
 	}
-	skipper := lineSkipper{state: f.State, now: now, claims: claims}
+	sift := sifter{source: source{client: a.store.Client, reader: r}, filter: f, now: now, claims: claims, pageKeys: store.PageSize}
 	for _, keys := range ranges {
+		read := r.Items
+		if sift.suits(keys) {
+			read = sift.items
+		}
 		keys.From = max(keys.From, from)
 		if keys.From >= keys.End {
 			continue
 		}
-		items := skipper.items(ctx, r, keys)
-		if f.State == Dead && f.Tenant != "" {
-			items = lettersOfTenant(ctx, source{client: a.store.Client, reader: r}, keys, f)
-		}
-		for kv, err := range items {
+		for kv, err := range read(ctx, keys) {
 			if err != nil {
 				return err
 			}

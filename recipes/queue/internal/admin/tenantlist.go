@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"iter"
+	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -38,88 +40,87 @@ func lineRanges(shard int, f Filter) []store.Range {
 	return []store.Range{store.Below(schema.ReadyLinesOf(shard) + f.hash()), withDueTime}
 }
 
-// lettersOfTenant yields the dead letters of the filter's tenant in a range. It reads only the keys of the others.
-func lettersOfTenant(ctx context.Context, from source, keys store.Range, f Filter) iter.Seq2[client.KV, error] {
+// siftedKeysMax is the length of a sifter's long pages.
+const siftedKeysMax = 2048
+
+// sifter lists a range in which few keys may match a filter: lines with due times for the ready or the delayed jobs, or
+// the dead letters for those of a tenant. It reads pages of keys, and only the values of those that can match.
+//
+// After each page it skips the part of the last line that is in the other state. So its pages are short among long
+// lines, and long among short ones.
+type sifter struct {
+	source
+	filter   Filter
+	now      int64
+	claims   map[string]*claim
+	pageKeys int
+}
+
+// suits reports whether a range of rangesOf should be sifted.
+func (s *sifter) suits(keys store.Range) bool {
+	if s.filter.State == Ready || s.filter.State == Delayed {
+		return strings.HasPrefix(keys.From, schema.DueLinesOf(schema.ShardOf(keys.From)))
+	}
+	return s.filter.State == Dead && s.filter.Tenant != ""
+}
+
+// items is Reader.Items, without the items whose keys show that they do not match.
+func (s *sifter) items(ctx context.Context, keys store.Range) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
-		var found []client.KV
-		flush := func() bool {
-			for kv, err := range from.withValues(ctx, found) {
-				if !yield(kv, err) || err != nil {
-					return false
-				}
-			}
-			found = nil
-			return true
+		canMatch := s.canBeInState
+		if s.filter.State == Dead {
+			canMatch = s.filter.byJobID()
 		}
-		isWanted := f.byJobID()
-		for kv, err := range from.reader.Keys(ctx, keys) {
+		for keys.From < keys.End {
+			page, err := s.client.Get(ctx, keys.From, client.Range(keys.End), client.KeysOnly(), client.Limit(int64(s.pageKeys)), s.atRevision())
 			if err != nil {
 				yield(client.KV{}, err)
 				return
 			}
-			if isWanted(kv.Key) {
-				found = append(found, kv)
-			}
-			if len(found) == store.PageSize && !flush() {
-				return
-			}
-		}
-		flush()
-	}
-}
-
-// lineSkipper lets a listing of ready or of delayed jobs skip the other part of each long line with due times. Short
-// lines are read whole, because that takes fewer requests.
-type lineSkipper struct {
-	state  string
-	now    int64
-	claims map[string]*claim
-
-	line   string // of the last item
-	misses int    // its items so far that are in the other part
-}
-
-// items is Reader.Items, without some of the items that cannot be in the state.
-func (s *lineSkipper) items(ctx context.Context, r *store.Reader, keys store.Range) iter.Seq2[client.KV, error] {
-	return func(yield func(client.KV, error) bool) {
-		for keys.From < keys.End {
-			rest := keys
 			keys.From = keys.End
-			for kv, err := range r.Items(ctx, rest) {
+			if page.More {
+				keys.From = s.after(page.KVs[len(page.KVs)-1].Key)
+				s.pageKeys = lengthAfter(page.KVs)
+			}
+			found := slices.DeleteFunc(page.KVs, func(kv client.KV) bool { return !canMatch(kv.Key) })
+			for kv, err := range s.withValues(ctx, found) {
 				if !yield(kv, err) || err != nil {
 					return
 				}
-				if next, skip := s.after(kv.Key); skip {
-					keys.From = next
-					break
-				}
 			}
 		}
 	}
 }
 
-// after takes the key of an item that was read. If the listing should skip, it returns where to continue.
-func (s *lineSkipper) after(key string) (next string, skip bool) {
+// canBeInState reports whether an item's key or its claim has the filter's state.
+func (s *sifter) canBeInState(key string) bool {
+	c := s.claims[key]
+	return stateAt(schema.DueTime(key), s.now) == s.filter.State || c != nil && c.state(s.now) == s.filter.State
+}
+
+// after returns where to continue after the last key of a page.
+func (s *sifter) after(key string) string {
 	line := schema.LineOf(key)
-	if s.state != Ready && s.state != Delayed || !schema.IsDue(line) || stateAt(schema.DueTime(key), s.now) == s.state {
-		return "", false
+	if line == "" || stateAt(schema.DueTime(key), s.now) == s.filter.State {
+		return key + "\x00"
 	}
-	if line != s.line {
-		s.line = line
-		s.misses = 0
-	}
-	s.misses++
-	if s.misses < store.PageSize {
-		return "", false
-	}
-	next = store.Below(line).End
-	if s.state == Delayed {
+	next := store.Below(line).End
+	if s.filter.State == Delayed {
 		next = futureOfLine(line, s.now)
 	}
 	for claimed, c := range s.claims { // a claim can put a job into another state than its key does
-		if claimed > key && c.state(s.now) == s.state {
+		if claimed > key && c.state(s.now) == s.filter.State {
 			next = min(next, claimed)
 		}
 	}
-	return max(next, key+"\x00"), true
+	return next
+}
+
+// lengthAfter returns the length of the page that follows a full one.
+func lengthAfter(page []client.KV) int {
+	tail := page[max(0, len(page)-store.PageSize):]
+	if line := schema.LineOf(tail[0].Key); line != "" && line == schema.LineOf(tail[len(tail)-1].Key) {
+		return store.PageSize
+	}
+	return siftedKeysMax
 }
