@@ -118,6 +118,23 @@ func TestTenantsReadsLittleOfABacklog(t *testing.T) {
 	})
 }
 
+func TestStatsCountsManySmallTenantsWithFewRequests(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(2))
+		names := numberedTenants(2000)
+		p.addBacklogs(names, 1)
+		p.addBacklogs(names, 1, queue.Delay(time.Second))
+		p.addBacklogs(names[:500], 3, queue.Delay(time.Hour))
+		p.addBacklog("large", 700)
+		r.Elapse(time.Minute)
+		q, traffic := r.metered()
+		stats, err := q.Stats(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []int{4700, 1500}, []int{stats.Ready, stats.Delayed})
+		require.Less(t, traffic.Requests.Load(), int64(35), "a read for each line would take over 50")
+	})
+}
+
 func TestTenantsReadsLargePayloadsInPages(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		const tenants, size = 24, 900 << 10

@@ -15,6 +15,9 @@ import (
 // that the producers had seen, so its oldest item need not be the very first.
 const lineHeadKeys = 4
 
+// searchKeysMax limits the keys that one read of a search for lines returns.
+const searchKeysMax = 256
+
 // tenantItems describes the items of all tenants. Each is one job.
 type tenantItems struct {
 	lines          []*line // all of them, or a sample
@@ -32,20 +35,45 @@ type line struct {
 
 func (l *line) tenant() string { return schema.TenantOf(l.prefix) }
 
+// linesOf returns the lines of some sorted keys, as if they had no other items.
+func linesOf(keys []client.KV, now int64) (lines []*line) {
+	var l *line
+	for _, kv := range keys {
+		prefix := schema.LineOf(kv.Key)
+		if prefix == "" {
+			continue
+		}
+		if l == nil || l.prefix != prefix {
+			l = &line{prefix: prefix}
+			lines = append(lines, l)
+		}
+		if schema.DueTime(kv.Key) > now {
+			l.delayed++
+			l.firstDelayed = append(l.firstDelayed, kv)
+		} else {
+			l.ready++
+			l.firstReady = append(l.firstReady, kv)
+		}
+	}
+	return lines
+}
+
 // readViewWithLines is readView, and also counts all lines.
 func readViewWithLines(ctx context.Context, from source) (*view, error) {
 	v, err := readView(ctx, from)
 	if err != nil || !v.fleet.config.HasTenants() {
 		return v, err
 	}
-	lines, err := searchLines(ctx, v)
+	lines, cut, err := searchLines(ctx, v)
 	if err != nil {
 		return nil, err
 	}
 	var reads batch
 	claims := claimsByLine(v)
-	for _, l := range lines {
+	for _, l := range cut {
 		l.addCount(&reads, v, claims[l.prefix])
+	}
+	for _, l := range lines {
 		if v.holds.dependsOnBucket(l.tenant()) {
 			v.holds.addBucket(&reads, l.tenant(), v.atRevision())
 		}
@@ -61,8 +89,9 @@ func readViewWithLines(ctx context.Context, from source) (*view, error) {
 	return v, nil
 }
 
-// searchLines returns the lines of all shards, with only their prefixes.
-func searchLines(ctx context.Context, v *view) (lines []*line, _ error) {
+// searchLines returns the lines of all shards. cut are those of them in which a page has ended, and which must still be
+// counted. The more lines a page has, the longer are the next pages, so that short lines take few reads.
+func searchLines(ctx context.Context, v *view) (lines, cut []*line, _ error) {
 	var search []schema.Op
 	for _, shard := range v.fleet.config.All() {
 		search = append(search, schema.SearchLines(shard)...)
@@ -72,19 +101,24 @@ func searchLines(ctx context.Context, v *view) (lines []*line, _ error) {
 		var next []schema.Op
 		for _, op := range search {
 			reads.add(v.firstKeys(store.Range{From: op.Key, End: op.End}, int(op.Limit)), func(page *client.GetResult) {
-				found, rest := schema.FoundLines(op, store.KVs(page.KVs))
-				for _, prefix := range found {
-					lines = append(lines, &line{prefix: prefix})
+				found := linesOf(page.KVs, v.now)
+				lines = append(lines, found...)
+				if page.More && len(found) > 0 {
+					cut = append(cut, found[len(found)-1])
 				}
-				next = append(next, rest...)
+				_, rest := schema.FoundLines(op, store.KVs(page.KVs))
+				for _, read := range rest {
+					read.Limit = min(read.Limit*int64(len(found)), searchKeysMax)
+					next = append(next, read)
+				}
 			})
 		}
 		if err := reads.send(ctx, v.client); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		search = next
 	}
-	return lines, nil
+	return lines, cut, nil
 }
 
 // claimsByLine counts the claims of each line.

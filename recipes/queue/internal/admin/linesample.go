@@ -237,22 +237,11 @@ func (s *lineSampler) extrapolate() {
 
 // knownLines returns the lines that were counted, and the other lines as far as their keys were seen.
 func (s *lineSampler) knownLines() []*line {
-	lines := maps.Clone(s.counted)
-	for _, key := range slices.Sorted(maps.Keys(s.seen)) {
-		prefix := schema.LineOf(key)
-		if s.counted[prefix] != nil {
-			continue
-		}
-		if lines[prefix] == nil {
-			lines[prefix] = &line{prefix: prefix}
-		}
-		if l := lines[prefix]; schema.DueTime(key) > s.view.now {
-			l.delayed++
-			l.firstDelayed = append(l.firstDelayed, s.seen[key])
-		} else {
-			l.ready++
-			l.firstReady = append(l.firstReady, s.seen[key])
-		}
+	lines := make(map[string]*line)
+	byKey := func(a, b client.KV) int { return cmp.Compare(a.Key, b.Key) }
+	for _, l := range linesOf(slices.SortedFunc(maps.Values(s.seen), byKey), s.view.now) {
+		lines[l.prefix] = l
 	}
+	maps.Copy(lines, s.counted)
 	return slices.SortedFunc(maps.Values(lines), func(a, b *line) int { return cmp.Compare(a.prefix, b.prefix) })
 }
