@@ -15,18 +15,15 @@ import (
 // This file chooses probes: reads behind the first page of a shard's lines. Held tenants have the longest lines, so they
 // can fill every page, and hide another tenant's old backlog. A probe begins and ends between the held tenants.
 
-// hashDigits is the length of a schema.TenantHash.
-const hashDigits = 15
-
 // hashEnd is above all hashes of tenants, as numbers.
-const hashEnd = 1 << (4 * hashDigits)
+const hashEnd = 1 << (4 * schema.TenantDigits)
 
 // hashSpan is the tenants whose hashes, as numbers, are from first to last.
 type hashSpan struct{ first, last uint64 }
 
 // below returns the range of the tenants' lines below a prefix.
 func (s hashSpan) below(prefix string) store.Range {
-	key := func(hash uint64) string { return fmt.Sprintf("%s%0*x", prefix, hashDigits, hash) }
+	key := func(hash uint64) string { return fmt.Sprintf("%s%0*x", prefix, schema.TenantDigits, hash) }
 	return store.Range{From: key(s.first), End: keyrange.PrefixEnd(key(s.last))}
 }
 
@@ -95,6 +92,6 @@ func gapsBetween(hashes []uint64) (gaps []hashSpan) {
 }
 
 func hashNumber(tenant string) (_ uint64, ok bool) {
-	hash, err := strconv.ParseUint(tenant, 16, 4*hashDigits)
+	hash, err := strconv.ParseUint(tenant, 16, 4*schema.TenantDigits)
 	return hash, err == nil
 }

@@ -19,7 +19,7 @@ const (
 
 	kindAt  = len(ItemPrefix + "0000/")
 	lineAt  = kindAt + len(readyLines)
-	lineEnd = lineAt + tenantDigits + len("0/") // the length of a line's prefix
+	lineEnd = lineAt + TenantDigits + len("0/") // the length of a line's prefix
 	seedEnd = 16 + len("-")                     // in a record
 )
 
@@ -36,16 +36,16 @@ func TenantRecord(record, tenant string, lane int) string {
 
 // RecordTenant returns the hash that TenantRecord has added, or "".
 func RecordTenant(record string) string {
-	const dash = seedEnd + tenantDigits + 1
+	const dash = seedEnd + TenantDigits + 1
 	if len(record) <= dash || record[dash] != '-' {
 		return ""
 	}
-	return record[seedEnd : seedEnd+tenantDigits]
+	return record[seedEnd : seedEnd+TenantDigits]
 }
 
 // lineFor returns the prefix of a line for a record that has a tenant. lines is ReadyLinesOf or DueLinesOf.
 func lineFor(lines, record string) string {
-	return lines + record[seedEnd:seedEnd+tenantDigits+1] + "/"
+	return lines + record[seedEnd:seedEnd+TenantDigits+1] + "/"
 }
 
 // LineOf returns the prefix of an item's line, or "" if the item has no tenant.
@@ -64,11 +64,11 @@ func TenantOf(key string) string {
 	if LineOf(key) == "" {
 		return ""
 	}
-	return key[lineAt : lineAt+tenantDigits]
+	return key[lineAt : lineAt+TenantDigits]
 }
 
 // LinePriority returns the priority of a line.
-func LinePriority(line string) int { return int(hexAt(line, lineAt+tenantDigits, 1, 0)) }
+func LinePriority(line string) int { return int(hexAt(line, lineAt+TenantDigits, 1, 0)) }
 
 // LinePosition returns the revision or the due time by which an item is sorted in its line, or 0.
 func LinePosition(key string) int64 { return hexAt(key, lineEnd, 16, 0) }
