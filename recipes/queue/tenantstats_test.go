@@ -89,6 +89,7 @@ func TestTenantsAreCountedExactly(t *testing.T) {
 		stats := p.stats()
 		require.Equal(t, []int{37, 6, 3, 2}, []int{stats.Ready, stats.Delayed, stats.Running, stats.PausedTenants})
 		require.True(t, stats.Throttled)
+		require.Equal(t, map[string]queue.TenantLimits{"exempt": {}}, stats.OwnLimits)
 
 		compacting := r.openIntercepted(func(_ any, send func() error) error {
 			err := send()

@@ -132,19 +132,12 @@ func (f limitFlags) store(ctx context.Context, q *queue.Queue[[]byte]) error {
 
 // readLimits returns the limits that apply to a tenant, and whether they are its own. For "" it returns the queue's.
 func readLimits(ctx context.Context, q *queue.Queue[[]byte], tenant string) (limits queue.TenantLimits, own bool, err error) {
-	if tenant != "" {
-		tenants, err := q.Tenants(ctx)
-		if err != nil {
-			return limits, false, err
-		}
-		for _, t := range tenants {
-			if t.Name == tenant {
-				return t.Limits, t.OwnLimits, nil
-			}
-		}
-	}
 	st, _, err := q.EstimateCounts(ctx)
-	return st.TenantLimits, false, err
+	limits, own = st.OwnLimits[tenant]
+	if !own {
+		limits = st.TenantLimits
+	}
+	return limits, own, err
 }
 
 // limitsJSON is [queue.TenantLimits] in JSON.
