@@ -72,7 +72,7 @@
 //   - Backlogs: a backlog or lag of 100 or more that has grown in the last minute, a job that has waited for 5 minutes,
 //     or a paused queue with jobs. A job that its tenant's limit, rate or pause holds back causes neither this finding
 //     nor a stall. So while a queue has limits or paused tenants, its growth is reported only if a job that could run
-//     has waited for a minute.
+//     has waited for a minute. The jobs of a paused tenant need no worker.
 //   - Batches: open batches that no Run has swept for a minute, an unsealed batch that has gained no job for 5 minutes,
 //     or a dead follow-up. A Wait sweeps its own batch but runs no follow-up, so it does not end the first finding. A
 //     console that has just started also reports a slow producer's batch as unsealed, until it sees the next job.

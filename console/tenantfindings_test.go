@@ -53,3 +53,19 @@ func TestJobsThatAreHeldBackRaiseNoFinding(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyPausedTenantsNeedNoWorker(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newQueueRig(t)
+		require.NoError(t, r.q.SetTenantLimits(t.Context(), queue.TenantLimits{Running: 1}))
+		require.NoError(t, r.q.PauseTenant(t.Context(), "acme"))
+		r.enqueueFor("acme", 2)
+		time.Sleep(10 * time.Second)
+		require.NotContains(t, r.page(""), "runbook.md#no-worker")
+
+		r.enqueueFor("other", 1)
+		time.Sleep(10 * time.Second)
+		require.Contains(t, r.page(""), "runbook.md#no-worker")
+	})
+}
