@@ -157,3 +157,15 @@ func TestReceiveServesEveryTenant(t *testing.T) {
 		require.Positive(t, r.count("second"))
 	})
 }
+
+func TestTenantsUrgentJobsTakeNoTurnFromItsOthers(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(2), queue.WithPriorities(2))
+		p.sendBacklog(100, "10ms", queue.Tenant("both"))
+		p.sendBacklog(100, "10ms", queue.Tenant("patient"), queue.Priority(1))
+		id := p.enqueue("10ms", queue.Tenant("both"), queue.Priority(1))
+		f := r.turnFleet()
+		f.open().work(f.handle, queue.WithConcurrency(1), queue.WithWeights(3, 1), queue.WithDrainTimeout(0))
+		require.NotZero(t, f.observe(500*time.Millisecond).startOf(id))
+	})
+}
