@@ -93,6 +93,18 @@ func TestTenantsRateOutlastsItsWorkers(t *testing.T) {
 	})
 }
 
+// A shard has one write of claims in flight, and its owner's clock counts milliseconds.
+func TestHighRateIsReachedWithoutABurst(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		require.NoError(t, p.SetTenantLimits(t.Context(), queue.TenantLimits{PerSecond: 900}))
+		p.sendBacklog(600, "job", queue.Tenant("acme"))
+		f := r.turnFleet()
+		f.start(1, 16)
+		require.InDelta(t, 450, len(f.observe(500*time.Millisecond).starts), 20)
+	})
+}
+
 func TestSlowRateIsRaisedAtOnce(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(1))
