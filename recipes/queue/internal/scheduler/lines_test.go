@@ -60,6 +60,20 @@ func TestServerDoesNotCountALongLineForEachOwner(t *testing.T) {
 	require.Less(t, st.scanned, jobs/20)
 }
 
+func TestSuspectsHideNoJobOfTheirTenant(t *testing.T) {
+	const suspects = 4 * linePageFirst
+	st := newStore()
+	for i := range suspects {
+		kv := putInLine(st, "acme", st.rev)
+		parked := schema.EncodeJournal([]schema.Entry{{Key: kv.Key, Create: kv.Create, Crashes: 2, Parked: true}})
+		st.txn(schema.Txn{Then: []schema.Op{schema.Put(schema.ParkedKey(0, fmt.Sprint("dead-", i)), parked)}})
+	}
+	putInLine(st, "acme", st.rev)
+	s := followTenants(st)
+	require.Len(t, s.backlog.suspects, 1)
+	require.NotNil(t, s.backlog.head())
+}
+
 func TestLinesAreReadInFewRequestsAtATime(t *testing.T) {
 	const tenants = 1000
 	st := newStore()
