@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -25,7 +26,21 @@ const (
 
 // stretch is the part of a long line that its next page covers, in revisions or ms. A server counts all keys of a range,
 // so without it each new owner of a shard would cost the server the whole backlog.
-type stretch struct{ from, length int64 }
+type stretch struct {
+	within       string // the prefix that the position follows in a key: the line's, or that and a due time of too many items
+	from, length int64
+}
+
+// position returns the revision or due time by which the stretch measures a key, or 0 for a key that is not within it.
+func (st stretch) position(key string) int64 {
+	if !strings.HasPrefix(key, st.within) {
+		return 0
+	}
+	if schema.LineOf(st.within) == st.within {
+		return schema.LinePosition(key)
+	}
+	return schema.SeedOf(key)
+}
 
 // lineShare returns how many items of one line are read at once, at most.
 func (f *feed) lineShare() int64 {
@@ -100,8 +115,8 @@ func (f *feed) nextLinePages() (reads []pageRead) {
 		}
 		r := f.nextPage(l, f.pageSizeOf(l))
 		if st, long := f.stretches[l.pager.prefix]; long {
-			from := max(st.from, schema.LinePosition(l.pager.horizon))
-			r.op.End = l.pager.prefix + schema.Bound(from+st.length)
+			from := max(st.from, st.position(l.pager.horizon))
+			r.op.End = st.within + schema.Bound(from+st.length)
 		}
 		reads = append(reads, r)
 		bytes += r.op.Limit * f.itemSizeOf(l)
@@ -156,9 +171,11 @@ func (f *feed) advanceStretch(p *pager, full bool, keys int64) {
 	tooMany := full && keys > longLinePages*f.env.readAhead.pageLimit()
 	switch {
 	case tooMany && !long:
-		st.length = stretchFirst
+		st = stretch{within: p.prefix, length: stretchFirst}
 	case !long:
 		return
+	case tooMany && st.length == 1: // one due time has too many items, and they are sorted by revision
+		st.within = strings.TrimSuffix(p.horizon, schema.Record(p.horizon))
 	case tooMany:
 		st.length = max(1, st.length/stretchShrink)
 	case !full:
@@ -169,7 +186,7 @@ func (f *feed) advanceStretch(p *pager, full bool, keys int64) {
 		return
 	}
 	if full {
-		st.from = schema.LinePosition(p.horizon)
+		st.from = cmp.Or(st.position(p.horizon), st.from)
 	}
 	f.stretches[p.prefix] = st
 }

@@ -60,6 +60,33 @@ func TestServerDoesNotCountALongLineForEachOwner(t *testing.T) {
 	require.Less(t, st.scanned, jobs/20)
 }
 
+func TestServerDoesNotCountTheJobsOfOneDueTimeForEachOwner(t *testing.T) {
+	const jobs, midnight = 5 * longLinePages * pageMax, 1000
+	st := newStore()
+	for range jobs {
+		kv := putInLine(st, "acme", st.rev)
+		st.txn(schema.Txn{Then: []schema.Op{schema.Delete(kv.Key), schema.Put(schema.DueKey(0, midnight, schema.Record(kv.Key)), kv.Value)}})
+	}
+	s := followTenants(st)
+	for range 5 {
+		st.scanned = 0
+		s.Restart(st.rev)
+		quiesce(st, s, 0)
+	}
+	require.NotEmpty(t, s.backlog.byJob)
+	require.Less(t, st.scanned, jobs/20)
+
+	s.env.clock.set(midnight)
+	s.backlog.advance()
+	read := 0
+	for w := s.backlog.head(); w != nil; w = s.backlog.head() {
+		read++
+		s.backlog.remove(w)
+		quiesce(st, s, 0)
+	}
+	require.Equal(t, jobs, read)
+}
+
 func TestSuspectsHideNoJobOfTheirTenant(t *testing.T) {
 	const suspects = 4 * linePageFirst
 	st := newStore()
