@@ -281,3 +281,18 @@ func TestTenantKeepsRunningWhileItsBacklogIsForwarded(t *testing.T) {
 		require.Greater(t, f.observe(2 * time.Second).byTenant["limited"], 35, "of 80 that its limit allows")
 	})
 }
+
+func TestOldJobsAreForwardedWhileTheirHomeHasNewerOnes(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p, acme := r.open(queue.WithShards(1)), queue.Tenant("acme")
+		require.NoError(t, p.SetTenantLimits(t.Context(), queue.TenantLimits{Running: 20}))
+		p.sendBacklog(50, "100ms", acme)
+		last := p.enqueue("100ms", acme)
+		require.NoError(t, p.Reshard(t.Context(), 2))
+		r.Elapse(time.Minute)
+		p.sendBacklog(300, "100ms", acme)
+		f := r.turnFleet()
+		f.start(1, 1)
+		require.NotZero(t, f.observe(20*time.Second).startOf(last))
+	})
+}
