@@ -169,3 +169,22 @@ func TestTenantsUrgentJobsTakeNoTurnFromItsOthers(t *testing.T) {
 		require.NotZero(t, f.observe(500*time.Millisecond).startOf(id))
 	})
 }
+
+// Guarantee of recipes/queue: Turns.
+func TestNewTenantGetsAnotherWorkersSlot(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(16))
+		p.sendBacklog(400, "40s", queue.Tenant("large"))
+		f := r.turnFleet()
+		for range 8 { // so that a slot becomes free every 5 s
+			f.start(1, 1)
+			f.observe(5 * time.Second)
+		}
+		f.observe(42 * time.Second) // each worker has had a turn since the last has joined
+		for i := range 5 {
+			id := p.enqueue("job", queue.Tenant(fmt.Sprint("new", i)))
+			period := f.observe(11 * time.Second)
+			require.NotZero(t, period.startOf(id), "tenant %d was passed by %d jobs", i, len(period.starts))
+		}
+	})
+}
