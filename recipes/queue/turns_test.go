@@ -2,6 +2,7 @@ package queue_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,6 +62,20 @@ func TestTenantsGetEqualTurnsInAWorker(t *testing.T) {
 		for _, tenant := range []string{"large", "small", ""} {
 			assert.InDelta(t, len(period.starts)/3, period.byTenant[tenant], 6, "tenant %q", tenant)
 		}
+	})
+}
+
+func TestPackedJobsTakeATurnEach(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(4))
+		p.pack(slices.Repeat([]string{"10ms"}, 1280)...)
+		p.sendBacklog(640, "10ms", queue.Tenant("acme"))
+		f := r.turnFleet()
+		f.start(1, 8)
+		period := f.observe(time.Second)
+		require.Greater(t, len(period.starts), 600)
+		require.InDelta(t, period.byTenant[""], period.byTenant["acme"], 2*64)
+		require.Len(t, f.observe(2*time.Second).starts, 1280+640-len(period.starts), "alone, they wait for no turn")
 	})
 }
 
