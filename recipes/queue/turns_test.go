@@ -79,6 +79,36 @@ func TestPackedJobsTakeATurnEach(t *testing.T) {
 	})
 }
 
+// Most jobs of such a chunk leave it before they start, and then take their own turns.
+func TestLongPackedJobsTakeNoSecondTurn(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.pack(slices.Repeat([]string{"2s"}, 64)...)
+		p.sendBacklog(64, "2s", queue.Tenant("acme"))
+		f := r.turnFleet()
+		f.start(1, 4)
+		period := f.observe(19 * time.Second)
+		require.Len(t, period.starts, 40)
+		require.InDelta(t, 20, period.byTenant[""], 4)
+	})
+}
+
+func TestLaterJobOwesNoTurnsForAChunk(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("job", queue.Tenant("acme"))
+		f := r.turnFleet()
+		f.start(1, 1)
+		p.pack(slices.Repeat([]string{"1ms"}, 64)...)
+		require.Len(t, f.observe(time.Minute).starts, 65)
+
+		p.sendBacklog(10, "1s", queue.Tenant("acme"))
+		f.observe(1500 * time.Millisecond)
+		id := p.enqueue("job")
+		require.NotZero(t, f.observe(2*time.Second).startOf(id))
+	})
+}
+
 func TestPriorityComesBeforeTurns(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(2), queue.WithPriorities(2))
