@@ -68,7 +68,7 @@ func newQueueLimitCommand(a *app) *cobra.Command {
 	flags.set.StringVar(&flags.tenant, "tenant", "", "only the limits of the tenant with this `NAME`")
 	flags.set.IntVar(&flags.given.Running, "running", 0, "how many jobs of a tenant run at once; 0 for no limit")
 	flags.set.Float64Var(&flags.given.PerSecond, "rate", 0, "how many jobs of a tenant start per second; 0 for no limit")
-	flags.set.IntVar(&flags.given.Burst, "burst", 0, "how many of them may start at once within that rate (1 at first)")
+	flags.set.IntVar(&flags.given.Burst, "burst", 0, "how many of them may start at once within that rate; at least 1 and rate/100")
 	flags.set.BoolVar(&flags.reset, "reset", false, "delete the own limits of --tenant, so that the queue's apply")
 	return a.AddGlobals(c)
 }
