@@ -55,7 +55,7 @@ func (r *queueRig) work(slots int, run time.Duration) {
 	}()
 	r.t.Cleanup(func() {
 		stop()
-		<-stopped
+		require.NoError(r.t, <-stopped)
 	})
 }
 
