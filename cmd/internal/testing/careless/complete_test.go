@@ -25,7 +25,7 @@ var (
 	// others have such a signature, or are routes of the agent, and deliver no job or message.
 	others = []string{
 		"/v1/enqueue/", "/v1/publish/", "/v1/complete/", "/v1/fail/", "/v1/release/", "/v1/lock/", "/v1/campaign/", "/v1/leader/",
-		"/v1/get/", "/v1/wait/", "/v1/watch/", "/v1/progress/", "/v1/cancel/",
+		"/v1/get/", "/v1/wait/", "/v1/watch/", "/v1/progress/", "/v1/cancel/", "/v1/limit/", "/v1/pause/", "/v1/resume/", "/v1/tenants/",
 	}
 )
 
