@@ -66,6 +66,8 @@ func (q *Queue) Reconfigure(ctx context.Context, next schema.Config, also schema
 	}
 	now, err := q.Updated(res.Results[0].First())
 	switch {
+	case err != nil && repeated: // an earlier attempt may have been executed before the queue was deleted
+		return nil, fmt.Errorf("%w: %w", client.ErrUncertain, err)
 	case err != nil, repeated && slices.Equal(now.Encode(), value):
 		return now, err
 	case repeated: // an earlier attempt was overwritten, or may arrive when the other conditions hold again
