@@ -1,0 +1,47 @@
+// Package caller lets the agent tell the recipes for which process it acts. Locks, leaderships, workers, consumers and
+// failed attempts then name that process to operators, in place of the agent's own.
+package caller
+
+import (
+	"context"
+	"os"
+	"strconv"
+	"sync"
+)
+
+// Process names a process for people to read. It is not an identity: two containers can have the same.
+type Process struct {
+	Host string
+	PID  int // 0 if it is not known
+}
+
+// String returns "HOST/PID", or the host alone.
+func (p Process) String() string {
+	if p.PID == 0 {
+		return p.Host
+	}
+	return p.Host + "/" + strconv.Itoa(p.PID)
+}
+
+// Self returns the running process.
+func Self() Process { return self() }
+
+var self = sync.OnceValue(func() Process {
+	host, _ := os.Hostname() // may be empty
+	return Process{Host: host, PID: os.Getpid()}
+})
+
+type processKey struct{}
+
+// With returns a context whose calls are made for p.
+func With(ctx context.Context, p Process) context.Context {
+	return context.WithValue(ctx, processKey{}, p)
+}
+
+// Of returns the process that [With] has named, or else [Self].
+func Of(ctx context.Context) Process {
+	if p, ok := ctx.Value(processKey{}).(Process); ok {
+		return p
+	}
+	return Self()
+}
