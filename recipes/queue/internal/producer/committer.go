@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
@@ -35,10 +36,21 @@ type call struct {
 	oneShard bool
 	inPlace  int // see room
 
+	request   *schema.Request // nil unless the jobs are a combined request
+	settledIn *store.Queue    // nil unless the job repeats one of a combined request; see invariant 13
+
 	replaced int // jobs that its last transaction cancels
 	result
 	batch *batch        // nil while the call waits for one
 	done  chan struct{} // of a call that waits; closed when it has its result
+}
+
+// addTo returns the load of a transaction with the call.
+func (c *call) addTo(l load) load {
+	if c.request != nil {
+		l.ops++
+	}
+	return l.with(c.jobs...)
 }
 
 // result is the outcome of a call. One field is set.
@@ -138,9 +150,10 @@ func (m *committer) startNext() {
 	if m.busy = len(m.waiting) > 0; !m.busy {
 		return
 	}
-	n, total := 1, load{}.with(m.waiting[0].jobs...)
+	n, total := 1, m.waiting[0].addTo(load{})
 	for ; n < len(m.waiting); n++ {
-		if total = total.with(m.waiting[n].jobs...); !total.fits() {
+		total = m.waiting[n].addTo(total)
+		if !total.fits() || m.waiting[n].sharesCaller(m.waiting[:n]) {
 			break
 		}
 	}
