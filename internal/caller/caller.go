@@ -7,7 +7,12 @@ import (
 	"os"
 	"strconv"
 	"sync"
+
+	"github.com/latchkey-go/latchkey/internal/layout"
 )
+
+// hostBytesMax bounds a host name, which is stored with every lock and failed attempt.
+const hostBytesMax = 128
 
 // Process names a process for people to read. It is not an identity: two containers can have the same.
 type Process struct {
@@ -16,11 +21,16 @@ type Process struct {
 }
 
 // String returns "HOST/PID", or the host alone.
-func (p Process) String() string {
+func (p Process) String() string { return p.join("/") }
+
+// WithColon returns "HOST:PID", or the host alone. Queues and batches store that form.
+func (p Process) WithColon() string { return p.join(":") }
+
+func (p Process) join(separator string) string {
 	if p.PID == 0 {
 		return p.Host
 	}
-	return p.Host + "/" + strconv.Itoa(p.PID)
+	return p.Host + separator + strconv.Itoa(p.PID)
 }
 
 // Self returns the running process.
@@ -33,8 +43,10 @@ var self = sync.OnceValue(func() Process {
 
 type processKey struct{}
 
-// With returns a context whose calls are made for p.
+// With returns a context whose calls are made for p. The contexts of the locks and handlers that come of those calls
+// inherit p. A long host name is cut.
 func With(ctx context.Context, p Process) context.Context {
+	p.Host = layout.TruncateText(p.Host, hostBytesMax)
 	return context.WithValue(ctx, processKey{}, p)
 }
 

@@ -1,11 +1,10 @@
 package barrier
 
 import (
-	"fmt"
-	"os"
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
@@ -69,10 +68,7 @@ func newOptions(o options, opts []Option) options {
 }
 
 // processName is the default name of a party, and the name of a gate's holder.
-func processName() string {
-	host, _ := os.Hostname() // only for people to read
-	return fmt.Sprintf("%s/%d", host, os.Getpid())
-}
+func processName() string { return caller.Self().String() }
 
 // lastID makes members' ids unique in the process; a session belongs to one.
 var lastID atomic.Uint64

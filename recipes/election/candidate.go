@@ -14,6 +14,7 @@ import (
 // Candidate is a participant in an election: the leader or a waiter.
 type Candidate struct {
 	// ID is the identity given by WithIdentity, or else the lease id in hexadecimal, which is the last segment of Key.
+	// A candidate of the agent has its caller's "<host>/<pid>", which need not be unique.
 	ID string
 	// Term is the create revision of the candidate's key, and its fencing token when it leads. The queue is ordered by
 	// Term.
@@ -44,7 +45,7 @@ func (c Candidate) answersTo(id string) bool {
 // the same lease. etcd's clients have none.
 type record struct {
 	ID       string `json:"id,omitempty"`
-	Digest   string `json:"digest,omitempty"` // of an identity that was truncated
+	Digest   string `json:"digest,omitempty"` // of an identity that was truncated; the lease if ID is no identity
 	Priority int    `json:"priority,omitempty"`
 	Preempts bool   `json:"preempts,omitempty"`
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
@@ -138,7 +139,7 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 // standIn is stand in a live session.
 func (e *Election[T]) standIn(ctx context.Context, s *client.Session, proposal []byte) (*Leadership[T], error) {
 	l := newLeadership(e)
-	claim, err := leasedkey.Take(ctx, l.spec(s, proposal))
+	claim, err := leasedkey.Take(ctx, l.spec(ctx, s, proposal))
 	if err != nil {
 		return nil, err
 	}
@@ -178,6 +179,17 @@ func (e *Election[T]) standIn(ctx context.Context, s *client.Session, proposal [
 	}
 	l.begin(rule)
 	return l, nil
+}
+
+// recordFor returns the record of a candidacy in s. Without an identity, a candidate for another process has that process's
+// name as its ID. The name is no identity, so the record gets a digest that no predecessor or successor has.
+func (e *Election[T]) recordFor(ctx context.Context, s *client.Session) record {
+	r := e.record
+	if process := caller.Of(ctx); r.ID == "" && process != caller.Self() {
+		r.ID = process.String()
+		r.Digest = s.ID().String()
+	}
+	return r
 }
 
 // open returns the session to use, which is live.

@@ -97,7 +97,7 @@ func (e *HeldError) Error() string {
 		return fmt.Sprintf("semaphore %q is paused: its limit is 0", e.Name)
 	}
 	if e.Holder.Key == "" {
-		return fmt.Sprintf("lock %q is held in this process", e.Name)
+		return fmt.Sprintf("lock %q is held by another caller in this session", e.Name)
 	}
 	return fmt.Sprintf("lock %q is held by %q with key %s", e.Name, e.Holder.Owner, e.Holder.Key)
 }

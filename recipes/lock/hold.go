@@ -23,8 +23,8 @@ type hold struct {
 	target *target
 	claim  *leasedkey.Claim // set before the hold is known to others
 	mark   mark
-	// stopTime is how long the holder has after a Break.
-	stopTime time.Duration
+	// record is the value of its keys, without the fields of a read-write lock or semaphore.
+	record record
 	// shared says that the token is no fencing token: it is a reader's or a permit's.
 	shared bool
 	// mode is that of a read-write lock, and otherwise nil.
@@ -45,21 +45,16 @@ type hold struct {
 
 // newHold returns the hold for a call with ctx in the session s.
 func newHold(ctx context.Context, t *target, s *client.Session) *hold {
-	return &hold{target: t, stopTime: max(s.StopTime(), grace.FromContext(ctx)), requests: make(chan Request, 1), handles: 1}
-}
-
-// record returns the value of its keys, without the fields of a read-write lock or semaphore.
-func (h *hold) record() record {
-	r := h.target.record
-	r.Broken.StopTime = h.stopTime
-	return r
+	r := t.recordFor(ctx)
+	r.Broken.StopTime = max(s.StopTime(), grace.FromContext(ctx))
+	return &hold{target: t, record: r, requests: make(chan Request, 1), handles: 1}
 }
 
 // spec says what the claim of this hold is.
 func (h *hold) spec(s *client.Session, keys ...leasedkey.Key) leasedkey.Spec {
 	spec := leasedkey.Spec{
 		Client: h.target.client, Session: s, Scope: h.target.scope, Keys: keys, Set: len(h.target.names) > 1,
-		StopTime: h.stopTime, Lost: h.target.lost, Released: ErrReleased, Changed: h.changed,
+		StopTime: h.record.Broken.StopTime, Lost: h.target.lost, Released: ErrReleased, Changed: h.changed,
 	}
 	if h.target.opts.delay > 0 {
 		spec.OnRelease, spec.Removed = h.onRelease, h.revokeMark

@@ -309,7 +309,7 @@ func (o *onceCall) record(ctx context.Context, h *hold) (client.LeaseID, error) 
 	ctx, cancel := ctxjoin.WithCancelCause(client.WithReserve(ctx), h.claim.Context())
 	defer cancel(nil)
 	c, now := o.target.client, time.Now()
-	run := runRecord{Owner: o.target.opts.owner, At: now.UTC(), Period: o.period, Early: o.early(now)}
+	run := runRecord{Owner: h.record.Owner, At: now.UTC(), Period: o.period, Early: o.early(now)}
 	var lease, counter client.LeaseInfo
 	err := retry.Do(ctx, func() (err error) {
 		lease, err = c.Grant(ctx, max(run.Early, 0)+run.Period)

@@ -2,12 +2,12 @@ package lock
 
 import (
 	"fmt"
-	"os"
 	"sync"
 	"time"
 	"uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
@@ -104,11 +104,8 @@ func (o options) check(recipe *report.Recipe) error {
 	return fmt.Errorf("%w: %s", ErrOption, reason)
 }
 
-// defaultOwner asks the system once: many programs make a Lock for each acquisition.
-var defaultOwner = sync.OnceValue(func() string {
-	host, _ := os.Hostname() // only for people to read
-	return fmt.Sprintf("%s/%d", host, os.Getpid())
-})
+// defaultOwner is formatted once: many programs make a Lock for each acquisition.
+var defaultOwner = sync.OnceValue(func() string { return caller.Self().String() })
 
 // ProcessID returns the UUID that marks this process's contenders unless [WithOwner] is given; see [Contender.OwnerID].
 // It distinguishes processes with the same host name and process id, such as a container and its restart.

@@ -31,8 +31,8 @@ const (
 	semaphore kind = "semaphore"
 )
 
-// caller is one goroutine with its options and with what it asks for.
-type caller struct {
+// participant is one goroutine with its options and with what it asks for.
+type participant struct {
 	kind   kind
 	client *client.Client
 	opts   []lock.Option
@@ -47,28 +47,28 @@ type caller struct {
 	limit   int64
 }
 
-var options = optiontest.Generator[caller]{
-	"WithSession": func(_ *rand.Rand, c *caller) { c.ownSession = true },
-	"WithOwner": func(r *rand.Rand, c *caller) {
+var options = optiontest.Generator[participant]{
+	"WithSession": func(_ *rand.Rand, c *participant) { c.ownSession = true },
+	"WithOwner": func(r *rand.Rand, c *participant) {
 		c.opts = append(c.opts, lock.WithOwner(strings.Repeat("o", r.IntN(3)*200)))
 	},
-	"WithInfo": func(r *rand.Rand, c *caller) {
+	"WithInfo": func(r *rand.Rand, c *participant) {
 		c.opts = append(c.opts, lock.WithInfo(strings.Repeat("i", r.IntN(100))))
 	},
-	"WithReentrant": func(_ *rand.Rand, c *caller) {
+	"WithReentrant": func(_ *rand.Rand, c *participant) {
 		c.reentrant = c.addIf(c.kind != semaphore, lock.WithReentrant())
 	},
-	"WithDelay": func(r *rand.Rand, c *caller) {
+	"WithDelay": func(r *rand.Rand, c *participant) {
 		c.delayed = c.addIf(c.kind == mutex, lock.WithDelay(optiontest.OrExtreme(r, time.Hour)))
 	},
-	"AtOnce": func(_ *rand.Rand, c *caller) { c.breakOpts = append(c.breakOpts, lock.AtOnce()) },
-	"WithBarging": func(_ *rand.Rand, c *caller) {
+	"AtOnce": func(_ *rand.Rand, c *participant) { c.breakOpts = append(c.breakOpts, lock.AtOnce()) },
+	"WithBarging": func(_ *rand.Rand, c *participant) {
 		c.barging = c.addIf(c.kind == semaphore, lock.WithBarging())
 	},
 }
 
 // addIf adds an option if the caller's kind supports it, and returns whether it does.
-func (c *caller) addIf(supported bool, opt lock.Option) bool {
+func (c *participant) addIf(supported bool, opt lock.Option) bool {
 	if supported {
 		c.opts = append(c.opts, opt)
 	}
@@ -125,18 +125,18 @@ func TestOptionsInCombinationFindsDefects(t *testing.T) {
 		acquire acquireFunc
 		want    error
 	}{
-		"callers do not see each other": {func(ctx context.Context, c *caller, wait bool) (handle, error) {
+		"callers do not see each other": {func(ctx context.Context, c *participant, wait bool) (handle, error) {
 			alone := *c
 			alone.client = c.client.Namespace(fmt.Sprintf("%p/", c))
 			return acquire(ctx, &alone, wait)
 		}, errUnsafe},
-		"a try gives up": {func(ctx context.Context, c *caller, wait bool) (handle, error) {
+		"a try gives up": {func(ctx context.Context, c *participant, wait bool) (handle, error) {
 			if !wait {
 				return nil, lock.ErrHeld
 			}
 			return acquire(ctx, c, wait)
 		}, errRefused},
-		"a waiter is not woken": {func(ctx context.Context, c *caller, wait bool) (handle, error) {
+		"a waiter is not woken": {func(ctx context.Context, c *participant, wait bool) (handle, error) {
 			h, err := acquire(ctx, c, false)
 			if wait && errors.Is(err, lock.ErrHeld) {
 				<-ctx.Done()
@@ -172,7 +172,7 @@ type handle interface {
 	Release(ctx context.Context) error
 }
 
-type acquireFunc func(ctx context.Context, c *caller, wait bool) (handle, error)
+type acquireFunc func(ctx context.Context, c *participant, wait bool) (handle, error)
 
 func either[H handle](ctx context.Context, wait bool, waiting, trying func(context.Context) (H, error)) (handle, error) {
 	if wait {
@@ -181,7 +181,7 @@ func either[H handle](ctx context.Context, wait bool, waiting, trying func(conte
 	return trying(ctx)
 }
 
-func acquire(ctx context.Context, c *caller, wait bool) (handle, error) {
+func acquire(ctx context.Context, c *participant, wait bool) (handle, error) {
 	l, rw := lock.New(c.client, c.names[0], c.opts...), lock.NewRW(c.client, "a", c.opts...)
 	switch s := lock.NewSemaphore(c.client, "a", c.limit, c.opts...); {
 	case c.kind == semaphore && wait:
@@ -205,10 +205,10 @@ func acquire(ctx context.Context, c *caller, wait bool) (handle, error) {
 }
 
 // canTry reports whether c can ask without waiting. ULock has no such form.
-func (c *caller) canTry() bool { return c.kind != rwLock || c.mode != lock.ModeUpgradeable }
+func (c *participant) canTry() bool { return c.kind != rwLock || c.mode != lock.ModeUpgradeable }
 
 // fits is the documented rule: whether c may hold beside the others.
-func (c *caller) fits(others []*caller) bool {
+func (c *participant) fits(others []*participant) bool {
 	used := c.permits
 	for _, o := range others {
 		shareLock := slices.ContainsFunc(c.names, func(name string) bool { return slices.Contains(o.names, name) })
@@ -226,20 +226,20 @@ type world struct {
 	fail     context.CancelCauseFunc
 	rand     *rand.Rand
 	admin    *client.Client
-	callers  []*caller
+	callers  []*participant
 	acquire  acquireFunc
 	patience time.Duration
 	gate     fence.Gate
 	changed  chan struct{} // the store or the holders have changed
 
 	mu      sync.Mutex // protects holders and handles
-	holders []*caller
-	handles map[*caller]handle
+	holders []*participant
+	handles map[*participant]handle
 }
 
 func newWorld(t *testing.T, k kind, c optiontest.Case) *world {
 	cluster := servertest.One(t)
-	w := &world{rand: c.Rand, acquire: acquire, patience: time.Minute, handles: make(map[*caller]handle), changed: make(chan struct{}, 1)}
+	w := &world{rand: c.Rand, acquire: acquire, patience: time.Minute, handles: make(map[*participant]handle), changed: make(chan struct{}, 1)}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errStuck)
 	t.Cleanup(cancel)
 	w.ctx, w.fail = context.WithCancelCause(ctx)
@@ -250,7 +250,7 @@ func newWorld(t *testing.T, k kind, c optiontest.Case) *world {
 	w.admin = clients[0]
 	limit := 1 + c.Int64N(int64(c.Callers))
 	for range c.Callers {
-		p := &caller{
+		p := &participant{
 			kind: k, client: clients[c.IntN(len(clients))], limit: limit, permits: 1 + c.Int64N(min(limit, 3)),
 			names: [][]string{{"a"}, {"b"}, {"c"}, {"a", "b"}, {"b", "c"}, {"a/nested"}}[c.IntN(6)],
 			mode:  []lock.Mode{lock.ModeRead, lock.ModeRead, lock.ModeUpgradeable, lock.ModeWrite}[c.IntN(4)],
@@ -314,7 +314,7 @@ func (w *world) signal() {
 	}
 }
 
-func (w *world) together(f func(c *caller)) (wait func()) {
+func (w *world) together(f func(c *participant)) (wait func()) {
 	var wg sync.WaitGroup
 	for _, c := range w.callers {
 		wg.Go(func() { f(c) })
@@ -322,14 +322,14 @@ func (w *world) together(f func(c *caller)) (wait func()) {
 	return wg.Wait
 }
 
-func (w *world) held() []*caller {
+func (w *world) held() []*participant {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.holders)
 }
 
 // enter acquires, and checks exclusion and the tokens. It returns nil if a try is refused.
-func (w *world) enter(c *caller, wait bool) handle {
+func (w *world) enter(c *participant, wait bool) handle {
 	h, err := w.acquire(w.ctx, c, wait)
 	if !wait && errors.Is(err, lock.ErrHeld) || !w.ok(err) {
 		return nil
@@ -352,17 +352,17 @@ func (w *world) write(ctx context.Context) {
 	}
 }
 
-func (w *world) leave(c *caller) {
+func (w *world) leave(c *participant) {
 	w.mu.Lock()
 	h := w.handles[c]
-	w.holders = slices.DeleteFunc(w.holders, func(o *caller) bool { return o == c })
+	w.holders = slices.DeleteFunc(w.holders, func(o *participant) bool { return o == c })
 	w.mu.Unlock()
 	w.ok(h.Release(w.ctx))
 }
 
 // tryTogether lets all callers try at once. None releases, so each refusal needs a reason among the holders.
 func (w *world) tryTogether() {
-	w.together(func(c *caller) { w.enter(c, false) })()
+	w.together(func(c *participant) { w.enter(c, false) })()
 	held := w.held()
 	for _, c := range w.callers {
 		if c.canTry() && !slices.Contains(held, c) && c.fits(held) {
@@ -376,28 +376,28 @@ func (w *world) tryTogether() {
 
 // waitTogether lets all callers wait at once, and releases one holder whenever no other caller may enter.
 func (w *world) waitTogether() {
-	defer w.together(func(c *caller) { w.enter(c, true) })()
+	defer w.together(func(c *participant) { w.enter(c, true) })()
 	for left := slices.Clone(w.callers); len(left) > 0 && w.ctx.Err() == nil; {
 		w.await(errStuck, w.patience, func() bool { return w.settled(left) })
 		if held := w.held(); len(held) > 0 {
 			c := held[w.rand.IntN(len(held))]
 			w.leave(c)
-			left = slices.DeleteFunc(left, func(o *caller) bool { return o == c })
+			left = slices.DeleteFunc(left, func(o *participant) bool { return o == c })
 		}
 	}
 }
 
 // settled reports whether those of the callers who wait have a documented reason to.
-func (w *world) settled(callers []*caller) bool {
+func (w *world) settled(callers []*participant) bool {
 	held := w.held()
-	waiting := slices.DeleteFunc(slices.Clone(callers), func(c *caller) bool { return slices.Contains(held, c) })
-	queued := slices.DeleteFunc(slices.Clone(waiting), func(c *caller) bool { return c.barging })
+	waiting := slices.DeleteFunc(slices.Clone(callers), func(c *participant) bool { return slices.Contains(held, c) })
+	queued := slices.DeleteFunc(slices.Clone(waiting), func(c *participant) bool { return c.barging })
 	switch {
 	case len(queued) == 0:
-		return !slices.ContainsFunc(waiting, func(c *caller) bool { return c.fits(held) })
+		return !slices.ContainsFunc(waiting, func(c *participant) bool { return c.fits(held) })
 	case queued[0].kind == mutex: // each waits for a holder, or behind a set that does
-		blocked := slices.DeleteFunc(slices.Clone(queued), func(c *caller) bool { return c.fits(held) })
-		return !slices.ContainsFunc(queued, func(c *caller) bool {
+		blocked := slices.DeleteFunc(slices.Clone(queued), func(c *participant) bool { return c.fits(held) })
+		return !slices.ContainsFunc(queued, func(c *participant) bool {
 			return c.fits(slices.Concat(held, blocked)) && (len(blocked) == 0 || c.names[0] == "a/nested")
 		})
 	}
@@ -405,13 +405,13 @@ func (w *world) settled(callers []*caller) bool {
 	if !w.ok(err) || len(info.Waiters) != len(queued) || len(info.Holders) != len(held) {
 		return false
 	}
-	first := caller{kind: queued[0].kind, limit: queued[0].limit, permits: info.Waiters[0].Permits, mode: info.Waiters[0].Mode}
+	first := participant{kind: queued[0].kind, limit: queued[0].limit, permits: info.Waiters[0].Permits, mode: info.Waiters[0].Mode}
 	return !first.fits(held)
 }
 
 // churn lets all callers come and go, and use what their handles offer.
 func (w *world) churn() {
-	w.together(func(c *caller) {
+	w.together(func(c *participant) {
 		for _, wait := range []bool{false, true} {
 			if h := w.enter(c, wait); h != nil {
 				w.use(c, h)
@@ -421,7 +421,7 @@ func (w *world) churn() {
 	})()
 }
 
-func (w *world) use(c *caller, h handle) {
+func (w *world) use(c *participant, h handle) {
 	switch h := h.(type) {
 	case *lock.UpgradeableHeld:
 		writer, err := h.Upgrade(w.ctx)

@@ -258,7 +258,7 @@ func (l *RWLock) upgradeable(h *Held, err error) (*UpgradeableHeld, error) {
 
 // recordIn returns the value of a read-write lock's key in the mode m.
 func (h *hold) recordIn(m Mode) record {
-	r := h.record()
+	r := h.record
 	r.Mode = m.String()
 	return r
 }

@@ -237,7 +237,7 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 
 // record is the value of the key of h.
 func (s *Semaphore) record(h *hold, waits bool) record {
-	r := h.record()
+	r := h.record
 	r.Permits = h.permits
 	r.Waits = waits
 	r.Limit = s.limit

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
@@ -22,7 +23,7 @@ type target struct {
 	names  []string // the i-th lock's
 	opts   options
 	scope  lifecycle.Scope
-	record record // of each key
+	record record // of each key; see recordFor
 	err    error  // what is wrong with the names or the options; each call returns it
 }
 
@@ -37,6 +38,17 @@ func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []O
 	}
 	t.err = cmp.Or(t.err, t.opts.check(recipe))
 	return t
+}
+
+// recordFor returns the record of a call with ctx. A call for another process names that one, unless WithOwner is given.
+// The ProcessID of that process is not known.
+func (t *target) recordFor(ctx context.Context) record {
+	r := t.record
+	if process := caller.Of(ctx); !t.opts.named && process != caller.Self() {
+		r.Owner = process.String()
+		r.OwnerID = ""
+	}
+	return r
 }
 
 // title is what errors call the locks.
@@ -71,7 +83,7 @@ func (t *target) lost(loss leasedkey.Loss) error {
 func (t *target) keys(h *hold, s *client.Session) []leasedkey.Key {
 	keys := make([]leasedkey.Key, len(t.names))
 	for i, name := range t.names {
-		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: h.record().encode()}
+		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: h.record.encode()}
 	}
 	return keys
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
@@ -48,6 +49,7 @@ type Config struct {
 // concurrent use.
 type runState struct {
 	conf      Config
+	process   caller.Process // for which the member runs
 	policy    attempt.Policy
 	slots     *slotPool
 	repeats   *attempt.Repeats
@@ -60,7 +62,7 @@ type runState struct {
 	unwritten  atomic.Int64 // see space.Record.Unwritten
 }
 
-func newRunState(h *store.Handle, conf Config) *runState {
+func newRunState(h *store.Handle, conf Config, process caller.Process) *runState {
 	pool := attempt.NewPool(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: store.ErrTimeout, Log: conf.Log,
 		Hooks: h.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
@@ -68,6 +70,7 @@ func newRunState(h *store.Handle, conf Config) *runState {
 	subject := report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: conf.Log}
 	return &runState{
 		conf:      conf,
+		process:   process,
 		policy:    attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff, Log: conf.Log},
 		slots:     &slotPool{pool: pool, size: conf.Concurrency, batches: conf.BatchMax > 0, timeout: conf.Timeout, log: conf.Log},
 		repeats:   &attempt.Repeats{Consumer: subject},
@@ -81,7 +84,7 @@ func newRunState(h *store.Handle, conf Config) *runState {
 // otherwise ctx's error or a permanent one.
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
-	shared := newRunState(h, conf)
+	shared := newRunState(h, conf, caller.Of(ctx))
 	// The trimmer outlasts the attempts to join, which fail in a full store until it has made room.
 	defer (&attempt.DeadTrimmer{
 		Client: h.Client, Prefix: h.Keys.Group(conf.Name).DeadLetters,

@@ -3,8 +3,6 @@ package worker
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -22,7 +20,7 @@ var reporter = &report.Recipe{Name: hooks.Queue}
 type recorderConfig struct {
 	subject      report.Subject // has the queue's name, its log, and the client with the hooks
 	tally        *store.Tally
-	host         string
+	process      string // "host:pid"
 	drainTimeout time.Duration
 }
 
@@ -83,7 +81,7 @@ func (r *recorder) historyEntry(ended endedAttempt) schema.Attempt {
 	return schema.Attempt{
 		Started: ended.attempt.began.UnixMilli(),
 		Took:    ended.took.Milliseconds(),
-		Worker:  fmt.Sprintf("%s:%d", r.conf.host, os.Getpid()),
+		Worker:  r.conf.process,
 		Error:   ended.end.Error,
 	}
 }
