@@ -39,7 +39,7 @@ func runAsyncioTests(t *testing.T, python, file string) {
 	const maxRequests = 150 // more than the idle connections that the client keeps
 	s := newSite(t, harness.Config{Kind: harness.Latchkey})
 	a := s.observedAgent(agent.Config{MaxRequests: maxRequests})
-	cmd := s.pythonCommand(python, "aio/"+file+".py", a.server.URL)
+	cmd := s.pythonCommand(python, "aio/"+file+".py", a.url)
 	cmd.Env = append(cmd.Env, fmt.Sprint("MAX_REQUESTS=", maxRequests), fmt.Sprint("ROUNDS=", testrun.Size(20, 20, 200)))
 	results, err := cmd.StdinPipe()
 	require.NoError(t, err)

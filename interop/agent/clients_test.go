@@ -24,7 +24,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// promise is the longest time for which a line of the agent promises a hold.
+// promise is the longest time for which the agent promises a hold.
 const promise = 10 * time.Second
 
 // longTTL outlasts every test, so a hold that moves on has not waited for a lease.
@@ -76,7 +76,7 @@ func TestBlockedClientLosesItsHoldAndKnowsIt(t *testing.T) {
 	})
 }
 
-func TestBusyClientReadsItsLinesBeforeItReleases(t *testing.T) {
+func TestBusyClientReleasesItsLock(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
 	eachLanguage(s, func(p *programs) { p.start(a.URL, "busy").succeed() })
@@ -86,7 +86,7 @@ func TestBusyClientReadsItsLinesBeforeItReleases(t *testing.T) {
 func TestHandlerThatBlocksItsRuntimeCompletesItsJob(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
-	const block = "BLOCK_SECONDS=76" // the lines pause after 64 s, and the last one promises 10 s
+	const block = "BLOCK_SECONDS=40" // well beyond the 20 s after which a stream without pings loses its locks
 	node := newPrograms(s.ctx, t, "node")
 	node.name = "confirming"
 	node.env = []string{block, "CONFIRM=1"}

@@ -1,16 +1,13 @@
 package agent
 
 import (
-	"context"
-	"encoding/json"
+	"cmp"
 	"log/slog"
-	"net/http"
 	"net/http/httptest"
-	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -22,33 +19,44 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// observedAgent is an agent in this process. It reports what a caller has left open, and delays requests or grants.
+// observedAgent is an agent in this process, behind a relay. It reports what a caller has left open, and delays orders or grants.
 type observedAgent struct {
 	site   *site
 	client *client.Client
-	agent  *agent.Agent
-	server *httptest.Server
+	url    string
 
-	requests    atomic.Int64 // all that have arrived
-	open        atomic.Int64 // those that have not ended
-	grants      atomic.Int64 // responses with a receipt
-	verdicts    atomic.Int64 // receipts that have come back
-	frozen      atomic.Bool  // new requests wait
-	delayGrants atomic.Bool  // a grant is sent only when its caller has canceled the request
+	mu          sync.Mutex // protects the fields below, and those of the streams
+	streams     map[*observedStream]bool
+	receipts    map[string]bool // granted, and without a verdict so far
+	requests    int             // all calls that have arrived
+	grants      int
+	verdicts    int  // receipts that have come back
+	frozen      bool // orders wait, except pings and acks
+	delayGrants bool // a grant is sent only when its caller has withdrawn the call
+}
 
-	mu       sync.Mutex
-	receipts map[string]bool // granted, and not yet named by a request
+// observedStream is one stream through an observedAgent. Its maps are keyed by the field n.
+type observedStream struct {
+	observer      *observedAgent
+	caller, agent *peer
+
+	open     map[int64]bool   // calls without a done
+	receipts map[int64]string // of grants
+	ended    map[int64]bool   // by a verdict or a withdrawal
+	orders   []message        // that wait while the agent is frozen
+	notices  []message        // from a delayed grant onward
 }
 
 func (s *site) observedAgent(conf agent.Config) *observedAgent {
 	c := s.lastingClient()
-	o := &observedAgent{site: s, client: c, agent: agent.New(c, conf), receipts: make(map[string]bool)}
-	o.server = httptest.NewServer(o)
+	a := agent.New(c, conf)
+	server := httptest.NewServer(a)
 	s.t.Cleanup(func() {
-		o.frozen.Store(false)
-		o.agent.Shutdown(s.t.Context())
-		o.server.Close()
+		a.Shutdown(s.t.Context())
+		server.Close()
 	})
+	o := &observedAgent{site: s, client: c, streams: make(map[*observedStream]bool), receipts: make(map[string]bool)}
+	o.url = relayStreams(s.t, server.URL, o.relay)
 	return o
 }
 
@@ -70,47 +78,13 @@ func (s *site) countJobs(c *client.Client, name string) int {
 	return stats.Ready + stats.Delayed + stats.Running + stats.Dead
 }
 
-func (o *observedAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	o.requests.Add(1)
-	o.open.Add(1)
-	defer o.open.Add(-1)
-	for o.frozen.Load() {
-		if !pause(o.site.ctx, 20*time.Millisecond) {
-			return
-		}
-	}
-	o.recordVerdict(path.Base(r.URL.Path))
-	o.agent.ServeHTTP(grantWriter{w, r.Context(), o}, r)
-}
-
 // run executes a line of the function ask in clients/python/tests/aio/case.py.
 func (o *observedAgent) run(command string) int {
 	s := o.site
 	words := strings.Fields(command)
 	switch words[0] {
-	case "requests":
-		return int(o.requests.Load())
-	case "open":
-		return int(o.open.Load())
-	case "grants":
-		return int(o.grants.Load())
-	case "verdicts":
-		return int(o.verdicts.Load())
-	case "receipts":
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		return len(o.receipts)
 	case "jobs": // QUEUE
 		return s.countJobs(o.client, words[1])
-	case "freeze":
-		o.frozen.Store(true)
-	case "delay-grants":
-		o.delayGrants.Store(true)
-	case "resume":
-		o.frozen.Store(false)
-		o.delayGrants.Store(false)
-	case "disconnect":
-		o.server.CloseClientConnections()
 	case "break": // LOCK TOKEN
 		token, err := strconv.ParseInt(words[2], 10, 64)
 		require.NoError(s.t, err)
@@ -121,44 +95,137 @@ func (o *observedAgent) run(command string) int {
 		_, err = q.Enqueue(s.ctx, 0, queue.Timeout(2*time.Second))
 		require.NoError(s.t, err)
 	default:
-		s.t.Fatalf("unknown command %q", command)
+		return o.runOnStreams(command)
 	}
 	return 0
 }
 
-// grantWriter records the receipt of a response.
-type grantWriter struct {
-	http.ResponseWriter
-	request  context.Context
-	observer *observedAgent
-}
-
-func (w grantWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-func (w grantWriter) Write(part []byte) (int, error) {
-	var l line
-	if json.Unmarshal(part, &l) == nil && l.Receipt != "" {
-		w.observer.recordGrant(w.request, l.Receipt)
-	}
-	return w.ResponseWriter.Write(part)
-}
-
-func (o *observedAgent) recordGrant(request context.Context, receipt string) {
-	o.mu.Lock()
-	o.receipts[receipt] = true
-	o.mu.Unlock()
-	o.grants.Add(1)
-	if o.delayGrants.Load() {
-		<-request.Done()
-	}
-}
-
-// recordVerdict does nothing unless name is an outstanding receipt.
-func (o *observedAgent) recordVerdict(name string) {
+func (o *observedAgent) runOnStreams(command string) (result int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.receipts[name] {
-		delete(o.receipts, name)
-		o.verdicts.Add(1)
+	switch command {
+	case "requests":
+		return o.requests
+	case "grants":
+		return o.grants
+	case "verdicts":
+		return o.verdicts
+	case "receipts":
+		return len(o.receipts)
+	case "open":
+		for s := range o.streams {
+			result += len(s.open)
+		}
+	case "freeze":
+		o.frozen = true
+	case "delay-grants":
+		o.delayGrants = true
+	case "resume":
+		o.frozen = false
+		o.delayGrants = false
+		for s := range o.streams {
+			s.forwardOrders(s.orders...)
+			s.orders = nil
+			s.flushNotices()
+		}
+	case "disconnect":
+		for s := range o.streams {
+			s.caller.cut()
+		}
+	default:
+		o.site.t.Fatalf("unknown command %q", command)
+	}
+	return result
+}
+
+func (o *observedAgent) relay(caller, agent *peer) {
+	s := &observedStream{
+		observer: o, caller: caller, agent: agent,
+		open: make(map[int64]bool), receipts: make(map[int64]string), ended: make(map[int64]bool),
+	}
+	o.mu.Lock()
+	o.streams[s] = true
+	o.mu.Unlock()
+
+	pump(caller, agent, s.onOrders, s.onNotices)
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.streams, s)
+}
+
+// recordVerdict does nothing unless the receipt is outstanding.
+func (o *observedAgent) recordVerdict(receipt string) {
+	if o.receipts[receipt] {
+		delete(o.receipts, receipt)
+		o.verdicts++
+	}
+}
+
+func (s *observedStream) onOrders(m message) {
+	o := s.observer
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, order := range m.frames {
+		if order.isCall() {
+			o.requests++
+			s.open[order.N] = true
+		}
+	}
+	onlyUpkeep := len(m.frames) > 0 && !m.has(func(order frame) bool { return !order.isUpkeep() })
+	if o.frozen && !onlyUpkeep {
+		s.orders = append(s.orders, m)
+		return
+	}
+	s.forwardOrders(m)
+	s.flushNotices()
+}
+
+func (s *observedStream) forwardOrders(messages ...message) {
+	for _, m := range messages {
+		for _, order := range m.frames {
+			if order.isVerdict() {
+				s.ended[order.N] = true
+				s.observer.recordVerdict(cmp.Or(order.Name, s.receipts[order.N]))
+			}
+		}
+		s.agent.forward(m)
+	}
+}
+
+func (s *observedStream) onNotices(m message) {
+	o := s.observer
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, notice := range m.frames {
+		switch notice.Event {
+		case "done":
+			delete(s.open, notice.N)
+		case "held":
+			s.recordGrant(notice)
+		}
+	}
+	s.notices = append(s.notices, m)
+	s.flushNotices()
+}
+
+func (s *observedStream) recordGrant(grant frame) {
+	o := s.observer
+	o.grants++
+	o.receipts[grant.Receipt] = true
+	s.receipts[grant.N] = grant.Receipt
+	if s.ended[grant.N] { // the withdrawal has crossed the grant, and releases it
+		o.recordVerdict(grant.Receipt)
+	}
+}
+
+// flushNotices forwards the notices up to the first grant that is delayed.
+func (s *observedStream) flushNotices() {
+	isDelayed := func(notice frame) bool {
+		return s.observer.delayGrants && notice.Event == "held" && !s.ended[cmp.Or(notice.Work, notice.N)]
+	}
+	for len(s.notices) > 0 && !s.notices[0].has(isDelayed) {
+		s.caller.forward(s.notices[0])
+		s.notices = slices.Delete(s.notices, 0, 1)
 	}
 }

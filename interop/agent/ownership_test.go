@@ -1,8 +1,9 @@
 package agent
 
 import (
-	"net/http"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Guarantee of agent: Python processes.
@@ -26,9 +27,8 @@ func TestPythonHoldIsEnteredOnce(t *testing.T) {
 func TestSecondEntryLeavesALostHoldItsStopTime(t *testing.T) {
 	t.Parallel()
 	eachPython(&site{t: t, ctx: t.Context()}, func(p *programs) {
-		url := p.scriptedAgent(promise, "", func(_ http.ResponseWriter, r *http.Request) {
-			p.t.Errorf("%s was sent while the first block runs", r.URL.Path)
-		})
-		p.start(url, "entered_after_loss").succeed()
+		a := p.scriptedAgent(promise, silentAfterGrant)
+		p.start(a.url, "entered_after_loss").succeed()
+		require.Zero(p.t, a.count("release"), "the lock was released while the first block runs")
 	})
 }

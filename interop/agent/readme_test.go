@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -136,14 +135,20 @@ func TestReadmeSchedulersEndAtSIGTERMInAnOutage(t *testing.T) {
 
 func TestReadmeSchedulersOutlastAnUncertainRelease(t *testing.T) {
 	t.Parallel()
-	eachLanguage(&site{t: t, ctx: t.Context()}, func(p *programs) {
-		var releases atomic.Int64
-		url := p.scriptedAgent(time.Minute, "the agent is shutting down", func(w http.ResponseWriter, _ *http.Request) {
-			releases.Add(1)
-			w.WriteHeader(http.StatusGatewayTimeout)
+	eachScripted(t, func(p *programs) {
+		a := p.scriptedAgent(promise, func(s *scriptedStream, order frame) bool {
+			switch order.Do {
+			case "campaign":
+				s.sendAfterPong(s.grant(order), frame{Event: "stopping", N: order.N, Cause: shuttingDown})
+			case "release":
+				s.send(problem(order.N, http.StatusGatewayTimeout, "uncertain", "the release may have been applied"))
+			default:
+				return false
+			}
+			return true
 		})
-		scheduler := p.startScheduler(url, "")
-		p.await("the scheduler does not release", func() bool { return releases.Load() > 0 })
+		scheduler := p.startScheduler(a.url, "")
+		p.await("the scheduler does not campaign again", func() bool { return a.count("campaign") > 1 })
 		scheduler.terminate()
 	})
 }

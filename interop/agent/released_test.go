@@ -33,18 +33,23 @@ func buildRelease(t *testing.T, r release.Release) string {
 	return program
 }
 
-func TestClientsWorkWithTheReleasedAgent(t *testing.T) {
-	program := buildRelease(t, lastRelease)
+// beforeStreams returns the last release that has neither streams nor tenants.
+func beforeStreams() release.Release {
+	return release.Earlier[slices.IndexFunc(release.Earlier, func(r release.Release) bool { return r.Version == "0.8.0" })]
+}
+
+func TestClientsRefuseAnAgentWithoutStreams(t *testing.T) {
+	program := buildRelease(t, beforeStreams())
 	s := newParallelSite(t, 1)
 	url := s.releasedAgent(program)
 	eachLanguage(s, func(p *programs) {
-		p.useEveryCall(url, p.inClients(languages[p.language].script))
+		p.env = []string{"LATCHKEY_AGENT_TOKEN=secret"}
+		p.expectRefusals(url, "older", "upgrade")
 	})
 }
 
-func TestTenantsAreRefusedByAndBesideAnEarlierAgent(t *testing.T) {
-	beforeTenants := slices.IndexFunc(release.Earlier, func(r release.Release) bool { return r.Version == "0.8.0" })
-	program := buildRelease(t, release.Earlier[beforeTenants])
+func TestTenantsAreRefusedBesideAnEarlierAgent(t *testing.T) {
+	program := buildRelease(t, beforeStreams())
 	c := newChecker(newParallelSite(t, 1))
 	url := c.releasedAgent(program)
 	c.do(201, "POST enqueue/q", "1")
@@ -60,10 +65,6 @@ func TestTenantsAreRefusedByAndBesideAnEarlierAgent(t *testing.T) {
 	for _, request := range []string{"POST enqueue/q?tenant=a", "POST limit/q?running=1&rate=0"} {
 		require.Contains(t, string(c.do(409, request, "").body), "upgrade", request)
 	}
-	eachLanguage(c.site, func(p *programs) {
-		p.env = append(p.env, "LATCHKEY_AGENT_TOKEN=secret")
-		p.startJobs(url, "tenantless", p.name).succeed()
-	})
 }
 
 func TestReleasedClientsWorkWithTheAgent(t *testing.T) {
@@ -91,7 +92,7 @@ func (p *programs) useEveryCall(url, script string) {
 	p.name = p.language + "-work"
 	worker := start("work")
 	subscriber := start("subscribe")
-	pause(p.ctx, time.Second) // after a wait, a worker requests the agent's time
+	pause(p.ctx, time.Second) // after a wait, a worker of 0.8.0 requests the agent's time
 	producer := start("produce")
 	p.advance("jobs", "messages", "events")
 	producer.terminate()

@@ -30,23 +30,12 @@ const scenarios = {
     }
   },
 
-  async corrected() {
-    await agent.lock(`${name}-earlier`, () => {});
-    Date.now = trueTime;
-    await scenarios.lock();
-  },
-
-  // Each turn of the event loop takes longer than the client's limit for the agent's time.
+  // Each turn of the event loop takes longer than the time between two pings.
   async busy() {
     const cell = new Int32Array(new SharedArrayBuffer(4));
     const blocking = setInterval(() => Atomics.wait(cell, 0, 0, 2100), 1);
     const url = process.env.LATCHKEY_AGENT_URL.replace("127.0.0.1", "localhost"); // the lookup takes another turn
     await new Agent({ url }).lock(name, () => clearInterval(blocking));
-  },
-
-  async second() {
-    await agent.lock(`${name}-earlier`, () => {});
-    await scenarios.lock();
   },
 };
 

@@ -43,7 +43,7 @@ function sayWhetherHeld(hold) {
 
 async function obey(hold) {
   // Reading signal.aborted would look at the clock.
-  const events = { told: once(hold.signal, "abort"), stopping: once(hold.stopping, "abort") };
+  const told = once(hold.signal, "abort");
   say("begun");
   for await (const [command, seconds] of commands) {
     shift(seconds);
@@ -51,17 +51,14 @@ async function obey(hold) {
     if (command === "check") {
       sayWhetherHeld(hold);
     } else {
-      await events[command];
+      await told;
       say("ok");
     }
   }
 }
 
-const lock = (count) => agent.lock(`${name}-${count}`, count === 1 ? obey : () => lock(count - 1));
-
 const scenarios = {
-  lock: () => lock(1),
-  locks: () => lock(20),
+  lock: () => agent.lock(name, obey),
   async aborted() {
     const stopper = new AbortController();
     input.on("command", () => stopper.abort());
@@ -83,4 +80,4 @@ try {
   if (!(error instanceof Lost)) throw error;
   say("lost");
 }
-process.exit(); // the scripted agent does not end its responses
+process.exit(); // the input is still open

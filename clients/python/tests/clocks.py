@@ -53,32 +53,6 @@ async def async_lock(agent: latchkey.AsyncAgent) -> None:
     print("released")
 
 
-def second(agent: latchkey.Agent) -> None:
-    with agent.lock(name + "-earlier"):
-        pass
-    lock(agent)
-
-
-async def async_second(agent: latchkey.AsyncAgent) -> None:
-    async with agent.lock(name + "-earlier"):
-        pass
-    await async_lock(agent)
-
-
-def corrected(agent: latchkey.Agent) -> None:
-    with agent.lock(name + "-earlier"):
-        pass
-    time.time = true_time
-    lock(agent)
-
-
-async def async_corrected(agent: latchkey.AsyncAgent) -> None:
-    async with agent.lock(name + "-earlier"):
-        pass
-    time.time = true_time
-    await async_lock(agent)
-
-
 time.time = shifted_time
 try:
     if os.environ["CLIENT"] == "asyncio":

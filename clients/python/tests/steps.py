@@ -5,13 +5,11 @@ clock, and then runs the command:
 
     shift     prints ok, also before the hold has begun
     check     prints held or lost
-    stopping  prints ok when the hold is stopping
     told      prints ok when the holder is told of a loss
     finish    returns from the holder's code
 """
 
 import asyncio
-import contextlib
 import logging
 import os
 import queue
@@ -26,7 +24,6 @@ true_time = time.time
 true_monotonic = time.monotonic
 shifts = {"wall": 0.0, "monotonic": 0.0}
 commands = queue.SimpleQueue()
-LOCKS = 20 if scenario == "locks" else 1
 
 
 def shift(wall, monotonic):
@@ -63,7 +60,7 @@ def obey(hold):
         if command == "check":
             say_whether_held(hold)
         else:
-            (hold.lost if command == "told" else hold.stopping).wait()
+            hold.lost.wait()
             say("ok")
 
 
@@ -81,7 +78,7 @@ async def async_obey(hold):
             if command == "check":
                 say_whether_held(hold)
             else:
-                await (canceled if command == "told" else hold.stopping).wait()
+                await canceled.wait()
                 say("ok")
 
     task = asyncio.create_task(run())
@@ -98,9 +95,8 @@ def main():
         done = threading.Event()
         agent.work(name, lambda job: (obey(job), done.set()), stop=done)
         return
-    with contextlib.ExitStack() as stack:
-        holds = [stack.enter_context(agent.lock(f"{name}-{i}")) for i in range(LOCKS)]
-        obey(holds[-1])
+    with agent.lock(name) as hold:
+        obey(hold)
 
 
 async def async_main():
@@ -114,9 +110,8 @@ async def async_main():
 
         await agent.work(name, handle, stop=done)
         return
-    async with contextlib.AsyncExitStack() as stack:
-        holds = [await stack.enter_async_context(agent.lock(f"{name}-{i}")) for i in range(LOCKS)]
-        await async_obey(holds[-1])
+    async with agent.lock(name) as hold:
+        await async_obey(hold)
 
 
 logging.basicConfig(format="%(message)s", handlers=[logging.FileHandler(name + ".errors"), logging.StreamHandler(sys.stderr)])

@@ -1,4 +1,4 @@
-"""Losses that only the watchdog's thread notices: watchdog.py SCENARIO NAME. The agent sends one line, and falls silent."""
+"""Losses that only the client's own thread notices: watchdog.py SCENARIO NAME. The agent grants a lock, and falls silent."""
 
 import logging
 import threading
