@@ -4,6 +4,7 @@ go 1.27.5
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
+	github.com/coder/websocket v1.8.17
 	github.com/golang-jwt/jwt/v5 v5.5.0
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.35.0
 	github.com/prometheus/client_golang v1.25.0

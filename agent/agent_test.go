@@ -215,6 +215,8 @@ func TestDocumentHasEveryRouteAndParameter(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal(openAPI, &doc))
 	delete(doc.Paths, "/v1/openapi.json")
+	require.Contains(t, doc.Paths, streamPath)
+	delete(doc.Paths, streamPath)
 	for probe := range probes {
 		require.Contains(t, doc.Paths, probe)
 		delete(doc.Paths, probe)

@@ -82,7 +82,7 @@ func refuseWithEvent(r *request, refusal error) {
 
 // serveEvents starts a response at id, calls follow, and sends its error as the last event. Meanwhile it writes a comment
 // every second in which the cluster is reachable.
-func (a *Agent) serveEvents(ctx context.Context, r *request, id string, follow func(context.Context, *events) error) {
+func (a *Agent) serveEvents(ctx context.Context, r *request, id string, follow func(context.Context, eventSink) error) {
 	e, err := startEvents(r, id)
 	if err != nil {
 		return
@@ -133,7 +133,7 @@ func (a *Agent) leader(r *request) error {
 		return cause(ctx, err)
 	}
 	last := r.Header.Get("Last-Event-ID")
-	a.serveEvents(ctx, r, last, func(ctx context.Context, out *events) error {
+	a.serveEvents(ctx, r, last, func(ctx context.Context, out eventSink) error {
 		for leader, err := range e.Observe(ctx) {
 			event := leaderEvent{Vacant: true}
 			if !leader.Vacant {

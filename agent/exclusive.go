@@ -11,7 +11,7 @@ import (
 func (a *Agent) lock(r *request) error {
 	ctx, cancel := a.waiting(r)
 	defer cancel()
-	l := lock.New(a.client, r.name)
+	l := lock.New(a.client, r.name, lock.WithOwner(r.query.Get("owner")), lock.WithInfo(r.query.Get("info")))
 	acquire, trying := l.Acquire, ctx
 	if r.immediate() {
 		acquire = l.TryAcquire
@@ -56,18 +56,21 @@ func (a *Agent) campaign(r *request) error {
 func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context) error) error {
 	h.finish = func(ctx context.Context, _ verdict) error { return release(ctx) }
 	h.abandon = func(ended error) {
-		a.logAbandoned(r, ended)
+		a.logAbandoned(r, h, ended)
 		ctx, cancel := context.WithTimeout(context.Background(), a.client.RequestTimeout())
 		defer cancel()
 		_ = release(ctx)
+	}
+	if r.call != nil {
+		return r.call.keepExclusive(r, h)
 	}
 	return a.keep(r, h)
 }
 
 // logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
-func (a *Agent) logAbandoned(r *request, ended error) {
-	if errors.Is(ended, errUnread) || r.disconnectedWhileHolding(ended) {
+func (a *Agent) logAbandoned(r *request, h *hold, ended error) {
+	if errors.Is(ended, errUnread) || r.disconnectedWhileHolding(h, ended) {
 		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading",
-			"advice", "read the response while you hold, and then send the receipt to /v1/release")
+			"caller", r.caller.String(), "advice", "read the response while you hold, and then send the receipt to /v1/release")
 	}
 }

@@ -82,6 +82,8 @@ type hold struct {
 	abandon func(ended error)
 
 	// Set by keep:
+	session   *client.Session
+	received  bool // the caller may have begun to use it
 	stopTime  time.Duration
 	receipt   *receipt
 	promised  time.Time // the latest time that any line has promised, since the caller may not have read the later ones
@@ -119,28 +121,26 @@ func (h *hold) validity(now time.Time) (time.Duration, error) {
 	return valid, expired
 }
 
-// keep writes the lines of a hold until it ends, and is the only place that gives one away (guarantee "Stop time
-// through the agent"). It returns an error only if it has written nothing.
+// keep writes the lines of a hold until it ends, and is the only place that gives one away outside a stream (guarantee "Stop
+// time through the agent"). It returns an error only if it has written nothing.
 func (a *Agent) keep(r *request, h *hold) error {
-	session, leave, err := a.enter(h.ctx)
+	leave, err := a.enter(h)
 	if err != nil {
-		h.abandon(err)
-		return errUnavailable.errorf("%w", err)
+		return err
 	}
 	if h.remaining == nil {
-		h.remaining = session.Remaining
+		h.remaining = h.session.Remaining
 	}
-	h.stopTime = session.StopTime()
-	h.receipt = a.receipts.open(h.job)
 	h.first.Receipt = h.receipt.id
 
 	ended := a.heartbeat(r, h)
+	h.received = r.streaming
 	gone := errors.Is(ended, errGone)
 	told := r.streaming && !gone && !h.receipt.isDecided()
 	if told {
 		_ = r.writeLine(outcome{eventLost, ended}.line(), 0)
 	}
-	if told || r.disconnectedWhileHolding(ended) { // the caller may still be working
+	if told || r.disconnectedWhileHolding(h, ended) { // the caller may still be working
 		a.lasting.Go(func() {
 			defer leave()
 			h.receipt.awaitVerdict(h.receiptDeadline())
@@ -164,8 +164,8 @@ func (a *Agent) keep(r *request, h *hold) error {
 
 // disconnectedWhileHolding reports whether a hold's connection has ended without a release, after the caller may have
 // received the grant. A write that failed may have arrived too.
-func (r *request) disconnectedWhileHolding(ended error) bool {
-	return errors.Is(ended, errGone) && r.streaming && !r.releasesOnClose()
+func (r *request) disconnectedWhileHolding(h *hold, ended error) bool {
+	return errors.Is(ended, errGone) && h.received && !r.releasesOnClose()
 }
 
 // overrunAdvice says how to keep a caller from running beside the next holder.
@@ -178,18 +178,23 @@ func (a *Agent) logOverrun(r *request, h *hold, why error) {
 		return
 	}
 	a.log.With("name", r.name).Warn("a caller has not finished within its stop time, so the next holder can run beside it",
-		"cause", why, "stop_time", h.stopTime, "advice", overrunAdvice)
+		"caller", r.caller.String(), "cause", why, "stop_time", h.stopTime, "advice", overrunAdvice)
 }
 
-// enter returns the session of a hold, whose lease Client.Close then keeps until leave is called. If the client has another
-// session by now, the hold's has been lost and ctx ends.
-func (a *Agent) enter(ctx context.Context) (session *client.Session, leave func(), err error) {
-	session, err = a.client.Session(ctx)
-	if err != nil {
-		return nil, nil, err
+// enter gives a hold its receipt and its session, whose lease Client.Close then keeps until leave is called. If the client
+// has another session by now, the hold's has been lost and its context ends. After an error, the hold has been abandoned.
+func (a *Agent) enter(h *hold) (leave func(), err error) {
+	h.session, err = a.client.Session(h.ctx)
+	if err == nil {
+		leave, err = h.session.Enter()
 	}
-	leave, err = session.Enter()
-	return session, leave, err
+	if err != nil {
+		h.abandon(err)
+		return nil, errUnavailable.errorf("%w", err)
+	}
+	h.stopTime = h.session.StopTime()
+	h.receipt = a.receipts.open(h.job)
+	return leave, nil
 }
 
 // giveAway stores the end of a hold, and closes its receipt. The verdict of a caller that was told of a loss does not count,

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -29,8 +30,11 @@ type source struct {
 	pull func(ctx context.Context, p *pool) error
 }
 
-// poolKey names a queue, or with a group a topic.
-type poolKey struct{ name, group string }
+// poolKey names a queue, or with a group a topic, and the process or host that the pool's workers stand for.
+type poolKey struct {
+	name, group string
+	caller      caller.Process
+}
 
 // pools has a pool for each queue and group that has callers. The zero value is empty.
 type pools struct {
@@ -63,7 +67,7 @@ func (ps *pools) join(key poolKey, s source) *pool {
 	p := ps.byKey[key]
 	if p == nil {
 		p = &pool{pools: ps, key: key, source: s, deliveries: make(chan *delivery), arrived: wakeup.New()}
-		p.ctx, p.cancel = context.WithCancelCause(context.Background())
+		p.ctx, p.cancel = context.WithCancelCause(caller.With(context.Background(), key.caller))
 		p.idle = time.AfterFunc(poolIdle, p.expire)
 		if ps.byKey == nil {
 			ps.byKey = make(map[poolKey]*pool)

@@ -38,6 +38,7 @@ var (
 	errConflict     = problemType{http.StatusConflict, "conflict", "Conflict with the current state"}
 	errLost         = problemType{http.StatusGone, "lost", "Hold lost; nothing was stored"}
 	errTooLarge     = problemType{http.StatusRequestEntityTooLarge, "too-large", "Too large"}
+	errUpgrade      = problemType{http.StatusUpgradeRequired, "upgrade", "WebSocket required"}
 	errFull         = problemType{http.StatusTooManyRequests, "queue-full", "Queue is full"}
 	errBusy         = problemType{http.StatusTooManyRequests, "busy", "Too many open requests"}
 	errInternal     = problemType{http.StatusInternalServerError, "internal", "Unexpected error"}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 
 // outcomesMax is how many outcomes are remembered at least, and half as many as at most.
 const outcomesMax = 1 << 15
+
+var errOnlyJobs = errInvalid.errorf("only a job can have a result or be repeated")
 
 // outcome is how a hold has ended.
 type outcome struct {
@@ -142,7 +145,7 @@ func (rs *receipts) finish(ctx context.Context, id string, v verdict) (outcome, 
 		return o, err
 	}
 	if v.needsJob() && r.job == nil {
-		return o, errInvalid.errorf("receipt %q is not a job's; only a job can have a result or be repeated", id)
+		return o, fmt.Errorf("receipt %q is not a job's; %w", id, errOnlyJobs)
 	}
 	r.decide(v)
 	select {

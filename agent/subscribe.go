@@ -57,6 +57,14 @@ func (s span) gap(p position) string {
 	return ""
 }
 
+// eventSink takes the events of a subscription or an election.
+type eventSink interface {
+	// send writes an event. data is a JSON object on one line, with its line break.
+	send(event, id string, data []byte) error
+	// advance notes a position that was reached without an event.
+	advance(id string)
+}
+
 // subscription is the state of one response. It is owned by the request's goroutine.
 type subscription struct {
 	client *client.Client
@@ -92,6 +100,9 @@ func (a *Agent) subscribe(r *request) (err error) {
 		s.at = s.span.last
 	}
 	// The first id lets a caller resume that has not had a message yet.
+	if r.call != nil {
+		return a.serveFeed(ctx, r.call, s.at.String(), s.follow)
+	}
 	a.serveEvents(ctx, r, s.at.String(), s.follow)
 	return nil
 }
@@ -141,7 +152,7 @@ func (s *subscription) check(ctx context.Context) error {
 
 // follow sends the messages after s.at, and an event before those that may follow a gap (guarantee "Subscriptions"). A
 // position that is trimmed is no gap by itself, because the trimmed revisions after it may have had no messages.
-func (s *subscription) follow(ctx context.Context, out *events) error {
+func (s *subscription) follow(ctx context.Context, out eventSink) error {
 	for {
 		if !s.span.foreign(s.at) {
 			if err := s.forward(ctx, out); err != nil {
@@ -157,13 +168,13 @@ func (s *subscription) follow(ctx context.Context, out *events) error {
 	}
 }
 
-func (s *subscription) sendGap(out *events, why string) error {
-	return out.send("gap", s.at.String(), encode(map[string]string{"cause": why}))
+func (s *subscription) sendGap(out eventSink, why string) error {
+	return out.send(eventGap, s.at.String(), encode(map[string]string{"cause": why}))
 }
 
 // forward sends messages and progress until the cluster changes, the recipe may have skipped a message, or the next one is
 // trimmed. It reads the span after the caller was slow.
-func (s *subscription) forward(ctx context.Context, out *events) error {
+func (s *subscription) forward(ctx context.Context, out eventSink) error {
 	var writing time.Duration
 	epoch := s.span.epoch
 	for m, err := range s.topic.Subscribe(gapless.Request(ctx), pubsub.After(s.at.after)) {
@@ -192,7 +203,7 @@ func (s *subscription) forward(ctx context.Context, out *events) error {
 		if err != nil {
 			err = s.sendGap(out, err.Error())
 		} else {
-			err = out.send("message", s.at.String(), encode(messageItem(m)))
+			err = out.send(eventMessage, s.at.String(), encode(messageItem(m)))
 		}
 		if err != nil {
 			return err
@@ -203,7 +214,7 @@ func (s *subscription) forward(ctx context.Context, out *events) error {
 }
 
 // advance moves the position past revisions without messages, so that trimming those is no gap.
-func (s *subscription) advance(out *events, to pubsub.Offset) {
+func (s *subscription) advance(out eventSink, to pubsub.Offset) {
 	if to.Compare(s.at.after) > 0 {
 		s.at.after = to
 		out.advance(s.at.String())

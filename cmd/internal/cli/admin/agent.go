@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/internal/quiet"
 	"github.com/latchkey-go/latchkey/internal/unread"
 )
 
@@ -83,7 +84,7 @@ then is told to stop, and the agent waits for it: at most for the time that it h
 	f.StringVar(&flags.tokenFile, "token-file", "", "require the token in this `FILE` of every caller (or "+agentTokenVariable+")")
 	cmdutil.TTLVar(f, &flags.ttl, 10*time.Second, "how long others wait for its locks and jobs after this agent was cut off")
 	f.DurationVar(&flags.drain, "drain", 20*time.Second, "how long callers may keep their jobs and locks, enqueue and publish after a signal")
-	f.IntVar(&flags.conf.MaxRequests, "max-requests", agent.DefaultMaxRequests, "how many requests may hold, wait or subscribe at once; as many may enqueue or publish, wait for results, or manage tenants")
+	f.IntVar(&flags.conf.MaxRequests, "max-requests", agent.DefaultMaxRequests, "how many HTTP requests may hold, wait or subscribe at once; as many may enqueue or publish, wait for results, or manage tenants")
 	return a.AddGlobals(c)
 }
 
@@ -128,7 +129,7 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 		url = "https://" + socket.Addr().String()
 	}
 	handler := agent.New(c, flags.conf)
-	requests := &activity{handler: handler}
+	requests := &quiet.Tracker{Handler: handler}
 	limitedLog := client.Local[loglimit.Table](c).Limit(c.Logger())
 	web := &http.Server{
 		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
@@ -151,7 +152,7 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 	defer cancel()
 	handler.Shutdown(draining)
 	if err == nil {
-		requests.awaitQuiet(draining)
+		requests.AwaitQuiet(draining)
 	}
 	// What remains are enqueues and publishes, which end within the client's timeout.
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.RequestTimeout())
@@ -159,6 +160,7 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 	if web.Shutdown(closing) != nil {
 		_ = web.Close()
 	}
+	requests.AwaitStreams(closing)
 	return err
 }
 

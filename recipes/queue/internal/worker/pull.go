@@ -17,7 +17,8 @@ import (
 type pullMode struct {
 	invoker *invoker
 	loop    *mailbox
-	// wanted counts the jobs that the caller has asked for and that have not started.
+	// wanted counts the jobs that the caller has asked for and that have not started. It is negative while the caller has
+	// withdrawn a wish for jobs that have started.
 	wanted      *atomic.Int64
 	late        *lateDeliveries
 	concurrency int
@@ -26,7 +27,7 @@ type pullMode struct {
 }
 
 func (p *pullMode) startable(freeSlots int) int {
-	return min(freeSlots, int(p.wanted.Load()))
+	return min(freeSlots, max(0, int(p.wanted.Load())))
 }
 
 // attemptBegan decrements wanted at a job's first attempt, and prepares the result that Ack waits for.

@@ -1,0 +1,95 @@
+package agent
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/charset"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// causeBytesMax limits the message and the traceback of a failure together.
+const causeBytesMax = 4 << 10
+
+// verdicts has the reader of each route that ends a hold.
+var verdicts = map[string]func(*request) (verdict, error){
+	"complete": (*request).completion,
+	"fail":     (*request).failure,
+	"release":  (*request).releasing,
+}
+
+func (a *Agent) complete(r *request) error { return a.finish(r, (*request).completion) }
+func (a *Agent) fail(r *request) error     { return a.finish(r, (*request).failure) }
+func (a *Agent) release(r *request) error  { return a.finish(r, (*request).releasing) }
+
+func (*request) releasing() (verdict, error) { return verdict{event: eventReleased}, nil }
+
+func (r *request) completion() (verdict, error) {
+	v := verdict{event: eventCompleted}
+	if r.query.Has("result") {
+		result, err := charset.Decode(r.body)
+		if err != nil || !json.Valid(result) {
+			return v, errInvalid.errorf("with result=body, the body %.200q must be JSON in UTF-8", r.body)
+		}
+		v.result = result
+	}
+	due, err := r.due()
+	if err != nil {
+		return v, err
+	}
+	if due != nil {
+		v.repeat = []queue.EnqueueOption{due}
+	}
+	if r.query.Has("key") {
+		if due == nil {
+			return v, errInvalid.errorf("parameter key names the next job, so it needs the parameter delay or at")
+		}
+		v.repeat = append(v.repeat, queue.Unique(r.query.Get("key")))
+	}
+	return v, nil
+}
+
+func (r *request) failure() (verdict, error) {
+	v := verdict{event: eventFailed, cause: newFailure(r.body, r.traceback), dead: r.is("dead", "true")}
+	if r.query.Has("delay") {
+		v.delay = new(r.duration("delay"))
+	}
+	if v.dead && v.delay != nil {
+		return v, errInvalid.errorf("parameters dead and delay cannot be combined: a dead letter is not retried")
+	}
+	return v, nil
+}
+
+// newFailure shortens a long message at its end, and a long traceback in its middle: the line that has failed is the first in
+// some languages, and the last in others.
+func newFailure(reason []byte, traceback string) *caller.Failure {
+	const omission = "\n...\n"
+	traceback = strings.TrimRight(traceback, "\n")
+	room := causeBytesMax - min(len(traceback), causeBytesMax*3/4)
+	message := strings.TrimSpace(strings.ToValidUTF8(string(reason[:min(len(reason), room)]), ""))
+	room = causeBytesMax - len(message)
+	if len(traceback) > room {
+		half := (room - len(omission)) / 2
+		traceback = traceback[:half] + omission + traceback[len(traceback)-half:]
+	}
+	return &caller.Failure{Message: cmp.Or(message, "the worker gave no reason"), Traceback: strings.ToValidUTF8(traceback, "")}
+}
+
+// finish passes a verdict to the request that has the receipt, and responds with the outcome (guarantee "Releases").
+func (a *Agent) finish(r *request, read func(*request) (verdict, error)) error {
+	v, err := read(r)
+	if err != nil {
+		return err
+	}
+	o, err := a.receipts.finish(r.Context(), r.name, v)
+	switch {
+	case err != nil:
+		return err
+	case o.event != v.event:
+		return o.refusal()
+	}
+	return r.write(http.StatusNoContent, "", nil)
+}
