@@ -42,29 +42,41 @@ func BuildProgram(ctx context.Context, commit, file, out string) error {
 func buildAt(ctx context.Context, checkout, commit, target, out string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
 	defer cancel()
-	run := func(dir string, args ...string) error {
-		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOWORK=off", "GOFLAGS=-trimpath", "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%q: %w\n%s", args, err, out)
-		}
-		return nil
-	}
 	source := checkout
 	if commit != "" {
 		if source, err = os.MkdirTemp("", "latchkey-"+commit+"-"); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(source)) }()
-		archive := filepath.Join(source, "source.tar")
-		if err := run(checkout, "git", "archive", "--output="+archive, commit); err != nil {
-			return fmt.Errorf("%w: %w", ErrNoHistory, err)
-		}
-		if err := run(source, "tar", "-xf", archive); err != nil {
+		if err := Extract(ctx, commit, source); err != nil {
 			return err
 		}
 	}
-	return run(source, "go", "build", "-pgo=off", "-buildvcs=false", "-o", out, target)
+	return runIn(ctx, source, "go", "build", "-pgo=off", "-buildvcs=false", "-o", out, target)
+}
+
+// Extract copies paths of the repository as of a commit into dir, which is absolute. Without paths, it copies all files.
+func Extract(ctx context.Context, commit, dir string, paths ...string) error {
+	module, err := ModuleDir()
+	if err != nil {
+		return err
+	}
+	archive := filepath.Join(dir, "source.tar")
+	args := append([]string{"git", "archive", "--output=" + archive, commit}, paths...)
+	if err := runIn(ctx, filepath.Dir(module), args...); err != nil {
+		return fmt.Errorf("%w: %w", ErrNoHistory, err)
+	}
+	return runIn(ctx, dir, "tar", "-xf", archive)
+}
+
+func runIn(ctx context.Context, dir string, args ...string) error {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-trimpath", "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%q: %w\n%s", args, err, out)
+	}
+	return nil
 }
 
 // SetBinary sets the program that the member runs from its next start on.

@@ -20,9 +20,9 @@ type Usage struct {
 	WriteOps int64         // write system calls of the current process
 }
 
-// processCPU returns the CPU time of a process, with that of its ended threads, in the scheduler's own precision.
+// ProcessCPU returns the CPU time of a process, with that of its ended threads, in the scheduler's own precision.
 // The times in /proc/<pid>/stat are multiples of 10 ms, which is about what an idle member uses in a second.
-func processCPU(pid int) (time.Duration, error) {
+func ProcessCPU(pid int) (time.Duration, error) {
 	const schedulerClock = 2                 // the kernel's CPUCLOCK_SCHED
 	clock := int32(^pid<<3 | schedulerClock) // as clock_getcpuclockid(3) computes it
 	var used unix.Timespec
@@ -34,7 +34,7 @@ func processCPU(pid int) (time.Duration, error) {
 
 // processUsage reads the kernel's account of a running process.
 func processUsage(pid int) (Usage, error) {
-	cpu, err := processCPU(pid)
+	cpu, err := ProcessCPU(pid)
 	if err != nil {
 		return Usage{}, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
