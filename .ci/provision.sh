@@ -99,6 +99,26 @@ need_mariadb() {
 	"$MARIADBD" --no-defaults --version
 }
 
+need_redis() {
+	[[ -n ${REDIS_SERVER:-} ]] || command -v redis-server >/dev/null && return
+	unpack_server 'this stage needs Redis: set REDIS_SERVER to its server program' redis-server
+	# The program is a link to a file of redis-tools, which is not unpacked if the machine has it.
+	[[ -e $unpacked/usr/bin/redis-server ]] || unpack redis-tools
+	wrap_unpacked "$unpacked/usr/bin/redis-server"
+	export REDIS_SERVER=$unpacked/redis-server
+	"$REDIS_SERVER" --version
+}
+
+# The peers of the Python client in interop/bench.
+need_redis_clients() {
+	local module missing=()
+	for module in celery hiredis redis rq; do
+		/usr/bin/python3 -c "import $module" 2>/dev/null || missing+=("python3-$module")
+	done
+	((${#missing[@]} > 0)) || return 0
+	install_packages "the tests of the benchmark need Debian's packages: install ${missing[*]}" "${missing[@]}"
+}
+
 # For examples/polyglot and the agent's manual.
 need_languages() {
 	command -v curl >/dev/null && command -v python3 >/dev/null && command -v node >/dev/null && return

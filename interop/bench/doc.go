@@ -16,6 +16,7 @@
 //	go run ./bench -scenario cut -trials 20         # the leader's packets to members are lost
 //	go run ./bench -scenario stress -pairs 1        # a sweep of rates, mass expiry, a follower's return
 //	go run ./bench -scenario h2load,soak -pairs 1   # a client in C; half an hour of load a side
+//	go run ./bench -scenario clients -pairs 3       # Python and Node, beside the last release and Redis
 //	go run ./bench -scenario large -size 400,4096   # an operator's tasks on stores of so many MiB
 //	go run ./bench -scenario large -size 8448 -members 1
 //	go run ./bench -scenario large -size 245 -value 256   # a million small keys
@@ -92,6 +93,27 @@
 // Those of "tenants" use this project's client, also on etcd, and have fresh clusters. -scale sets their
 // backlogs and starts, and -duration the window in which they count slots. The workers get half of
 // -duration before that window. docs/internals/benchmarks.md has the method.
+//
+// # Python and Node
+//
+// Those of "clients" run the programs in the directory scripts, each time on fresh servers:
+//
+//	callers16    8,000 single jobs from 16 callers in one process
+//	processes16  8,000 single jobs from 16 processes of one caller
+//	lockalone    one caller takes and releases a lock 1,000 times
+//	jobdelay     200 jobs, with a pause of 10 ms after each
+//
+// They always have one member, and one worker with 16 handlers. -scale multiplies the counts and the
+// 16 callers, and -clients sets the callers. -languages selects from node, python and asyncio, and -sides from:
+//
+//	checkout  the agent and the clients of this checkout
+//	release   those of the last release, with the same server
+//	rq        RQ on Redis: jobs, in python
+//	celery    Celery on Redis: jobs, in python
+//	redis     redis-py's lock, in python and asyncio
+//
+// A ratio is the figure of checkout, divided by that of another side in the same pair.
+// docs/internals/benchmarks.md has the method, and the packages that the last three sides need.
 //
 // # Large stores
 //

@@ -141,7 +141,7 @@ func ownCPU() time.Duration {
 
 // String returns the header of a report.
 func (m Machine) String() string {
-	return fmt.Sprintf("%s, %d cores, %d MB, Linux %s, %s; fdatasync %v; three members and the client share the cores\n"+
+	return fmt.Sprintf("%s, %d cores, %d MB, Linux %s, %s; fdatasync %v; the servers and the clients share the cores\n"+
 		"added: %v to each sync, %v to each message between members\n"+
 		"a replicated write by three processes that do nothing else: %v, with %v of CPU time",
 		m.CPU, m.Cores, m.MemoryMB, m.Kernel, m.Go, m.Sync.Round(time.Microsecond), m.Delays.Sync, m.Delays.Link,

@@ -45,6 +45,7 @@ type options struct {
 	profiles  string
 	logs      string
 	delays    harness.Delays
+	agent     clientOptions
 }
 
 func main() {
@@ -94,7 +95,7 @@ func run(ctx context.Context, args []string) error {
 		}
 	}
 	err = measureAll(ctx, opts, report)
-	if len(report.Runs)+len(report.Failovers)+len(report.Scales)+len(report.Large) > 0 {
+	if len(report.Runs)+len(report.Failovers)+len(report.Scales)+len(report.Large)+len(report.Clients) > 0 {
 		err = errors.Join(err, report.write(os.Stdout))
 	}
 	if opts.jsonPath != "" {
@@ -120,6 +121,10 @@ func scenarioNames() []string {
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}
+	names = append(names, clientsGroup)
+	for _, s := range clientScenarios {
+		names = append(names, s.name)
+	}
 	return names
 }
 
@@ -135,7 +140,7 @@ func parse(args []string) (*options, error) {
 	fs.IntVar(&o.conns, "conns", 16, "gRPC clients that the concurrent clients share")
 	fs.IntVar(&o.rate, "rate", 0, "start so many calls a second whatever the answers; 0 for each client's next after its last")
 	fs.IntVar(&o.members, "members", 3, "members of each cluster")
-	fs.Float64Var(&o.scale, "scale", 1, "`factor` for the numbers of the scenarios of scale")
+	fs.Float64Var(&o.scale, "scale", 1, "`factor` for the numbers of the scenarios of scale and of clients")
 	sizes := fs.String("size", "400", "`list` of sizes for the scenario large, in MiB, comma separated")
 	fs.IntVar(&o.value, "value", largeValueBytes, "`bytes` of each value that the scenario large fills in")
 	fs.StringVar(&o.logs, "logs", "", "keep the members' logs of the scenario large in this existing `directory`")
@@ -145,6 +150,7 @@ func parse(args []string) (*options, error) {
 	etcdFlags := fs.String("etcd-flags", "", "further server `flags` for etcd")
 	ourFlags := fs.String("latchkey-flags", "", "further server `flags` for latchkey")
 	binary := fs.String("latchkey", "", "absolute `path` of the server to measure, such as an earlier release; default: a build of this checkout")
+	o.agent.addFlags(fs)
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
@@ -173,16 +179,27 @@ func parse(args []string) (*options, error) {
 	if err := o.selectScenarios(*list, *sizes); err != nil {
 		return nil, err
 	}
-	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.rate < 0 || o.scale <= 0 {
-		return nil, errors.New("counts and durations must be positive")
+	if err := o.check(); err != nil {
+		return nil, err
 	}
-	if o.floor && o.members != floorMembers {
-		return nil, fmt.Errorf("-members %d: the floor is that of %d members", o.members, floorMembers)
-	}
-	if o.floor && (o.clients > 1 || o.rate > 0) {
-		return nil, errors.New("-scenario floor: the floor is that of one caller without pauses, so omit -clients and -rate")
+	if len(o.scenarios)+len(o.scales)+len(o.faults)+len(o.sizes) == 0 {
+		o.kinds = []harness.Kind{harness.Latchkey} // the scenarios of clients need no build of etcd
 	}
 	return o, nil
+}
+
+// check refuses values that are out of range, or that a selected scenario cannot use.
+func (o *options) check() error {
+	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.rate < 0 || o.scale <= 0 {
+		return errors.New("counts and durations must be positive")
+	}
+	if o.floor && o.members != floorMembers {
+		return fmt.Errorf("-members %d: the floor is that of %d members", o.members, floorMembers)
+	}
+	if o.floor && (o.clients > 1 || o.rate > 0) {
+		return errors.New("-scenario floor: the floor is that of one caller without pauses, so omit -clients and -rate")
+	}
+	return o.checkClients()
 }
 
 // selectScenarios takes the values of -scenario and -size.
@@ -191,6 +208,8 @@ func (o *options) selectScenarios(list, sizes string) error {
 		found, scales := findScenarios(name), findScale(name)
 		o.scenarios = append(o.scenarios, found...)
 		o.scales = append(o.scales, scales...)
+		ofClients := findClientScenarios(name)
+		o.agent.scenarios = append(o.agent.scenarios, ofClients...)
 		fault := slices.IndexFunc(faults, func(f fault) bool { return f.name == name })
 		switch {
 		case fault >= 0:
@@ -204,7 +223,7 @@ func (o *options) selectScenarios(list, sizes string) error {
 				return err
 			}
 			o.sizes = parsed
-		case len(found)+len(scales) == 0:
+		case len(found)+len(scales)+len(ofClients) == 0:
 			return fmt.Errorf("-scenario: no %q; there are %s", name, strings.Join(scenarioNames(), ", "))
 		}
 	}
@@ -220,6 +239,9 @@ func measureAll(ctx context.Context, o *options, r *Report) error {
 		}
 	}
 	if err := measureScales(ctx, o, r); err != nil {
+		return err
+	}
+	if err := measureClients(ctx, o, r); err != nil {
 		return err
 	}
 	for _, f := range o.faults {
@@ -436,7 +458,11 @@ func version(ctx context.Context, kind harness.Kind, path string) (_ string, err
 	if err != nil {
 		return "", fmt.Errorf("version of %s: %w\n%s", kind, err, out)
 	}
-	return strings.Join(strings.Split(strings.TrimSpace(string(out)), "\n"), ", "), nil
+	return oneLine(out), nil
+}
+
+func oneLine(output []byte) string {
+	return strings.ReplaceAll(strings.TrimSpace(string(output)), "\n", ", ")
 }
 
 func writeJSON(path string, r *Report) error {

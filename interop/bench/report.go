@@ -34,6 +34,7 @@ type Report struct {
 	Failovers []Failover        `json:"failovers"`
 	Scales    []*Scale          `json:"scales"`
 	Large     []*Large          `json:"large"`
+	Clients   []*ClientRun      `json:"clients"`
 	Pairs     int               `json:"pairs"`
 	Window    time.Duration     `json:"window_ns"`
 
@@ -94,7 +95,7 @@ func (r *Report) write(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])
 	}
-	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeDistances(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
+	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeDistances(w), r.writeScales(w), r.writeClients(w), r.writeFailovers(w)); err != nil {
 		return err
 	}
 	r.writeLarge(w)
@@ -196,6 +197,9 @@ func (r *Report) writeNoise(w io.Writer) {
 	for _, run := range r.Runs {
 		steal = max(steal, run.Steal)
 		errs += run.Errors
+	}
+	for _, run := range r.Clients {
+		steal = max(steal, run.Steal)
 	}
 	fmt.Fprintf(w, "most steal in a window %.1f %%; failed operations %d; made by: %s\n", 100*steal, errs, r.Command)
 }
