@@ -46,6 +46,7 @@ func newAgentCommand(a *app) *cobra.Command {
 		Long: `Serve queues, topics, locks and elections over HTTP until interrupted. A lock, a leadership, a job or a message is
 held until its caller sends the receipt. If the caller's connection ends first, the next holder waits for the receipt,
 for at most --ttl; a request with release=close ends its hold at once. GET /v1/openapi.json describes the routes.
+The Python and Node clients use one WebSocket for all their calls, which a proxy must forward.
 
 Only this machine can connect unless --listen says otherwise. Any other address needs a token, which every caller then
 sends as "Authorization: Bearer TOKEN". All callers act as the agent's --user.
@@ -133,7 +134,7 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 	limitedLog := client.Local[loglimit.Table](c).Limit(c.Logger())
 	web := &http.Server{
 		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
-		MaxHeaderBytes: 128 << 10, // the clients repeat the path in a header
+		MaxHeaderBytes: 128 << 10, // a caller may repeat the path in a header
 		ErrorLog:       httpguard.ErrorLog(limitedLog, slog.LevelWarn), ConnContext: unread.ConnContext,
 	}
 	failed := make(chan error, 1)
