@@ -35,7 +35,8 @@ type Line struct {
 	Owner string
 	Token client.Revision
 	// Since is when the sampler first saw that holder with the lock, by this process's
-	// clock. If Earlier is set, it had the lock already when the sampler started.
+	// clock. For a holder that had the lock already when the sampler started, it is the time that the holder has stored.
+	// If there is none, Earlier is set.
 	Since   time.Time
 	Earlier bool
 }
@@ -117,12 +118,19 @@ func (h *holds) next() {
 	}
 }
 
-// since returns when a holder was first seen, and whether that was in the first scan.
+// since returns when a holder was first seen, and whether it may have had the lock earlier. The holder's own
+// time is used only for that case, because its clock may be wrong.
 func (h *holds) since(e *entry) (time.Time, bool) {
 	key := holder{e.name, e.created}
 	since := cmp.Or(h.before[key], h.now)
 	h.met[key] = since
-	return since, since.Equal(h.start)
+	if !since.Equal(h.start) {
+		return since, false
+	}
+	if e.acquired > 0 && e.acquired <= since.Unix() {
+		return time.Unix(e.acquired, 0), false
+	}
+	return since, true
 }
 
 // namesOf sums up the entries of each name.

@@ -88,7 +88,12 @@ func TestNames(t *testing.T) {
 		const rest = "rwlock rw first 2+1; semaphore sem first 1+1; election boss me 1+0; [cyclic latch] [{api service 1 0} {fleet membership 1 0}]"
 		require.False(t, awaitNames(t, following, "lock mutex first 1+1; "+rest).Locks[0].Earlier)
 		scanning := start()
-		require.True(t, awaitNames(t, scanning, "lock mutex first 1+1; "+rest).Locks[0].Earlier)
+		found := awaitNames(t, scanning, "lock mutex first 1+1; "+rest).Locks
+		info, err := lock.Inspect(ctx, c, "mutex")
+		require.NoError(t, err)
+		require.WithinDuration(t, info.Holders[0].Since, found[0].Since, 0)
+		require.False(t, found[0].Earlier)
+		require.True(t, found[1].Earlier, "a read-write lock stores no time")
 
 		released := time.Now()
 		require.NoError(t, held.Release(ctx))

@@ -295,7 +295,7 @@ func TestBrokenWaiterLeavesAtOnce(t *testing.T) {
 }
 
 // Typed reads of other processes know a contender by the names of these fields, and would yield a key with another as data.
-func TestRecordHasItsStopTimeInAKnownField(t *testing.T) {
+func TestRecordHasItsTimesInAKnownField(t *testing.T) {
 	t.Parallel()
 	withHolder(t, takeMutex, func(s *breakScene) {
 		kv, err := s.operator.GetOne(s.Context(), s.inspect().Holders[0].Key)
@@ -303,6 +303,6 @@ func TestRecordHasItsStopTimeInAKnownField(t *testing.T) {
 		var fields map[string]json.RawMessage
 		require.NoError(s, json.Unmarshal(kv.Value, &fields))
 		require.ElementsMatch(s, []string{"owner", "id", "broken"}, slices.Collect(maps.Keys(fields)))
-		require.JSONEq(s, `{"stop_time":15000000000}`, string(fields["broken"]))
+		require.Regexp(s, `^\{"stop_time":15000000000,"since":\d+\}$`, string(fields["broken"]))
 	})
 }

@@ -3,6 +3,7 @@ package lock
 import (
 	"encoding/json"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -14,12 +15,15 @@ type Contender struct {
 	Lease client.LeaseID
 	Token fence.Token // the key's create revision; the smallest one holds the lock
 	Owner string      // as given by WithOwner; empty for etcd's own clients
-	// OwnerID is the owner's [ProcessID]; empty with WithOwner, and for other clients.
+	// OwnerID is the owner's [ProcessID]; empty with WithOwner, for the agent's callers, and for other clients.
 	OwnerID string
 	Info    string // as given by WithInfo
 	Mode    Mode   // of a read-write lock; ModeWrite for others
 	// Permits is the number of permits held or requested from a semaphore, and zero for locks.
 	Permits int64
+	// Since is when the holder acquired the lock, by its own clock. It is up to two seconds too early. It is zero if it is
+	// not known: for a waiter, in the first second after a long wait, for a read-write lock or semaphore, and for other clients.
+	Since time.Time
 	// Request is the latest release request, or nil.
 	Request *Request
 	// BrokenBy names the caller of [Break] while the contender has its time to stop, and is empty otherwise.
@@ -54,7 +58,8 @@ type encodedRecord struct {
 	value  []byte
 }
 
-// plainRecord caches the value of nearly all keys: that of a lock without options, with the stop time that was used last.
+// plainRecord caches the value of nearly all keys: that of a lock without options, with the stop time and the second that
+// were used last.
 var plainRecord atomic.Pointer[encodedRecord]
 
 // encode returns the value, which must not be written to.
@@ -90,6 +95,7 @@ func contenderOf(kv client.KV) Contender {
 	return Contender{
 		Key: kv.Key, Lease: kv.Lease, Token: fence.Token(kv.CreateRevision),
 		Owner: r.Owner, OwnerID: r.OwnerID, Info: r.Info, Request: r.Request, Permits: r.Permits, BrokenBy: r.Broken.By,
+		Since: r.heldSince(),
 	}
 }
 

@@ -99,7 +99,11 @@ func (e *HeldError) Error() string {
 	if e.Holder.Key == "" {
 		return fmt.Sprintf("lock %q is held by another caller in this session", e.Name)
 	}
-	return fmt.Sprintf("lock %q is held by %q with key %s", e.Name, e.Holder.Owner, e.Holder.Key)
+	text := fmt.Sprintf("lock %q is held by %q with key %s", e.Name, e.Holder.Owner, e.Holder.Key)
+	if !e.Holder.Since.IsZero() {
+		text += " since " + e.Holder.Since.UTC().Format(time.RFC3339)
+	}
+	return text
 }
 
 // Is reports whether target is ErrHeld.

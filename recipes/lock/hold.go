@@ -67,9 +67,14 @@ func (h *hold) spec(s *client.Session, keys ...leasedkey.Key) leasedkey.Spec {
 func (h *hold) run(ctx context.Context, c *leasedkey.Claim, enter func(*queue, context.Context) error) (*hold, error) {
 	h.claim = c
 	q := &queue{claim: c, target: h.target}
+	q.since.stamp(h)
 	err := c.Run(ctx, func(ctx context.Context) error {
-		if err := enter(q, ctx); err != nil || h.target.opts.delay == 0 {
+		if err := enter(q, ctx); err != nil {
 			return err
+		}
+		q.since.acquired()
+		if h.target.opts.delay == 0 {
+			return nil
 		}
 		return h.leaveMark(ctx)
 	})

@@ -71,7 +71,7 @@ func inspect(ctx context.Context, c *client.Client, name string, strict bool) (I
 		}
 	}
 	if len(info.Waiters) > 0 {
-		info.Holders, info.Waiters = info.Waiters[:1:1], info.Waiters[1:]
+		info.Holders, info.Waiters = splitQueue(info.Waiters)
 	}
 	return info, nil
 }

@@ -35,7 +35,8 @@ func List(ctx context.Context, c *client.Client, prefix string) iter.Seq2[Info, 
 		for _, name := range slices.Sorted(maps.Keys(queues)) {
 			q := queues[name]
 			slices.SortFunc(q, func(a, b Contender) int { return cmp.Compare(a.Token, b.Token) })
-			if !yield(Info{Name: name, Revision: rev, Holders: q[:1:1], Waiters: q[1:]}, nil) {
+			holders, waiters := splitQueue(q)
+			if !yield(Info{Name: name, Revision: rev, Holders: holders, Waiters: waiters}, nil) {
 				return
 			}
 		}

@@ -34,6 +34,7 @@ const (
 type queue struct {
 	claim  *leasedkey.Claim
 	target *target
+	since  sinceKeeper
 	met    bool // other keys were below a name
 }
 
@@ -75,6 +76,7 @@ func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait,
 			return nil, conflict(name, err)
 		}
 		if older != nil {
+			q.since.waits()
 			w := leasedkey.Deletion(older.Key)
 			w.First = q.target.isSimple()
 			w.Obstacle = contenderObstacle(older)
@@ -88,6 +90,7 @@ func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wait,
 	if left == nil || err != nil {
 		return nil, err
 	}
+	q.since.waits()
 	w := leasedkey.Deletion(left.Key)
 	w.Obstacle = textObstacle("the lock delay of the last holder has not ended")
 	return w, nil

@@ -79,11 +79,11 @@ func (t *target) lost(loss leasedkey.Loss) error {
 	return &LostError{Name: t.title(), Token: fence.Token(loss.Token), Reason: loss.Reason, At: loss.At}
 }
 
-// keys are the ones that the claim of h wants.
-func (t *target) keys(h *hold, s *client.Session) []leasedkey.Key {
+// keys are the ones that a claim wants. They get their value when the claim has its turn.
+func (t *target) keys(s *client.Session) []leasedkey.Key {
 	keys := make([]leasedkey.Key, len(t.names))
 	for i, name := range t.names {
-		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: h.record.encode()}
+		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String()}
 	}
 	return keys
 }
@@ -123,7 +123,7 @@ func (t *target) await(ctx context.Context, s *client.Session) (*hold, error) {
 		return h, err
 	}
 	h := newHold(ctx, t, s)
-	c, err := leasedkey.Take(ctx, h.spec(s, t.keys(h, s)...))
+	c, err := leasedkey.Take(ctx, h.spec(s, t.keys(s)...))
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +140,7 @@ func (t *target) try(ctx context.Context) (*hold, error) {
 		return h, nil
 	}
 	h := newHold(ctx, t, s)
-	c, err := leasedkey.Try(ctx, h.spec(s, t.keys(h, s)...))
+	c, err := leasedkey.Try(ctx, h.spec(s, t.keys(s)...))
 	if err != nil {
 		return nil, t.wrap(err)
 	}

@@ -42,7 +42,7 @@ func TestLockCommandContends(t *testing.T) {
 	require.Contains(t, errOut, `lock "jobs/a" is held by `)
 	code, _, errOut = sh.run("", "lock", "jobs/a", "--wait=50ms", "--", "true")
 	require.Equal(t, cmdutil.ExitNotAcquired, code)
-	require.Regexp(t, `^latchkey: the wait timed out after 50ms: lock "jobs/a" is held by ".+" with key jobs/a/\S+\n$`, errOut)
+	require.Regexp(t, `^latchkey: the wait timed out after 50ms: lock "jobs/a" is held by ".+" with key jobs/a/\S+ since \S+Z\n$`, errOut)
 
 	require.NoError(t, os.WriteFile(pipe, []byte("go on\n"), 0))
 	require.True(t, lines.Scan())

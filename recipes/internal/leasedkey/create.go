@@ -33,6 +33,13 @@ func (e *ForeignError) Error() string {
 	return fmt.Sprintf("key %s was put by another client", e.Key)
 }
 
+// SetValue replaces the value that all keys are created with. It must be called before [Claim.Run].
+func (c *Claim) SetValue(value []byte) {
+	for i := range c.spec.Keys {
+		c.spec.Keys[i].Value = value
+	}
+}
+
 // Create puts the keys into the store if none of them exists and the conditions
 // of the entry hold. created says that it did, and that the view has the results
 // of Then; otherwise it has those of Else, and [Claim.Token] tells whether the

@@ -48,10 +48,11 @@ func TestElectionAnswers(t *testing.T) {
 }
 
 func TestLocksOutput(t *testing.T) {
+	since := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	request := &lock.Request{By: "operator", Reason: "upgrade"}
 	a := lock.Info{
 		Name: "jobs/a", Revision: 12,
-		Holders: []lock.Contender{{Key: "jobs/a/12ab", Lease: 0x12ab, Token: 7, Owner: "host/17", Info: "nightly", Request: request}},
+		Holders: []lock.Contender{{Key: "jobs/a/12ab", Lease: 0x12ab, Token: 7, Owner: "host/17", Info: "nightly", Request: request, Since: since}},
 		Waiters: []lock.Contender{{Key: "jobs/a/12ac", Lease: 0x12ac, Token: 9, Owner: "two\nlines"}},
 	}
 	b := lock.Info{Name: "jobs/b", Revision: 12, Holders: []lock.Contender{{Key: "jobs/b/12ad", Lease: 0x12ad, Token: 8}}}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -75,7 +76,7 @@ func (a *app) locksShow() *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "show NAME",
 		Short:   "print who holds a lock and who waits for it",
-		Long:    "Print who holds a lock and who waits for it, in the order in which they will have it.",
+		Long:    "Print who holds a lock and since when, and who waits for it, in the order in which they will have it.",
 		Example: "  latchkey locks show jobs/nightly --output=table",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -240,6 +241,7 @@ type contenderJSON struct {
 	Request *lock.Request `json:"request,omitempty"`
 	Mode    string        `json:"mode,omitempty"`    // of a read-write lock
 	Permits int64         `json:"permits,omitempty"` // of a semaphore
+	Since   time.Time     `json:"since,omitzero"`
 	// BrokenBy is set while the contender stops after a break.
 	BrokenBy cmdutil.Text `json:"broken_by,omitempty"`
 }
@@ -254,7 +256,7 @@ type lockJSON struct {
 func contenderJSONOf(c lock.Contender) contenderJSON {
 	return contenderJSON{
 		Token: c.Token, Owner: cmdutil.Text(c.Owner), Info: cmdutil.Text(c.Info), Lease: cmdutil.HexID(c.Lease), Key: cmdutil.Text(c.Key), Request: c.Request,
-		Permits: c.Permits, BrokenBy: cmdutil.Text(c.BrokenBy),
+		Permits: c.Permits, Since: c.Since.UTC(), BrokenBy: cmdutil.Text(c.BrokenBy),
 	}
 }
 
@@ -279,29 +281,31 @@ func ownerOf(c lock.Contender) string {
 
 // locksAnswer prints one line for a lock.
 func locksAnswer(infos []lock.Info) cmdutil.Answer {
-	t := &cmdutil.Table{Header: []string{"NAME", "HOLDER", "TOKEN", "WAITERS", "INFO", "REQUEST"}}
+	t := &cmdutil.Table{Header: []string{"NAME", "HOLDER", "TOKEN", "WAITERS", "INFO", "REQUEST", "SINCE"}}
 	objects := []lockJSON{}
 	for _, info := range infos {
 		objects = append(objects, lockJSONOf(info))
-		holder, token, note, request := "", "", "", ""
+		var holder, token, note, request, since string
 		if len(info.Holders) > 0 {
 			h := info.Holders[0]
 			holder, token, note = ownerOf(h), strconv.FormatUint(uint64(h.Token), 10), h.Info
 			request = requestText(h.Request)
+			since = timeText(h.Since)
 		}
-		t.Add(info.Name, holder, token, strconv.Itoa(len(info.Waiters)), note, request)
+		t.Add(info.Name, holder, token, strconv.Itoa(len(info.Waiters)), note, request, since)
 	}
 	return cmdutil.Answer{Simple: func(w *cmdutil.Printer) { cmdutil.WriteRows(w, t.Rows) }, Table: t, JSON: map[string]any{"locks": objects}}
 }
 
 // lockAnswer prints one line for a contender.
 func lockAnswer(info lock.Info) cmdutil.Answer {
-	t := &cmdutil.Table{Header: []string{"STATE", "OWNER", "TOKEN", "LEASE", "INFO", "REQUEST"}}
+	t := &cmdutil.Table{Header: []string{"STATE", "OWNER", "TOKEN", "LEASE", "INFO", "REQUEST", "SINCE"}}
 	row := func(state string, c lock.Contender) {
 		if c.BrokenBy != "" {
 			state = "stops"
 		}
-		t.Add(state, c.Owner, strconv.FormatUint(uint64(c.Token), 10), cmdutil.HexID(c.Lease).String(), c.Info, requestText(c.Request))
+		token := strconv.FormatUint(uint64(c.Token), 10)
+		t.Add(state, c.Owner, token, cmdutil.HexID(c.Lease).String(), c.Info, requestText(c.Request), timeText(c.Since))
 	}
 	for _, c := range info.Holders {
 		row("holds", c)

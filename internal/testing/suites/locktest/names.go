@@ -209,6 +209,9 @@ func testInspect(t *testing.T, h *harness) {
 	contender := func(kv client.KV, owner string) []lock.Contender {
 		return []lock.Contender{{Key: kv.Key, Lease: kv.Lease, Token: fence.Token(kv.CreateRevision), Owner: owner}}
 	}
+	require.Len(t, info.Holders, 1)
+	require.WithinDuration(t, time.Now(), info.Holders[0].Since, time.Minute)
+	info.Holders[0].Since = time.Time{}
 	require.Equal(t, contender(kvs[0], "holder"), info.Holders)
 	require.Equal(t, contender(kvs[1], "waiter"), info.Waiters)
 	h.release(held)

@@ -28,7 +28,9 @@ func testRequestRelease(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	require.Equal(t, lock.Contender{
 		Key: held.Key(), Lease: info.Holders[0].Lease, Token: held.Token(), Owner: "holder", Info: "nightly", Request: &want,
+		Since: info.Holders[0].Since,
 	}, info.Holders[0])
+	require.NotZero(t, info.Holders[0].Since, "a request keeps the time")
 	require.NoError(t, held.Check(h.Ctx))
 	waiter.MustBePending()
 
