@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/errpattern"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -22,7 +23,9 @@ type letterRange struct {
 	Newest, Oldest string
 }
 
-func errorDigest(letter queue.Info) string { return digest([]string{errpattern.Of(letter.LastError)}) }
+func errorDigest(letter queue.Info) string {
+	return digest([]string{errpattern.Of(caller.WithoutTraceback(letter.LastError))})
+}
 
 // letterGroup is the dead letters whose errors differ only in numbers.
 type letterGroup struct {
@@ -79,7 +82,7 @@ func countLetters(ctx context.Context, q *rawQueue) (letterCensus, error) {
 			positions[key] = len(out.groups)
 			out.groups = append(out.groups, letterGroup{
 				letterRange: letterRange{Digest: key, Newest: letter.Cursor()},
-				Job:         letter.ID, Error: shorten(letter.LastError), Died: letter.Died,
+				Job:         letter.ID, Error: shortError(letter.LastError), Died: letter.Died,
 			})
 		}
 		group := &out.groups[positions[key]]
@@ -111,7 +114,7 @@ func (lr letterRange) read(ctx context.Context, q *rawQueue) (rangeContents, err
 			continue
 		}
 		out.ids = append(out.ids, letter.ID)
-		out.example = cmp.Or(out.example, shorten(letter.LastError))
+		out.example = cmp.Or(out.example, shortError(letter.LastError))
 		out.hasBatch = out.hasBatch || wasAddedToBatch(letter)
 	}
 	return out, nil

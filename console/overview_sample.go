@@ -40,7 +40,7 @@ func (v *visitor) retryErrors(ctx context.Context, namespace string, q sampler.Q
 				return err
 			}
 			if job.Retrying() {
-				counts[shorten(job.LastError)]++
+				counts[shortError(job.LastError)]++
 			}
 		}
 		return nil
@@ -59,7 +59,7 @@ func (v *visitor) deadErrors(ctx context.Context, namespace, topic string, g sam
 		}
 		letters, err := t.Group(g.Name).DeadBefore(ctx, pubsub.Offset{}, deadSample)
 		for _, letter := range letters {
-			counts[shorten(letter.Error)]++
+			counts[shortError(letter.Error)]++
 		}
 		return err
 	})

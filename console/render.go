@@ -15,6 +15,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/charset"
 )
 
@@ -31,7 +32,7 @@ var templates = sync.OnceValue(func() map[bool]*template.Template {
 		sets[readOnly] = template.Must(template.New("").Funcs(template.FuncMap{
 			"link": link, "writable": func() bool { return !readOnly },
 			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when, "utc": utc,
-			"preview": preview, "shorten": shorten, "format": format, "spark": spark, "plural": plural[int],
+			"preview": preview, "shorten": shorten, "shortError": shortError, "format": format, "spark": spark, "plural": plural[int],
 			"less": func(n int) int { return n - 1 }, "stale": func(t time.Time) bool { return time.Since(t) > 3*refreshEvery },
 			"buttons": func(b ...button) []button { return b }, "searchbox": newSearchBox, "position": position,
 			"tenantLabel": tenantLabel,
@@ -97,6 +98,9 @@ func shorten(text string) string {
 	}
 	return string(cut([]byte(text), previewBytes)) + "…"
 }
+
+// shortError returns the start of a stored error, without its traceback.
+func shortError(text string) string { return shorten(caller.WithoutTraceback(text)) }
 
 // formatted is a value prepared for reading.
 type formatted struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -71,4 +72,37 @@ func TestAttemptsNameTheirCaller(t *testing.T) {
 			require.Equal(t, "web:7", attempt.Worker)
 		}
 	})
+}
+
+func TestFailureKeepsItsTraceback(t *testing.T) {
+	const message = "KeyError('xref')"
+	frames := func(n int) string { return strings.Repeat("  File \"library.py\", line 1\n", n) + "  File \"app.py\", line 7" }
+	for name, failure := range map[string]*caller.Failure{
+		"whole": {Message: message, Traceback: frames(100)},
+		"cut":   {Message: message, Traceback: frames(1000)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				p := r.open(queue.WithMaxAttempts(2))
+				p.pullFor(7, 1, func(*queue.Delivery[string]) error { return queue.Retry(failure, time.Minute) })
+				id := p.enqueue("fails", queue.KeepResult(time.Hour))
+				stored := caller.Cut(failure.Error(), caller.FailureBytesMax)
+				require.Equal(t, name == "whole", stored == failure.Error())
+
+				r.Elapse(30 * time.Second)
+				require.Equal(t, stored, p.get(id).LastError)
+				require.Equal(t, message, p.get(id).History[0].Error)
+				require.Equal(t, message, p.stats().Failures.Error)
+
+				r.Elapse(time.Minute)
+				require.Equal(t, queue.Dead, p.get(id).State)
+				require.Equal(t, stored, p.get(id).LastError)
+				result, err := p.Wait(t.Context(), id)
+				require.ErrorIs(t, err, queue.ErrDead)
+				require.Equal(t, stored, result.Error)
+				require.Contains(t, r.logged(), message)
+				require.NotContains(t, r.logged(), "library.py")
+			})
+		})
+	}
 }

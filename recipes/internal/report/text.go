@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
@@ -18,7 +19,8 @@ func (e undecodable) Unwrap() error { return e.error }
 // Undecodable marks the error of a codec, which may quote the payload. Only [Text] treats the result differently.
 func Undecodable(err error) error { return undecodable{err} }
 
-// Text returns an error's text for the log: without the stack of a panic, and with only the type of a codec's error.
+// Text returns an error's text for the log: without the stack of a panic or the traceback of a [caller.Failure], and
+// with only the type of a codec's error.
 func Text(err error) string {
 	if err == nil {
 		return ""
@@ -32,7 +34,7 @@ func Text(err error) string {
 	if e, ok := errors.AsType[*callback.PanicError](err); ok {
 		return strings.Replace(err.Error(), "\n\n"+string(e.Stack), "", 1)
 	}
-	return err.Error()
+	return caller.WithoutTraceback(err.Error())
 }
 
 // codecCause describes a codec's error without quoting the payload.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -145,7 +146,7 @@ func jobsAnswer(jobs []queue.Info, reasons map[queue.ID]queue.WaitReason) cmduti
 	}
 }
 
-// jobAnswer is the job as in a list, followed by its failed attempts.
+// jobAnswer is the job as in a list, followed by its failed attempts and the traceback of the last one.
 func jobAnswer(in queue.Info, reason queue.WaitReason) cmdutil.Answer {
 	j := jobWithHistory(in)
 	j.Waiting = reason
@@ -157,6 +158,9 @@ func jobAnswer(in queue.Info, reason queue.WaitReason) cmdutil.Answer {
 			fmt.Fprintln(w, j.line())
 			for _, a := range j.History {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", timeText(a.Started), cmdutil.Printable(a.Worker), cmdutil.Printable(a.Error))
+			}
+			for line := range strings.Lines(caller.ParseFailure(j.LastError).Traceback) {
+				fmt.Fprintf(w, "\t%s\n", cmdutil.Printable(strings.TrimSuffix(line, "\n")))
 			}
 		},
 		Table: t,

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -39,10 +40,9 @@ type Letter struct {
 }
 
 func newLetter(m *store.Message, attempts int, cause error) Letter {
-	text := cause.Error()
 	l := Letter{
 		Offset: m.Offset, Partition: m.Partition, Key: m.Key, Header: m.Header, Payload: m.Payload, Time: m.Time,
-		Attempts: attempts, Error: text[:min(len(text), deadErrorBytesMax)], At: time.Now().UnixMilli(), UID: m.UID.String(),
+		Attempts: attempts, Error: caller.Cut(cause.Error(), deadErrorBytesMax), At: time.Now().UnixMilli(), UID: m.UID.String(),
 	}
 	if origin, err := store.ParseOffset(m.Header[store.HeaderOrigin]); err == nil && m.Header[store.HeaderGroup] != "" {
 		l.Offset = origin

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -57,11 +58,13 @@ type Cursor struct {
 	Seq   uint64 `json:"seq"`
 }
 
-// ShortError returns the start of an error's text, for Cursor.Errors. It does not keep the whole text in memory.
+// ShortError returns the start of an error's text without a traceback, for Cursor.Errors. It does not keep
+// the whole text in memory.
 func ShortError(err error) string { return ShortText(err.Error()) }
 
 // ShortText is ShortError for an error's text.
 func ShortText(text string) string {
+	text = caller.WithoutTraceback(text)
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], ""))
 }
 

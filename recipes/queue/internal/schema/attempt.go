@@ -3,6 +3,8 @@ package schema
 import (
 	"cmp"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/internal/caller"
 )
 
 const (
@@ -52,7 +54,8 @@ func (h History) Attempts() (attempts []Attempt) {
 	return attempts
 }
 
-// ShortError returns the start of an error's text. It does not keep the whole text in memory.
+// ShortError returns the start of an error's text, without a traceback. It does not keep the whole text in memory.
 func ShortError(text string) string {
+	text = caller.WithoutTraceback(text)
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), shortErrorMax)], ""))
 }

@@ -1,6 +1,8 @@
 package schema
 
-// ErrorMax limits the bytes of a job's last error in the store.
+import "github.com/latchkey-go/latchkey/internal/caller"
+
+// ErrorMax limits the bytes of a job's last error in the store. One with a traceback has that limit only in a page.
 const ErrorMax = 1024
 
 // Finished is a job that has left its queue.
@@ -19,7 +21,7 @@ func (f Finished) Encode() []byte {
 	it := *f.Item
 	it.Tried = ""
 	it.Hung = ""
-	it.LastError = it.LastError[:min(len(it.LastError), ErrorMax)]
+	it.LastError = caller.Cut(it.LastError, ErrorMax)
 	f.Item = &it
 	if page, ok := f.encodeIfFits(); ok {
 		return page

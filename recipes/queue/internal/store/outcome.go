@@ -3,6 +3,8 @@ package store
 import (
 	"encoding/json"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/caller"
 )
 
 // OutcomeErrorMax limits the bytes of the error in an Outcome.
@@ -23,7 +25,7 @@ type Outcome struct {
 
 // Encode returns the key's value.
 func (o Outcome) Encode() []byte {
-	o.Error = o.Error[:min(len(o.Error), OutcomeErrorMax)]
+	o.Error = caller.Cut(o.Error, OutcomeErrorMax)
 	encoded, _ := json.Marshal(o) // cannot fail: the value is valid JSON
 	return encoded
 }
