@@ -12,15 +12,14 @@ export interface AgentOptions {
    * The system's roots are the file that update-ca-certificates writes, or Node's bundled roots if there is no such file. The
    * macOS keychain and the Windows store are not read.
    *
-   * A certificate that is untrusted, expired or for another host makes a call reject with Refused. If the Agent has connected
-   * before, the error is Unavailable instead, and workers report it and keep trying.
+   * A certificate that is untrusted, expired or for another host makes a call reject with Refused. If the process has connected
+   * with these settings before, the error is Unavailable instead, and workers report it and keep trying.
    */
   cacert?: string | Uint8Array;
   /**
    * Limits enqueue, publish, get, cancel and setTenantLimits, with their repetitions. Default: 30 s.
    *
-   * It does not limit a release or a job's completion. Those are repeated for as long as the agent keeps the hold, up to 100
-   * times, which can take `timeout` plus four minutes.
+   * It does not limit a release or a job's completion. If the connection breaks, those are repeated for up to 10 s.
    */
   timeout?: number;
   /** Gets the errors that no call throws: outages, failed attempts and lost holds. Default: console.error. */
@@ -31,8 +30,8 @@ export interface AgentOptions {
  * Something that is held while a callback runs.
  *
  * This machine's clock need not agree with the agent's, and the two may drift. If the machine is suspended beyond the agent's
- * promise, the hold is lost within 250 ms of waking. Setting the wall clock forward beyond the promise has the same effect. A
- * smaller step ends no hold, and a backward step lengthens no promise.
+ * promise, or its wall clock is set that far forward, the hold is lost within 250 ms unless the agent renews the promise by then.
+ * A backward step lengthens no promise. A broken connection ends all holds that the process has through it.
  *
  * A killed program keeps what it holds for up to 10 s, or 15 s if the agent has a longer --ttl. A program that blocks the event
  * loop for 20 s loses its locks and leaderships. A handler that blocks keeps its job until the job's timeout, or else for 30 minutes.
@@ -130,6 +129,8 @@ export interface JobInfo<T = unknown, R = unknown> {
   /** What the handler has passed to `setResult`. */
   readonly result?: R;
   readonly lastError?: string;
+  /** The stack of the last failure, with its causes. */
+  readonly traceback?: string;
   readonly ended?: Date;
   /** When it was enqueued. */
   readonly time?: Date;
@@ -159,8 +160,18 @@ export interface HoldOptions {
   signal?: AbortSignal;
 }
 
+export interface LockOptions extends HoldOptions {
+  /**
+   * Names the holder to operators and other callers. Default: the host name and process id.
+   * Processes that can run at the same time must not share an owner.
+   */
+  owner?: string;
+  /** A description for operators, of which the first 4 KiB are kept. */
+  info?: string;
+}
+
 export interface AddOptions {
-  /** A name with a colon or a lone surrogate is refused, as is a NUL in the name of a job's header. */
+  /** A name with a colon is refused, as is a lone surrogate, or a NUL in the name of a job's header. */
   headers?: Record<string, string>;
   /** For ten minutes, another call with this key adds nothing. Default: a new one for each call. */
   idempotencyKey?: string;
@@ -223,7 +234,7 @@ export interface PublishOptions extends AddOptions, TopicOptions {
 }
 
 export interface WorkOptions {
-  /** Default: 1. */
+  /** Default: 1. The agent allows up to 4,096. */
   concurrency?: number;
   /** Stops the worker. The call resolves when the running handlers have finished. */
   signal?: AbortSignal;
@@ -250,15 +261,11 @@ export type ConfirmingHolder<R> = (hold: Hold & Confirmable) => R | PromiseLike<
 /** The last arguments of a call: options, which may be left out, and a callback. */
 export type WithOptions<O, F> = [callback: F] | [options: O, callback: F];
 
+/** Agents with the same url, token and cacert share one connection, which keeps the process alive only during a call. */
 export class Agent {
   constructor(options?: AgentOptions);
-  /**
-   * Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early.
-   *
-   * Without `wait`, it rejects with Unavailable if it is the only open call of lock inside another lock's callback, a full agent
-   * has refused it for the Agent's `timeout`, and the process has gained or released no lock in that time.
-   */
-  lock<R>(name: string, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
+  /** Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early. */
+  lock<R>(name: string, ...args: WithOptions<LockOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Is lock for a leadership. As in Go, a value that is a string or bytes is stored unchanged, and others as JSON. */
   lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
   /** Adds a job once, and returns its id. The value is sent as JSON, unless it is a Uint8Array. */

@@ -4,20 +4,24 @@
 // is judged as a whole, and says nothing if it cannot tell. The Python client has the same rule and variable.
 import { isMainThread } from "node:worker_threads";
 
-import { holdsAnything } from "./hold.js";
-
 const WORKER_VARIABLE = "LATCHKEY_AGENT_WORKER";
 
 const startedByWorker = WORKER_VARIABLE in process.env;
 /** A pool of threads or forked processes may be older than the mark. */
 const mayBeInPool = !isMainThread || process.send !== undefined;
+/** The jobs, messages, locks and leaderships that this thread has, through any Agent. */
+let holds = 0;
+
+/** @param {number} change */
+export function countHolds(change) {
+  holds += change;
+}
 
 /** Tells the programs that this process starts from now on that they may work for a handler. */
 export function markChildren() {
   process.env[WORKER_VARIABLE] ??= "1";
 }
 
-/** @returns {Record<string, string>} */
-export function lockHeaders() {
-  return holdsAnything() || startedByWorker || mayBeInPool ? {} : { "latchkey-handler": "false" };
+export function mayServeHandler() {
+  return holds > 0 || startedByWorker || mayBeInPool;
 }

@@ -21,8 +21,8 @@ export class Duplicate extends LatchkeyError {
   }
 }
 
-/** The agent has as many open requests as its --max-requests allows. */
-export class Busy extends Unavailable {
+/** A failed TLS handshake that an operator must repair. Callers see it as Unavailable. */
+export class TLSOutage extends Unavailable {
   name = "Unavailable";
 }
 
@@ -76,19 +76,34 @@ export function refuseUnknown(rest) {
 
 /** @type {Record<string, typeof LatchkeyError>} */
 const problems = {
-  "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Busy, "unavailable": Unavailable,
+  "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
   "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 };
 
+/** @typedef {{type: string, status: number, detail: string, id?: string}} Problem */
+
+/** @type {WeakMap<object, Problem>} */
+const origins = new WeakMap();
+
 /**
  * Returns the error for one of the agent's problem documents.
- * @param {{type: string, status: number, detail: string, id?: string}} problem
+ * @param {Problem} problem
  */
-export function fromProblem({ type, status, detail, id = "" }) {
+export function fromProblem(problem) {
+  const { type, status, detail, id = "" } = problem;
   const name = type.replace("urn:latchkey:", "");
-  if (name === "duplicate") return new Duplicate(detail, id);
   const Kind = problems[name] ?? (status >= 500 ? Uncertain : Refused);
-  return new Kind(detail);
+  const error = name === "duplicate" ? new Duplicate(detail, id) : new Kind(detail);
+  origins.set(error, problem);
+  return error;
+}
+
+/**
+ * Returns the problem of an error that is the agent's response, and not a failure to get one.
+ * @param {unknown} error
+ */
+export function problemOf(error) {
+  return error instanceof Error ? origins.get(error) : undefined;
 }
 
 /**

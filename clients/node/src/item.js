@@ -5,9 +5,10 @@ import { decodeText, findRounded } from "./json.js";
 /**
  * @typedef {{data?: string, data_base64?: string}} Payload
  * @typedef {Payload & {id: string, uid: string, time: string, key?: string, group?: string, tenant?: string,
- *   headers?: Record<string, string>}} ItemFields
+ *   headers?: Record<string, string>, attempt: number, last_error?: string}} ItemFields
  * @typedef {Payload & {id: string, state: import("../index.js").JobInfo["state"], last_error?: string, ended?: string, time?: string,
- *   due?: string, attempts?: number, priority?: number, group?: string, tenant?: string, headers?: Record<string, string>}} JobFields
+ *   due?: string, attempts?: number, priority?: number, group?: string, tenant?: string, headers?: Record<string, string>,
+ *   traceback?: string}} JobFields
  */
 
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
@@ -27,17 +28,18 @@ export function item(fields) {
 
 /**
  * Reads the agent's response to get or wait.
- * @template T, R @param {string} body @returns {import("../index.js").JobInfo<T, R>}
+ * @template T, R @param {import("./window.js").Notice} notice @returns {import("../index.js").JobInfo<T, R>}
  */
-export function jobInfo(body) {
+export function jobInfo({ body, source }) {
   /** @type {JobFields & {result?: R}} */
-  const fields = JSON.parse(body);
-  const { id, state, result, last_error: lastError, attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
-  const rounded = result !== undefined && findRounded(body); // a job without a result may have progress, which is not read
+  const fields = body;
+  const { id, state, result, last_error: lastError, traceback, attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
+  // The source also has the job's progress, which is not read, and other notices.
+  const rounded = findRounded(source).find((integer) => JSON.stringify(result)?.includes(JSON.stringify(Number(integer))));
   if (rounded) throw new RangeError(`the result of ${id} has the integer ${rounded}, which JavaScript would round: set it as a string`);
   const data = fields.time ? bytes(fields) : undefined;
   const times = { ended: date(fields.ended), time: date(fields.time), due: date(fields.due) };
-  const info = { id, state, result, lastError, ...times, attempts, priority, group, tenant, headers, data };
+  const info = { id, state, result, lastError, traceback, ...times, attempts, priority, group, tenant, headers, data };
   // It is not enumerable, so that JSON.stringify accepts a job with any data.
   return Object.defineProperty(info, "value", { get: () => data && decode(id, data) });
 }
@@ -65,7 +67,7 @@ function decodeOrDiscard(id, data) {
 function decode(id, data) {
   const text = decodeText(data);
   const value = JSON.parse(text);
-  const rounded = findRounded(text);
+  const [rounded] = findRounded(text);
   if (rounded) throw new RangeError(`${id} has the integer ${rounded}, which JavaScript would round: send it as a string, or parse "data"`);
   return value;
 }

@@ -2,8 +2,8 @@
 import { inspect, types } from "node:util";
 
 import { Dead, LatchkeyError, Pending, Unavailable, Uncertain, isTransient, milliseconds, refuseUnknown } from "./errors.js";
-import { GRACE, SILENCE, duration } from "./http.js";
 import { jobInfo } from "./item.js";
+import { checkText, duration, encodeOrder, headerParams } from "./order.js";
 
 /** An agent on any machine accepts it, and no job reaches it. */
 const ATTEMPTS_MAX = 2 ** 31 - 1;
@@ -13,21 +13,21 @@ const WAIT_MAX = 30_000;
 const ID_START = /^[0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}/;
 
 /**
- * @typedef {import("./http.js").Transport} Transport
- * @typedef {import("./http.js").Request} Request
+ * @typedef {import("./transport.js").Transport} Transport
+ * @typedef {import("./order.js").Order} Order
  */
 
 /**
  * Returns only the parameters that differ from their defaults.
- * @param {Omit<import("../index.js").EnqueueOptions, keyof import("../index.js").AddOptions>} options
+ * @param {Omit<import("../index.js").EnqueueOptions, "idempotencyKey">} options
  */
-export function jobParams({ delay, at, group, tenant, priority, key, until, replace, attempts, keepResult, maxLength, ...rest }) {
+export function jobParams({ delay, at, group, tenant, priority, key, until, replace, attempts, keepResult, maxLength, headers, ...rest }) {
   refuseUnknown(rest);
   return {
     "delay": duration("delay", delay),
     "at": timestamp(at),
     group,
-    "tenant": tenant === undefined || tenant === null ? undefined : tenantName(tenant),
+    "tenant": tenant === undefined || tenant === null ? undefined : scalar("tenant", tenant),
     priority,
     "key": uniqueKey(key),
     until,
@@ -35,26 +35,22 @@ export function jobParams({ delay, at, group, tenant, priority, key, until, repl
     "attempts": attempts && Math.min(attempts, ATTEMPTS_MAX),
     "keep-result": duration("keepResult", keepResult),
     "max-length": maxLength,
+    "header": headerParams(headers),
   };
+}
+
+/** @param {string | null | undefined} key */
+export function uniqueKey(key) {
+  return key === undefined || key === null ? undefined : scalar("key", key);
 }
 
 /**
  * Refuses an object, because most have the same text.
- * @param {string | null | undefined} key
+ * @param {string} option @param {string | undefined} value
  */
-export function uniqueKey(key) {
-  if (key === undefined || key === null) return undefined;
-  if (!["string", "number", "bigint"].includes(typeof key)) throw new TypeError(`key: ${inspect(key)} must be a string`);
-  return key;
-}
-
-/**
- * Refuses an object, as uniqueKey does. The agent refuses an empty name.
- * @param {string | undefined} name
- */
-function tenantName(name) {
-  if (!["string", "number", "bigint"].includes(typeof name)) throw new TypeError(`tenant: ${inspect(name)} must be a string`);
-  return name;
+function scalar(option, value) {
+  if (!["string", "number", "bigint"].includes(typeof value)) throw new TypeError(`${option}: ${inspect(value)} must be a string`);
+  return checkText(option, String(value));
 }
 
 /** @param {Transport} transport @param {string} queue @param {import("../index.js").TenantLimits} limits */
@@ -63,8 +59,8 @@ export async function setTenantLimits(transport, queue, limits) {
   const { running = 0, perSecond = 0, burst = 0, tenant, ...rest } = limits;
   refuseUnknown(rest);
   // A name that is undefined must not change the limits of all tenants.
-  const params = { tenant: "tenant" in limits ? tenantName(tenant) : undefined, running, rate: perSecond, burst };
-  await writeOnce(transport, { route: "limit", name: queue, params }, `limit the tenants of ${JSON.stringify(queue)}`);
+  const params = { tenant: "tenant" in limits ? scalar("tenant", tenant) : undefined, running, rate: perSecond, burst };
+  await writeOnce(transport, { do: "limit", name: queue, params }, `limit the tenants of ${JSON.stringify(queue)}`);
 }
 
 /** @param {Date | undefined} at */
@@ -74,19 +70,12 @@ export function timestamp(at) {
   return at.toISOString();
 }
 
-/** @param {Transport} transport @param {Request} request @returns {Promise<string>} */
-export async function enqueueWithKey(transport, request) {
-  const body = await writeOnce(transport, request, `enqueue to ${JSON.stringify(request.name)}`);
-  return JSON.parse(body).id;
-}
-
 /** @param {Transport} transport @param {string} queue @param {string | {key: string}} job @returns {Promise<boolean>} */
 export async function cancel(transport, queue, job) {
-  const request = { route: "cancel", name: queue, params: typeof job === "string" ? { id: job } : keyParams(job) };
-  const body = await writeOnce(transport, request, `cancel a job of ${JSON.stringify(queue)}`);
-  const { removed } = JSON.parse(body);
+  const order = { do: "cancel", name: queue, params: typeof job === "string" ? { id: job } : keyParams(job) };
+  const { removed } = await writeOnce(transport, order, `cancel a job of ${JSON.stringify(queue)}`);
   if (!removed && typeof job === "string" && !ID_START.test(job)) {
-    transport.onError(new LatchkeyError(`cancel: ${JSON.stringify(job)} is not a job's id; for a unique key, pass { key }`));
+    transport.report(new LatchkeyError(`cancel: ${JSON.stringify(job)} is not a job's id; for a unique key, pass { key }`));
   }
   return removed;
 }
@@ -99,7 +88,7 @@ export async function cancel(transport, queue, job) {
 export async function get(transport, queue, id) {
   checkID(id);
   const deadline = performance.now() + transport.timeout;
-  const attempt = () => exchange(transport, { route: "get", name: queue, params: { id } }, deadline);
+  const attempt = () => transport.request(encodeOrder({ do: "get", name: queue, params: { id } }), deadline);
   return jobInfo(await read(transport, `get a job of ${JSON.stringify(queue)}`, attempt, { deadline }));
 }
 
@@ -115,15 +104,14 @@ export async function waitForResult(transport, queue, id, options) {
   checkID(id);
   const deadline = timeout === undefined ? Infinity : performance.now() + milliseconds("timeout", timeout);
   const job = `job ${id} of queue ${JSON.stringify(queue)}`;
-  const attempt = async () => {
+  const attempt = () => {
     const left = Math.min(Math.max(deadline - performance.now(), 0), WAIT_MAX);
-    const request = { route: "wait", name: queue, params: { id, wait: duration("timeout", left) } };
-    const response = await transport.open(request, left + SILENCE, signal);
-    return response.rest();
+    return transport.request(encodeOrder({ do: "wait", name: queue, params: { id, wait: duration("timeout", left) } }), Infinity, signal);
   };
   do {
-    const body = await read(transport, `wait for a job of ${JSON.stringify(queue)}`, attempt, { deadline, signal });
-    if (body) return resultOf(job, jobInfo(body));
+    const notice = await read(transport, `wait for a job of ${JSON.stringify(queue)}`, attempt, { deadline, signal });
+    if (notice.body) return resultOf(job, jobInfo(notice));
+    if (signal?.aborted) throw signal.reason;
   } while (performance.now() < deadline);
   throw new Pending(`${job} has not ended within ${timeout} ms`);
 }
@@ -147,14 +135,8 @@ function checkID(id) {
   if (typeof id !== "string") throw new TypeError(`the id ${inspect(id)} must be the string that enqueue has returned`);
 }
 
-/** @param {Transport} transport @param {Request} request @param {number} deadline */
-async function exchange(transport, request, deadline) {
-  const response = await transport.open(request, Math.max(deadline - performance.now(), GRACE));
-  return response.rest();
-}
-
 /**
- * @param {Transport} transport @param {string} what @param {() => Promise<string>} attempt
+ * @param {Transport} transport @param {string} what @param {() => Promise<import("./window.js").Notice>} attempt
  * @param {{deadline: number, signal?: AbortSignal}} limits
  */
 async function read(transport, what, attempt, limits) {
@@ -167,13 +149,14 @@ async function read(transport, what, attempt, limits) {
 
 /**
  * Repeats only a request that had no effect. A second copy could run a job twice, or undo another caller's change.
- * @param {Transport} transport @param {Request} request @param {string} what
+ * @param {Transport} transport @param {Order} order @param {string} what
  */
-async function writeOnce(transport, request, what) {
+export async function writeOnce(transport, order, what) {
   const deadline = performance.now() + transport.timeout;
-  const attempt = () => exchange(transport, request, deadline);
+  const members = encodeOrder(order);
+  const attempt = () => transport.request(members, deadline);
   try {
-    return await transport.persist(what, attempt, { deadline, despite: (error) => error instanceof Unavailable });
+    return (await transport.persist(what, attempt, { deadline, despite: (error) => error instanceof Unavailable })).body;
   } catch (cause) {
     if (!(cause instanceof Uncertain)) throw cause;
     throw new Uncertain(`${what} may have been applied: ${cause.message}; repeat the call if it is still wanted`, { cause });

@@ -43,11 +43,11 @@ function refuseOpaque(key, value) {
 }
 
 /**
- * Returns the first integer in a JSON text that a number would change, such as a 64-bit id from Go or Python.
+ * Returns the integers in a JSON text that a number would change, such as a 64-bit id from Go or Python.
  * @param {string} text
  */
 export function findRounded(text) {
-  return /\d{16}/.test(text) ? text.match(STRING_OR_NUMBER)?.find(isRounded) : undefined;
+  return (/\d{16}/.test(text) && text.match(STRING_OR_NUMBER)?.filter(isRounded)) || [];
 }
 
 /** @param {string} token */

@@ -16,7 +16,7 @@ const SYSTEM_FILES = [
 const PEM_START = "-----BEGIN";
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
-/** @typedef {() => tls.SecureContext} Roots Reads the roots again, so that a new CA needs no restart. */
+/** @typedef {{source: string, read: () => tls.SecureContext}} Roots They are read for each connection, so a new CA needs no restart. */
 
 /**
  * All Agents share it, because parsing the system's roots blocks the event loop for tens of milliseconds.
@@ -36,7 +36,7 @@ export function selectRoots(cacert) {
   }
   if (cacert?.includes(PEM_START)) return contentRoots(cacert);
   const file = cacert || process.env.LATCHKEY_AGENT_CACERT?.trim();
-  if (!file) return systemRoots;
+  if (!file) return { source: "", read: systemRoots };
   if (file.includes(PEM_START)) throw new TypeError("LATCHKEY_AGENT_CACERT must be the path of a PEM file, not its content");
   try {
     return fileRoots(resolve(file));
@@ -50,7 +50,7 @@ export function selectRoots(cacert) {
 function contentRoots(text) {
   try {
     const context = parse(text);
-    return () => context;
+    return { source: text, read: () => context };
   } catch (cause) {
     throw new TypeError(`cacert: the content must be PEM with certificates: ${describe(cause)}`, { cause });
   }
@@ -60,7 +60,7 @@ function contentRoots(text) {
 function fileRoots(path) {
   let text = readFileSync(path, "utf8");
   let context = parse(text);
-  return () => {
+  const read = () => {
     try {
       const current = readFileSync(path, "utf8");
       if (current !== text) context = parse(current);
@@ -70,6 +70,7 @@ function fileRoots(path) {
     }
     return context;
   };
+  return { source: path, read };
 }
 
 /** @param {string} text */

@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { execFileSync, fork } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, readFileSync, readSync, symlinkSync, writeFileSync, writeSync } from "node:fs";
-import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 
 import { Agent, Discard, Full, Gap, Held, Lost, Refused, Retry, Unavailable, Uncertain } from "../src/index.js";
+import { fakeAgent } from "./fake.mjs";
 
 const [scenario, name] = process.argv.slice(2);
 const agent = new Agent({ timeout: 300_000, onError: (error) => console.error(error.message) });
@@ -381,7 +381,7 @@ const scenarios = {
     silent.subscribe(name, { signal: stop });
     await assert.rejects(silent.publish(name, 1), Unavailable);
     stopper.abort();
-    const listener = createServer((socket) => socket.resume()).listen(`${name}.sock`);
+    const listener = fakeAgent(() => {}).listen(`${name}.sock`);
     const patient = new Agent({ url: `unix://${name}.sock`, timeout: 3000 }); // it must connect within that time
     await assert.rejects(patient.enqueue(name, 1), (error) => error instanceof Uncertain && error.idempotencyKey !== undefined);
     listener.close();

@@ -1,0 +1,95 @@
+// An Agent's calls on the stream that it shares, and their repetition.
+import { AsyncResource } from "node:async_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Full, TLSOutage, Unavailable, describe, isTransient } from "./errors.js";
+import { GRACE, Stream } from "./stream.js";
+
+const PAUSE_MIN = 100;
+const PAUSE_MAX = 1000;
+/** An attempt that has lasted this many milliseconds has ended the outage before it. */
+const RECOVERY_TIME = 30_000;
+
+/** @type {Map<string, {dialer: import("./dial.js").Dialer, stream?: Stream}>} The current stream for each identity of a dialer. */
+const endpoints = new Map();
+/** A stream outlives the call that opens it, so it must not keep that call's asynchronous context. */
+const moduleScope = new AsyncResource("latchkey");
+
+export class Transport {
+  #endpoint;
+  #onError;
+
+  /** @param {import("./dial.js").Dialer} dialer @param {number} timeout @param {(error: Error) => void} onError */
+  constructor(dialer, timeout, onError) {
+    this.#endpoint = endpoints.get(dialer.identity) ?? { dialer };
+    endpoints.set(dialer.identity, this.#endpoint);
+    this.#onError = onError;
+    this.location = dialer.location;
+    this.timeout = timeout;
+  }
+
+  /** Returns the stream for a new call. */
+  stream() {
+    const endpoint = this.#endpoint;
+    if (!endpoint.stream || endpoint.stream.isSpent) endpoint.stream = moduleScope.runInAsyncScope(() => new Stream(endpoint.dialer));
+    return endpoint.stream;
+  }
+
+  /**
+   * Calls onError. A fault in that ends no worker or stream, and replaces no outcome.
+   * @param {Error} error
+   */
+  report(error) {
+    new Promise((resolve) => resolve(this.#onError.call(undefined, error)))
+      .catch((failure) => console.error("latchkey: %s; onError failed: %s", describe(error), describe(failure)));
+  }
+
+  /**
+   * Makes one attempt at a call, which gets at least GRACE, and returns its last notice. An abort withdraws the call.
+   * @param {string} members @param {number} deadline @param {AbortSignal} [signal]
+   */
+  request(members, deadline, signal) {
+    const stream = this.stream();
+    const call = stream.call(members, Math.max(deadline, performance.now() + GRACE));
+    return whileListening(signal, () => stream.withdraw(call), call.done);
+  }
+
+  /**
+   * Repeats attempt with a backoff. It throws the last error at the deadline, and the signal's reason after an abort.
+   * It reports the first error of an outage, and the first TLSOutage, which may follow the agent's restart.
+   * @template T
+   * @param {string} what @param {() => Promise<T>} attempt
+   * @param {{deadline?: number, signal?: AbortSignal, despite?: (error: unknown) => boolean}} options
+   */
+  async persist(what, attempt, { deadline = Infinity, signal, despite = (error) => isTransient(error) || error instanceof Full }) {
+    let hasReportedTLS = false;
+    for (let pause = PAUSE_MIN; !signal?.aborted; pause = Math.min(2 * pause, PAUSE_MAX)) {
+      const began = performance.now();
+      try {
+        return await attempt();
+      } catch (cause) {
+        if (signal?.aborted) break;
+        if (!despite(cause) || performance.now() >= deadline) throw cause;
+        if (performance.now() - began > RECOVERY_TIME) pause = PAUSE_MIN;
+        const isTLS = cause instanceof TLSOutage;
+        if (pause === PAUSE_MIN) hasReportedTLS = false;
+        if (pause === PAUSE_MIN || (isTLS && !hasReportedTLS)) this.report(new Unavailable(`${what}: ${describe(cause)}; retrying`));
+        if (isTLS) hasReportedTLS = true;
+      }
+      const ms = Math.min(pause * (1 - Math.random() / 2), deadline - performance.now());
+      await sleep(Math.max(ms, 1), undefined, { signal }).catch(() => {});
+    }
+    throw signal?.reason;
+  }
+}
+
+/**
+ * Returns the outcome of a promise, and calls onAbort if the signal is aborted before that.
+ * @template T @param {AbortSignal | undefined} signal @param {() => void} onAbort @param {Promise<T>} promise
+ */
+export function whileListening(signal, onAbort, promise) {
+  if (!signal) return promise;
+  if (signal.aborted) onAbort();
+  signal.addEventListener("abort", onAbort);
+  return promise.finally(() => signal.removeEventListener("abort", onAbort));
+}
