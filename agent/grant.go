@@ -263,7 +263,9 @@ func (s *stream) decide(o *order) {
 func (s *stream) reportVerdict(g *grant, err error) {
 	err = fmt.Errorf("%s of %q: %w", g.hold.first.ID, g.name, err)
 	s.agent.logProblem("/v1/work/"+g.name, err)
-	s.out.put(problemNotice(g.n, eventDone, err))
+	done, body := problemNotice(g.n, eventDone, err)
+	done.Work = g.call.n
+	s.out.put(done, body)
 }
 
 // readVerdict returns the verdict that an order gives.
