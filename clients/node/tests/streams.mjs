@@ -118,7 +118,7 @@ const scenarios = {
       () => agent.subscribe(name, { maxAge: HOUR }).next(),
     ];
     for (const call of calls) {
-      const error = await call().catch((error) => error);
+      const error = await call().catch((caught) => caught);
       assert(error instanceof Refused, error);
       say(error.message.replace(/\s+/g, " "));
     }
@@ -131,7 +131,7 @@ const scenarios = {
 
   async visible() {
     const work = async () => {
-      const error = await agent.lock(`${name}-plain`, { wait: 0 }, assert.fail).catch((error) => error);
+      const error = await agent.lock(`${name}-plain`, { wait: 0 }, assert.fail).catch((caught) => caught);
       assert(error instanceof Held, error);
       say(error.message);
       await agent.work(name, { concurrency: 3, signal: stop }, sendInvoice);
