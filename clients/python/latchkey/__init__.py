@@ -7,8 +7,9 @@ from ._agent import Agent
 from ._errors import (
     Dead, Discard, Duplicate, Full, Gap, Held, LatchkeyError, Lost, NotFound, Pending, Refused, Retry, Unavailable, Uncertain,
 )
-from ._hold import Delivery, Hold, Message
+from ._hold import Delivery, Hold
 from ._info import JobInfo
+from ._item import Message
 
 __all__ = [
     "Agent", "Delivery", "Hold", "JobInfo", "Message",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import multiprocessing
 import os
 
-from ._hold import holds_anything
+from ._grant import holds_anything
 from ._process import current_process
 
 WORKER_VARIABLE = "LATCHKEY_AGENT_WORKER"
@@ -23,9 +23,7 @@ def mark_children() -> None:
     os.environ.setdefault(WORKER_VARIABLE, "1")
 
 
-def lock_headers() -> dict[str, str]:
+def may_serve_handler() -> bool:
     is_forked = current_process() is not _importer
     may_be_in_pool = is_forked or multiprocessing.parent_process() is not None  # a pool may be older than the mark
-    if holds_anything() or _started_by_worker or may_be_in_pool:
-        return {}
-    return {"Latchkey-Handler": "false"}
+    return holds_anything() or _started_by_worker or may_be_in_pool

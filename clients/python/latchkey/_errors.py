@@ -29,10 +29,6 @@ class Unavailable(LatchkeyError):
     """The agent or the cluster was not reached in time, and nothing was changed. Try again."""
 
 
-class Busy(Unavailable):
-    """The agent has as many open requests as its --max-requests allows."""
-
-
 class TLSOutage(Unavailable):
     """An agent that was reached with TLS before now has no TLS, or no trusted certificate."""
 
@@ -99,7 +95,7 @@ def seconds(name: str, value: float) -> float:
 
 
 _PROBLEMS: dict[str, type[LatchkeyError]] = {
-    "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Busy, "unavailable": Unavailable,
+    "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
     "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
 }
 

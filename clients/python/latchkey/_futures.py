@@ -29,11 +29,11 @@ LOOP_NOT_RUNNING = ("the handler has returned an asyncio future that cannot end,
 
 def waiting_for_futures(handler: Callable[[T], object]) -> Callable[[T], None]:
     """Returns a handler that also waits for what handler returns. Call it in the thread that the worker blocks."""
-    blocked_loop = _running_loop()
+    blocked_loop = running_loop()
     return lambda delivery: _wait_for_work(handler(delivery), blocked_loop)
 
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
+def running_loop() -> asyncio.AbstractEventLoop | None:
     """Returns the event loop of this thread."""
     if "asyncio" not in sys.modules:  # it is slow to load
         return None

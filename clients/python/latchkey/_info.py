@@ -31,6 +31,8 @@ class JobInfo:
     headers: dict[str, str] = dataclasses.field(default_factory=dict)
     data: bytes | None = None
     tenant: str | None = None
+    traceback: str | None = None
+    """Where last_error was raised, if the worker has sent that."""
 
     @property
     def value(self) -> Any:
@@ -38,9 +40,7 @@ class JobInfo:
         return None if self.data is None else parse_value(self.data)
 
 
-def parse_info(body: bytes) -> JobInfo:
-    fields = json.loads(body)
-
+def parse_info(fields: dict[str, Any]) -> JobInfo:
     def time(name: str) -> datetime.datetime | None:
         return parse_time(fields[name]) if name in fields else None
 
@@ -49,6 +49,7 @@ def parse_info(body: bytes) -> JobInfo:
         state=fields["state"],
         result=fields.get("result"),
         last_error=fields.get("last_error"),
+        traceback=fields.get("traceback"),
         ended=time("ended"),
         time=time("time"),
         due=time("due"),

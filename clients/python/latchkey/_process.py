@@ -1,10 +1,10 @@
 """The running process, and the sockets that belong to it.
 
-A forked child must not use its parent's sockets, or each would read the other's responses. It must not keep them open
+A forked child must not use its parent's sockets, or each would read the other's notices. It must not keep them open
 either, because the agent takes an open connection for a caller that lives.
 
 Invariant: when current_process returns, every inherited socket fails like a closed one. Python's fork hook calls it.
-A fork in C, as in uWSGI, runs no hook, so the client also calls it before it uses a connection or a hold.
+A fork in C, as in uWSGI, runs no hook, so the client also calls it before it uses a stream or a hold.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ import socket
 import sys
 import threading
 import weakref
+from typing import Iterator
 
 MADV_WIPEONFORK = 18  # from Linux 4.14; the module mmap has no name for it
+FORK_TIME = 2.0  # seconds; a fork takes longer if a signal handler has interrupted it, and that handler may wait for a stream
 
 
 class Process:
@@ -25,24 +27,33 @@ class Process:
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
+        self.unfinished: set[object] = set()  # the calls that the exit waits for
         self.mutex = threading.RLock()  # held during os.fork, so that _sockets has every socket; a signal handler may fork
         self._sockets: weakref.WeakKeyDictionary[socket.socket, tuple[int, int] | None] = weakref.WeakKeyDictionary()
         self._mark = _byte_that_a_fork_clears()  # a descendant can have the same pid: by reuse, or in another namespace
         self._mark[0] = 1
 
-    def __reduce__(self) -> tuple[type[Process], tuple[int]]:
-        """A copy has no sockets, and is never the current process. dill makes one when it pickles a job."""
-        return Process, (self.pid,)
+    @contextlib.contextmanager
+    def between_forks(self) -> Iterator[None]:
+        is_locked = self.mutex.acquire(timeout=FORK_TIME)
+        try:
+            yield
+        finally:
+            if is_locked:
+                self.mutex.release()
 
     def new_socket(self, family: int) -> socket.socket:
-        with self.mutex:
-            sock = socket.socket(family)
-            self.add_socket(sock)
-        return sock
+        with self.between_forks():
+            return self.add_socket(socket.socket(family))
 
-    def add_socket(self, sock: socket.socket) -> None:
-        """The caller has held the mutex since it made the socket."""
+    def new_socket_pair(self) -> list[socket.socket]:
+        with self.between_forks():
+            return [self.add_socket(sock) for sock in socket.socketpair()]
+
+    def add_socket(self, sock: socket.socket) -> socket.socket:
+        """The caller has been between forks since it made the socket."""
         self._sockets[sock] = _inode(sock.fileno())
+        return sock
 
     def _is_ancestor(self) -> bool:
         return self.pid != os.getpid() or not self._mark[0]
@@ -50,7 +61,7 @@ class Process:
     def _close_in_child(self) -> None:
         """Closes only the child's descriptors. It does not take the mutex, whose owner may not exist in the child."""
         for sock, inode in list(self._sockets.items()):
-            descriptor = sock.detach()  # sock.close leaves it open for a response that reads from it
+            descriptor = sock.detach()
             if inode and _inode(descriptor) == inode:  # a daemon may have closed it, and reused its number
                 os.close(descriptor)
 

@@ -1,70 +1,79 @@
-"""When the promise of a hold ends. The Node client has the same rule.
-
-The monotonic clock stops while the machine is suspended, and the wall clock can be set back. Either would lengthen a
-promise. So a hold has a skew and a deadline for each clock, and its promise ends at the first deadline.
-
-1. A promise counts from when its line was written, which may be long before it is read.
-2. A line was written before it was read, and not before the previous line. The skews follow these two limits.
-3. Otherwise only a round trip raises a skew, to the least that it allows. So a late line stays late, and a slow or failed
-   round trip changes nothing.
-4. A hold requests a round trip if its lines keep looking old, or if the wall clock has gained on the monotonic clock.
-5. A round trip does not revive a promise that has ended. It raises the monotonic skew only from the first line that was
-   written after it, because the agent's clock may have been set back since an earlier line.
-"""
+"""The pings of a stream, and the promise that their pongs give. The rule is invariant 4 of docs/internals/stream.md."""
 
 from __future__ import annotations
 
 import math
+import time
+from typing import NamedTuple, Protocol
 
-from ._clock import PROMPT, Instant, RoundTrip, Skew
+PING_INTERVAL = 1.0
+PROMISE_MARGIN = 0.4  # seconds by which a promise ends early
+END_MARGIN = 0.2  # the same for a hold's own end
+RENEWAL_TIME = 0.2  # seconds of run time in which a pong can still renew a promise that has ended
 
-MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
-OLD_TIME_MAX = 1.0  # seconds for which every line may look old. A process that catches up reads its old lines faster
+UNCONFIRMED = "the agent has not confirmed it in time"
+
+
+class Instant(NamedTuple):
+    """A time by two clocks. The monotonic one stops while the machine is suspended, and the wall clock can be set back."""
+
+    monotonic: float
+    wall: float
+
+    @staticmethod
+    def now() -> Instant:
+        return Instant(time.monotonic(), time.time())
+
+    def plus(self, seconds: float) -> Instant:
+        return Instant(self.monotonic + seconds, self.wall + seconds)
+
+    def is_before(self, other: Instant) -> bool:
+        return self.monotonic < other.monotonic and self.wall < other.wall
+
+
+PAST = Instant(-math.inf, -math.inf)
+NEVER = Instant(math.inf, math.inf)
+
+
+class Promised(Protocol):
+    ends: Instant
+
+    def expire(self, cause: str) -> None: ...
 
 
 class Promise:
-    """The latest promise of one hold. Calls of extend and correct must not overlap."""
+    """Any thread may read deadline. The stream's thread does the rest."""
 
-    def __init__(self, skew: Skew) -> None:
-        self.deadline = Instant(-math.inf, -math.inf)
-        self._skew = skew
-        self._written = Instant(-math.inf, -math.inf)  # when the last line was written
-        self._old_since = math.inf  # the monotonic time from which every line has looked old
-        self._stays_old = False
-        self._pending: RoundTrip | None = None  # the first one that no line has followed yet
+    def __init__(self) -> None:
+        self.deadline = PAST
+        self.holds: set[Promised] = set()
+        self.ping: Instant | None = None  # when the ping that is in flight was sent
+        self.answered = PAST  # when the last answered ping was sent
+        self._interval = PING_INTERVAL
+        self._lapsed_at = math.inf  # the run time at which the holds were first seen without a promise
 
-    def has_ended(self, now: Instant) -> bool:
-        return now.wall >= self.deadline.wall or now.monotonic >= self.deadline.monotonic
+    def renew(self, milliseconds: float, *, is_pong: bool) -> None:
+        if is_pong and self.ping:
+            self.answered = self.ping
+            self.ping = None
+        self.deadline = self.answered.plus(milliseconds / 1000 - PROMISE_MARGIN)
+        self._interval = min(milliseconds / 4000 or PING_INTERVAL, PING_INTERVAL)
 
-    def next_line(self, now: Instant) -> float:
-        """Returns the monotonic time at which the next line is due. A wall deadline that is still to come may move."""
-        return now.monotonic if self.has_ended(now) else self.deadline.monotonic
+    def end_of(self, milliseconds: float) -> Instant:
+        """Returns the time for the field ends."""
+        return self.answered.plus(milliseconds / 1000 - END_MARGIN)
 
-    def extend(self, written: float, valid: float, now: Instant) -> None:
-        """Takes the promise of a line that was read at now. written is by the agent's clock."""
-        if self._pending and written + self._skew.monotonic >= self._pending.received.monotonic:
-            self._skew = self._skew._replace(monotonic=max(self._skew.monotonic, self._pending.proven_skew().monotonic))
-            self._pending = None
-
-        wall = min(max(written + self._skew.wall, self._written.wall), now.wall)
-        monotonic = min(max(written + self._skew.monotonic, self._written.monotonic), now.monotonic)
-        self._written = Instant(wall, monotonic)
-        self._skew = self._written.minus(written)
-        self.deadline = Instant(wall + valid - MARGIN, monotonic + valid - MARGIN)
-
-        looks_old = max(now.wall - wall, now.monotonic - monotonic) > PROMPT
-        self._old_since = min(self._old_since, now.monotonic) if looks_old else math.inf
-        self._stays_old = now.monotonic - self._old_since >= OLD_TIME_MAX
-
-    def needs_round_trip(self, now: Instant) -> bool:
-        wall_gain = now.offset() - (self._skew.wall - self._skew.monotonic)
-        return self._stays_old or wall_gain > PROMPT
-
-    def correct(self, trip: RoundTrip) -> None:
-        """Raises the wall skew to what a round trip has proved. extend raises the monotonic skew."""
-        gain = max(trip.proven_skew().wall - self._skew.wall, 0)
-        self.deadline = self.deadline._replace(wall=self.deadline.wall + gain)
-        self._skew = self._skew._replace(wall=self._skew.wall + gain)
-        self._pending = self._pending or trip
-        self._old_since = math.inf
-        self._stays_old = False
+    def tick(self, now: Instant, run_time: float) -> bool:
+        """Ends the holds whose time is over. If it returns True, the caller sends a ping."""
+        has_lapsed = bool(self.holds) and not now.is_before(self.deadline)
+        self._lapsed_at = min(self._lapsed_at, run_time) if has_lapsed else math.inf
+        is_over = run_time - self._lapsed_at >= RENEWAL_TIME
+        for hold in list(self.holds):
+            if is_over:
+                hold.expire(UNCONFIRMED)
+            elif hold.ends is not NEVER and not now.is_before(hold.ends):
+                hold.expire("it has reached its timeout")
+        if self.ping or not has_lapsed and now.is_before(self.answered.plus(self._interval)):
+            return False
+        self.ping = now
+        return True

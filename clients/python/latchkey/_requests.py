@@ -1,105 +1,55 @@
-"""The request for each call's arguments."""
+"""The fields of an order, as JSON. What JSON would change, or the agent could not take, is refused here."""
 
 from __future__ import annotations
 
+import base64
 import datetime
 import json
-from typing import Any, Literal, Mapping
+import math
+import urllib.parse
+from typing import Mapping, Union
 
-from ._errors import seconds
-from ._http import Request, duration
+from ._errors import SECONDS_MAX
 
-NOUNS = {"lock": "lock", "campaign": "leadership", "take": "queue", "consume": "topic"}
-ACTIONS = {
-    "enqueue": "enqueue to", "publish": "publish to", "get": "get a job of", "wait": "wait for a job of",
-    "cancel": "cancel a job of", "limit": "limit the tenants of",
-}
-ATTEMPTS_MAX = 2**31 - 1  # an agent on any machine accepts it, and no job reaches it
-EACH_TENANT: Any = ...  # not None, so that a missing name does not change the limits of all tenants
+Params = Mapping[str, Union[str, int, list[str], None]]
 
-Until = Literal["done", "start"]
+to_json = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
 
 
-def subject(request: Request) -> str:
-    """Names in messages what a request holds or takes from."""
-    return f"{NOUNS[request.route]} {request.name!r}"
+def order(route: str, name: str, params: Params) -> str:
+    """Returns the first fields of an order. Each further one begins with a comma."""
+    return f'"do":"{route}","name":{text("name", name)}{query(params)}'
 
 
-def action(request: Request) -> str:
-    """Names in messages what a request that holds nothing does."""
-    return f"{ACTIONS[request.route]} {request.name!r}"
+def query(params: Params) -> str:
+    given = [param for param in params.items() if param[1] is not None]
+    return f',"query":"{urllib.parse.urlencode(given, doseq=True)}"' if given else ""
 
 
-def lock(name: str) -> Request:
-    return Request("lock", name)
+def body(value: object) -> str:
+    """Sends JSON inside a string, so that no value can make the agent refuse the message that other calls share."""
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return f',"data_base64":"{base64.b64encode(bytes(value)).decode()}"'
+    return ',"data":' + to_json(to_json(value))
 
 
-def lead(name: str, value: object) -> Request:
-    body = value.encode() if isinstance(value, str) else _encode(value)
-    return Request("campaign", name, body=body)
+def text(name: str, value: str) -> str:
+    """Returns a JSON string."""
+    if not isinstance(value, str):
+        raise TypeError(f"{name}={value!r} must be a str")
+    value.encode()  # refuses a lone surrogate, which the agent would replace
+    return to_json(value)
 
 
-def enqueue(
-    queue: str, value: object, *, delay: float, at: datetime.datetime | None, group: str | None, priority: int | None,
-    key: str | None, until: Until | None, replace: bool, attempts: float | None, keep_result: float | None,
-    max_length: int | None, headers: Mapping[str, str] | None, tenant: str | None,
-) -> Request:
-    """Sends only the parameters that differ from their defaults."""
-    if isinstance(keep_result, bool):
-        raise TypeError(f"keep_result={keep_result!r} must be a number of seconds, such as 3600")
-    return Request("enqueue", queue, {
-        "delay": duration(seconds("delay", delay) or None),
-        "at": timestamp(at),
-        "group": group,
-        "tenant": None if tenant is None else _tenant(tenant),
-        "priority": priority,
-        "key": unique_key(key),
-        "until": until,
-        "replace": "true" if replace else None,
-        "attempts": _attempts(attempts),
-        "keep-result": None if keep_result is None else duration(seconds("keep_result", keep_result)),
-        "max-length": max_length,
-        "header": _pairs(headers),
-    }, _encode(value))
+def duration(seconds: float | None) -> str | None:
+    return None if seconds is None else f"{math.ceil(min(seconds, SECONDS_MAX) * 1000)}ms"
 
 
-def get(queue: str, id: str) -> Request:
-    return Request("get", queue, {"id": _job_id(id)})
-
-
-def wait(queue: str, id: str) -> Request:
-    return Request("wait", queue, {"id": _job_id(id)})
-
-
-def cancel(queue: str, id: str | None, key: str | None) -> Request:
-    if (id is None) == (key is None):
-        raise TypeError("cancel needs either a job's id or key=")
-    return Request("cancel", queue, {"id": None if id is None else _job_id(id), "key": unique_key(key)})
-
-
-def limit(queue: str, running: int, per_second: float, burst: int, tenant: str) -> Request:
-    return Request("limit", queue, {
-        "tenant": None if tenant is EACH_TENANT else _tenant(tenant),
-        "running": running,
-        "rate": str(per_second),
-        "burst": burst,
-    })
-
-
-def publish(topic: str, value: object, key: str | None, max_age: float | None, headers: Mapping[str, str] | None) -> Request:
-    return Request("publish", topic, {"key": key, "max-age": duration(max_age), "header": _pairs(headers)}, _encode(value))
-
-
-def work(queue: str) -> Request:
-    return Request("take", queue)
-
-
-def consume(topic: str, group: str, max_age: float | None) -> Request:
-    return Request("consume", topic, {"group": group, "max-age": duration(max_age)})
-
-
-def subscribe(topic: str, earliest: bool, max_age: float | None) -> Request:
-    return Request("subscribe", topic, {"from": "earliest" if earliest else "latest", "max-age": duration(max_age)})
+def group_params(group: str, max_age: float | None) -> Params:
+    """Refuses a missing group, which would turn consume into work."""
+    if group is None:
+        raise TypeError("group=None must be a str")
+    return {"group": group, "max-age": duration(max_age)}
 
 
 def timestamp(at: datetime.datetime | None) -> str | None:
@@ -113,45 +63,15 @@ def timestamp(at: datetime.datetime | None) -> str | None:
     return at.astimezone(datetime.timezone.utc).isoformat()
 
 
-def unique_key(key: str | None) -> str | None:
+def identifier(name: str, value: str | None) -> str | None:
     """Refuses an object, whose text may differ between two calls, or be the same for two objects."""
-    if key is not None and not isinstance(key, (str, int)):
-        raise TypeError(f"key={key!r} must be a str")
-    return key
+    if value is not None and not isinstance(value, (str, int)):
+        raise TypeError(f"{name}={value!r} must be a str")
+    return value
 
 
-def to_json(value: object, *, ensure_ascii: bool = True) -> bytes:
-    text = json.dumps(value, allow_nan=False, separators=(",", ":"), ensure_ascii=ensure_ascii)
-    return text.encode(errors="backslashreplace")  # which writes a surrogate as JSON does
-
-
-def _job_id(id: str) -> str:
-    if not isinstance(id, str):
-        raise TypeError(f"id={id!r} must be the str that enqueue has returned")
-    return id
-
-
-def _tenant(name: str) -> str:
-    """Refuses an object, as unique_key does. The agent refuses an empty name."""
-    if not isinstance(name, (str, int)):
-        raise TypeError(f"tenant={name!r} must be a str")
-    return name
-
-
-def _attempts(attempts: float | None) -> str | None:
-    if attempts is None:
-        return None
-    return str(min(attempts, ATTEMPTS_MAX))
-
-
-def _encode(value: object) -> bytes:
-    if isinstance(value, (bytes, bytearray, memoryview)):
-        return bytes(value)
-    return to_json(value)
-
-
-def _pairs(headers: Mapping[str, str] | None) -> list[str]:
-    return [_pair(name, value) for name, value in (headers or {}).items()]
+def pairs(headers: Mapping[str, str] | None) -> list[str] | None:
+    return [_pair(name, value) for name, value in headers.items()] if headers else None
 
 
 def _pair(name: str, value: str) -> str:

@@ -1,0 +1,252 @@
+"""The state of a lock, leadership, job or message, which Agent and AsyncAgent show in their own ways.
+
+    waiting ─► held ─┬───────────► verdict ─► ended
+                     └─► lost ───────┘
+
+The verdict comes when the holder's code has stopped. It goes by the grant's receipt if the stream has broken.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+import time
+from typing import Any, NoReturn
+
+from ._errors import Lost, Unavailable, Uncertain
+from ._inbox import Inbox
+from ._link import GRACE, Link
+from ._promise import NEVER, UNCONFIRMED, Instant
+from ._requests import text
+from ._stream import Call
+from ._verdict import RELEASE, Verdict, failure
+from ._window import Action, Notice
+
+CONFIRM_POLL = 0.01  # seconds between two looks at a promise that has ended
+RECEIPT_TIME = 5.0  # seconds for which a verdict is repeated by its receipt; GRACE after a loss
+
+_held: set[Grant] = set()  # those of every Agent that are neither lost nor finished
+entered: dict[Grant, int] = {}  # the thread that has entered each block whose hold has no verdict yet
+
+
+def holds_anything() -> bool:
+    """Returns whether this process has a job, message, lock or leadership."""
+    return bool(_held)
+
+
+class Grant(Call):
+    """The stream keeps it, so it lasts even if the program drops every reference. The holder calls the methods up to withdraw."""
+
+    is_brief = False
+    receipt = ""
+    token = 0
+    ends = NEVER
+    cause = ""  # why it was lost
+    stop_cause = ""  # why it will end soon
+    is_canceled = False  # it is a job that was canceled or replaced
+    is_running = False  # the holder's code has begun and not ended
+    verdict: Verdict | None = None
+    on_loss: Action | None = None
+    _is_decided = False  # the stream's thread has taken the verdict
+    _is_reported_orphan = False
+
+    def __init__(self, link: Link, what: str, timeout: float, fields: str, inbox: Inbox) -> None:
+        super().__init__(fields, inbox)
+        self.link = link
+        self.what = what
+        self.timeout = timeout
+        self._observers: list[Action] = []
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"{self.what} stays with its process, and cannot be pickled")
+
+    def is_over(self) -> bool:
+        return bool(self.cause or self.verdict)
+
+    def is_stopping(self) -> bool:
+        return bool(self.stop_cause)
+
+    def observe(self, observer: Action) -> None:
+        """Calls observer now, and in any thread when is_over or is_stopping may have changed. It must not block."""
+        self._observers.append(observer)
+        observer()
+
+    def confirm(self) -> bool:
+        """Returns whether it is held. After a pause of the process, it waits for the pong that decides that."""
+        for _ in range(round(GRACE / CONFIRM_POLL)):  # not by the clock, because another thread may keep the GIL again
+            now = Instant.now()
+            is_promised = now.is_before(self.stream.promise.deadline) and now.is_before(self.ends)
+            if self.is_over():  # read last, because a loss precedes the pong that does not cover it
+                return False
+            if is_promised:
+                return True
+            time.sleep(CONFIRM_POLL)
+        self.expire(UNCONFIRMED)
+        return False
+
+    def check(self) -> None:
+        if self.is_inherited():
+            raise Lost(f"{self.what} is held by process {self.process.pid}, not by its forked child")
+        if not self.confirm():
+            raise self.loss()
+
+    def loss(self) -> Lost:
+        return Lost(f"{self.what} is no longer held: {self.cause or 'it was released'}")
+
+    def finish(self, verdict: Verdict) -> None:
+        """Gives the verdict without waiting. The first one counts, and a repetition completes an interrupted call."""
+        if self.is_inherited():
+            return
+        if self.cause and verdict is not RELEASE:  # a handler that was told of a loss may have stopped halfway
+            verdict = RELEASE if self.stop_cause else failure(self.cause)
+        self.verdict = self.verdict or verdict
+        self.on_loss = None
+        entered.pop(self, None)
+        self._leave()
+        if sys.is_finalizing():  # the stream's thread no longer runs
+            self._is_decided = True
+            self._send_by_receipt()
+        else:
+            self.stream.post(self._decide)
+
+    def release(self) -> None:
+        """Is finish for a lock or leadership, whose holder learns from released whether the promise has lasted."""
+        if not self.is_inherited():
+            self.is_running = False
+            self.confirm()
+            self.delay_exit()
+            self.finish(RELEASE)
+
+    async def released(self) -> None:
+        """Returns once the release is stored. It raises Lost if the hold had ended, or Uncertain."""
+        outcome = await self.inbox.get()
+        if self.cause:
+            raise self.loss()
+        if isinstance(outcome, Unavailable):
+            raise Uncertain(f"release {self.what}: {outcome}") from outcome
+        if isinstance(outcome, Exception):
+            raise outcome
+
+    def withdraw(self) -> None:
+        super().withdraw()
+        if self.receipt and not self._is_decided:
+            self.finish(RELEASE)
+
+    def receive(self, notice: Notice) -> None:
+        event = notice["event"]
+        if "ends" in notice:
+            self.ends = self.stream.promise.end_of(notice["ends"])
+        self.is_canceled = notice.get("canceled", self.is_canceled)
+        if event == "held":
+            self._hold(notice)
+        elif event == "stopping":
+            self.stop_cause = notice.get("cause") or "the agent has asked it to stop"
+            self._notify()
+        elif event == "lost":
+            self.lose(notice.get("cause") or "the agent has ended it")
+        else:
+            super().receive(notice)
+
+    def _hold(self, notice: Notice) -> None:
+        self.expiry = math.inf
+        self.stream.promise.holds.add(self)
+        _held.add(self)
+        self.token = notice.get("token", 0)
+        self.receipt = notice["receipt"]
+        if self.is_withdrawn:
+            self.finish(RELEASE)
+        else:
+            self.inbox.put((self, notice.get("item")))
+
+    def expire(self, cause: str) -> None:
+        self.lose(self.stop_cause or cause)
+
+    def lose(self, cause: str) -> None:
+        if not self.receipt or self.is_over():
+            return
+        if self.is_running:  # code that hangs never reaches the call that raises Lost
+            self.stream.warnings.append(f"{self.what} was lost while its code is still running: {cause}")
+        self.cause = cause
+        on_loss = self.on_loss
+        if on_loss:
+            on_loss()
+        self._leave()
+
+    def _leave(self) -> None:
+        self.stream.promise.holds.discard(self)
+        _held.discard(self)
+        self._notify()
+
+    def _notify(self) -> None:
+        for observer in self._observers:
+            observer()
+
+    def cancel(self) -> None:
+        if not self.receipt:
+            super().cancel()
+
+    def sweep(self) -> None:
+        super().sweep()
+        if self.verdict or self._is_reported_orphan or not self.inbox.is_orphaned():
+            return
+        self._is_reported_orphan = True
+        if self.is_running:  # a thread may still do its work
+            self.stream.warnings.append(f"{self.what} stays held until this process exits, because its event loop was closed; "
+                                        "cancel and await the loop's tasks first, as asyncio.run does")
+        else:
+            self.withdraw()
+
+    def _decide(self) -> None:
+        if self._is_decided or self.is_ended:
+            return
+        self._is_decided = True
+        if self.stream.error:
+            self._send_by_receipt()
+        else:
+            self._send()
+
+    def _send(self) -> None:
+        self.expiry = self.stream.run_time + (GRACE if self.cause else max(self.timeout, GRACE))
+        self.stream.window.add(self.n, self._verdict_fields)
+
+    def _verdict_fields(self) -> str:
+        assert self.verdict
+        return f'"do":"{self.verdict.route}"{self.verdict.part}'
+
+    def _send_by_receipt(self) -> None:
+        fields = f'{self._verdict_fields()},"name":{text("receipt", self.receipt)}'
+        self.link.submit(_ByReceipt(self, fields, time.monotonic() + (GRACE if self.cause else RECEIPT_TIME)))
+
+    def break_off(self, error: Exception) -> None:
+        if not self.receipt:
+            self.end(error)
+        elif self._is_decided:
+            self._send_by_receipt()
+        else:
+            self.expire(str(error))
+
+    def report(self, outcome: Any) -> None:
+        self.lose(str(outcome) if isinstance(outcome, Exception) else "the agent has ended it")
+        super().report(outcome)
+
+
+class _ByReceipt(Call):
+    """One attempt at the verdict of a grant whose stream has broken."""
+
+    _has_response = False
+
+    def __init__(self, grant: Grant, fields: str, deadline: float) -> None:
+        super().__init__(fields, grant.inbox, max(deadline - time.monotonic(), GRACE))
+        self._grant = grant
+        self._deadline = deadline
+
+    def receive(self, notice: Notice) -> None:
+        self._has_response = True
+        super().receive(notice)
+
+    def report(self, outcome: Any) -> None:
+        may_succeed_later = isinstance(outcome, Unavailable) or isinstance(outcome, Uncertain) and not self._has_response
+        if may_succeed_later and time.monotonic() < self._deadline:
+            self.stream.repetitions.append(_ByReceipt(self._grant, self.fields, self._deadline))
+        else:
+            self._grant.end(outcome)

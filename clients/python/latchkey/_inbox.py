@@ -1,0 +1,121 @@
+"""Waiting and repeating, for calls that are written once as coroutines.
+
+A coroutine awaits only its inbox. The Inbox of this module blocks and never suspends, so Agent runs the coroutine to its
+end in the caller's thread. AsyncAgent gives it an inbox that suspends.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import queue
+import random
+import time
+from typing import Any, Awaitable, Callable, Coroutine, Protocol, TypeVar
+
+from ._errors import Full, LatchkeyError, TLSOutage, Unavailable, Uncertain
+
+T = TypeVar("T")
+Errors = tuple[type[LatchkeyError], ...]
+
+log = logging.getLogger("latchkey")
+
+STOP_POLL = 0.1  # seconds between two looks at a stop, because a threading.Event has no callbacks
+FIRST_PAUSE = 0.1  # seconds before the first repetition of a call
+TRANSIENT: Errors = (Unavailable, Uncertain, Full)
+
+
+class Stopped(Exception):
+    """A stop has ended a wait."""
+
+
+class Flag(Protocol):
+    """The Event of threading or asyncio."""
+
+    def is_set(self) -> bool: ...
+
+
+class Stop:
+    """Is set by the client or through the caller's event."""
+
+    def __init__(self, event: Flag | None) -> None:
+        self._event = event
+        self._is_set = False
+
+    def is_set(self) -> bool:
+        return self._is_set or self._event is not None and self._event.is_set()
+
+    def set(self) -> None:
+        self._is_set = True
+
+
+class Inbox:
+    """Any thread or signal handler may put. One caller at a time gets."""
+
+    def __init__(self, stop: Flag | None = None) -> None:
+        self.stop = stop
+        self._items: queue.SimpleQueue[object] = queue.SimpleQueue()
+
+    def put(self, item: object) -> None:
+        self._items.put(item)
+
+    async def get(self, timeout: float = math.inf) -> Any:
+        """Returns the next item, or None after timeout. It raises Stopped if the stop is set."""
+        if self.stop is None and timeout == math.inf:
+            return self._items.get()
+        while self.stop is None or not self.stop.is_set():
+            try:
+                return self._items.get(timeout=max(min(timeout, STOP_POLL), 0))
+            except queue.Empty:
+                timeout -= STOP_POLL
+            if timeout <= 0:
+                return None
+        raise Stopped
+
+    def is_orphaned(self) -> bool:
+        """Returns whether the caller will never run again."""
+        return False
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine whose inbox blocks."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("a blocking call was suspended")
+
+
+class Backoff:
+    """The pauses between the attempts of one outage, which it reports once."""
+
+    def __init__(self, what: str) -> None:
+        self.resume = -math.inf  # the monotonic time of the next attempt
+        self._what = what
+        self.reset()
+
+    def reset(self) -> None:
+        self._pause = 0.0
+        self._has_reported_tls = False
+
+    def note(self, error: Exception) -> None:
+        is_tls = isinstance(error, TLSOutage)  # it needs an operator, so an earlier error must not hide it
+        if not self._pause or is_tls and not self._has_reported_tls:
+            log.warning("latchkey: %s: %s; retrying", self._what, error)
+        self._has_reported_tls = self._has_reported_tls or is_tls
+        self._pause = min(2 * self._pause or FIRST_PAUSE, 1.0)
+        self.resume = time.monotonic() + random.uniform(self._pause / 2, self._pause)
+
+
+async def persist(what: str, attempt: Callable[[], Awaitable[T]], inbox: Inbox, deadline: float, despite: Errors) -> T:
+    """Repeats attempt with a backoff, and raises the last error at the deadline."""
+    backoff = Backoff(what)
+    while True:
+        try:
+            return await attempt()
+        except despite as error:
+            if time.monotonic() >= deadline:
+                raise
+            backoff.note(error)
+        await inbox.get(min(backoff.resume, deadline) - time.monotonic())

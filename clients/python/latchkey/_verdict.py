@@ -1,0 +1,44 @@
+"""The orders that end a hold."""
+
+from __future__ import annotations
+
+import traceback
+from typing import NamedTuple
+
+from ._errors import Discard, Retry
+from ._requests import duration, query, text
+
+TRACEBACK_MAX = 3072  # characters of a traceback's end that are sent; the agent keeps 4 KiB of it and the message together
+REASON_MAX = 4096
+ENTRY_MAX = 500  # characters of one entry of a traceback, so that a long message does not displace the failing line
+
+
+class Verdict(NamedTuple):
+    route: str
+    part: str = ""  # the query and the body
+
+
+RELEASE = Verdict("release")
+COMPLETE = Verdict("complete")
+
+
+def failure(reason: str) -> Verdict:
+    return Verdict("fail", _field("data", reason[:REASON_MAX]))
+
+
+def failure_by(error: BaseException) -> Verdict:
+    part = failure(repr(error)).part
+    if isinstance(error, Discard):
+        part += query({"dead": "true"})
+    elif isinstance(error, Retry):
+        part += query({"delay": duration(error.after)})
+    has_cause = error.__cause__ is not None or error.__context__ is not None and not error.__suppress_context__
+    if has_cause or not isinstance(error, (Discard, Retry)):
+        entries = traceback.format_exception(type(error), error, error.__traceback__)
+        shortened = "".join([entry if len(entry) <= ENTRY_MAX else entry[:ENTRY_MAX] + "...\n" for entry in entries])
+        part += _field("traceback", shortened[-TRACEBACK_MAX:])
+    return Verdict("fail", part)
+
+
+def _field(name: str, message: str) -> str:
+    return f',"{name}":{text(name, message.encode(errors="replace").decode())}'
