@@ -10,14 +10,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/internal/caller"
-	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
-const (
-	// callerHeader is "HOST/PID", with the host percent-encoded.
-	callerHeader = "Latchkey-Caller"
-	hostBytesMax = 200
-)
+// callerHeader is "HOST/PID", with the host percent-encoded.
+const callerHeader = "Latchkey-Caller"
 
 // callerOf returns the process that a request names. For a request that names none, it returns the host alone.
 func callerOf(r *http.Request) (caller.Process, error) {
@@ -31,7 +27,7 @@ func callerOf(r *http.Request) (caller.Process, error) {
 	if hostErr != nil || pidErr != nil || !utf8.ValidString(host) || strings.ContainsFunc(host, unicode.IsControl) {
 		return caller.Process{}, errInvalid.errorf("header %s: %.200q must be HOST/PID, with a host in percent-encoded UTF-8", callerHeader, value)
 	}
-	return caller.Process{Host: layout.TruncateText(host, hostBytesMax), PID: int(pid)}, nil
+	return caller.Process{Host: host, PID: int(pid)}, nil
 }
 
 // remoteHost returns the address of a caller on another machine, or else the name of this one.

@@ -11,9 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// causeBytesMax limits the message and the traceback of a failure together.
-const causeBytesMax = 4 << 10
-
 // verdicts has the reader of each route that ends a hold.
 var verdicts = map[string]func(*request) (verdict, error){
 	"complete": (*request).completion,
@@ -63,19 +60,12 @@ func (r *request) failure() (verdict, error) {
 	return v, nil
 }
 
-// newFailure shortens a long message at its end, and a long traceback in its middle: the line that has failed is the first in
-// some languages, and the last in others.
+// newFailure returns as much of a worker's error as is stored.
 func newFailure(reason []byte, traceback string) *caller.Failure {
-	const omission = "\n...\n"
-	traceback = strings.TrimRight(traceback, "\n")
-	room := causeBytesMax - min(len(traceback), causeBytesMax*3/4)
-	message := strings.TrimSpace(strings.ToValidUTF8(string(reason[:min(len(reason), room)]), ""))
-	room = causeBytesMax - len(message)
-	if len(traceback) > room {
-		half := (room - len(omission)) / 2
-		traceback = traceback[:half] + omission + traceback[len(traceback)-half:]
-	}
-	return &caller.Failure{Message: cmp.Or(message, "the worker gave no reason"), Traceback: strings.ToValidUTF8(traceback, "")}
+	message := strings.TrimSpace(strings.ToValidUTF8(string(reason), ""))
+	whole := caller.Failure{Message: cmp.Or(message, "the worker gave no reason"), Traceback: traceback}
+	kept := strings.ToValidUTF8(caller.Cut(whole.Error(), caller.FailureBytesMax), "")
+	return new(caller.ParseFailure(kept))
 }
 
 // finish passes a verdict to the request that has the receipt, and responds with the outcome (guarantee "Releases").

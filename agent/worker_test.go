@@ -150,12 +150,12 @@ func TestFailureKeepsItsTracebackApartFromItsMessage(t *testing.T) {
 		p := c.sidecar(Config{}).connect()
 		p.work("q", 1)
 		job := p.started()
-		traceback := "first line\n" + strings.Repeat("é", 5000) + "\nlast line"
+		traceback := "first line\n" + strings.Repeat("frame\n", 5000) + "last line"
 		p.on(job.N, "fail", "data", "KeyError('x')", "traceback", traceback)
 		require.Equal(t, "KeyError('x')", p.started().Item.LastError)
 		status := p.call(200, "get", "q", "query", "id="+job.Item.ID).Body
 		require.Equal(t, "KeyError('x')", status.LastError)
-		require.Regexp(t, "^first line\né+\n...\né+\nlast line$", status.Traceback)
+		require.Regexp(t, "^first line\n(frame\n)+…\n(frame\n)+last line$", status.Traceback)
 	})
 }
 
