@@ -43,8 +43,8 @@ func TestBlockedProcessGivesBackJobsThatItHasNotStarted(t *testing.T) {
 	cases := map[string]blockCase{
 		"later":        {size: 1},
 		"backlog":      {size: 1, backlog: true},
-		"large":        {size: mebibyte},
-		"large-tls":    {size: mebibyte, tls: true},
+		"large":        {size: largeJob},
+		"large-tls":    {size: largeJob, tls: true},
 		"loop":         {size: 1, only: "asyncio", env: loop},
 		"loop-backlog": {size: 1, only: "asyncio", env: loop, backlog: true},
 	}
@@ -102,7 +102,7 @@ func (b blockCase) run(p *programs, c *client.Client, url string) {
 }
 
 func (p *programs) openQueue(c *client.Client) *queue.Queue[[]byte] {
-	q, err := queue.Open[[]byte](p.ctx, c, p.name)
+	q, err := queue.Open[[]byte](p.ctx, c, p.name, queue.WithCodec(client.Raw()))
 	require.NoError(p.t, err)
 	return q
 }

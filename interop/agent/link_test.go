@@ -41,8 +41,8 @@ func TestHoldsOutlastLargeDeliveriesOnASlowLink(t *testing.T) {
 	eachLanguage(s, func(p *programs) {
 		q := p.openQueue(c)
 		var want [][]string
-		for _, id := range p.addJobs(q, callers, mebibyte) {
-			want = append(want, []string{id, "1", strconv.Itoa(mebibyte)})
+		for _, id := range p.addJobs(q, callers, largeJob) {
+			want = append(want, []string{id, "1", strconv.Itoa(largeJob)})
 		}
 		var grants atomic.Int64
 		url := relayStreams(p.t, a.URL, func(caller, agent *peer) {

@@ -26,10 +26,8 @@ func TestClientsReportNoRunningHandlerBeforeItBegins(t *testing.T) {
 				stream.sendLostDelivery(work)
 			case order.isVerdict() && order.N == -1: // it frees the slot
 				stream.execute(work)
-			default:
-				return false
 			}
-			return true
+			return order.Do == "work"
 		})
 		s.caller.expect("begun")
 		s.expectCompletion()

@@ -215,7 +215,7 @@ func TestOddNamesPassANormalizingProxyUnchanged(t *testing.T) {
 	url := s.startNginx(nginxTarget.ReplaceAllString(location, "$0/"), s.startAgent()) + "/agent"
 	s.eachLanguage(func(p *programs) {
 		holder := p.startStreams(url, "odd_names").expect("held")
-		for _, odd := range []string{"/{}", "{}//b", "{}/", "{}/./b", "{}/../b", "../../{}", "{}/%2F?#+;'\u00e4\U0001f511 "} {
+		for _, odd := range []string{"/{}", "{}/", "{}//", "{}/./b", "{}/../b", "../../{}", "{}/%2F?#+;'\u00e4\U0001f511 "} {
 			name := strings.ReplaceAll(odd, "{}", p.name)
 			info, err := lock.Inspect(s.ctx, c, name)
 			require.NoError(p.t, err)

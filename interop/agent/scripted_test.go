@@ -39,10 +39,12 @@ type scriptedStream struct {
 	*peer
 	agent *scriptedAgent
 
-	received   int   // bytes
-	deliveries int64 // the n of the last one
-	isSilent   bool  // pings get no pong
-	hasPing    bool  // one waits for its pong
+	received   int     // bytes
+	deliveries int64   // the n of the last one
+	verdicts   int64   // on deliveries
+	ending     []int64 // the calls whose done is due
+	isSilent   bool    // pings get no pong
+	hasPing    bool    // one waits for its pong
 }
 
 // scriptedAgent starts an agent whose pongs promise valid. The script may be nil.
@@ -108,7 +110,15 @@ func (s *scriptedStream) execute(order frame) {
 	case order.Do == "lock", order.Do == "work":
 		s.sendAfterPong(s.grant(order))
 	case order.isVerdict() && order.N > 0:
-		s.send(frame{Event: "done", N: order.N, Status: http.StatusNoContent})
+		s.ending = append(s.ending, order.N)
+	case order.isVerdict():
+		s.verdicts++
+	}
+	if s.verdicts == -s.deliveries { // a work order is done only after its deliveries
+		for _, n := range s.ending {
+			s.send(frame{Event: "done", N: n, Status: http.StatusNoContent})
+		}
+		s.ending = nil
 	}
 }
 

@@ -14,10 +14,10 @@ import (
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
-// These are CALLERS and MEBIBYTE in the scripts.
+// These are CALLERS and LARGE_JOB in the scripts.
 const (
 	callers  = 16
-	mebibyte = 1 << 20
+	largeJob = 1023 << 10 // bytes, which is about the limit
 )
 
 var streamScripts = map[string]string{

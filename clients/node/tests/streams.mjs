@@ -10,9 +10,9 @@ import { Agent, Held, Refused, Retry, Uncertain } from "../src/index.js";
 
 const CALLERS = 16;
 const NESTERS = 1500;
-const MEBIBYTE = 1 << 20;
+const LARGE_JOB = 1023 * 1024; // bytes
 const HOUR = 3_600_000;
-const ODD_NAMES = ["/{}", "{}//b", "{}/", "{}/./b", "{}/../b", "../../{}", "{}/%2F?#+;'\u00e4\u{1f511} "];
+const ODD_NAMES = ["/{}", "{}/", "{}//", "{}/./b", "{}/../b", "../../{}", "{}/%2F?#+;'\u00e4\u{1f511} "];
 
 const [scenario, name] = process.argv.slice(2);
 const agent = new Agent({ timeout: 300_000, onError: (error) => console.error(error.message) });
@@ -73,7 +73,7 @@ const scenarios = {
   }),
 
   uploading: () => agent.lock(`${name}-lock`, () => agent.work(name, { signal: stop }, async (job) => {
-    await together(CALLERS, () => agent.enqueue(`${name}-uploads`, randomBytes(MEBIBYTE)));
+    await together(CALLERS, () => agent.enqueue(`${name}-uploads`, randomBytes(LARGE_JOB)));
     job.check();
     stopper.abort();
   })),

@@ -8,7 +8,7 @@ import signal
 
 import latchkey
 from common import append, name, say, scenario
-from streams_common import CALLERS, HOUR, MEBIBYTE, NESTERS, ODD_NAMES, block, outlive_parent
+from streams_common import CALLERS, HOUR, LARGE_JOB, NESTERS, ODD_NAMES, block, outlive_parent
 
 agent = latchkey.AsyncAgent(timeout=300)
 
@@ -34,7 +34,7 @@ async def receiving(stop):
 
 async def uploading(stop):
     async def upload(job):
-        await in_tasks(CALLERS, lambda _: agent.enqueue(name + "-uploads", os.urandom(MEBIBYTE)))
+        await in_tasks(CALLERS, lambda _: agent.enqueue(name + "-uploads", os.urandom(LARGE_JOB)))
         job.check()
         stop.set()
 

@@ -12,7 +12,7 @@ import time
 
 import latchkey
 from common import append, name, say, scenario
-from streams_common import CALLERS, HOUR, MEBIBYTE, NESTERS, ODD_NAMES, block, outlive_parent
+from streams_common import CALLERS, HOUR, LARGE_JOB, NESTERS, ODD_NAMES, block, outlive_parent
 
 agent = latchkey.Agent(timeout=300)
 stop = threading.Event()
@@ -42,7 +42,7 @@ def receiving():
 
 def uploading():
     def upload(job):
-        in_threads(CALLERS, lambda _: agent.enqueue(name + "-uploads", os.urandom(MEBIBYTE)))
+        in_threads(CALLERS, lambda _: agent.enqueue(name + "-uploads", os.urandom(LARGE_JOB)))
         job.check()
         stop.set()
 

@@ -8,9 +8,9 @@ from common import say
 
 CALLERS = 16
 NESTERS = 1500
-MEBIBYTE = 1 << 20
+LARGE_JOB = 1023 * 1024  # bytes
 HOUR = 3600
-ODD_NAMES = ("/{}", "{}//b", "{}/", "{}/./b", "{}/../b", "../../{}", "{}/%2F?#+;'\u00e4\U0001f511 ")
+ODD_NAMES = ("/{}", "{}/", "{}//", "{}/./b", "{}/../b", "../../{}", "{}/%2F?#+;'\u00e4\U0001f511 ")
 
 
 def block():
