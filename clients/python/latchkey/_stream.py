@@ -35,7 +35,6 @@ SWEEP = 0.25  # seconds between two looks at all calls
 IDLE_MAX = 60.0  # seconds after which a stream without calls closes
 YOUNG = 1.0  # seconds for which a new stream is not replaced
 READS_MAX = 64  # in one turn
-RECENT_MAX = 8192  # calls that have ended and can still get a notice
 
 
 class Call:
@@ -138,7 +137,6 @@ class Stream:
         self._on_retire = on_retire
         self._process = current_process()
         self._numbers = itertools.count(1)
-        self._recent: collections.OrderedDict[int, Call] = collections.OrderedDict()
         self._actions: collections.deque[Action] = collections.deque()
         self._poller: Poller | None = None
         self._is_closed = False  # the thread that posts an action runs it
@@ -171,12 +169,6 @@ class Stream:
             call.cancel()
         else:
             call.begin()
-
-    def shelve(self, call: Call) -> None:
-        """Ends the wait for a call that gets done only if it fails."""
-        self._recent[call.n] = self.calls.pop(call.n)
-        if len(self._recent) > RECENT_MAX:
-            self._recent.popitem(last=False)
 
     def run(self) -> None:
         """Is the stream's thread."""
@@ -261,8 +253,7 @@ class Stream:
         elif event and "n" in notice:
             if notice.get("status") == 503 and time.monotonic() - self._opened >= YOUNG:
                 self._retire()
-            n = notice.get("work", notice["n"]) if event == "held" else notice["n"]
-            call = self.calls.get(n) or self._recent.get(n)
+            call = self.calls.get(notice.get("work", notice["n"]))
             if call:
                 call.receive(notice)
             elif event == "held":  # its call has timed out

@@ -168,9 +168,11 @@ class _Order(Call):
             self._deliver(notice)
         elif notice["event"] == "stopping":
             self._stop(from_problem(notice["body"]))
-        else:
-            self.is_stored = notice["event"] == "done"
+        elif notice["event"] == "done" and notice["n"] == self.n:
+            self.is_stored = True
             super().receive(notice)
+        elif notice["event"] == "done" and not notice.get("canceled"):  # a verdict has not taken effect
+            self.inbox.put(functools.partial(_warn, notice["body"]["detail"]))
 
     def _deliver(self, notice: Notice) -> None:
         if self.is_over:
@@ -215,7 +217,7 @@ class _Order(Call):
 
 
 class Handout(Grant):
-    """The grant of a job or a group's message. The agent responds to its verdict only if that has failed."""
+    """The grant of a job or a group's message. The stream forgets it when an ack covers its verdict."""
 
     is_sent = True
     is_started = False
@@ -273,24 +275,13 @@ class Handout(Grant):
         super()._decide()
 
     def _send(self) -> None:
-        self.stream.window.add(self.n, self._verdict_fields, self._shelve)
-
-    def _shelve(self) -> None:
-        self.result = ""
-        self.verdict = COMPLETE  # its body may be large
-        self.stream.shelve(self)
+        self.stream.window.add(self.n, self._verdict_fields, lambda: self.stream.calls.pop(self.n))
 
     def break_off(self, error: Exception) -> None:
         if not self._is_decided or not self._order.is_stored:
             self._order.worker.unsettled.add(self)
             self.delay_exit()
             super().break_off(error)
-
-    def end(self, outcome: Any) -> None:
-        if not self.verdict:  # the slot stays taken until the verdict
-            self.lose(str(outcome))
-            return
-        super().end(outcome)
 
     def report(self, outcome: Any) -> None:
         if isinstance(outcome, Exception) and not self.cause and not self.is_canceled:

@@ -360,26 +360,6 @@ async def values():
     expect.assertEqual(oldest.uid, first.uid)
 
 
-async def renamed():
-    calls = (
-        lambda sent: enter(agent.lock(sent)),
-        lambda sent: enter(agent.lead(sent)),
-        lambda sent: agent.enqueue(sent, b"x" * 900_000),
-        lambda sent: agent.publish(sent, 1, max_age=3600),
-        lambda sent: agent.work(sent, ignore, concurrency=2),
-        lambda sent: agent.consume(sent, "g", ignore, max_age=3600),
-        lambda sent: agent.subscribe(sent, max_age=3600),
-    )
-    for sent in (f"/{name}", "a//b", "a/", "a/./b", "a/../b", "..", "../enqueue/a", "../../healthz"):
-        for call in calls:
-            with expect.assertRaisesRegex(latchkey.Refused, "forward the path unchanged"):
-                await call(sent)
-
-
-async def escaped():
-    await enter(agent.lock(name + "/%2F?#+;'\u00e4\U0001f511 "))
-
-
 async def slashed():
     async with agent.lock(name), agent.lock(name + "/", wait=0), agent.lead(name + "//", "address") as leader:
         await leader.release()
@@ -445,11 +425,10 @@ async def silent_agent():
         await silent.enqueue(name, 1)
     with expect.assertRaises(latchkey.Unavailable):
         await enter(silent.lock(name, wait=0.2))
-    with socket.socket(socket.AF_UNIX) as listener, expect.assertRaises(latchkey.Uncertain) as raised:
+    with socket.socket(socket.AF_UNIX) as listener, expect.assertRaises(latchkey.Unavailable):
         listener.bind(name + ".sock")
         listener.listen()
-        await latchkey.AsyncAgent(f"unix://{name}.sock", timeout=3).enqueue(name, 1)  # it must connect within that time
-    expect.assertTrue(raised.exception.idempotency_key)
+        await latchkey.AsyncAgent(f"unix://{name}.sock", timeout=0.2).enqueue(name, 1)  # without a stream, nothing is sent
 
 
 async def signatures():

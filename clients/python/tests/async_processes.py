@@ -65,7 +65,7 @@ class Copies(Case, processes.Copies):
 
 class Forks(Case):
     def test_use_before_and_after(self):
-        self.in_child(self.use_own_connection)  # the thread of the first call is idle, and the child does not have it
+        self.in_child(self.use_own_connection)  # the child does not have the stream's thread
         self.enqueue(self.agent, 2)
 
     def test_pools(self):
@@ -76,7 +76,7 @@ class Forks(Case):
 
     def test_fork_during_a_burst(self):
         async def main():
-            burst = asyncio.gather(*[self.agent.enqueue(self.name, n) for n in range(80)])  # more than are sent at once
+            burst = asyncio.gather(*[self.agent.enqueue(self.name, n) for n in range(80)])  # more than one request takes
             await asyncio.sleep(0)
             self.in_child(lambda: self.enqueue(self.agent, "child"))
             await burst

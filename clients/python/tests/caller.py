@@ -138,6 +138,14 @@ def processes():
     unittest.main("processes", argv=[scenario])
 
 
+def parts():
+    unittest.main("parts", argv=[scenario])
+
+
+def interrupts():
+    unittest.main("interrupts", argv=[scenario])
+
+
 def busy():
     with agent.lock(name):
         ctypes.PyDLL(None).sleep(10)  # keeps the GIL beyond the promise that was read
@@ -330,25 +338,6 @@ def values():
     expect.assertEqual(next(agent.subscribe(name, after=raised.exception.position)).uid, first.uid)
 
 
-def renamed():
-    calls = (
-        agent.lock,
-        agent.lead,
-        lambda sent: agent.enqueue(sent, b"x" * 900_000),
-        lambda sent: agent.publish(sent, 1, max_age=3600),
-        lambda sent: agent.work(sent, print, concurrency=2),
-        lambda sent: agent.consume(sent, "g", print, max_age=3600),
-        lambda sent: agent.subscribe(sent, max_age=3600),
-    )
-    for sent in (f"/{name}", "a//b", "a/", "a/./b", "a/../b", "..", "../enqueue/a", "../../healthz"):
-        for call in calls:
-            expect.assertRaisesRegex(latchkey.Refused, "forward the path unchanged", call, sent)
-
-
-def escaped():
-    agent.lock(name + "/%2F?#+;'\u00e4\U0001f511 ").release()
-
-
 def slashed():
     with agent.lock(name), agent.lock(name + "/", wait=0):
         agent.lead(name + "//", "address").release()
@@ -380,6 +369,15 @@ def failures():
     expect.assertRaises(TypeError, agent.work, name, generating)
     expect.assertRaises(ValueError, agent.enqueue, name, float("nan"))
     expect.assertRaises(TypeError, agent.enqueue, name, 1, idempotency_key=7)
+    expect.assertRaises(latchkey.Refused, agent.enqueue, name, 1, idempotency_key="")
+    expect.assertRaises(TypeError, agent.enqueue, 7, 1)
+    expect.assertRaises(TypeError, agent.work, name, print, concurrency=1.5)
+    expect.assertRaises(ValueError, agent.work, name, print, concurrency=2**70)
+    expect.assertRaises(TypeError, agent.consume, name, None, print)
+    expect.assertRaises(TypeError, agent.lock, name, owner=7)
+    expect.assertRaises(ValueError, agent.lock, name + "\ud800")
+    expect.assertRaises(ValueError, agent.enqueue, name, 1, group="\ud800")
+    expect.assertRaises(latchkey.Refused, agent.enqueue, name, b"x" * 7_000_000)
     expect.assertRaises(ValueError, agent.lock, name, wait=-1)
     agent.lock(name, wait=sys.maxsize).release()
     agent.publish(name + "-forever", 1, max_age=sys.maxsize)
@@ -392,11 +390,10 @@ def failures():
     silent = latchkey.Agent(f"unix://{name}.sock", timeout=0.2)
     expect.assertRaises(latchkey.Unavailable, silent.enqueue, name, 1)
     expect.assertRaises(latchkey.Unavailable, silent.lock, name, wait=0.2)
-    with socket.socket(socket.AF_UNIX) as listener, expect.assertRaises(latchkey.Uncertain) as raised:
+    with socket.socket(socket.AF_UNIX) as listener, expect.assertRaises(latchkey.Unavailable):
         listener.bind(name + ".sock")
         listener.listen()
-        latchkey.Agent(f"unix://{name}.sock", timeout=3).enqueue(name, 1)  # it must connect within that time
-    expect.assertTrue(raised.exception.idempotency_key)
+        latchkey.Agent(f"unix://{name}.sock", timeout=0.2).enqueue(name, 1)  # without a stream, nothing is sent
 
 
 def throughput():

@@ -283,13 +283,5 @@ def tenants():
     expect.assertEqual((job.id, job.tenant, job.key), (id, "a b&ä", None))
 
 
-def tenantless():
-    """The agent is from before tenants."""
-    with expect.assertRaisesRegex(latchkey.Refused, 'unknown parameter "tenant"'):
-        agent.enqueue(name, 1, tenant="a")
-    with expect.assertRaisesRegex(latchkey.Refused, "no route"):
-        agent.set_tenant_limits(name, running=3)
-
-
 if __name__ == "__main__":
     globals()[scenario]()

@@ -3,11 +3,13 @@
 import contextlib
 import copy
 import ctypes
+import functools
+import gc
 import importlib
 import multiprocessing.reduction
+import operator
 import os
 import pickle
-import re
 import signal
 import socket
 import stat
@@ -32,12 +34,15 @@ def open_sockets():
     return sockets
 
 
-def await_single_thread():
-    """A joined thread still runs OpenSSL's cleanup, whose lock a child would inherit."""
+def await_rest(agent):
+    """Returns when the stream's thread has no more use for the GIL."""
+    stream = agent._link._streams[latchkey._process.current_process()]
     deadline = time.monotonic() + 60
-    while sys.platform == "linux" and len(os.listdir("/proc/self/task")) > 1:
-        assert time.monotonic() < deadline, "other threads still run"
-        time.sleep(0.01)
+    while True:
+        time.sleep(0.1)
+        if stream._poller._is_resting:
+            return
+        assert time.monotonic() < deadline, "the stream's thread still runs"
 
 
 def import_without_hooks():
@@ -58,8 +63,8 @@ class Case(unittest.TestCase):
         self.name = self.id()
         self.agent = self.new_agent()
         self.unrelated = open_sockets()
-        self.enqueue(self.agent, 0)  # leaves an idle connection
-        self.addCleanup(self.join_threads, "latchkey (?!call)")  # the readers, which may still use a connection
+        self.enqueue(self.agent, 0)  # leaves an idle stream
+        self.addCleanup(self.close_stream)
 
     def new_agent(self):
         return self.client.Agent(timeout=300)
@@ -67,10 +72,13 @@ class Case(unittest.TestCase):
     def enqueue(self, agent, value):
         agent.enqueue(self.name, value)
 
-    def join_threads(self, pattern):
-        for thread in threading.enumerate():
-            if re.match(pattern, thread.name):
-                thread.join(60)
+    def close_stream(self):
+        with mock.patch.object(self.client._stream, "IDLE_MAX", 0):
+            self.enqueue(self.agent, 0)
+            for thread in threading.enumerate():
+                if thread.name == "latchkey stream":
+                    thread.join(60)
+        gc.collect()  # PyPy counts no references
 
     def connections(self):
         return open_sockets().keys() - self.unrelated.keys()
@@ -95,26 +103,41 @@ class Case(unittest.TestCase):
 
 class Copies(Case):
     def test_fork_in_c(self):
-        self.join_threads("latchkey")
-        await_single_thread()
+        """Like uWSGI's master, the parent keeps the GIL until it forks. Meanwhile the agent writes to the silent stream."""
+        libc = ctypes.PyDLL(None)
+
+        def sleep_and_fork():
+            return list(map(operator.methodcaller("__call__"), [functools.partial(libc.sleep, 5), libc.fork]))[1]
+
         before = self.connections()
-        self.in_child(self.use_own_connection, ctypes.PyDLL(None).fork)
+        with mock.patch.dict(sys.modules, uwsgi=mock.Mock()):
+            self.enqueue(self.agent, 1)
+            await_rest(self.agent)
+            self.in_child(self.use_own_connection, sleep_and_fork)
         self.enqueue(self.agent, 2)
         self.assertEqual(self.connections(), before)
 
-    def expect_own_connection(self, other):
+    def expect_shared_connection(self, other):
         before = self.connections()
         self.enqueue(other, 1)
-        self.assertEqual(len(self.connections() - before), 1)
+        self.assertEqual(self.connections(), before)
+
+    def test_new_agent(self):
+        self.expect_shared_connection(self.new_agent())
 
     def test_deepcopy(self):
-        self.expect_own_connection(copy.deepcopy(self.agent))
+        self.expect_shared_connection(copy.deepcopy(self.agent))
 
     def test_pickle(self):
-        self.expect_own_connection(pickle.loads(pickle.dumps(self.agent)))
+        self.expect_shared_connection(pickle.loads(pickle.dumps(self.agent)))
 
     def test_pickler_that_passes_sockets(self):
-        self.expect_own_connection(pickle.loads(multiprocessing.reduction.ForkingPickler.dumps(self.agent)))
+        self.expect_shared_connection(pickle.loads(multiprocessing.reduction.ForkingPickler.dumps(self.agent)))
+
+    def test_idle_stream_closes(self):
+        self.assertTrue(self.connections())
+        self.close_stream()
+        self.assertFalse(self.connections())
 
     def test_hold_cannot_be_pickled(self):
         with self.agent.lock(self.name) as held:
@@ -184,10 +207,10 @@ class ForksWithoutHooks(Case):
 
     def test_reused_descriptor_stays_open(self):
         def child():
-            [inode] = self.connections()
-            descriptor = os.dup2(os.open(os.devnull, os.O_WRONLY), open_sockets()[inode])
+            descriptors = [os.dup2(os.open(os.devnull, os.O_WRONLY), open_sockets()[inode]) for inode in self.connections()]
             self.enqueue(self.agent, 1)
-            self.assertTrue(os.path.samestat(os.fstat(descriptor), os.stat(os.devnull)))
+            for descriptor in descriptors:
+                self.assertTrue(os.path.samestat(os.fstat(descriptor), os.stat(os.devnull)))
 
         self.in_child(child)
 
@@ -202,6 +225,7 @@ class ForksWithoutHooks(Case):
                 forked.wait()
             return new_socket(family, *args)
 
+        self.close_stream()
         other = self.new_agent()
         thread = threading.Thread(target=self.enqueue, args=(other, 1))
         with mock.patch("socket.socket", stall):

@@ -16,13 +16,14 @@ agent = latchkey.AsyncAgent()
 tasks = []
 
 def delay_requests(seconds):
-    send = socket.socket.sendall
+    send = socket.socket.send
 
-    def send_later(*args):
-        time.sleep(seconds)
-        send(*args)
+    def send_later(sock, data):
+        if sock.family == socket.AF_INET:  # the others wake threads
+            time.sleep(seconds)
+        return send(sock, data)
 
-    socket.socket.sendall = send_later
+    socket.socket.send = send_later
 
 async def main():
     holds = asyncio.Queue()
@@ -68,7 +69,7 @@ class OfTheProcess(Case):
         await self.assert_clean_exit("return", 0)
 
     async def test_releases_that_outlast_the_loop(self):
-        await self.assert_clean_exit("delay_requests(0.8)", 0)
+        await self.assert_clean_exit("delay_requests(0.6)", 0)
 
     async def test_sys_exit(self):
         await self.assert_clean_exit("sys.exit(3)", 3)

@@ -6,11 +6,12 @@ import contextlib
 import contextvars
 import sys
 import threading
+import time
 import unittest
 from unittest import mock
 
 import latchkey
-from case import Body, Case, ask, forever, hold, main, soon, until
+from case import PATIENCE, POLL, Body, Case, ask, forever, hold, main, soon, until, until_open
 
 
 class Handlers(Case):
@@ -212,8 +213,23 @@ class Threads(Case):
             start(thread)
 
         with mock.patch("threading.Thread.start", start_one_worker), self.assertRaises(RuntimeError):
-            await soon(self.work(forever, concurrency=3))
+            latchkey.Agent().work(self.name, print, concurrency=3)
         self.assertFalse(started[0].is_alive())
+
+    async def test_blocked_loop_gives_back_the_jobs_that_it_has_not_started(self):
+        body = Body()
+        body.may_end.set()
+        with mock.patch("latchkey._worker.START_TIME", 0):
+            worker = asyncio.create_task(self.work(body.run))
+            await until_open(1)
+            latchkey.Agent().enqueue(self.name, 0)
+            deadline = time.monotonic() + PATIENCE
+            while ask("open") or ask("receipts"):
+                self.assertLess(time.monotonic(), deadline, "the job and the order stay with the blocked loop")
+                time.sleep(POLL)
+        await soon(body.began.wait())
+        self.assertEqual(body.held.attempt, 1, body.held.last_error)
+        await self.cancel(worker)
 
 
 if __name__ == "__main__":

@@ -5,13 +5,13 @@ import gc
 import os
 import resource
 import threading
+from unittest import mock
 
 import latchkey
 from case import Body, Case, ask, count_sockets, forever, hold, main, soon, until, until_clean, until_open
 
 MAX_REQUESTS = int(os.environ["MAX_REQUESTS"])
-SENDS_MAX = 64
-IDLE_CONNECTIONS_MAX = 128
+COMBINED_MAX = 64
 
 
 async def until_threads_end():
@@ -19,7 +19,12 @@ async def until_threads_end():
 
 
 class LeakCase(Case):
-    """Also fails a test that leaves a thread, or a socket that outlives the AsyncAgent."""
+    """Also fails a test that leaves a thread or a socket for longer than an idle stream lasts."""
+
+    def setUp(self):
+        patch = mock.patch("latchkey._stream.IDLE_MAX", 0.2)
+        patch.start()
+        self.addCleanup(patch.stop)
 
     async def asyncTearDown(self):
         def count_after_collection():
@@ -28,7 +33,6 @@ class LeakCase(Case):
 
         await super().asyncTearDown()
         await until_threads_end()
-        del self.agent
         await until("only the loop's pair of sockets is open", lambda: count_after_collection() == 2, poll=0.2)
 
 
@@ -87,43 +91,25 @@ class Bursts(LeakCase):
 
         return asyncio.gather(*(hold(self.agent.lock(self.name), use_a_file) for _ in range(count)))
 
-    async def test_beyond_the_agents_limit(self):
-        before = count_sockets()
-        async with self.agent.lock(self.name):
-            waiters = self.start_waiters(MAX_REQUESTS - 1)
-            await until_open(MAX_REQUESTS)
-            with self.assertRaisesRegex(latchkey.Unavailable, "the agent's limit") as expected:
-                latchkey.Agent().lock("other", wait=0)
-            with self.assertRaises(latchkey.Unavailable) as actual:
-                await hold(self.agent.lock("other", wait=0))
-            self.assertEqual(str(actual.exception), str(expected.exception))
-            with self.assertLogs("latchkey") as logs:
-                patient = self.start_waiters(1)
-                await until("a call without a limit repeats its request", lambda: logs.output)
-        await soon(asyncio.gather(waiters, patient))
-        await until_threads_end()
-        self.assertLessEqual(count_sockets() - before, IDLE_CONNECTIONS_MAX + 1)  # one is the blocking Agent's
-
-    async def test_beyond_the_limit_on_files(self):
-        files = 64
+    async def test_of_waiters_need_no_requests_threads_or_files(self):
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files, limits[1]))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (64, limits[1]))
         self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
-        with self.assertLogs("latchkey") as logs:
-            async with self.agent.lock(self.name):
-                waiters = self.start_waiters(2 * files)
-                await until("the waiters have run out of files", lambda: len(logs.output) >= files)
-            await soon(waiters)
+        async with self.agent.lock(self.name):
+            waiters = self.start_waiters(MAX_REQUESTS)
+            await until_open(MAX_REQUESTS + 1)
+            await hold(self.agent.lock("other", wait=0), lambda _: asyncio.sleep(0))
+            self.assertEqual(threading.active_count(), 2)
+        await soon(waiters)
 
     async def test_of_jobs_wait_in_the_client(self):
         jobs = MAX_REQUESTS + 10
         await self.enqueue(0)
         ask("freeze")
         tasks = [asyncio.create_task(self.enqueue(0)) for _ in range(jobs)]
-        await until_open(SENDS_MAX)
+        await until_open(1)
         await self.cancel(tasks.pop())
-        await asyncio.sleep(0.3)
-        self.assertEqual(ask("open"), SENDS_MAX)
+        self.assertEqual(ask("open"), 1)
         ask("resume")
         await soon(asyncio.gather(*tasks))
         await until_clean()
@@ -132,8 +118,14 @@ class Bursts(LeakCase):
     async def test_of_jobs_time_out_in_the_client(self):
         self.agent = latchkey.AsyncAgent(timeout=0.5)
         ask("freeze")
-        errors = await soon(asyncio.gather(*(self.enqueue(0) for _ in range(4 * SENDS_MAX)), return_exceptions=True))
-        self.assertEqual({type(error) for error in errors} - {latchkey.Uncertain}, {latchkey.Unavailable})
+        errors = await soon(asyncio.gather(*(self.enqueue(0) for _ in range(4 * COMBINED_MAX)), return_exceptions=True))
+        self.assertEqual({type(error) for error in errors}, {latchkey.Uncertain, latchkey.Unavailable})
+        ask("resume")
+        await until_clean()
+        self.agent = latchkey.AsyncAgent()
+        keys = [error.idempotency_key for error in errors if isinstance(error, latchkey.Uncertain)]
+        await soon(asyncio.gather(*(self.agent.enqueue(self.name, 0, idempotency_key=key) for key in keys)))
+        self.assertEqual(ask("jobs", self.name), len(keys))
 
 
 if __name__ == "__main__":

@@ -1,0 +1,234 @@
+"""The parts of the client that need no agent. The scenario "parts" of caller.py runs these tests."""
+
+import json
+import socket
+import unittest
+
+import latchkey
+from latchkey._inbox import Inbox, run
+from latchkey._lane import BYTES_MAX, JOBS_MAX, Job
+from latchkey._promise import NEVER, Instant, Promise
+from latchkey._stream import Stream
+from latchkey._verdict import failure_by
+from latchkey._websocket import BINARY, CLOSE, CONTINUATION, FINAL, PING, PONG, TEXT, WebSocket
+from latchkey._window import PIECE_BYTES, WINDOW_BYTES, Window
+
+
+def frame(first, payload):
+    """Returns a frame as a server writes it."""
+    size = len(payload)
+    if size < 126:
+        return bytes([first, size]) + payload
+    marker, width = (126, 2) if size < 1 << 16 else (127, 8)
+    return bytes([first, marker]) + size.to_bytes(width, "big") + payload
+
+
+def unmask(data):
+    """Returns a client's only frame as a server writes it."""
+    start = {126: 4, 127: 10}.get(data[1] & 0x7F, 2)
+    mask = data[start:start + 4]
+    return bytes([data[0], data[1] ^ 0x80]) + data[2:start] + bytes(b ^ mask[i % 4] for i, b in enumerate(data[start + 4:]))
+
+
+class Frames(unittest.TestCase):
+    SIZES = (0, 1, 125, 126, 65535, 65536)
+
+    def setUp(self):
+        own, self.peer = socket.socketpair()
+        own.setblocking(False)
+        self.addCleanup(own.close)
+        self.addCleanup(self.peer.close)
+        self.websocket = WebSocket(own, (BlockingIOError,))
+
+    def receive(self, data):
+        self.peer.sendall(data)
+        while self.websocket.read():
+            pass
+        return self.websocket.next_message()
+
+    def test_sent_frames_are_masked(self):
+        for size in self.SIZES:
+            payload = bytes(i % 251 for i in range(size))
+            self.websocket.unsent.clear()
+            self.websocket.send(BINARY, payload)
+            self.assertEqual(unmask(self.websocket.unsent), frame(FINAL | BINARY, payload))
+
+    def test_frame_may_arrive_in_any_parts(self):
+        for size in self.SIZES:
+            data = frame(FINAL | TEXT, b"x" * size)
+            for byte in data[:-1][:12]:
+                self.assertIsNone(self.receive(bytes([byte])))
+            self.assertEqual(self.receive(data[min(12, len(data) - 1):]), (TEXT, b"x" * size))
+
+    def test_ping_between_fragments(self):
+        data = frame(TEXT, b"a") + frame(FINAL | PING, b"p") + frame(FINAL | PONG, b"") + frame(FINAL | CONTINUATION, b"b")
+        self.assertEqual(self.receive(data), (TEXT, b"ab"))
+        self.assertEqual(unmask(self.websocket.unsent), frame(FINAL | PONG, b"p"))
+
+    def test_close_follows_the_last_message(self):
+        self.assertEqual(self.receive(frame(FINAL | TEXT, b"a") + frame(FINAL | CLOSE, b"\x03\xe9why")), (TEXT, b"a"))
+        self.assertRaisesRegex(ConnectionError, "why", self.websocket.next_message)
+
+    def test_full_socket_loses_no_byte(self):
+        self.websocket.send(BINARY, bytes(4 << 20))
+        expected = bytes(self.websocket.unsent)
+        received = bytearray()
+        while len(received) < len(expected):
+            self.websocket.flush()
+            received += self.peer.recv(1 << 16)
+        self.assertTrue(received == expected)
+
+
+class Windows(unittest.TestCase):
+    def test_orders_of_any_size_arrive_whole_and_in_order(self):
+        sizes = [0, PIECE_BYTES - 18, PIECE_BYTES - 17, 3, 5 * WINDOW_BYTES, 2 * PIECE_BYTES, *[1000] * 200]
+        sender = Window()
+        receiver = Window()
+        acknowledged = []
+        for n, size in enumerate(sizes):
+            sender.add(n, lambda size=size: f'"data":"{"x" * size}"', lambda n=n: acknowledged.append(n))
+        orders = []
+        count = 0
+        while messages := sender.pack():
+            self.assertEqual(sender.pack(), [])
+            self.assertLessEqual(sum(len(payload) for _, payload in messages), WINDOW_BYTES + PIECE_BYTES + 100)
+            for opcode, payload in messages:
+                self.assertTrue(opcode == TEXT or len(payload) <= PIECE_BYTES)
+                orders += receiver.unpack(opcode, payload)
+                count += len(payload)
+            sender.acknowledge(count)
+            self.assertEqual(acknowledged, [order["n"] for order in orders])
+        self.assertEqual([(order["n"], len(order["data"])) for order in orders], list(enumerate(sizes)))
+        self.assertGreater(json.loads(receiver.urgent[-1])["bytes"], count - PIECE_BYTES)
+
+    def test_ping_passes_a_full_window(self):
+        window = Window()
+        window.add(1, lambda: f'"data":"{"x" * 2 * WINDOW_BYTES}"')
+        window.pack()
+        window.urgent.append('{"do":"ping"}')
+        self.assertEqual(window.pack(), [(TEXT, b'[{"do":"ping"}]')])
+
+    def test_dropped_order_is_not_sent(self):
+        window = Window()
+        window.add(1, lambda: "")
+        self.assertEqual(window.pack(), [])
+
+
+class Lanes(unittest.TestCase):
+    def setUp(self):
+        self.stream = Stream(None, self.fail, self.fail)
+        self.agent = Window()
+
+    def add(self, data="x"):
+        job = Job('"queue"', f',"data":"{data}"', Inbox(), 30)
+        self.stream.open(job)
+        return job
+
+    def orders(self):
+        orders = []
+        while messages := self.stream.window.pack():
+            orders += [order for message in messages for order in self.agent.unpack(*message)]
+            self.stream.window.acknowledge(self.agent._received)
+        return orders
+
+    def respond(self, order, status=201):
+        problem = {"type": "", "status": status, "detail": "why"}
+        body = problem if status >= 400 else {"ids": [job["data"] for job in order["jobs"]]}
+        self.stream.calls[order["n"]].receive({"event": "done", "status": status, "body": body})
+
+    def test_jobs_wait_for_the_request_in_flight(self):
+        self.add()
+        [first] = self.orders()
+        jobs = [self.add(i) for i in range(JOBS_MAX + 1)]
+        self.assertEqual(self.orders(), [])
+        self.respond(first)
+        [second] = self.orders()
+        self.assertEqual((second["caller"], second["number"], len(second["jobs"])), (first["caller"], 2, JOBS_MAX))
+        self.assertEqual(jobs[3].key, f"latchkey:{first['caller']}:2:3")
+        self.respond(second)
+        self.assertEqual(run(jobs[3].inbox.get(0)), "3")
+
+    def test_request_has_a_limited_size_but_one_job(self):
+        self.add("x" * 2 * BYTES_MAX)
+        self.add()
+        [order] = self.orders()
+        self.assertEqual(len(order["jobs"]), 1)
+
+    def assert_renamed_after(self, first):
+        self.add()
+        [second] = self.orders()
+        self.assertNotEqual(second["caller"], first["caller"])
+        self.assertEqual(second["number"], 1)
+
+    def test_error_changes_the_caller(self):
+        job = self.add()
+        [first] = self.orders()
+        self.respond(first, 504)
+        self.assertIsInstance(run(job.inbox.get(0)), latchkey.Uncertain)
+        self.assert_renamed_after(first)
+
+    def test_job_that_gives_up_changes_the_caller(self):
+        job = self.add()
+        [first] = self.orders()
+        job.cancel()
+        self.respond(first)
+        self.assert_renamed_after(first)
+
+    def test_job_that_gives_up_before_its_turn_is_not_sent(self):
+        job = self.add()
+        job.cancel()
+        self.assertEqual(self.orders(), [])
+        self.assertIsInstance(run(job.inbox.get(0)), latchkey.Unavailable)
+        self.assertEqual(self.stream.calls, {})
+
+
+class Promises(unittest.TestCase):
+    """The test is the hold."""
+
+    ends = NEVER
+    cause = None
+
+    def expire(self, cause):
+        self.cause = cause
+
+    def setUp(self):
+        self.promise = Promise()
+        self.assertTrue(self.promise.tick(Instant(0, 1000), 0))
+        self.promise.renew(10_000, is_pong=True)
+        self.promise.holds.add(self)
+
+    def test_ends_by_either_clock(self):
+        for now in Instant(9.7, 0), Instant(1, 1009.7):
+            self.setUp()
+            self.cause = None
+            self.assertTrue(self.promise.tick(now, 1))
+            self.promise.tick(now, 1.1)
+            self.assertIsNone(self.cause)
+            self.promise.tick(now, 1.25)
+            self.assertTrue(self.cause)
+
+    def test_pong_renews_it_after_a_pause(self):
+        self.promise.tick(Instant(15, 1015), 1)
+        self.promise.renew(10_000, is_pong=True)
+        self.promise.tick(Instant(16, 1016), 2)
+        self.assertIsNone(self.cause)
+
+    def test_own_end_is_not_renewed(self):
+        self.ends = self.promise.end_of(2000)
+        self.promise.tick(Instant(1.9, 1001.9), 1)
+        self.assertTrue(self.cause)
+
+
+class Failures(unittest.TestCase):
+    def fields(self, error, cause=None):
+        try:
+            raise error from cause
+        except Exception:
+            return json.loads("{" + failure_by(error).part[1:] + "}")
+
+    def test_long_message_keeps_the_failing_line(self):
+        self.assertIn("raise error from cause", self.fields(ValueError("\ud800" * 10_000))["traceback"])
+
+    def test_deliberate_failure_has_a_traceback_only_with_a_cause(self):
+        self.assertNotIn("traceback", self.fields(latchkey.Retry(1)))
+        self.assertIn("KeyError", self.fields(latchkey.Discard(), KeyError())["traceback"])
