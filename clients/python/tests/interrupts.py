@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 import unittest
+import warnings
 from unittest import mock
 
 import latchkey
@@ -47,6 +48,7 @@ def at_each_line(call, handler):
 
 class AtAnyPoint(unittest.TestCase):
     def setUp(self):
+        warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # an interrupt can precede its first line
         self.name = self.id()
         self.agent = latchkey.Agent(timeout=PATIENCE)
         witness = self.agent.lock(self.name + "-witness")
