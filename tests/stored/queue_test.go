@@ -10,8 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/combined"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // call is what a handler was given. Attempt counts from 1, and includes the crashes.
@@ -147,6 +149,16 @@ func finishTenants(t *testing.T, m *member) {
 	require.Equal(t, "ann", jobs["delayed"].Tenant)
 	require.NoError(t, q.ResumeTenant(t.Context(), "bob"))
 	requireJobs(t, q, time.Second, firstCalls("paused")...)
+}
+
+func settleCombined(t *testing.T, m *member) {
+	q := openQueue[string](t, m, "signups")
+	id, _, err := fixture.RetryCombined(t.Context(), q, combined.Job{Request: combined.Request{Caller: "web", Number: 1}}, "again")
+	require.NoError(t, err)
+	require.Equal(t, note[queue.ID](t, m, "combined"), id)
+	_, err = fixture.EnqueueCombined(t.Context(), q, combined.Request{Caller: "web", Number: 2}, "late")
+	require.ErrorIs(t, err, combined.ErrOutOfTurn)
+	requireJobs(t, q, time.Second, firstCalls("combined", "alone")...)
 }
 
 func continueCron(t *testing.T, m *member) {

@@ -61,6 +61,7 @@ var work = []struct {
 	{"paused queue", "0.1.0", resumeQueue},
 	{"replaced job", "0.8.0", finishReplacedJob},
 	{"tenants", "0.9.0", finishTenants},
+	{"combined requests", "0.9.0", settleCombined},
 	{"cron", "0.1.0", continueCron},
 	{"batches", "0.7.0", finishBatches},
 	{"retryable batch", "0.8.0", retryBatch},
