@@ -91,13 +91,13 @@ func (s *scriptedStream) receive(m message) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.latest = s
+	s.received += len(m.data)
 	for _, order := range m.frames {
 		a.orders[order.Do]++
 		if a.script == nil || !a.script(s, order) {
 			s.execute(order)
 		}
 	}
-	s.received += len(m.data)
 	if s.hasPing && !s.isSilent {
 		s.pong()
 	}
