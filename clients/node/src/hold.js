@@ -105,15 +105,19 @@ export class Holding {
       if (this.#hasEndedByNow()) throw this.error;
     };
     const confirm = async () => {
-      // Unread notices may end it. Input is read between two immediates, not always before the first.
-      await readInput();
-      await readInput();
-      await this.catchUp();
+      await this.refresh();
       check();
     };
     Object.defineProperty(target, "signal", { enumerable: true, configurable: true, get: () => this.aborter.signal });
     Object.defineProperty(target, "stopping", { enumerable: true, configurable: true, get: () => this.stopping });
     return /** @type {any} */ (Object.assign(target, { check, confirm }));
+  }
+
+  /** Is catchUp after reading what the agent has sent. Input is read between two immediates, not always before the first. */
+  async refresh() {
+    await readInput();
+    await readInput();
+    await this.catchUp();
   }
 
   /** Returns when the hold is promised or lost. The stream's ticks decide that. */

@@ -44,14 +44,18 @@ export class Stream {
   #isFlushDue = false;
   #hasSeen503 = false;
   #began = performance.now();
-  #timer = setInterval(() => this.#tick(), TICK).unref();
+  #lastTick = this.#began;
+  #timer;
   #silentTicks = 0;
   #overdueTicks = 0;
   #idleTicks = 0;
+  /** @type {((outcome?: unknown) => void) | undefined} Ends the wait for the latest start. */
+  #onStartWritten;
 
   /** @param {import("./dial.js").Dialer} dialer */
   constructor(dialer) {
     this.#socket = dialer.connect();
+    this.#timer = setInterval(() => this.#tick(), TICK).unref();
     this.#socket.on("error", (cause) => this.#isOpen && this.#break(describe(cause), cause));
     dialer.upgrade(this.#socket).then((head) => this.#open(head), (error) => this.#close(error));
   }
@@ -59,6 +63,11 @@ export class Stream {
   /** Whether new calls need another stream. */
   get isSpent() {
     return this.isClosed || (this.#hasSeen503 && performance.now() - this.#began >= YOUNG_TIME);
+  }
+
+  /** Whether the event loop has been blocked, so that a ping may be due and notices may be unread. */
+  get hasMissedTicks() {
+    return performance.now() - this.#lastTick > 2 * TICK;
   }
 
   /**
@@ -110,7 +119,10 @@ export class Stream {
    */
   start(n) {
     this.#outbox.addUrgent(`"do":"start","n":${n}`);
-    const written = new Promise((resolve) => this.#flush(resolve));
+    const written = new Promise((resolve) => {
+      this.#onStartWritten = resolve;
+    });
+    this.#flush(this.#onStartWritten);
     return this.#socket.writableLength > 0 ? written : undefined;
   }
 
@@ -182,6 +194,7 @@ export class Stream {
 
   #tick() {
     const now = instant();
+    this.#lastTick = now.monotonic;
     const isOverdue = this.holds.size > 0 && hasPassed(this.lease.deadline, now);
     this.#overdueTicks = isOverdue ? this.#overdueTicks + 1 : 0;
     this.#silentTicks = this.lease.ping || !this.#isOpen ? this.#silentTicks + 1 : 0;
@@ -227,6 +240,7 @@ export class Stream {
     this.#isOpen = false;
     clearInterval(this.#timer);
     this.#socket.destroy();
+    this.#onStartWritten?.();
     for (const holding of this.holds.values()) holding.reportLoss(error.message);
     for (const call of this.#calls.values()) {
       this.#forget(call).reject(this.#outbox.remove(call.order) ? error : new Uncertain(error.message, { cause: error.cause }));

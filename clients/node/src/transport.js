@@ -62,6 +62,7 @@ export class Transport {
    * @param {{deadline?: number, signal?: AbortSignal, despite?: (error: unknown) => boolean}} options
    */
   async persist(what, attempt, { deadline = Infinity, signal, despite = (error) => isTransient(error) || error instanceof Full }) {
+    checkSignal(signal);
     let hasReportedTLS = false;
     for (let pause = PAUSE_MIN; !signal?.aborted; pause = Math.min(2 * pause, PAUSE_MAX)) {
       const began = performance.now();
@@ -81,6 +82,11 @@ export class Transport {
     }
     throw signal?.reason;
   }
+}
+
+/** @param {AbortSignal | undefined} signal */
+export function checkSignal(signal) {
+  if (signal && typeof signal.addEventListener !== "function") throw new TypeError("signal must be an AbortSignal");
 }
 
 /**

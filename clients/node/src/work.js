@@ -8,7 +8,7 @@ import { LatchkeyError, Lost, Uncertain, describe, fromProblem, isCausedByLoss, 
 import { Holding, sendByReceipt } from "./hold.js";
 import { item } from "./item.js";
 import { encodeOrder } from "./order.js";
-import { whileListening } from "./transport.js";
+import { checkSignal, whileListening } from "./transport.js";
 
 /**
  * @typedef {import("./order.js").Order} Order
@@ -60,6 +60,7 @@ export class Worker {
     if (!Number.isSafeInteger(concurrency) || concurrency < 1) {
       throw new RangeError(`concurrency: ${concurrency} must be a whole number from 1`);
     }
+    checkSignal(signal);
     if (signal?.aborted) return;
     markChildren();
     this.#freeSlots = concurrency;
@@ -129,7 +130,7 @@ export class Worker {
    * @param {Source} source @param {Holding} holding
    */
   async #begin(source, holding) {
-    if (holding.isBehind) await holding.catchUp();
+    if (!holding.ended && (holding.isBehind || source.stream.hasMissedTicks)) await holding.refresh();
     const isWanted = !holding.ended && !this.#stopper.signal.aborted;
     const writing = isWanted && source.stream.start(holding.grant.n);
     if (writing) await writing.then(() => holding.catchUp());

@@ -9,7 +9,8 @@ export function fakeAgent(onStream) {
     const accept = createHash("sha1").update(key).digest("base64");
     socket.unref().resume().on("error", () => {});
     socket.cork();
-    socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: ${accept}\r\n\r\n`);
+    socket.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n");
+    socket.write(`Sec-WebSocket-Accept: ${accept}\r\n\r\n`);
     onStream(socket, request);
     socket.uncork();
   });

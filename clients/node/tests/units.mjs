@@ -189,6 +189,23 @@ test("Agents share a stream, and each call keeps its own context and errors", as
   assert.equal(streams, 1);
 });
 
+test("a handler that blocks lets the event loop run before the next one begins", async () => {
+  const server = fakeAgent((socket) => speak(socket, ({ do: what, n }) => ({
+    ping: [{ event: "pong", valid: 600_000 }],
+    work: [-1, -2].map((delivery) => ({ event: "held", n: delivery, work: n, receipt: "r", item: ITEM })),
+    release: [{ event: "done", n, status: 204 }],
+  })[what] ?? []));
+  const seen = [];
+  const stop = new AbortController();
+  await serving(server, (url) => new Agent({ url }).work("q", { concurrency: 2, signal: stop.signal }, () => {
+    seen.push("handler");
+    if (seen.length > 1) return stop.abort();
+    setTimeout(() => seen.push("timer"));
+    return Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);
+  }));
+  assert.deepEqual(seen, ["handler", "timer", "handler"]);
+});
+
 test("what the agent could not decode is refused before it is sent", async () => {
   const agent = new Agent({ url: "unix:///nonexistent" });
   for (const call of [
@@ -199,8 +216,10 @@ test("what the agent could not decode is refused before it is sent", async () =>
     () => agent.lock("l", { owner: {} }, assert.fail),
     () => agent.work(undefined, assert.fail),
     async () => agent.subscribe("t", { after: 7 }),
+    () => agent.lock("l", { signal: new AbortController() }, assert.fail),
+    () => agent.work("q", { signal: new AbortController() }, assert.fail),
   ]) {
-    await assert.rejects(call, TypeError);
+    await assert.rejects(call, { name: "TypeError", message: / must / });
   }
   await assert.rejects(agent.work("q", { concurrency: 1e21 }, assert.fail), RangeError);
 });
