@@ -130,8 +130,7 @@ export class Stream {
   ping() {
     if (this.lease.ping || !this.#isOpen) return;
     this.lease.ping = instant();
-    this.#outbox.addUrgent('"do":"ping"');
-    this.#flush();
+    this.#socket.write(encodeMessage(this.#outbox.takePing()));
   }
 
   /** @param {Buffer} head */
