@@ -43,6 +43,7 @@ func TestBlockedProcessGivesBackJobsThatItHasNotStarted(t *testing.T) {
 	cases := map[string]blockCase{
 		"later":        {size: 1},
 		"backlog":      {size: 1, backlog: true},
+		"backlog-tls":  {size: 1, backlog: true, tls: true},
 		"large":        {size: largeJob},
 		"large-tls":    {size: largeJob, tls: true},
 		"loop":         {size: 1, only: "asyncio", env: loop},
