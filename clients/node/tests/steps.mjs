@@ -71,7 +71,7 @@ const scenarios = {
 };
 
 Date.now = () => trueTime() + shifts.wall;
-performance.now = () => trueMonotonic() + shifts.monotonic;
+Object.defineProperty(performance, "now", { value: () => trueMonotonic() + shifts.monotonic }); // read-only in Node 18
 createInterface(process.stdin).on("line", readCommand);
 try {
   await scenarios[scenario]();
