@@ -10,8 +10,10 @@ PING_INTERVAL = 1.0
 PROMISE_MARGIN = 0.4  # seconds by which a promise ends early
 END_MARGIN = 0.2  # the same for a hold's own end
 RENEWAL_TIME = 0.2  # seconds of run time in which a pong can still renew a promise that has ended
+CLOCK_GAP = 0.1  # seconds by which the wall clock must be ahead of the monotonic clock to suggest a suspension
 
 UNCONFIRMED = "the agent has not confirmed it in time"
+SUSPENDED = "its promise has ended while the machine was suspended, or the clock was set forward"
 
 
 class Instant(NamedTuple):
@@ -68,9 +70,10 @@ class Promise:
         has_lapsed = bool(self.holds) and not now.is_before(self.deadline)
         self._lapsed_at = min(self._lapsed_at, run_time) if has_lapsed else math.inf
         is_over = run_time - self._lapsed_at >= RENEWAL_TIME
+        cause = SUSPENDED if now.monotonic + CLOCK_GAP < self.deadline.monotonic else UNCONFIRMED
         for hold in list(self.holds):
             if is_over:
-                hold.expire(UNCONFIRMED)
+                hold.expire(cause)
             elif hold.ends is not NEVER and not now.is_before(hold.ends):
                 hold.expire("it has reached its timeout")
         if self.ping or not has_lapsed and now.is_before(self.answered.plus(self._interval)):
