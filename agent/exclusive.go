@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -23,10 +24,24 @@ func (a *Agent) lock(r *request) error {
 	}
 	held, err := acquire(trying)
 	if err != nil {
-		return cause(ctx, err)
+		return a.withHolder(r, cause(ctx, err))
 	}
 	h := &hold{first: line{Token: held.Token()}, ctx: held.Context(), remaining: held.Remaining}
 	return a.keepExclusive(r, h, held.Release)
+}
+
+// withHolder adds the lock's holder to the error of a wait that has ended, if the cluster names one.
+func (a *Agent) withHolder(r *request, err error) error {
+	if !errors.Is(err, errWaited) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), waitMin)
+	defer cancel()
+	info, failure := lock.Inspect(ctx, a.client, r.name)
+	if failure != nil || len(info.Holders) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, &lock.HeldError{Name: r.name, Holder: info.Holders[0]})
 }
 
 func (a *Agent) campaign(r *request) error {

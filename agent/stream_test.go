@@ -93,7 +93,9 @@ func TestLockNamesItsCaller(t *testing.T) {
 		p.expect(eventHeld)
 		s.do(200, "POST lock/c", "", callerHeader, "cron%2F1/7")
 		for name, owner := range map[string]string{"a": "web-1/4711", "b": "billing", "c": "cron/1/7"} {
-			require.Contains(t, p.call(409, "lock", name, "query", "wait=0").Body.Detail, fmt.Sprintf("held by %q", owner))
+			for _, wait := range []string{"wait=0", "wait=1s"} {
+				require.Regexp(t, fmt.Sprintf("held by %q with key .* since 2", owner), p.call(409, "lock", name, "query", wait).Body.Detail)
+			}
 		}
 	})
 }
