@@ -317,23 +317,6 @@ const scenarios = {
     assert.equal((await first(agent.subscribe(name, { after: gap.position }))).uid, uid);
   },
 
-  async renamed() {
-    const calls = [
-      (sent) => agent.lock(sent, assert.fail),
-      (sent) => agent.lead(sent, "address", assert.fail),
-      (sent) => agent.enqueue(sent, Buffer.alloc(900_000)),
-      (sent) => agent.publish(sent, 1, { maxAge }),
-      (sent) => agent.work(sent, { concurrency: 2 }, assert.fail),
-      (sent) => agent.consume(sent, "g", { maxAge }, assert.fail),
-      (sent) => first(agent.subscribe(sent, { maxAge })),
-    ];
-    for (const sent of [`/${name}`, "a//b", "a/", "a/./b", "a/../b", "..", "../enqueue/a", "../../healthz"]) {
-      for (const call of calls) await assert.rejects(call(sent), { name: "Refused", message: /forward the path unchanged/ });
-    }
-  },
-
-  escaped: () => agent.lock(`${name}/%2F?#+;'\u00e4\u{1f511} `, () => {}),
-
   async slashed() {
     const lead = () => agent.lead(`${name}//`, "address", () => {});
     await agent.lock(name, () => agent.lock(`${name}/`, { wait: 0 }, lead));

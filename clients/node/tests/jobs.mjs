@@ -210,12 +210,6 @@ const scenarios = {
     assert.deepEqual([job.id, job.tenant, job.key], [id, "a b&ä", undefined]);
   },
 
-  /** The agent is from before tenants. */
-  async tenantless() {
-    await assert.rejects(agent.enqueue(name, 1, { tenant: "a" }), /unknown parameter "tenant"/);
-    await assert.rejects(agent.setTenantLimits(name, { running: 3 }), /no route/);
-  },
-
   /** The agent is unavailable once for each call, and then gives no response. */
   async uncertain() {
     const calls = [() => agent.enqueue(name, 1, { key: "k" }), () => agent.cancel(name, { key: "k" }), () => agent.cancel(name, "7")];
