@@ -158,7 +158,7 @@ func TestDeadMachinesHoldsPassOn(t *testing.T) {
 		checks.Go(func() {
 			assert.Equal(t, "held", readLine(next.out).Event, url)
 			elapsed := time.Since(died)
-			assert.Greater(t, elapsed, 2*promise, "%s: only a closed connection is that fast", url)
+			assert.Greater(t, elapsed, beyondPromise, "%s: only a closed connection is that fast", url)
 			t.Logf("%s: %.1f s", url, elapsed.Seconds())
 		})
 	}
