@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -108,20 +109,18 @@ func (s *stream) read(in *inbox) error {
 		if err != nil {
 			return err
 		}
-		hasPing := false
+		hasPing := slices.ContainsFunc(orders, func(o order) bool { return o.Do == "ping" })
+		if hasPing { // first, because a grant needs a promise, and the first promise needs a pong
+			s.pong()
+		}
 		for i := range orders {
-			if orders[i].Do == "ping" {
-				hasPing = true
-			} else if err := s.execute(&orders[i]); err != nil {
+			if err := s.execute(&orders[i]); err != nil {
 				return err
 			}
 		}
 		if hasPing || in.received-acknowledged >= pieceBytes {
 			acknowledged = in.received
 			s.out.put(notice{Event: eventAck, Bytes: acknowledged}, nil)
-		}
-		if hasPing {
-			s.pong()
 		}
 		s.out.awaitWritten(s.ctx)
 	}
@@ -130,6 +129,7 @@ func (s *stream) read(in *inbox) error {
 // execute does not wait. An error ends the stream.
 func (s *stream) execute(o *order) error {
 	switch {
+	case o.Do == "ping": // read has answered it
 	case o.Do == "ack":
 		s.out.acknowledge(o.Bytes)
 	case o.Do == "start":
