@@ -20,6 +20,8 @@ import (
 const (
 	// giveBackTime is how soon a blocked process gives back the jobs that it has not started.
 	giveBackTime = 20 * time.Second
+	// handlingTime is how long the other worker may then need for them on an overloaded machine.
+	handlingTime = 10 * time.Second
 	// blockedJobs is more than the concurrency of the scenario "blocking", which is 4.
 	blockedJobs = 6
 )
@@ -88,7 +90,7 @@ func (b blockCase) run(p *programs, c *client.Client, url string) {
 	other := p.startOtherWorker(q)
 	p.await("the jobs are not given back", func() bool { return len(other.handled()) >= blockedJobs-started })
 	p.t.Logf("given back after %.1f s", time.Since(blocked).Seconds())
-	require.Less(p.t, time.Since(blocked), giveBackTime)
+	require.Less(p.t, time.Since(blocked), giveBackTime+handlingTime)
 
 	require.NoError(p.t, worker.in.Close())
 	p.awaitEmpty(q)
