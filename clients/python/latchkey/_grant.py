@@ -107,7 +107,10 @@ class Grant(Call):
             self._is_decided = True
             self._send_by_receipt()
         else:
-            self.stream.post(self._decide)
+            self._post_verdict()
+
+    def _post_verdict(self) -> None:
+        self.stream.post(self._decide)
 
     def release(self) -> None:
         """Is finish for a lock or leadership, whose holder learns from released whether the promise has lasted."""

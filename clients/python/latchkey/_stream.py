@@ -1,7 +1,7 @@
 """A stream to the agent, and the calls on it. docs/internals/stream.md has the protocol.
 
-One thread owns the socket and the calls' state. Other threads only post actions to it, which takes no lock. So an exception
-of a signal handler cannot tear a write, a signal handler may call the client, and a blocked event loop keeps its holds.
+One thread owns the socket and the calls' state. Other threads post actions to it, or write a small frame by _turn.py, and
+neither takes a lock. So a signal handler may raise or call the client anywhere, and a blocked event loop keeps its holds.
 
 Timeouts count run time, which leaves out the periods in which the process was paused or another thread kept the GIL.
 """
@@ -27,8 +27,8 @@ from ._inbox import Inbox, log
 from ._poller import Poller
 from ._process import current_process
 from ._promise import PAST, Instant, Promise
-from ._websocket import CLOSE, WebSocket
-from ._window import Action, Notice, Window
+from ._websocket import CLOSE, WebSocket, encode
+from ._window import Action, Notice, Window, text_message
 
 TICK = 0.05  # seconds between two looks at the promise
 SWEEP = 0.25  # seconds between two looks at all calls
@@ -119,7 +119,7 @@ class Call:
 
 
 class Stream:
-    """Any thread may call submit and post. resubmit puts a call on the current stream, which this is until on_retire."""
+    """Any thread may submit, post and write_now. resubmit puts a call on the current stream, which this is until on_retire."""
 
     def __init__(self, endpoint: Endpoint, resubmit: Callable[[Call], None], on_retire: Callable[[Stream], None]) -> None:
         self.calls: dict[int, Call] = {}
@@ -146,13 +146,19 @@ class Stream:
     def submit(self, call: Call) -> None:
         self.post(functools.partial(self.open, call))
 
-    def post(self, action: Action) -> None:
+    def post(self, action: Action, *, wakes: bool = True) -> None:
+        """Has the stream's thread run action. Without a wake-up, that can take a tick."""
         self._actions.append(action)
         poller = self._poller
         if self._is_closed:
             self._run_actions()
-        elif poller:
+        elif poller and wakes:
             poller.wake()
+
+    def write_now(self, frames: list[str]) -> int:
+        """Writes in the calling thread, if that needs no wait. It returns 0, or else a count for Window.await_ack."""
+        opcode, payload = text_message(frames)
+        return self._websocket.turn.send(encode(opcode, payload), len(payload))
 
     def open(self, call: Call) -> None:
         if self._is_closed:
@@ -175,9 +181,9 @@ class Stream:
         error: LatchkeyError = Unavailable("the stream to the agent has ended")
         try:
             poller = self._poller = Poller(self._actions)
-            websocket = self._endpoint.open(functools.partial(self._await_socket, poller))
-            with websocket.socket:
-                self._serve(poller, websocket)
+            self._websocket = self._endpoint.open(functools.partial(self._await_socket, poller))
+            with contextlib.closing(self._websocket):
+                self._serve(poller, self._websocket)
         except LatchkeyError as refusal:
             error = refusal
         except Exception as failure:
@@ -201,9 +207,10 @@ class Stream:
             self._run_actions()
             self._write(websocket)
             self._log_warnings()
-            if self.calls or self.repetitions or websocket.unsent or self._actions:
+            wants_write = bool(websocket.unsent) or self.window.can_send()
+            if self.calls or self.repetitions or self._actions or wants_write:
                 self._used = math.inf
-                events = selectors.EVENT_READ | (selectors.EVENT_WRITE if websocket.unsent else 0)
+                events = selectors.EVENT_READ | (selectors.EVENT_WRITE if wants_write else 0)
                 is_ready = poller.wait(websocket.socket, events, self._ticked + TICK - time.monotonic())
             else:
                 self._used = min(self._used, time.monotonic())
@@ -228,7 +235,9 @@ class Stream:
             action()
 
     def _write(self, websocket: WebSocket) -> None:
-        for opcode, payload in self.window.pack():
+        if not (websocket.unsent or self.window.can_send()) or not websocket.turn.take(websocket.unsent):
+            return
+        for opcode, payload in self.window.pack(websocket.turn.total):
             websocket.send(opcode, payload)
         websocket.flush()
         while self.after_write and not websocket.unsent:

@@ -6,6 +6,8 @@ that is still open then adds its slot to the new order at its verdict.
 
 from __future__ import annotations
 
+import collections
+import contextlib
 import functools
 import math
 import queue
@@ -25,6 +27,7 @@ from ._window import Notice
 
 CONCURRENCY_MAX = 4096  # the agent's limit, checked here before that many threads start
 START_TIME = 10.0  # seconds after which a delivery that has not started goes back
+CARRIED_MAX = 16  # completions that are written together with a start
 HEALTHY_TIME = 30.0  # seconds after which an order without deliveries shows that an outage has ended
 
 
@@ -146,6 +149,8 @@ class _Order(Call):
         self.worker = worker
         self.slots = slots  # only the worker changes it
         self.made = time.monotonic()
+        self.unstarted: dict[Handout, float] = {}  # with their arrivals; the thread that removes one starts or releases it
+        self.completed: collections.deque[Handout] = collections.deque(maxlen=CARRIED_MAX)  # for the next start to carry
         self._offered = 0
         self._open: set[Handout] = set()  # those without a verdict
 
@@ -181,6 +186,7 @@ class _Order(Call):
         self.has_delivered = True
         handout = Handout(self, notice)
         self._open.add(handout)
+        self.unstarted[handout] = time.monotonic()
         self.stream.calls[handout.n] = handout
         handout.receive(notice)
 
@@ -195,10 +201,11 @@ class _Order(Call):
             self._is_released = True
             super().cancel()
         for handout in self._open:
-            if not handout.is_started:
-                handout.finish(RELEASE)
+            handout.release_unless_started()
 
     def sweep(self) -> None:
+        if time.monotonic() - min(self.unstarted.copy().values(), default=math.inf) >= START_TIME:
+            self.cancel()  # the worker orders again when it runs
         if self.is_over and not self._open:
             patience = max(self.worker.timeout, GRACE) if self.has_delivered else GRACE
             self.expiry = min(self.expiry, self.stream.run_time + patience)
@@ -220,7 +227,7 @@ class Handout(Grant):
     """The grant of a job or a group's message. The stream forgets it when an ack covers its verdict."""
 
     is_sent = True
-    is_started = False
+    _written_at = 0  # see Stream.write_now; 0 unless a start has carried its verdict
     result = ""  # as JSON
     repeat: Params = {}
 
@@ -232,42 +239,64 @@ class Handout(Grant):
         self.attempt: int = notice["item"]["attempt"]
         self.is_job = worker.is_queue
         self._order = source
-        self._arrived = time.monotonic()
-        self._written: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._written: queue.SimpleQueue[None] | None = None
 
     def start(self) -> bool:
-        if self.confirm():
-            self.stream.post(self._start)
-            self._written.get()
-        self.is_running = self.confirm()
+        if self.confirm() and self._claim():
+            start = f'{{"do":"start","n":{self.n}}}'
+            carried = self._take_completed()
+            written_at = self.stream.write_now([*[f'{{"do":"complete","n":{other.n}}}' for other in carried], start])
+            for other in carried:
+                other._written_at = written_at
+            if not written_at:
+                self._written = queue.SimpleQueue()
+                self.stream.post(lambda: self._queue_start(start))
+                self._written.get()
+            self.is_running = self.confirm()
         return self.is_running
+
+    def release_unless_started(self) -> None:
+        if self._claim():
+            self.finish(RELEASE)
+
+    def _claim(self) -> bool:
+        return self._order.unstarted.pop(self, None) is not None
+
+    def _take_completed(self) -> list[Handout]:
+        """The stream's thread may send one of them too. The agent ignores the second copy."""
+        completed = []
+        with contextlib.suppress(IndexError):
+            while self._order.completed and self.stream.window.room() > 0:
+                completed.append(self._order.completed.popleft())
+        return [other for other in completed if not other._is_decided]
+
+    def _post_verdict(self) -> None:
+        self._claim()
+        is_plain = self.verdict is COMPLETE
+        if is_plain:
+            self._order.completed.append(self)
+        self.stream.post(self._decide, wakes=not (is_plain and self._order.unstarted))
 
     def completion(self) -> Verdict:
         if self.result:
             return Verdict("complete", f'{query({**self.repeat, "result": "body"})},"data":{text("result", self.result)}')
         return Verdict("complete", query(self.repeat)) if self.repeat else COMPLETE
 
-    def _start(self) -> None:
+    def _queue_start(self, start: str) -> None:
         if self.is_over():
             self._note_written()
-            return
-        self.is_started = True
-        self.stream.window.urgent.append(f'{{"do":"start","n":{self.n}}}')
-        self.stream.after_write.append(self._note_written)
+        else:
+            self.stream.window.urgent.append(start)
+            self.stream.after_write.append(self._note_written)
 
     def _note_written(self) -> None:
-        self._written.put(None)
+        if self._written:
+            self._written.put(None)
 
     def lose(self, cause: str) -> None:
         super().lose(cause)
         self._note_written()  # the socket may be full
-        if not self.is_started:
-            self.finish(RELEASE)
-
-    def sweep(self) -> None:
-        if not self.is_started and not self.verdict and time.monotonic() - self._arrived >= START_TIME:
-            self._order.cancel()  # the worker orders again when it runs
-        super().sweep()
+        self.release_unless_started()
 
     def _decide(self) -> None:
         if not self._is_decided:
@@ -275,7 +304,11 @@ class Handout(Grant):
         super()._decide()
 
     def _send(self) -> None:
-        self.stream.window.add(self.n, self._verdict_fields, lambda: self.stream.calls.pop(self.n))
+        forget = functools.partial(self.stream.calls.pop, self.n)
+        if self._written_at:
+            self.stream.window.await_ack(self._written_at, forget)
+        else:
+            self.stream.window.add(self.n, self._verdict_fields, forget)
 
     def break_off(self, error: Exception) -> None:
         if not self._is_decided or not self._order.is_stored:
