@@ -138,6 +138,8 @@ class Bodies:
                 await self.in_sleep()
             finally:
                 await failure_at_the_groups_end()
+                with contextlib.suppress(asyncio.CancelledError):  # from 3.13, a group that fails cancels a canceled task again
+                    await asyncio.sleep(0)
                 await self.may_end.wait()
 
 
