@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 from ._errors import Lost, Unavailable, Uncertain
 from ._inbox import Inbox
 from ._link import GRACE, Link
-from ._promise import NEVER, UNCONFIRMED, Instant
+from ._promise import NEVER, UNCONFIRMED
 from ._requests import text
 from ._stream import Call
 from ._verdict import RELEASE, Verdict, failure
@@ -74,8 +74,7 @@ class Grant(Call):
     def confirm(self) -> bool:
         """Returns whether it is held. After a pause of the process, it waits for the pong that decides that."""
         for _ in range(round(GRACE / CONFIRM_POLL)):  # not by the clock, because another thread may keep the GIL again
-            now = Instant.now()
-            is_promised = now.is_before(self.stream.promise.deadline) and now.is_before(self.ends)
+            is_promised = self.stream.promise.deadline.is_ahead() and (self.ends is NEVER or self.ends.is_ahead())
             if self.is_over():  # read last, because a loss precedes the pong that does not cover it
                 return False
             if is_promised:

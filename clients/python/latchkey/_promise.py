@@ -32,6 +32,9 @@ class Instant(NamedTuple):
     def is_before(self, other: Instant) -> bool:
         return self.monotonic < other.monotonic and self.wall < other.wall
 
+    def is_ahead(self) -> bool:
+        return time.monotonic() < self.monotonic and time.time() < self.wall
+
 
 PAST = Instant(-math.inf, -math.inf)
 NEVER = Instant(math.inf, math.inf)

@@ -32,6 +32,7 @@ from ._window import Action, Notice, Window, text_message
 
 TICK = 0.05  # seconds between two looks at the promise
 SWEEP = 0.25  # seconds between two looks at all calls
+TURN_POLL = 0.001  # seconds between two looks at whether another thread has finished its write
 IDLE_MAX = 60.0  # seconds after which a stream without calls closes
 YOUNG = 1.0  # seconds for which a new stream is not replaced
 READS_MAX = 64  # in one turn
@@ -207,11 +208,9 @@ class Stream:
             self._run_actions()
             self._write(websocket)
             self._log_warnings()
-            wants_write = bool(websocket.unsent) or self.window.can_send()
-            if self.calls or self.repetitions or self._actions or wants_write:
+            if self.calls or self.repetitions or self._actions or websocket.unsent or websocket.turn.is_wanted:
                 self._used = math.inf
-                events = selectors.EVENT_READ | (selectors.EVENT_WRITE if wants_write else 0)
-                is_ready = poller.wait(websocket.socket, events, self._ticked + TICK - time.monotonic())
+                is_ready = self._wait(poller, websocket)
             else:
                 self._used = min(self._used, time.monotonic())
                 left = self._used + IDLE_MAX - time.monotonic()
@@ -226,6 +225,12 @@ class Stream:
         websocket.send(CLOSE, (1000).to_bytes(2, "big"))
         websocket.flush()
 
+    def _wait(self, poller: Poller, websocket: WebSocket) -> bool:
+        if websocket.turn.is_wanted:
+            return poller.wait(websocket.socket, selectors.EVENT_READ, TURN_POLL)
+        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if websocket.unsent else 0)
+        return poller.wait(websocket.socket, events, self._ticked + TICK - time.monotonic())
+
     def _run_actions(self) -> None:
         while self._actions:
             try:
@@ -235,7 +240,8 @@ class Stream:
             action()
 
     def _write(self, websocket: WebSocket) -> None:
-        if not (websocket.unsent or self.window.can_send()) or not websocket.turn.take(websocket.unsent):
+        needs_turn = websocket.unsent or self.window.can_send() or websocket.turn.is_wanted
+        if not needs_turn or not websocket.turn.take(websocket.unsent):
             return
         for opcode, payload in self.window.pack(websocket.turn.total):
             websocket.send(opcode, payload)

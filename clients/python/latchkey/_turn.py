@@ -25,7 +25,7 @@ class Turn:
         self._is_lent = sys.implementation.name == "cpython" and isinstance(sock.send, types.BuiltinMethodType)
         self._free: collections.deque[list[Any]] = collections.deque()  # the total, the last frame, and its bytes that were sent
         self._is_taken = True
-        self._is_wanted = False
+        self.is_wanted = False  # the owner waits for the turn
 
     def take(self, unsent: bytearray) -> bool:
         """Returns whether the owner has the turn. It puts what is left of another thread's frame at the start of unsent."""
@@ -33,11 +33,11 @@ class Turn:
             try:
                 self.total, frame, count = self._free.pop()
             except IndexError:
-                self._is_wanted = True
+                self.is_wanted = True
                 return False
             unsent[:0] = frame[count:]
             self._is_taken = True
-            self._is_wanted = False
+            self.is_wanted = False
         return True
 
     def give_back(self) -> None:
@@ -51,7 +51,7 @@ class Turn:
         unclaimed = {None: frame}
         try:
             last = self._free[0]
-            if self._is_wanted or last[2] < len(last[1]):
+            if self.is_wanted or last[2] < len(last[1]):
                 return 0
             record = [last[0] + size, frame]
             claim = map(self._free.remove, [last])  # raises if another thread was faster

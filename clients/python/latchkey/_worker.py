@@ -7,7 +7,6 @@ that is still open then adds its slot to the new order at its verdict.
 from __future__ import annotations
 
 import collections
-import contextlib
 import functools
 import math
 import queue
@@ -265,10 +264,11 @@ class Handout(Grant):
     def _take_completed(self) -> list[Handout]:
         """The stream's thread may send one of them too. The agent ignores the second copy."""
         completed = []
-        with contextlib.suppress(IndexError):
-            while self._order.completed and self.stream.window.room() > 0:
-                completed.append(self._order.completed.popleft())
-        return [other for other in completed if not other._is_decided]
+        while self._order.completed and self.stream.window.room() > 0:
+            other = self._order.completed.popleft()  # a worker makes one start at a time
+            if not other._is_decided:
+                completed.append(other)
+        return completed
 
     def _post_verdict(self) -> None:
         self._claim()
