@@ -63,7 +63,7 @@ class Process:
         for sock, inode in list(self._sockets.items()):
             descriptor = sock.detach()
             if inode and _inode(descriptor) == inode:  # a daemon may have closed it, and reused its number
-                os.close(descriptor)
+                _replace_by_null(descriptor)
 
 
 def current_process() -> Process:
@@ -75,6 +75,17 @@ def current_process() -> Process:
         process = _successors.setdefault(process, Process(os.getpid()))  # atomic, so threads agree without a mutex
     _latest = process
     return process
+
+
+def _replace_by_null(descriptor: int) -> None:
+    """Closes a socket, but keeps its number valid. gevent's loop still watches it in a child, and would abort."""
+    try:
+        null = os.open(os.devnull, os.O_RDONLY)
+    except OSError:
+        os.close(descriptor)
+        return
+    os.dup2(null, descriptor, inheritable=False)
+    os.close(null)
 
 
 def _byte_that_a_fork_clears() -> mmap.mmap | bytearray:

@@ -192,6 +192,8 @@ class Stream:
         finally:
             if self._process is current_process():
                 self._close(error)
+            elif not self.is_retired:  # threading has forgotten this greenlet, and would print an error at its end
+                threading.Event().wait()
 
     def _await_socket(self, poller: Poller, sock: socket.socket, event: int, patience: float) -> None:
         expiry = self.run_time + patience
