@@ -59,16 +59,21 @@ def _handle_next(worker: Worker, turn: threading.Lock, handler: Handler) -> None
             delivery = Delivery(handout, item)
             if not worker.start(handout):
                 return
-        try:
-            handler(delivery)
-        except BaseException as error:
-            worker.conclude(handout, error)
-            if not isinstance(error, Exception):  # the program is ending
-                raise
-        else:
-            worker.conclude(handout, None)
+        _call_handler(worker, handler, delivery)
     except BaseException:
         if handout:  # it was interrupted outside the handler
             worker.withdraw()
             handout.finish(RELEASE)
         raise
+
+
+def _call_handler(worker: Worker, handler: Handler, delivery: Delivery) -> None:
+    """Is a function of its own, because Python lets an exception at the line of a nested try escape the outer one."""
+    try:
+        handler(delivery)
+    except BaseException as error:
+        worker.conclude(delivery._grant, error)
+        if not isinstance(error, Exception):  # the program is ending
+            raise
+    else:
+        worker.conclude(delivery._grant, None)
