@@ -77,11 +77,16 @@ func (s *stream) keep(ctx context.Context, r *request, h *hold) (*grant, error) 
 	return g, nil
 }
 
+// itemField is the bulk of a delivery.
+type itemField struct {
+	Item *item `json:"item"`
+}
+
 // offer tells the caller of a hold, or returns why it cannot.
 func (s *stream) offer(ctx context.Context, g *grant) error {
 	var payload bulk
 	if g.isDelivery() {
-		payload = bulkField("item", encode(g.hold.first.item))
+		payload = encode(itemField{g.hold.first.item})
 	}
 	var refusal error
 	err := s.out.withRoom(ctx, payload, func(rest bulk) { refusal = s.grant(ctx, g, rest) })

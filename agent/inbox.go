@@ -25,7 +25,7 @@ type inbox struct {
 }
 
 // read returns the orders of the next message. A piece has none.
-func (in *inbox) read(ctx context.Context) ([]order, error) {
+func (in *inbox) read(ctx context.Context) ([]*order, error) {
 	kind, message, err := in.conn.Reader(ctx)
 	if err != nil {
 		return nil, err
@@ -40,13 +40,16 @@ func (in *inbox) read(ctx context.Context) ([]order, error) {
 		in.addPiece(in.text.Bytes())
 		return nil, nil
 	}
-	var orders []order
+	var orders []*order
 	if err := jsonv2.Unmarshal(in.text.Bytes(), &orders, orderOptions); err != nil {
 		return nil, fmt.Errorf("%w: %w", errProtocol, err)
 	}
-	for i := range orders {
-		if orders[i].Size != 0 {
-			orders[i].invalid = in.complete(&orders[i])
+	for _, o := range orders {
+		if o == nil {
+			return nil, fmt.Errorf("%w: an order is null", errProtocol)
+		}
+		if o.Size != 0 {
+			o.invalid = in.complete(o)
 		}
 	}
 	return orders, nil

@@ -28,6 +28,8 @@ type message struct {
 	data *bytes.Buffer
 }
 
+var textBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
 // outbox writes the notices of a stream in the order of the calls of put. Those that arise during a write form the next
 // message. It is safe for concurrent use.
 type outbox struct {
@@ -57,7 +59,7 @@ func (o *outbox) put(n notice, b bulk) {
 	defer o.mu.Unlock()
 	separator := byte(',')
 	if len(o.waiting) == 0 || o.waiting[len(o.waiting)-1].kind != websocket.MessageText {
-		o.waiting = append(o.waiting, message{websocket.MessageText, new(bytes.Buffer)})
+		o.waiting = append(o.waiting, message{websocket.MessageText, textBuffers.Get().(*bytes.Buffer)})
 		o.addedLocked(len("]"))
 		separator = '['
 	}
@@ -192,6 +194,10 @@ func (o *outbox) writeWaiting(conn *websocket.Conn) error {
 			return err
 		}
 		written += m.data.Len()
+		if m.kind == websocket.MessageText && m.data.Cap() <= 2*windowBytes {
+			m.data.Reset()
+			textBuffers.Put(m.data)
+		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

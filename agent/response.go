@@ -1,8 +1,9 @@
 package agent
 
 import (
-	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"net/http"
 	"time"
 	"unicode/utf8"
@@ -53,13 +54,12 @@ func (r *response) stream(contentType string, part []byte) error {
 	return r.control.Flush()
 }
 
+var encodeOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
+
 // encode returns v as JSON on one line, with its line break.
 func encode[T any](v T) []byte {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	_ = e.Encode(v) // this package's types always encode
-	return b.Bytes()
+	text, _ := jsonv2.Marshal(v, encodeOptions) // this package's types always encode
+	return append(text, '\n')
 }
 
 // payload is bytes in JSON. Exactly one field is set.

@@ -109,12 +109,12 @@ func (s *stream) read(in *inbox) error {
 		if err != nil {
 			return err
 		}
-		hasPing := slices.ContainsFunc(orders, func(o order) bool { return o.Do == "ping" })
+		hasPing := slices.ContainsFunc(orders, func(o *order) bool { return o.Do == "ping" })
 		if hasPing { // first, because a grant needs a promise, and the first promise needs a pong
 			s.pong()
 		}
-		for i := range orders {
-			if err := s.execute(&orders[i]); err != nil {
+		for _, o := range orders {
+			if err := s.execute(o); err != nil {
 				return err
 			}
 		}
