@@ -6,6 +6,7 @@ end in the caller's thread. AsyncAgent gives it an inbox that suspends.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import math
 import queue
@@ -64,10 +65,12 @@ class Inbox:
         if self.stop is None and timeout == math.inf:
             return self._items.get()
         while self.stop is None or not self.stop.is_set():
-            try:
+            # Before Python 3.13, a get whose time passes while it takes the queue's free lock blocks forever. This one takes it.
+            with contextlib.suppress(queue.Empty):
+                return self._items.get_nowait()
+            with contextlib.suppress(queue.Empty):
                 return self._items.get(timeout=max(min(timeout, STOP_POLL), 0))
-            except queue.Empty:
-                timeout -= STOP_POLL
+            timeout -= STOP_POLL
             if timeout <= 0:
                 return None
         raise Stopped

@@ -4,6 +4,7 @@ import itertools
 import json
 import platform
 import socket
+import threading
 import unittest
 
 import latchkey
@@ -145,6 +146,18 @@ class Windows(unittest.TestCase):
         window = Window()
         window.add(1, lambda: "")
         self.assertEqual(window.pack(), [])
+
+
+class Inboxes(unittest.TestCase):
+    def test_short_timeout_ends(self):
+        def poll():
+            for timeout in [0, 1e-7] * 10_000:
+                run(Inbox().get(timeout))
+
+        thread = threading.Thread(target=poll, daemon=True)
+        thread.start()
+        thread.join(60)
+        self.assertFalse(thread.is_alive())
 
 
 class Lanes(unittest.TestCase):
