@@ -50,9 +50,15 @@ func With(ctx context.Context, p Process) context.Context {
 	return context.WithValue(ctx, processKey{}, p)
 }
 
+// Lookup returns the process that [With] has named, if any. It can equal [Self], as in two containers of a pod.
+func Lookup(ctx context.Context) (Process, bool) {
+	p, ok := ctx.Value(processKey{}).(Process)
+	return p, ok
+}
+
 // Of returns the process that [With] has named, or else [Self].
 func Of(ctx context.Context) Process {
-	if p, ok := ctx.Value(processKey{}).(Process); ok {
+	if p, ok := Lookup(ctx); ok {
 		return p
 	}
 	return Self()

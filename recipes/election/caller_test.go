@@ -35,6 +35,19 @@ func TestCandidateIsNamedAfterItsCaller(t *testing.T) {
 	}
 }
 
+// The containers of a pod share their host name, and each has a process 1.
+func TestCallerCanHaveTheAgentsName(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		e := New[string](fixture.Start(t).Client(), "e")
+		l, err := e.Campaign(caller.With(t.Context(), caller.Self()), "value")
+		require.NoError(t, err)
+		leader, err := e.Leader(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, caller.Self().String(), leader.ID)
+		require.NoError(t, l.Resign(t.Context()))
+	})
+}
+
 func TestCallerIsNoIdentity(t *testing.T) {
 	for name, opts := range map[string][]Option{"same caller": nil, "same text as an identity": {WithIdentity("web/1")}} {
 		t.Run(name, func(t *testing.T) {

@@ -185,7 +185,7 @@ func (e *Election[T]) standIn(ctx context.Context, s *client.Session, proposal [
 // name as its ID. The name is no identity, so the record gets a digest that no predecessor or successor has.
 func (e *Election[T]) recordFor(ctx context.Context, s *client.Session) record {
 	r := e.record
-	if process := caller.Of(ctx); r.ID == "" && process != caller.Self() {
+	if process, ok := caller.Lookup(ctx); ok && r.ID == "" {
 		r.ID = process.String()
 		r.Digest = s.ID().String()
 	}

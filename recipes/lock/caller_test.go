@@ -40,6 +40,7 @@ func TestDefaultOwnerIsTheCaller(t *testing.T) {
 					{callFor(t, 1), "web/1", ""},
 					{t.Context(), caller.Self().String(), lock.ProcessID()},
 					{callFor(t, 2), "web/2", ""},
+					{caller.With(t.Context(), caller.Self()), caller.Self().String(), ""}, // as in two containers of a pod
 				} {
 					h, err := take(call.ctx, c)
 					require.NoError(t, err)

@@ -44,7 +44,7 @@ func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []O
 // The ProcessID of that process is not known.
 func (t *target) recordFor(ctx context.Context) record {
 	r := t.record
-	if process := caller.Of(ctx); !t.opts.named && process != caller.Self() {
+	if process, ok := caller.Lookup(ctx); ok && !t.opts.named {
 		r.Owner = process.String()
 		r.OwnerID = ""
 	}
