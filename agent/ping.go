@@ -73,6 +73,13 @@ func (s *stream) promiseLocked(event string) {
 	s.out.put(notice{Event: event, Valid: valid.Milliseconds()}, nil)
 }
 
+// isLate reports whether the caller's pings have ceased.
+func (s *stream) isLate() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pings.period.Err() != nil
+}
+
 // awaitPeriod returns a context that lasts while the caller's pings arrive. It returns nil if ctx ends first.
 func (s *stream) awaitPeriod(ctx context.Context) context.Context {
 	for ctx.Err() == nil {

@@ -186,13 +186,13 @@ func (s *stream) write(conn *websocket.Conn, end context.CancelCauseFunc) {
 }
 
 // review applies the rules that depend on time. It ends the stream when the agent's client is closed, and after the
-// server's shutdown as soon as the calls have ended.
+// server's shutdown as soon as the calls have ended or the caller is late. A late caller may never read their responses.
 func (s *stream) review(end context.CancelCauseFunc) {
 	stop := context.AfterFunc(s.server, s.finishIfIdle)
 	defer stop()
 	outageCheck := time.Now().Add(outageInterval)
 	for backoff.Sleep(s.ctx, s.reviewPings()) {
-		if s.agent.client.Closed() {
+		if s.agent.client.Closed() || s.server.Err() != nil && s.isLate() {
 			end(errStopping)
 		}
 		if !time.Now().Before(outageCheck) {

@@ -232,6 +232,22 @@ func TestDrainEndsWorkAndKeepsTheStream(t *testing.T) {
 	})
 }
 
+func TestStoppedServerDoesNotWaitForASilentCaller(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		p := s.connect()
+		id := p.call(201, "enqueue", "q", "data", strings.Repeat("x", 500_000)).Body.ID
+		p.block(true)
+		p.order("get", "q", "query", "id="+id)
+		p.expectNothing(lateAfter)
+		s.Shutdown(t.Context())
+		require.NoError(t, s.server.Shutdown(t.Context()))
+		p.expectNothing(2 * lineInterval)
+		_, _, closed := p.state()
+		require.Error(t, closed)
+	})
+}
+
 func TestLeaderOnAStreamGetsNoMoreTimeInADrain(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
