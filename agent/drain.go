@@ -16,6 +16,7 @@ import (
 // lease.
 //
 // Call it before [net/http.Server.Shutdown], which tells all holders at once and takes no more receipts.
+// [net/http.Server.Close] closes no WebSocket, so Python and Node callers keep working until this call or Client.Close.
 func (a *Agent) Shutdown(ctx context.Context) {
 	a.mu.Lock()
 	a.deadline, _ = ctx.Deadline()
