@@ -66,8 +66,8 @@ class Agent(BaseAgent):
     - A lock, leadership or job stays with its process, and cannot be pickled. In a forked child, check raises Lost, a release
       does nothing, and lost never changes. So the parent must stop a child that works for it.
     - A subscription continues in both processes, and each process gets every message.
-    - With https, a child can inherit a lock of OpenSSL from another thread, and hang. The client prevents that only for its
-      handshakes. Fork before the first call, or use the start method spawn or forkserver.
+    - With https, a child can inherit a lock of OpenSSL from another thread, and hang. The client prevents that for its reads
+      and writes, but not for a thread's end. Fork before the first call, or use the start method spawn or forkserver.
     - A child that is forked under asyncio needs its own event loop, and must end with os._exit, as the children of
       multiprocessing do. Otherwise the child closes the inherited loop, and no thread can wake the parent's loop any more.
     - After os.fork, the child closes the inherited connection at once. After a fork in C, as in uWSGI, the child closes it

@@ -8,7 +8,7 @@ import pathlib
 import selectors
 import socket
 import ssl
-from typing import Callable
+from typing import Any, Callable
 
 from ._errors import Refused, TLSOutage
 from ._process import current_process
@@ -73,7 +73,21 @@ class TLS:
 
 @functools.lru_cache(maxsize=16)
 def _context(pem: str | None) -> ssl.SSLContext:
-    return ssl.create_default_context(cadata=pem)
+    context = ssl.create_default_context(cadata=pem)
+    context.sslsocket_class = _Socket
+    return context
+
+
+class _Socket(ssl.SSLSocket):
+    """Reads and writes between forks, like the handshake. It never blocks."""
+
+    def recv(self, *args: Any, **kwargs: Any) -> bytes:
+        with current_process().between_forks():
+            return super().recv(*args, **kwargs)
+
+    def send(self, *args: Any, **kwargs: Any) -> int:
+        with current_process().between_forks():
+            return super().send(*args, **kwargs)
 
 
 def _handshake_between_forks(sock: socket.socket, wait: Callable[[int], None]) -> None:

@@ -9,6 +9,7 @@ import importlib
 import multiprocessing.reduction
 import operator
 import os
+import pathlib
 import pickle
 import signal
 import socket
@@ -37,12 +38,24 @@ def open_sockets():
 def await_rest(agent):
     """Returns when the stream's thread has no more use for the GIL."""
     stream = agent._link._streams[latchkey._process.current_process()]
-    deadline = time.monotonic() + 60
-    while True:
+    [thread] = [thread for thread in threading.enumerate() if thread.name == "latchkey stream"]
+    status = pathlib.Path(f"/proc/self/task/{thread.native_id}/status")
+    looks = 0
+    for _ in range(600):
         time.sleep(0.1)
-        if stream._poller._is_resting:
+        is_asleep = sys.platform != "linux" or "(sleeping)" in status.read_text()  # on a busy machine it may wait for a CPU
+        looks = looks + 1 if stream._poller._is_resting and is_asleep else 0
+        if looks == 3:
             return
-        assert time.monotonic() < deadline, "the stream's thread still runs"
+    raise AssertionError("the stream's thread still runs")
+
+
+def await_single_thread():
+    """A joined thread still runs OpenSSL's cleanup, whose lock a child would inherit."""
+    deadline = time.monotonic() + 60
+    while sys.platform == "linux" and len(os.listdir("/proc/self/task")) > 1:
+        assert time.monotonic() < deadline, "other threads still run"
+        time.sleep(0.01)
 
 
 def import_without_hooks():
@@ -78,6 +91,7 @@ class Case(unittest.TestCase):
             for thread in threading.enumerate():
                 if thread.name == "latchkey stream":
                     thread.join(60)
+        await_single_thread()
         gc.collect()  # PyPy counts no references
 
     def connections(self):
