@@ -130,7 +130,8 @@ export class Stream {
   ping() {
     if (this.lease.ping || !this.#isOpen) return;
     this.lease.ping = instant();
-    this.#socket.write(encodeMessage(this.#outbox.takePing()));
+    this.#outbox.addUrgent('"do":"ping"');
+    this.#flush();
   }
 
   /** @param {Buffer} head */

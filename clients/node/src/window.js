@@ -51,13 +51,6 @@ export class Outbox {
     return this.#waiting.delete(order);
   }
 
-  /** Returns a ping as a message of its own. The agent answers a ping only after the other orders of its message. */
-  takePing() {
-    const data = Buffer.from('[{"do":"ping"}]');
-    this.#sent += data.length;
-    return { opcode: TEXT, data };
-  }
-
   /** Returns the messages that can be sent now. */
   take() {
     const messages = [];

@@ -53,15 +53,15 @@ test("messages are read across any split, and around control frames", () => {
   }
 });
 
-test("a full window holds back orders, but no start", () => {
+test("a full window holds back orders, but no ping", () => {
   const outbox = new Outbox();
   const orders = Array.from({ length: 100 }, (_, n) => outbox.add(n, `"\u00e4":1,${padding(KIBIBYTE)}`));
   const first = outbox.take();
   const count = framesOf(first).length;
   assert(bytesOf(first) >= 64 * KIBIBYTE && bytesOf(first) < 66 * KIBIBYTE);
   assert.deepEqual([orders[count - 1].end, orders[count].end], [bytesOf(first), Infinity]);
-  outbox.addUrgent('"do":"start"');
-  assert.deepEqual(framesOf(outbox.take()), [{ do: "start" }]);
+  outbox.addUrgent('"do":"ping"');
+  assert.deepEqual(framesOf(outbox.take()), [{ do: "ping" }]);
   outbox.acknowledged = bytesOf(first);
   assert.deepEqual(framesOf([...first, ...outbox.take()]).map(({ n }) => n), [...orders.keys()]);
 });
@@ -147,16 +147,6 @@ test("a response without a stream says what to do", async () => {
 test("bytes that arrive with the handshake are read", async () => {
   const server = fakeAgent((socket) => socket.write(serverFrame(TEXT, '[{"event":"done","n":1,"status":200,"body":{"removed":true}}]')));
   await serving(server, async (url) => assert(await new Agent({ url }).cancel("q", { key: "k" })));
-});
-
-test("the first ping shares its message with no order, whose grant could overtake the pong", async () => {
-  let first;
-  const server = fakeAgent((socket) => socket.once("data", (chunk) => {
-    first = JSON.parse(readClientFrame(chunk).data);
-    socket.destroy();
-  }));
-  await serving(server, (url) => assert.rejects(new Agent({ url }).lock("l", { wait: 0 }, assert.fail), Unavailable));
-  assert.deepEqual(first, [{ do: "ping" }]);
 });
 
 test("Agents share a stream, and each call keeps its own context and errors", async () => {
