@@ -28,11 +28,9 @@ export function item(fields) {
 
 /**
  * Reads the agent's response to get or wait.
- * @template T, R @param {import("./window.js").Notice} notice @returns {import("../index.js").JobInfo<T, R>}
+ * @template T, R @param {{body: JobFields & {result?: R}, source: string}} notice @returns {import("../index.js").JobInfo<T, R>}
  */
-export function jobInfo({ body, source }) {
-  /** @type {JobFields & {result?: R}} */
-  const fields = body;
+export function jobInfo({ body: fields, source }) {
   const { id, state, result, last_error: lastError, traceback, attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
   // The source also has the job's progress, which is not read, and other notices.
   const rounded = findRounded(source).find((integer) => JSON.stringify(result)?.includes(JSON.stringify(Number(integer))));

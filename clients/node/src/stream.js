@@ -26,11 +26,15 @@ const NORMAL_CLOSURE = Buffer.of(0x03, 0xe8);
  * @property {(notice: Notice) => void} resolve @property {(error: unknown) => void} reject
  * @property {((notice: Notice) => void) | undefined} onNotice Gets its other notices, and those of its deliveries that have ended.
  * @property {number} deadline By the monotonic clock. @property {number} lateTicks
+ *
+ * @typedef {object} Hold
+ * @property {(notice: Notice) => void} onNotice @property {(cause: string) => void} reportLoss
+ * @property {(now: import("./lease.js").Instant, isUnpromised: boolean) => void} look
  */
 
 export class Stream {
   lease = new Lease();
-  /** @type {Map<number, import("./hold.js").Holding>} The holds that have not ended. */
+  /** @type {Map<number, Hold>} The holds that have not ended. */
   holds = new Map();
   isClosed = false;
   /** @type {Map<number, Call>} */
