@@ -55,19 +55,14 @@ export async function hold(transport, order, what, { wait, signal, ...rest }, ho
 }
 
 /** @param {import("./hold.js").Owner} owner @param {Order} order @param {HoldOptions} options */
-async function acquire(owner, order, { wait, signal }) {
+function acquire(owner, order, { wait, signal }) {
   const deadline = wait === undefined ? Infinity : performance.now() + milliseconds("wait", wait);
   const attempt = () => {
     const left = wait && Math.max(deadline - performance.now(), 1);
     const handler = order.do === "lock" && !mayServeHandler() ? false : undefined; // a handler may have begun since the last attempt
     return requestGrant(owner, encodeOrder({ ...order, params: { ...order.params, wait: duration("wait", left) }, handler }), signal);
   };
-  try {
-    return await owner.transport.persist(owner.what, attempt, { deadline, signal });
-  } catch (cause) {
-    // What the agent may have granted ends by itself.
-    throw cause instanceof Uncertain ? new Unavailable(`${owner.what}: ${cause.message}`, { cause }) : cause;
-  }
+  return owner.transport.persistHarmless(owner.what, attempt, { deadline, signal }); // what the agent may have granted ends by itself
 }
 
 /**

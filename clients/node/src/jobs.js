@@ -1,7 +1,7 @@
 // The options of a job, and the calls that name a job by its id or its unique key, or that limit tenants.
 import { inspect, types } from "node:util";
 
-import { Dead, LatchkeyError, Pending, Unavailable, Uncertain, isTransient, milliseconds, refuseUnknown } from "./errors.js";
+import { Dead, LatchkeyError, Pending, Unavailable, Uncertain, milliseconds, refuseUnknown } from "./errors.js";
 import { jobInfo } from "./item.js";
 import { checkText, duration, encodeOrder, headerParams } from "./order.js";
 
@@ -89,7 +89,7 @@ export async function get(transport, queue, id) {
   checkID(id);
   const deadline = performance.now() + transport.timeout;
   const attempt = () => transport.request(encodeOrder({ do: "get", name: queue, params: { id } }), deadline);
-  return jobInfo(await read(transport, `get a job of ${JSON.stringify(queue)}`, attempt, { deadline }));
+  return jobInfo(await transport.persistHarmless(`get a job of ${JSON.stringify(queue)}`, attempt, { deadline }));
 }
 
 /**
@@ -109,7 +109,7 @@ export async function waitForResult(transport, queue, id, options) {
     return transport.request(encodeOrder({ do: "wait", name: queue, params: { id, wait: duration("timeout", left) } }), Infinity, signal);
   };
   do {
-    const notice = await read(transport, `wait for a job of ${JSON.stringify(queue)}`, attempt, { deadline, signal });
+    const notice = await transport.persistHarmless(`wait for a job of ${JSON.stringify(queue)}`, attempt, { deadline, signal });
     if (notice.body) return resultOf(job, jobInfo(notice));
     if (signal?.aborted) throw signal.reason;
   } while (performance.now() < deadline);
@@ -133,18 +133,6 @@ function keyParams(job) {
 /** @param {string} id */
 function checkID(id) {
   if (typeof id !== "string") throw new TypeError(`the id ${inspect(id)} must be the string that enqueue has returned`);
-}
-
-/**
- * @param {Transport} transport @param {string} what @param {() => Promise<import("./window.js").Notice>} attempt
- * @param {{deadline: number, signal?: AbortSignal}} limits
- */
-async function read(transport, what, attempt, limits) {
-  try {
-    return await transport.persist(what, attempt, { ...limits, despite: isTransient });
-  } catch (cause) {
-    throw cause instanceof Uncertain ? new Unavailable(`${what}: ${cause.message}`, { cause }) : cause; // a read changes nothing
-  }
 }
 
 /**

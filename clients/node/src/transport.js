@@ -2,7 +2,7 @@
 import { AsyncResource } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Full, TLSOutage, Unavailable, describe, isTransient } from "./errors.js";
+import { Full, TLSOutage, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
 import { GRACE, Stream } from "./stream.js";
 
 const PAUSE_MIN = 100;
@@ -81,6 +81,18 @@ export class Transport {
       await sleep(Math.max(ms, 1), undefined, { signal }).catch(() => {});
     }
     throw signal?.reason;
+  }
+
+  /**
+   * Is persist for an attempt that leaves nothing behind, so that its failure is never Uncertain.
+   * @template T @param {string} what @param {() => Promise<T>} attempt @param {{deadline: number, signal?: AbortSignal}} limits
+   */
+  async persistHarmless(what, attempt, limits) {
+    try {
+      return await this.persist(what, attempt, limits);
+    } catch (cause) {
+      throw cause instanceof Uncertain ? new Unavailable(`${what}: ${cause.message}`, { cause }) : cause;
+    }
   }
 }
 
