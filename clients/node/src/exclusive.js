@@ -1,5 +1,6 @@
 // Running a callback under a lock or leadership.
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
+import { performance } from "node:perf_hooks";
 
 import { mayServeHandler } from "./drain.js";
 import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isCausedByLoss, milliseconds, problemOf, refuseUnknown } from "./errors.js";

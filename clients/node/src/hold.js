@@ -1,4 +1,5 @@
 // A lock, leadership, job or message, from its grant to its verdict.
+import { performance } from "node:perf_hooks";
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { countHolds } from "./drain.js";

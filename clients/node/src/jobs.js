@@ -1,4 +1,5 @@
 // The options of a job, and the calls that name a job by its id or its unique key, or that limit tenants.
+import { performance } from "node:perf_hooks";
 import { inspect, types } from "node:util";
 
 import { Dead, LatchkeyError, Pending, Unavailable, Uncertain, milliseconds, refuseUnknown } from "./errors.js";

@@ -1,5 +1,6 @@
 // Combining the enqueues for one queue that arise while a request is in flight.
 import { randomUUID } from "node:crypto";
+import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Uncertain } from "./errors.js";

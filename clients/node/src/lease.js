@@ -2,6 +2,7 @@
 //
 // The monotonic clock stops while the machine is suspended, and the wall clock can be set back. Either would lengthen a
 // promise. So a deadline has a time by each clock, and has passed at the first of them.
+import { performance } from "node:perf_hooks"; // fake timers replace the global one, which would stop the pings
 
 /** The milliseconds by which a holder is told before the agent's promise ends. */
 const MARGIN = 200;

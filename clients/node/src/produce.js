@@ -1,5 +1,6 @@
 // Adding a job or message once, under an idempotency key.
 import { randomUUID } from "node:crypto";
+import { performance } from "node:perf_hooks";
 
 import { Refused, Uncertain, describe, isTransient, refuseUnknown } from "./errors.js";
 import { jobParams, writeOnce } from "./jobs.js";

@@ -1,6 +1,7 @@
 // One connection to the agent, with its calls and holds. docs/internals/stream.md has the protocol.
 //
 // One timer serves all of them. It counts the agent's silence in ticks, so a block of the event loop counts as one tick.
+import { performance } from "node:perf_hooks";
 import { clearInterval, setImmediate, setInterval } from "node:timers";
 
 import { Unavailable, Uncertain, describe, fromProblem } from "./errors.js";

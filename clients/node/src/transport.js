@@ -1,5 +1,6 @@
 // An Agent's calls on the stream that it shares, and their repetition.
 import { AsyncResource } from "node:async_hooks";
+import { performance } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Full, TLSOutage, Unavailable, Uncertain, describe, isTransient } from "./errors.js";

@@ -206,6 +206,23 @@ test("a handler that blocks lets the event loop run before the next one begins",
   assert.deepEqual(seen, ["handler", "timer", "handler"]);
 });
 
+test("pings go on while fake timers have replaced the global clock", async (t) => {
+  const real = Object.getOwnPropertyDescriptor(global, "performance");
+  Object.defineProperty(global, "performance", { value: { now: () => 0 }, configurable: true });
+  t.after(() => Object.defineProperty(global, "performance", real));
+  const stop = new AbortController();
+  const limit = setTimeout(() => stop.abort(), 20_000);
+  let pings = 0;
+  const server = fakeAgent((socket) => speak(socket, ({ do: what, n }) => {
+    if (what === "ping") pings++;
+    if (pings === 2) stop.abort();
+    return { ping: [{ event: "pong", valid: 1000 }], release: [{ event: "done", n, status: 204 }] }[what] ?? [];
+  }));
+  await serving(server, (url) => new Agent({ url }).work("q", { signal: stop.signal }, assert.fail));
+  clearTimeout(limit);
+  assert(pings >= 2);
+});
+
 test("what the agent could not decode is refused before it is sent", async () => {
   const agent = new Agent({ url: "unix:///nonexistent" });
   for (const call of [
