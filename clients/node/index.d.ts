@@ -236,7 +236,7 @@ export interface PublishOptions extends AddOptions, TopicOptions {
 export interface WorkOptions {
   /** Default: 1. The agent allows up to 4,096. */
   concurrency?: number;
-  /** Stops the worker. The call resolves when the running handlers have finished. */
+  /** Stops the worker. The call resolves when the running handlers have finished. An agent that does not respond adds 15 s or more. */
   signal?: AbortSignal;
 }
 
