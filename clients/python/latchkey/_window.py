@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import collections
 import json
-from typing import Any, Callable, Optional
+import re
+from typing import Any, Callable, Iterator, Optional
 
 from ._websocket import BINARY, TEXT, Message
 
 PIECE_BYTES = ACK_BYTES = 16 << 10
 WINDOW_BYTES = 64 << 10
+STRING_OR_BRACE = r'"[^"\\]*(?:\\.[^"\\]*)*"|[{}]'
 
 Action = Callable[[], object]
 Notice = dict[str, Any]
@@ -102,13 +104,43 @@ class Window:
         if opcode == BINARY:
             self._pieces += payload
             return []
-        notices: list[Notice] = json.loads(payload.decode())
+        notices = _decode(payload.decode())
         for notice in notices:
             if "size" in notice:
-                notice.update(json.loads(self._pieces[-notice["size"]:]))
+                notice.update(_decode_frame(self._pieces[-notice["size"]:].decode()))
                 self._pieces.clear()
         return notices
 
 
 def text_message(frames: list[str]) -> Message:
     return TEXT, f"[{','.join(frames)}]".encode()
+
+
+def _decode(message: str) -> list[Notice]:
+    try:
+        notices: list[Notice] = json.loads(message)
+    except (ValueError, RecursionError):
+        notices = [_decode_frame(frame) for frame in _split(message)]
+    return notices
+
+
+def _decode_frame(frame: str) -> Notice:
+    """Turns a job's result that is too deep for Python, or has too long a number, into a problem of its own call."""
+    try:
+        notice: Notice = json.loads(frame)
+    except (ValueError, RecursionError) as error:
+        head = frame[:frame.index('"body":')]  # the body is the last field
+        problem = {"type": "", "status": 400, "detail": f"Python cannot decode the job's result: {error}"}
+        notice = json.loads(f'{head}"status":400,"body":{json.dumps(problem)}}}')
+    return notice
+
+
+def _split(message: str) -> Iterator[str]:
+    """Yields the frames of a message without decoding them."""
+    depth = start = 0
+    for token in re.finditer(STRING_OR_BRACE, message):
+        if depth == 0:
+            start = token.start()
+        depth += {"{": 1, "}": -1}.get(token[0], 0)
+        if depth == 0:
+            yield message[start:token.end()]

@@ -147,6 +147,17 @@ class Windows(unittest.TestCase):
         window.add(1, lambda: "")
         self.assertEqual(window.pack(), [])
 
+    def test_result_that_python_cannot_decode_fails_only_its_call(self):
+        body = '"body":{"id":"\\"}{","result":%s}' % ("[" * 100_000 + "]" * 100_000)
+        short = '{"n":1,"event":"done","status":200,%s}'
+        large = "{%s}" % body
+        for last_field in body, f'"size":{len(large)}':
+            window = Window()
+            window.unpack(BINARY, large.encode())
+            done, pong = window.unpack(TEXT, ('[%s,{"event":"pong"}]' % (short % last_field)).encode())
+            self.assertEqual((done["n"], done["status"], pong), (1, 400, {"event": "pong"}))
+            self.assertIn("result", done["body"]["detail"])
+
 
 class Inboxes(unittest.TestCase):
     def test_short_timeout_ends(self):
