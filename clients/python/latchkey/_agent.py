@@ -70,6 +70,7 @@ class Agent(BaseAgent):
       and writes, but not for a thread's end. Fork before the first call, or use the start method spawn or forkserver.
     - A child that is forked under asyncio needs its own event loop, and must end with os._exit, as the children of
       multiprocessing do. Otherwise the child closes the inherited loop, and no thread can wake the parent's loop any more.
+    - In uWSGI's master, the connection and its thread end with the last call or hold. A fork during one can hang the child.
     - After os.fork, the child closes the inherited connection at once. After a fork in C, as in uWSGI, the child closes it
       when it first uses the client. If the parent dies before then, its connection stays open. The agent then treats the parent
       as a caller that hangs, and frees the parent's locks and jobs later.

@@ -122,6 +122,7 @@ class Grant(Call):
     async def released(self) -> None:
         """Returns once the release is stored. It raises Lost if the hold had ended, or Uncertain."""
         outcome = await self.inbox.get()
+        self.await_idle_thread()
         if self.cause:
             raise self.loss()
         if isinstance(outcome, Unavailable):

@@ -11,7 +11,7 @@ from typing import Any, Callable
 
 from ._endpoint import Endpoint
 from ._inbox import Stopped
-from ._process import Process, current_process
+from ._process import Process, current_process, is_uwsgi_master
 from ._stream import Call, Stream
 
 GRACE = 2.0  # seconds that the agent gets at least for a response
@@ -45,6 +45,7 @@ class Link:
             if not isinstance(error, GeneratorExit):
                 await linger(call)
             raise
+        call.await_idle_thread()
         if isinstance(outcome, Exception):
             raise outcome
         return outcome
@@ -68,6 +69,9 @@ class Link:
         stream = self._streams.setdefault(call.process, new)
         stream.submit(call)
         if stream is new:
+            if is_uwsgi_master():
+                stream.is_retired = True
+                stream.brief_thread = threading.current_thread()
             stream.run()
 
     def _serve_here(self, call: Call, why: RuntimeError) -> None:

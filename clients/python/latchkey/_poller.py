@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import selectors
 import socket
-import sys
 import weakref
 from typing import Sized
 
@@ -50,15 +49,9 @@ class Poller:
         return sock in ready
 
     def rest(self, sock: socket.socket, timeout: float) -> bool:
-        """Is wait for a stream without calls.
-
-        Under uWSGI, only wake ends it. The master forks in C, and a child hangs if a thread was waiting for the GIL then.
-        """
+        """Is wait for a stream without calls."""
         self._is_resting = True
         try:
-            if "uwsgi" in sys.modules and not self._actions:
-                self._reader.recv(4096)
-                return True
             return self.wait(sock, selectors.EVENT_READ, timeout)
         finally:
             self._is_resting = False

@@ -77,6 +77,12 @@ def current_process() -> Process:
     return process
 
 
+def is_uwsgi_master() -> bool:
+    """Returns whether the process may fork in C. The child hangs if another thread was waiting for the GIL then."""
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    return worker_id is not None and worker_id() == 0
+
+
 def _replace_by_null(descriptor: int) -> None:
     """Closes a socket, but keeps its number valid. gevent's loop still watches it in a child, and would abort."""
     try:

@@ -35,13 +35,14 @@ SWEEP = 0.25  # seconds between two looks at all calls
 TURN_POLL = 0.001  # seconds between two looks at whether another thread has finished its write
 IDLE_MAX = 60.0  # seconds after which a stream without calls closes
 YOUNG = 1.0  # seconds for which a new stream is not replaced
+JOIN_TIME = 1.0  # seconds; the thread may get another call meanwhile
 READS_MAX = 64  # in one turn
 
 
 class Call:
     """An order, and what the agent says about it. Its outcome goes to the inbox: the body of done, or an exception.
 
-    Any thread may call withdraw, post and is_inherited. The other methods run in the stream's thread.
+    Any thread may call the methods up to post. The others run in the stream's thread.
     """
 
     is_brief = True  # it ends without a further act of its caller
@@ -73,6 +74,12 @@ class Call:
         self.process.unfinished.add(self)
         if self.is_ended:
             self.process.unfinished.discard(self)
+
+    def await_idle_thread(self) -> None:
+        """Returns when a thread that must not outlast its calls has ended, unless it has other calls."""
+        thread = self.stream.brief_thread if self.n else None
+        if thread and not self.stream.calls:
+            thread.join(JOIN_TIME)
 
     def post(self, action: Action) -> None:
         """Has the stream's thread run action, if the call is still open then."""
@@ -129,6 +136,7 @@ class Stream:
         self.promise = Promise()
         self.run_time = 0.0
         self.is_retired = False  # it closes after its last call
+        self.brief_thread: threading.Thread | None = None  # its thread, if the last caller waits for the end of that
         self.error: LatchkeyError | None = None  # why it has ended
         self.after_write: list[Action] = []  # run when the socket has taken every message, or never will
         self.repetitions: list[Call] = []  # resubmitted after a pause

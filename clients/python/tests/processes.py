@@ -3,13 +3,10 @@
 import contextlib
 import copy
 import ctypes
-import functools
 import gc
 import importlib
 import multiprocessing.reduction
-import operator
 import os
-import pathlib
 import pickle
 import signal
 import socket
@@ -33,21 +30,6 @@ def open_sockets():
             if stat.S_ISSOCK(status.st_mode):
                 sockets[status.st_ino] = descriptor
     return sockets
-
-
-def await_rest(agent):
-    """Returns when the stream's thread has no more use for the GIL."""
-    stream = agent._link._streams[latchkey._process.current_process()]
-    [thread] = [thread for thread in threading.enumerate() if thread.name == "latchkey stream"]
-    status = pathlib.Path(f"/proc/self/task/{thread.native_id}/status")
-    looks = 0
-    for _ in range(600):
-        time.sleep(0.1)
-        is_asleep = sys.platform != "linux" or "(sleeping)" in status.read_text()  # on a busy machine it may wait for a CPU
-        looks = looks + 1 if stream._poller._is_resting and is_asleep else 0
-        if looks == 3:
-            return
-    raise AssertionError("the stream's thread still runs")
 
 
 def await_single_thread():
@@ -117,19 +99,14 @@ class Case(unittest.TestCase):
 
 class Copies(Case):
     def test_fork_in_c(self):
-        """Like uWSGI's master, the parent keeps the GIL until it forks. Meanwhile the agent writes to the silent stream."""
-        libc = ctypes.PyDLL(None)
-
-        def sleep_and_fork():
-            return list(map(operator.methodcaller("__call__"), [functools.partial(libc.sleep, 5), libc.fork]))[1]
-
-        before = self.connections()
-        with mock.patch.dict(sys.modules, uwsgi=mock.Mock()):
-            self.enqueue(self.agent, 1)
-            await_rest(self.agent)
-            self.in_child(self.use_own_connection, sleep_and_fork)
-        self.enqueue(self.agent, 2)
-        self.assertEqual(self.connections(), before)
+        """Like uWSGI's master, the parent keeps the GIL until it forks. A thread that waited for it would hang the child."""
+        agent = self.client.Agent(timeout=300)
+        self.close_stream()
+        with mock.patch.dict(sys.modules, uwsgi=mock.Mock(worker_id=lambda: 0)):
+            for call in lambda: self.enqueue(self.agent, 1), lambda: agent.lock(self.name).release():
+                call()
+                self.assertNotIn("latchkey stream", [thread.name for thread in threading.enumerate()])
+                self.in_child(self.use_own_connection, ctypes.PyDLL(None).fork)
 
     def expect_shared_connection(self, other):
         before = self.connections()
