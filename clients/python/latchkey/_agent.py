@@ -41,7 +41,7 @@ class Agent(BaseAgent):
     http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. cacert is the path of a PEM file with the CA of the
     agent's certificate; the default is $LATCHKEY_AGENT_CACERT, or else the system's roots.
 
-    timeout limits enqueue, publish, get, cancel and set_tenant_limits, with their repetitions, and the wait for a release.
+    timeout limits enqueue, publish, get, cancel and set_tenant_limits, with their repetitions.
 
     In one process, all Agents with the same url, token and cacert share one connection and its thread. The first call opens
     the connection, and it closes after 60 s without calls and holds. If it breaks, all of its holds are lost.
@@ -110,14 +110,14 @@ class Agent(BaseAgent):
         A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
         handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.
         """
-        work(Worker(self._link, self._timeout, queue, {}, concurrency, Inbox(stop)), handler)
+        work(Worker(self._link, queue, {}, concurrency, Inbox(stop)), handler)
 
     def consume(
         self, topic: str, group: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None,
         max_age: float | None = None,
     ) -> None:
         """Is work for the messages of a consumer group. A new group starts at the oldest message."""
-        work(Worker(self._link, self._timeout, topic, group_params(group, max_age), concurrency, Inbox(stop)), handler)
+        work(Worker(self._link, topic, group_params(group, max_age), concurrency, Inbox(stop)), handler)
 
     def subscribe(
         self, topic: str, *, after: str | None = None, earliest: bool = False, stop: threading.Event | None = None,

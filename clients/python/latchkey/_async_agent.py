@@ -104,5 +104,5 @@ class AsyncAgent(BaseAgent):
 
     async def _work(self, name: str, params: Params, handler: AsyncHandler, concurrency: int, stop: asyncio.Event | None) -> None:
         check_stop(stop)
-        worker = Worker(self._link, self._timeout, name, params, concurrency, LoopInbox(stop))
+        worker = Worker(self._link, name, params, concurrency, LoopInbox(stop))
         await AsyncWorker(worker, handler).run(stop)

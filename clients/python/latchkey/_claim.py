@@ -54,7 +54,7 @@ class Claim:
             fields = order(self._route, self._name, {"wait": duration(left), **self._params}) + self._part
             if self._route == "lock" and not may_serve_handler():  # a handler may have begun since the last attempt
                 fields += ',"handler":false'
-            self.grant = Grant(agent._link, self.what, agent._timeout, fields, inbox)
+            self.grant = Grant(agent._link, self.what, fields, inbox)
             self.grant.patience = math.inf if left is None else left + SILENCE
             await agent._link.exchange(self.grant)
 

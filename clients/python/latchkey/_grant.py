@@ -50,11 +50,10 @@ class Grant(Call):
     _is_decided = False  # the stream's thread has taken the verdict
     _is_reported_orphan = False
 
-    def __init__(self, link: Link, what: str, timeout: float, fields: str, inbox: Inbox) -> None:
+    def __init__(self, link: Link, what: str, fields: str, inbox: Inbox) -> None:
         super().__init__(fields, inbox)
         self.link = link
         self.what = what
-        self.timeout = timeout
         self._observers: list[Action] = []
 
     def __reduce__(self) -> NoReturn:
@@ -125,7 +124,7 @@ class Grant(Call):
         self.await_idle_thread()
         if self.cause:
             raise self.loss()
-        if isinstance(outcome, Unavailable):
+        if isinstance(outcome, (Unavailable, Uncertain)):
             raise Uncertain(f"release {self.what}: {outcome}") from outcome
         if isinstance(outcome, Exception):
             raise outcome
@@ -209,7 +208,8 @@ class Grant(Call):
             self._send()
 
     def _send(self) -> None:
-        self.expiry = self.stream.run_time + (GRACE if self.cause else max(self.timeout, GRACE))
+        if self.cause:  # otherwise the agent decides when to give up
+            self.expiry = self.stream.run_time + GRACE
         self.stream.window.add(self.n, self._verdict_fields)
 
     def _verdict_fields(self) -> str:

@@ -37,14 +37,13 @@ class GiveBack(Exception):
 class Worker:
     """One caller at a time may use next, and then close. Any thread may use the rest."""
 
-    def __init__(self, link: Link, timeout: float, name: str, params: Params, concurrency: int, inbox: Inbox) -> None:
+    def __init__(self, link: Link, name: str, params: Params, concurrency: int, inbox: Inbox) -> None:
         if not isinstance(concurrency, int):
             raise TypeError(f"concurrency={concurrency!r} must be an int")
         if not 1 <= concurrency <= CONCURRENCY_MAX:
             raise ValueError(f"concurrency={concurrency!r} must be at least 1 and at most {CONCURRENCY_MAX}")
         self.concurrency = concurrency
         self.link = link
-        self.timeout = timeout
         self.is_queue = "group" not in params
         self.what = f"{'queue' if self.is_queue else 'topic'} {name!r}"
         self.stop = inbox.stop = Stop(inbox.stop)
@@ -205,9 +204,8 @@ class _Order(Call):
     def sweep(self) -> None:
         if time.monotonic() - min(self.unstarted.copy().values(), default=math.inf) >= START_TIME:
             self.cancel()  # the worker orders again when it runs
-        if self.is_over and not self._open:
-            patience = max(self.worker.timeout, GRACE) if self.has_delivered else GRACE
-            self.expiry = min(self.expiry, self.stream.run_time + patience)
+        if self.is_over and not self.has_delivered:  # there is no verdict to wait for
+            self.expiry = min(self.expiry, self.stream.run_time + GRACE)
         if not self.is_withdrawn and self.inbox.is_orphaned():
             self.withdraw()
         super().sweep()
@@ -232,7 +230,7 @@ class Handout(Grant):
 
     def __init__(self, source: _Order, notice: Notice) -> None:
         worker = source.worker
-        super().__init__(worker.link, f"{notice['item']['id']} of {worker.what}", worker.timeout, "", worker.inbox)
+        super().__init__(worker.link, f"{notice['item']['id']} of {worker.what}", "", worker.inbox)
         self.n = notice["n"]
         self.stream = source.stream
         self.attempt: int = notice["item"]["attempt"]

@@ -8,6 +8,7 @@ import threading
 import unittest
 
 import latchkey
+from latchkey._grant import Grant
 from latchkey._inbox import Inbox, run
 from latchkey._lane import BYTES_MAX, JOBS_MAX, Job
 from latchkey._promise import NEVER, Instant, Promise
@@ -237,6 +238,22 @@ class Lanes(unittest.TestCase):
         self.assertEqual(self.orders(), [])
         self.assertIsInstance(run(job.inbox.get(0)), latchkey.Unavailable)
         self.assertEqual(self.stream.calls, {})
+
+
+class Releases(unittest.TestCase):
+    def test_release_waits_as_long_as_the_agent_tries(self):
+        stream = Stream(None, self.fail, self.fail)
+        stream.promise.deadline = NEVER
+        grant = Grant(None, "lock", '"do":"lock"', Inbox())
+        stream.open(grant)
+        grant.receive({"event": "held", "receipt": "receipt"})
+        run(grant.inbox.get())
+        grant.release()
+        stream._run_actions()
+        stream.run_time += 3600
+        grant.sweep()
+        grant.receive({"event": "done", "status": 504, "body": {"type": "", "status": 504, "detail": "why"}})
+        self.assertRaisesRegex(latchkey.Uncertain, "release lock: why", run, grant.released())
 
 
 class Promises(unittest.TestCase):
