@@ -70,7 +70,8 @@ class Endpoint:
         """Tries each address of the host, and raises the error of the last."""
         if self._path:
             return _connect(socket.AF_UNIX, self._path, wait)
-        *others, last = [(info[0], info[4]) for info in socket.getaddrinfo(*self._address, type=socket.SOCK_STREAM)]
+        infos = socket.getaddrinfo(*self._address, socket.AF_UNSPEC, socket.SOCK_STREAM)  # eventlet has other keywords
+        *others, last = [(info[0], info[4]) for info in infos]
         for family, address in others:
             with contextlib.suppress(OSError):
                 return _connect(family, address, wait)
