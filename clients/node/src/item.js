@@ -11,19 +11,28 @@ import { decodeText, findRounded } from "./json.js";
  *   traceback?: string}} JobFields
  */
 
+/** The key of what an item's value is decoded from. */
+const SOURCE = Symbol("source");
+
+/** All items share this getter, because one for each object would make V8 give each a shape of its own. */
+const VALUE = {
+  enumerable: true,
+  configurable: true,
+  /** @this {{[SOURCE]: {id: string, data: Buffer, value?: unknown}}} */
+  get() {
+    const source = this[SOURCE];
+    if (!("value" in source)) source.value = decodeOrDiscard(source.id, source.data);
+    return source.value;
+  },
+};
+
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
 export function item(fields) {
   const { id, uid, time, key, group, tenant, headers = {} } = fields;
   const data = bytes(fields);
-  /** @type {{value: T} | undefined} */
-  let decoded;
-  return {
-    id, uid, time: new Date(time), key: key ?? group, tenant, headers, data,
-    get value() {
-      decoded ??= { value: decodeOrDiscard(id, data) };
-      return decoded.value;
-    },
-  };
+  const members = { id, uid, time: new Date(time), key: key ?? group, tenant, headers, data };
+  Object.defineProperty(members, SOURCE, { value: { id, data } });
+  return /** @type {import("../index.js").Item<T>} */ (Object.defineProperty(members, "value", VALUE));
 }
 
 /**
