@@ -64,7 +64,7 @@ func TestKeyOfACombinedJobVoidsARequestThatHasNotArrived(t *testing.T) {
 }
 
 func TestKeyOfACombinedJobIsOrdinaryElsewhere(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(_ *testing.T, c *cluster) {
 		s := c.sidecar(Config{})
 		s.combine("a", 1, 1)
 		for _, add := range []string{"POST enqueue/other", "POST publish/t?max-age=1h"} {

@@ -179,7 +179,7 @@ func TestReleaseWithdrawsAWait(t *testing.T) {
 }
 
 func TestHoldsOnAStreamNeedNoRequests(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(_ *testing.T, c *cluster) {
 		s := c.sidecar(Config{MaxRequests: 2})
 		p := s.connect()
 		for i := range 10 {

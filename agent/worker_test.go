@@ -81,7 +81,7 @@ func TestBlockedWorkerKeepsOnlyWhatItHasStarted(t *testing.T) {
 }
 
 func TestWorkerThatPingsAgainGetsWork(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(_ *testing.T, c *cluster) {
 		c.enqueue(1)
 		p := c.sidecar(Config{}).connect()
 		p.work("q", 2)
