@@ -1,5 +1,6 @@
 // Package demand lets the agent tell a queue's Jobs how many jobs to start. The loop over Jobs asks for one job at a time,
-// which is too slow for a loop that only passes its jobs on to many handlers.
+// which is too slow for a loop that only passes its jobs on to many handlers. Such a loop does not wait for Ack either, so
+// its completions share transactions as those of Run do.
 package demand
 
 import (
