@@ -76,7 +76,9 @@ func TestAttemptsNameTheirCaller(t *testing.T) {
 
 func TestFailureKeepsItsTraceback(t *testing.T) {
 	const message = "KeyError('xref')"
-	frames := func(n int) string { return strings.Repeat("  File \"library.py\", line 1\n", n) + "  File \"app.py\", line 7" }
+	frames := func(n int) string {
+		return strings.Repeat("  File \"library.py\", line 1\n", n) + "  File \"app.py\", line 7"
+	}
 	for name, failure := range map[string]*caller.Failure{
 		"whole": {Message: message, Traceback: frames(100)},
 		"cut":   {Message: message, Traceback: frames(1000)},
