@@ -1,7 +1,7 @@
 """A stream to the agent, and the calls on it. docs/internals/stream.md has the protocol.
 
-One thread owns the socket and the calls' state. Other threads post actions to it, or write a small frame by _turn.py, and
-neither takes a lock. So a signal handler may raise or call the client anywhere, and a blocked event loop keeps its holds.
+One thread owns the socket and the calls' state. Other threads only post actions to it, which takes no lock. So a signal
+handler may raise or call the client anywhere, and a blocked event loop keeps its holds.
 
 Timeouts count run time, which leaves out the periods in which the process was paused or another thread kept the GIL.
 """
@@ -27,12 +27,11 @@ from ._inbox import Inbox, log
 from ._poller import Poller
 from ._process import current_process
 from ._promise import PAST, Instant, Promise
-from ._websocket import CLOSE, WebSocket, encode
-from ._window import Action, Notice, Window, text_message
+from ._websocket import CLOSE, WebSocket
+from ._window import Action, Notice, Window
 
 TICK = 0.05  # seconds between two looks at the promise
 SWEEP = 0.25  # seconds between two looks at all calls
-TURN_POLL = 0.001  # seconds between two looks at whether another thread has finished its write
 IDLE_MAX = 60.0  # seconds after which a stream without calls closes
 YOUNG = 1.0  # seconds for which a new stream is not replaced
 JOIN_TIME = 1.0  # seconds; the thread may get another call meanwhile
@@ -127,7 +126,7 @@ class Call:
 
 
 class Stream:
-    """Any thread may submit, post and write_now. resubmit puts a call on the current stream, which this is until on_retire."""
+    """Any thread may call submit and post. resubmit puts a call on the current stream, which this is until on_retire."""
 
     def __init__(self, endpoint: Endpoint, resubmit: Callable[[Call], None], on_retire: Callable[[Stream], None]) -> None:
         self.calls: dict[int, Call] = {}
@@ -164,11 +163,6 @@ class Stream:
         elif poller and wakes:
             poller.wake()
 
-    def write_now(self, frames: list[str]) -> int:
-        """Writes in the calling thread, if that needs no wait. It returns 0, or else a count for Window.await_ack."""
-        opcode, payload = text_message(frames)
-        return self._websocket.turn.send(encode(opcode, payload), len(payload))
-
     def open(self, call: Call) -> None:
         if self._is_closed:
             self._resubmit(call)
@@ -190,9 +184,9 @@ class Stream:
         error: LatchkeyError = Unavailable("the stream to the agent has ended")
         try:
             poller = self._poller = Poller(self._actions)
-            self._websocket = self._endpoint.open(functools.partial(self._await_socket, poller))
-            with contextlib.closing(self._websocket):
-                self._serve(poller, self._websocket)
+            websocket = self._endpoint.open(functools.partial(self._await_socket, poller))
+            with websocket.socket:
+                self._serve(poller, websocket)
         except LatchkeyError as refusal:
             error = refusal
         except Exception as failure:
@@ -218,9 +212,10 @@ class Stream:
             self._run_actions()
             self._write(websocket)
             self._log_warnings()
-            if self.calls or self.repetitions or self._actions or websocket.unsent or websocket.turn.is_wanted:
+            if self.calls or self.repetitions or self._actions or websocket.unsent:
                 self._used = math.inf
-                is_ready = self._wait(poller, websocket)
+                events = selectors.EVENT_READ | (selectors.EVENT_WRITE if websocket.unsent else 0)
+                is_ready = poller.wait(websocket.socket, events, self._ticked + TICK - time.monotonic())
             else:
                 self._used = min(self._used, time.monotonic())
                 left = self._used + IDLE_MAX - time.monotonic()
@@ -235,12 +230,6 @@ class Stream:
         websocket.send(CLOSE, (1000).to_bytes(2, "big"))
         websocket.flush()
 
-    def _wait(self, poller: Poller, websocket: WebSocket) -> bool:
-        if websocket.turn.is_wanted:
-            return poller.wait(websocket.socket, selectors.EVENT_READ, TURN_POLL)
-        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if websocket.unsent else 0)
-        return poller.wait(websocket.socket, events, self._ticked + TICK - time.monotonic())
-
     def _run_actions(self) -> None:
         while self._actions:
             try:
@@ -250,10 +239,7 @@ class Stream:
             action()
 
     def _write(self, websocket: WebSocket) -> None:
-        needs_turn = websocket.unsent or self.window.can_send() or websocket.turn.is_wanted
-        if not needs_turn or not websocket.turn.take(websocket.unsent):
-            return
-        for opcode, payload in self.window.pack(websocket.turn.total):
+        for opcode, payload in self.window.pack():
             websocket.send(opcode, payload)
         websocket.flush()
         while self.after_write and not websocket.unsent:

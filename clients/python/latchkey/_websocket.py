@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import random
+import os
 import socket
 import struct
-import time
-
-from ._turn import Turn
 
 CONTINUATION, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
 FINAL = MASKED = 0x80
@@ -15,24 +12,9 @@ READ_BYTES = 1 << 16  # more than a TLS record, so that no decrypted byte stays 
 
 Message = tuple[int, bytes]  # the opcode and the payload
 
-_masks = random.Random()
-
-
-def encode(opcode: int, payload: bytes) -> bytes:
-    size = len(payload)
-    if size < 126:
-        header = struct.pack("!BB", FINAL | opcode, MASKED | size)
-    elif size < 1 << 16:
-        header = struct.pack("!BBH", FINAL | opcode, MASKED | 126, size)
-    else:
-        header = struct.pack("!BBQ", FINAL | opcode, MASKED | 127, size)
-    mask = _masks.randbytes(4)
-    masked = int.from_bytes(payload, "little") ^ int.from_bytes((mask * (size // 4 + 1))[:size], "little")
-    return header + mask + masked.to_bytes(size, "little")
-
 
 class WebSocket:
-    """The client's end. One thread uses it, apart from turn.send. would_block has the errors with which the socket says so."""
+    """The client's end. One thread uses it. would_block has the errors with which the socket says so."""
 
     def __init__(self, sock: socket.socket, would_block: tuple[type[OSError], ...]) -> None:
         self.socket = sock
@@ -40,29 +22,30 @@ class WebSocket:
         self._would_block = would_block
         self.unread = bytearray()
         self._fragments: list[Message] = []
-        self.turn = Turn(sock)
+        self._masks = bytearray()
 
     def send(self, opcode: int, payload: bytes) -> None:
         """Adds a message for flush."""
-        self.unsent += encode(opcode, payload)
+        size = len(payload)
+        if size < 126:
+            self.unsent += struct.pack("!BB", FINAL | opcode, MASKED | size)
+        elif size < 1 << 16:
+            self.unsent += struct.pack("!BBH", FINAL | opcode, MASKED | 126, size)
+        else:
+            self.unsent += struct.pack("!BBQ", FINAL | opcode, MASKED | 127, size)
+        self._masks = self._masks or bytearray(os.urandom(1024))
+        mask = self._masks[:4]
+        del self._masks[:4]
+        masked = int.from_bytes(payload, "little") ^ int.from_bytes((mask * (size // 4 + 1))[:size], "little")
+        self.unsent += mask + masked.to_bytes(size, "little")
 
     def flush(self) -> None:
         """Writes as much as the socket takes."""
-        if not self.turn.take(self.unsent):
-            return
         try:
             while self.unsent:
                 del self.unsent[:self.socket.send(self.unsent)]
         except self._would_block:
-            return
-        self.turn.give_back()
-
-    def close(self) -> None:
-        for _ in range(100):  # a thread that is about to write has the descriptor's number
-            if self.turn.take(self.unsent):
-                break
-            time.sleep(0.01)
-        self.socket.close()
+            pass
 
     def read(self) -> bool:
         """Reads once, and returns whether anything had arrived."""

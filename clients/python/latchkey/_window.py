@@ -26,8 +26,7 @@ class Window:
         self._orders: collections.deque[_Order] = collections.deque()
         self._large = memoryview(b"")  # what is left of the first order, once its pieces have begun
         self._large_size = 0
-        self._sent = 0  # without the messages that other threads have written
-        self._others = 0
+        self._sent = 0
         self._acknowledged = 0
         self._unacknowledged: collections.deque[tuple[int, Action]] = collections.deque()
         self._received = 0
@@ -38,23 +37,12 @@ class Window:
         """Queues an order. fields is called when it is the order's turn, and returns nothing to drop the order."""
         self._orders.append((n, fields, on_ack))
 
-    def room(self) -> int:
-        return self._acknowledged + WINDOW_BYTES - self._sent - self._others
-
-    def can_send(self) -> bool:
-        return bool(self.urgent or self._orders and self.room() > 0)
-
-    def await_ack(self, others: int, on_ack: Action) -> None:
-        """Calls on_ack when an ack covers the messages that were packed, and that many bytes of other threads."""
-        self._unacknowledged.append((self._sent + others, on_ack))
-
-    def pack(self, others: int = 0) -> list[Message]:
-        """Returns the messages that may be sent now, after others bytes of other threads in all."""
-        self._others = others
+    def pack(self) -> list[Message]:
+        """Returns the messages that may be sent now."""
         messages: list[Message] = []
         frames, self.urgent = self.urgent, []
         on_acks: list[Action] = []
-        room = self.room()
+        room = self._acknowledged + WINDOW_BYTES - self._sent
         while self._orders and room > 0:
             if self._large:
                 messages.append((BINARY, bytes(self._large[:PIECE_BYTES])))
@@ -67,13 +55,12 @@ class Window:
                 frames.append(frame)
                 room -= len(frame) + 1
             if is_last:
-                messages.append(text_message(frames))
+                messages.append(_text(frames))
                 frames = []
         if frames:
-            messages.append(text_message(frames))
+            messages.append(_text(frames))
         self._sent += sum([len(payload) for _, payload in messages])
-        for on_ack in on_acks:
-            self.await_ack(others, on_ack)
+        self._unacknowledged.extend([(self._sent, on_ack) for on_ack in on_acks])
         return messages
 
     def _next_frame(self, on_acks: list[Action]) -> str:
@@ -112,7 +99,7 @@ class Window:
         return notices
 
 
-def text_message(frames: list[str]) -> Message:
+def _text(frames: list[str]) -> Message:
     return TEXT, f"[{','.join(frames)}]".encode()
 
 

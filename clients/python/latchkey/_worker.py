@@ -6,7 +6,6 @@ that is still open then adds its slot to the new order at its verdict.
 
 from __future__ import annotations
 
-import collections
 import functools
 import math
 import queue
@@ -26,7 +25,6 @@ from ._window import Notice
 
 CONCURRENCY_MAX = 4096  # the agent's limit, checked here before that many threads start
 START_TIME = 10.0  # seconds after which a delivery that has not started goes back
-CARRIED_MAX = 16  # completions that are written together with a start
 HEALTHY_TIME = 30.0  # seconds after which an order without deliveries shows that an outage has ended
 
 
@@ -148,7 +146,6 @@ class _Order(Call):
         self.slots = slots  # only the worker changes it
         self.made = time.monotonic()
         self.unstarted: dict[Handout, float] = {}  # with their arrivals; the thread that removes one starts or releases it
-        self.completed: collections.deque[Handout] = collections.deque(maxlen=CARRIED_MAX)  # for the next start to carry
         self._offered = 0
         self._open: set[Handout] = set()  # those without a verdict
 
@@ -224,7 +221,6 @@ class Handout(Grant):
     """The grant of a job or a group's message. The stream forgets it when an ack covers its verdict."""
 
     is_sent = True
-    _written_at = 0  # see Stream.write_now; 0 unless a start has carried its verdict
     result = ""  # as JSON
     repeat: Params = {}
 
@@ -236,19 +232,12 @@ class Handout(Grant):
         self.attempt: int = notice["item"]["attempt"]
         self.is_job = worker.is_queue
         self._order = source
-        self._written: queue.SimpleQueue[None] | None = None
+        self._written: queue.SimpleQueue[None] = queue.SimpleQueue()
 
     def start(self) -> bool:
         if self.confirm() and self._claim():
-            start = f'{{"do":"start","n":{self.n}}}'
-            carried = self._take_completed()
-            written_at = self.stream.write_now([*[f'{{"do":"complete","n":{other.n}}}' for other in carried], start])
-            for other in carried:
-                other._written_at = written_at
-            if not written_at:
-                self._written = queue.SimpleQueue()
-                self.stream.post(lambda: self._queue_start(start))
-                self._written.get()
+            self.stream.post(self._queue_start)
+            self._written.get()
             self.is_running = self.confirm()
         return self.is_running
 
@@ -259,37 +248,25 @@ class Handout(Grant):
     def _claim(self) -> bool:
         return self._order.unstarted.pop(self, None) is not None
 
-    def _take_completed(self) -> list[Handout]:
-        """The stream's thread may send one of them too. The agent ignores the second copy."""
-        completed = []
-        while self._order.completed and self.stream.window.room() > 0:
-            other = self._order.completed.popleft()  # a worker makes one start at a time
-            if not other._is_decided:
-                completed.append(other)
-        return completed
-
     def _post_verdict(self) -> None:
+        """Leaves a completion to the next delivery's start, if there is one."""
         self._claim()
-        is_plain = self.verdict is COMPLETE
-        if is_plain:
-            self._order.completed.append(self)
-        self.stream.post(self._decide, wakes=not (is_plain and self._order.unstarted))
+        self.stream.post(self._decide, wakes=self.verdict is not COMPLETE or not self._order.unstarted)
 
     def completion(self) -> Verdict:
         if self.result:
             return Verdict("complete", f'{query({**self.repeat, "result": "body"})},"data":{text("result", self.result)}')
         return Verdict("complete", query(self.repeat)) if self.repeat else COMPLETE
 
-    def _queue_start(self, start: str) -> None:
+    def _queue_start(self) -> None:
         if self.is_over():
             self._note_written()
         else:
-            self.stream.window.urgent.append(start)
+            self.stream.window.urgent.append(f'{{"do":"start","n":{self.n}}}')
             self.stream.after_write.append(self._note_written)
 
     def _note_written(self) -> None:
-        if self._written:
-            self._written.put(None)
+        self._written.put(None)
 
     def lose(self, cause: str) -> None:
         super().lose(cause)
@@ -302,11 +279,7 @@ class Handout(Grant):
         super()._decide()
 
     def _send(self) -> None:
-        forget = functools.partial(self.stream.calls.pop, self.n)
-        if self._written_at:
-            self.stream.window.await_ack(self._written_at, forget)
-        else:
-            self.stream.window.add(self.n, self._verdict_fields, forget)
+        self.stream.window.add(self.n, self._verdict_fields, lambda: self.stream.calls.pop(self.n))
 
     def break_off(self, error: Exception) -> None:
         if not self._is_decided or not self._order.is_stored:

@@ -1,8 +1,6 @@
 """The parts of the client that need no agent. The scenario "parts" of caller.py runs these tests."""
 
-import itertools
 import json
-import platform
 import socket
 import threading
 import unittest
@@ -34,17 +32,15 @@ def unmask(data):
     return bytes([data[0], data[1] ^ 0x80]) + data[2:start] + bytes(b ^ mask[i % 4] for i, b in enumerate(data[start + 4:]))
 
 
-class WithASocket(unittest.TestCase):
+class Frames(unittest.TestCase):
+    SIZES = (0, 1, 125, 126, 65535, 65536)
+
     def setUp(self):
         own, self.peer = socket.socketpair()
         own.setblocking(False)
         self.addCleanup(own.close)
         self.addCleanup(self.peer.close)
         self.websocket = WebSocket(own, (BlockingIOError,))
-
-
-class Frames(WithASocket):
-    SIZES = (0, 1, 125, 126, 65535, 65536)
 
     def receive(self, data):
         self.peer.sendall(data)
@@ -83,35 +79,6 @@ class Frames(WithASocket):
             self.websocket.flush()
             received += self.peer.recv(1 << 16)
         self.assertTrue(received == expected)
-
-
-@unittest.skipUnless(platform.python_implementation() == "CPython", "elsewhere only the owner writes")
-class Turns(WithASocket):
-    def read_all(self, size):
-        received = bytearray()
-        while len(received) < size:
-            self.websocket.flush()
-            received += self.peer.recv(1 << 16)
-        return bytes(received)
-
-    def test_other_thread_writes_only_between_the_owners_frames(self):
-        self.assertEqual(self.websocket.turn.send(b"early", 5), 0)
-        self.websocket.flush()
-        self.assertEqual([self.websocket.turn.send(b"a", 1), self.websocket.turn.send(b"bc", 2)], [1, 3])
-        self.websocket.unsent += bytes(4 << 20)
-        self.websocket.flush()
-        self.assertEqual(self.websocket.turn.send(b"torn", 4), 0)
-        self.assertTrue(self.read_all(3 + (4 << 20)) == b"abc" + bytes(4 << 20))
-        self.assertEqual(self.websocket.turn.total, 3)
-
-    def test_owner_finishes_a_frame_that_the_socket_has_not_taken(self):
-        for size in 4 << 20, 1:  # the socket takes a part of it, or nothing
-            self.websocket.flush()
-            accepted = itertools.takewhile(bool, (self.websocket.turn.send(bytes(size), size) for _ in range(1 << 24)))
-            expected = bytes(size * (len(list(accepted)) + 1)) + b"owner"
-            self.assertEqual(self.websocket.turn.send(b"torn", 4), 0)
-            self.websocket.unsent += b"owner"
-            self.assertTrue(self.read_all(len(expected)) == expected)
 
 
 class Windows(unittest.TestCase):
