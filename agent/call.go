@@ -19,6 +19,7 @@ type call struct {
 	ctx    context.Context // ends when the order is withdrawn, or the stream ends
 	cancel context.CancelCauseFunc
 	slots  *slots // of a worker or subscription; nil for any other call
+	turn   turns  // of which a brief order has taken one
 	reply  recorder
 }
 
@@ -77,6 +78,9 @@ func (c *call) serve(o *order) {
 	defer c.cancel(nil)
 	defer quiet.Count(s.ctx, o.Do)()
 	err := c.route(o)
+	if c.turn != nil {
+		defer c.turn.give()
+	}
 	isWithdrawn := errors.Is(context.Cause(c.ctx), errWithdrawn)
 	if isWithdrawn && (errors.Is(err, errWithdrawn) || errors.Is(err, context.Canceled) && typeOf(err) == errUnavailable) {
 		err = nil
@@ -93,13 +97,9 @@ func (c *call) serve(o *order) {
 // respond sends the last notice, and forgets the call.
 func (c *call) respond(done notice, body bulk) {
 	s := c.stream
-	s.mu.Lock()
-	s.responding++
-	s.mu.Unlock()
 	_ = s.out.send(s.ctx, done, body) // a caller that has gone cannot be told
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.responding--
 	delete(s.calls, c.n)
 	s.finishIfIdleLocked()
 }
@@ -133,6 +133,12 @@ func (c *call) route(o *order) error {
 	r.caller = s.caller
 	r.call = c
 	r.handlerMayNeed = o.Do == "wait" || o.Do == "lock" && (o.Handler == nil || *o.Handler)
+	if turn := s.turns[served.class]; turn != nil {
+		if err := turn.take(c.ctx); err != nil {
+			return err
+		}
+		c.turn = turn
+	}
 	if err := a.admit(served.class, r.handlerMayNeed); err != nil {
 		return err
 	}

@@ -5,13 +5,20 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 func (a *Agent) lock(r *request) error {
+	endTurn, err := a.acquisitionTurn(r)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
 	ctx, cancel := a.waiting(r)
 	defer cancel()
+	ctx = caller.OnWait(ctx, endTurn)
 	l := lock.New(a.client, r.name, lock.WithOwner(r.query.Get("owner")), lock.WithInfo(r.query.Get("info")))
 	acquire, trying := l.Acquire, ctx
 	if r.immediate() {
@@ -23,6 +30,7 @@ func (a *Agent) lock(r *request) error {
 		return cause(ctx, err)
 	}
 	held, err := acquire(trying)
+	endTurn()
 	if err != nil {
 		return a.withHolder(r, cause(ctx, err))
 	}
@@ -48,12 +56,19 @@ func (a *Agent) campaign(r *request) error {
 	if r.immediate() {
 		return errImmediate
 	}
+	endTurn, err := a.acquisitionTurn(r)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
 	ctx, cancel := a.waiting(r)
 	defer cancel()
+	ctx = caller.OnWait(ctx, endTurn)
 	if _, err := a.client.Session(ctx); err != nil { // Campaign would wait for a cluster that is down
 		return cause(ctx, err)
 	}
 	l, err := election.New[[]byte](a.client, r.name).Campaign(ctx, r.body)
+	endTurn()
 	if err != nil {
 		return cause(ctx, err)
 	}
@@ -69,12 +84,17 @@ func (a *Agent) campaign(r *request) error {
 // keepExclusive keeps a lock or leadership, and then calls release, which continues in the background after an error.
 // Any verdict releases it.
 func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context) error) error {
-	h.finish = func(ctx context.Context, _ verdict) error { return release(ctx) }
+	h.finish = func(ctx context.Context, _ verdict) error {
+		if a.releasing.take(ctx) == nil { // otherwise release goes on in the background
+			defer a.releasing.give()
+		}
+		return release(ctx)
+	}
 	h.abandon = func(ended error) {
 		a.logAbandoned(r, h, ended)
 		ctx, cancel := context.WithTimeout(context.Background(), a.client.RequestTimeout())
 		defer cancel()
-		_ = release(ctx)
+		_ = h.finish(ctx, verdict{})
 	}
 	if r.call != nil {
 		return r.call.keepExclusive(r, h)

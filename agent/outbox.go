@@ -33,12 +33,11 @@ var textBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 // outbox writes the notices of a stream in the order of the calls of put. Those that arise during a write form the next
 // message. It is safe for concurrent use.
 type outbox struct {
-	filled  wakeup.Signal // waiting has grown
-	emptied wakeup.Signal // unwritten has fallen
-	acked   wakeup.Signal
-	// These channels are mutexes that serve their waiters in order.
-	windowTurn chan struct{} // of the sender that is next to put bulk
-	piecesTurn chan struct{} // of the one large frame that is being sent
+	filled     wakeup.Signal // waiting has grown
+	emptied    wakeup.Signal // unwritten has fallen
+	acked      wakeup.Signal
+	windowTurn turns // of the sender that is next to put bulk
+	piecesTurn turns // of the one large frame that is being sent
 
 	mu             sync.Mutex // protects what follows
 	waiting        []message
@@ -49,7 +48,7 @@ type outbox struct {
 func newOutbox() *outbox {
 	return &outbox{
 		filled: wakeup.New(), emptied: wakeup.New(), acked: wakeup.New(),
-		windowTurn: make(chan struct{}, 1), piecesTurn: make(chan struct{}, 1),
+		windowTurn: make(turns, 1), piecesTurn: make(turns, 1),
 	}
 }
 
@@ -98,10 +97,10 @@ func (o *outbox) withRoom(ctx context.Context, b bulk, last func(rest bulk)) err
 	if len(b) <= pieceBytes {
 		return o.inWindow(ctx, func() { last(b) })
 	}
-	if err := awaitTurn(ctx, o.piecesTurn); err != nil {
+	if err := o.piecesTurn.take(ctx); err != nil {
 		return err
 	}
-	defer func() { <-o.piecesTurn }()
+	defer o.piecesTurn.give()
 	for piece := range slices.Chunk(b, pieceBytes) {
 		if err := o.inWindow(ctx, func() { o.putPiece(piece) }); err != nil {
 			return err
@@ -112,10 +111,10 @@ func (o *outbox) withRoom(ctx context.Context, b bulk, last func(rest bulk)) err
 }
 
 func (o *outbox) inWindow(ctx context.Context, put func()) error {
-	if err := awaitTurn(ctx, o.windowTurn); err != nil {
+	if err := o.windowTurn.take(ctx); err != nil {
 		return err
 	}
-	defer func() { <-o.windowTurn }()
+	defer o.windowTurn.give()
 	for !o.hasRoom() {
 		if !o.acked.Wait(ctx) {
 			return context.Cause(ctx)
@@ -123,15 +122,6 @@ func (o *outbox) inWindow(ctx context.Context, put func()) error {
 	}
 	put()
 	return nil
-}
-
-func awaitTurn(ctx context.Context, turn chan struct{}) error {
-	select {
-	case turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
 
 func (o *outbox) hasRoom() bool {

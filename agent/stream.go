@@ -41,14 +41,14 @@ type stream struct {
 	server context.Context // ends when the http.Server shuts down
 	ctx    context.Context // ends with the connection
 
-	running  sync.WaitGroup // all goroutines but the reader
-	finished chan struct{}  // closed when the stream has no call, and takes no more
+	turns    map[class]turns // of the classes whose orders are brief
+	running  sync.WaitGroup  // all goroutines but the reader
+	finished chan struct{}   // closed when the stream has no call, and takes no more
 
 	// mu protects what follows, and the fields of calls and grants that change. The notices about holds are put while it is
 	// held, so their order is that of these changes.
 	mu         sync.Mutex
 	calls      map[int64]*call
-	responding int // the calls whose responses wait for the window
 	grants     map[int64]*grant
 	delivered  int64           // the number of the latest delivery
 	session    *client.Session // of all holds that were not reported lost
@@ -77,6 +77,7 @@ func (a *Agent) serveStream(r *request) error {
 		agent: a, out: newOutbox(), caller: r.caller, server: r.server, ctx: ctx,
 		finished: make(chan struct{}), calls: make(map[int64]*call), grants: make(map[int64]*grant),
 	}
+	s.turns = map[class]turns{adding: make(turns, orderTurns), finishing: make(turns, orderTurns), managing: make(turns, orderTurns)}
 	s.pings.begin(ctx)
 	s.running.Go(func() { s.write(conn, cancel) })
 	s.running.Go(func() { s.review(cancel) })
@@ -155,8 +156,9 @@ func (s *stream) open(o *order) error {
 		s.out.put(problemNotice(o.N, eventDone, errStopping))
 		return nil
 	}
-	if s.responding >= s.agent.conf.MaxRequests && o.invalid == nil {
-		o.invalid = errBusy.errorf("%d responses wait for the caller to read them, which is the agent's limit", s.responding)
+	if len(s.calls) >= streamedMax {
+		s.out.put(problemNotice(o.N, eventDone, errBusy.errorf("%d calls of the stream are open, which is the agent's limit", streamedMax)))
+		return nil
 	}
 	c := newCall(s, o)
 	s.calls[o.N] = c

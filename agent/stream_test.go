@@ -300,15 +300,12 @@ func TestSubscriptionOnAStreamKeepsToItsSlotsAndResumes(t *testing.T) {
 // Guarantee of agent: Slow links.
 func TestUnacknowledgedBulkDelaysNoPromise(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		s := c.sidecar(Config{MaxRequests: 4})
-		p := s.connect()
+		p := c.sidecar(Config{}).connect()
 		id := p.call(201, "enqueue", "q", "data", strings.Repeat("x", 500_000)).Body.ID
 		p.block(true)
 		for range 4 {
 			p.order("get", "q", "query", "id="+id)
-			synctest.Wait()
 		}
-		p.order("lock", "a")
 		_, bytes, _ := p.state()
 		require.Less(t, bytes, int64(windowBytes+2*pieceBytes))
 		p.write(frame{"do": "ping"})
@@ -316,10 +313,52 @@ func TestUnacknowledgedBulkDelaysNoPromise(t *testing.T) {
 		require.Greater(t, withPong, bytes)
 
 		p.block(false)
-		statuses := make(map[int]int)
-		for range 5 {
-			statuses[p.expect(eventDone).Status]++
+		for range 4 {
+			require.Equal(t, http.StatusOK, p.expect(eventDone).Status)
 		}
-		require.Equal(t, map[int]int{http.StatusOK: 4, http.StatusTooManyRequests: 1}, statuses, "unread responses are limited")
+	})
+}
+
+func TestBurstOfOrdersWaitsForItsTurns(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		const orders = 5 * orderTurns
+		s := c.sidecar(Config{MaxRequests: orderTurns})
+		p := s.connect()
+		p.call(201, "enqueue", "q")
+		s.cut(time.Second)
+		for i := range orders {
+			p.order("enqueue", "q", "query", fmt.Sprint("key=", i))
+		}
+		for range orders {
+			require.Equal(t, http.StatusCreated, p.expect(eventDone).Status)
+		}
+	})
+}
+
+func TestOnlyAcquisitionsThatUseTheClusterTakeTurns(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		p := s.connect()
+		for i := range claimTurns {
+			name := fmt.Sprint("taken", i)
+			_, err := lock.New(c.c, name).Acquire(t.Context())
+			require.NoError(t, err)
+			p.order("lock", name) // waits for another session
+			p.order("lock", name) // waits for this one
+			p.order("campaign", "e")
+		}
+		p.expect(eventHeld)
+		p.expectNothing(time.Second)
+		require.Empty(t, s.acquiring)
+
+		s.cut(time.Second)
+		for i := range 2 * claimTurns {
+			p.order("lock", fmt.Sprint("free", i))
+		}
+		synctest.Wait()
+		require.Len(t, s.acquiring, claimTurns)
+		for range 2 * claimTurns {
+			p.expect(eventHeld)
+		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -172,6 +173,7 @@ func (t *turn) wait(ctx context.Context) (*turn, error) {
 		return t, nil
 	default:
 	}
+	caller.Waits(ctx)
 	select {
 	case <-t.served:
 		return t, nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -112,6 +113,7 @@ func await(ctx context.Context, c *Claim, r Rule, view *View) error {
 		case w == nil:
 			return nil
 		default:
+			caller.Waits(ctx)
 			var successor client.Revision
 			seen, successor, err = watchUntil(ctx, c, w, view.Revision)
 			if err != nil {
