@@ -464,24 +464,3 @@ func TestThreeLanguagesShareAQueueAndAGroup(t *testing.T) {
 	}
 	g.catchUp("jobs", "messages")
 }
-
-// BenchmarkClients is the scenario agent16 of interop/bench with each client: 16 producers and 16 workers in one process.
-// Its time includes the start of that process, so give it a count, such as -benchtime=10000x.
-func BenchmarkClients(b *testing.B) {
-	for _, language := range slices.Sorted(maps.Keys(languages)) {
-		b.Run(language, func(b *testing.B) {
-			cluster, err := harness.Start(b.Context(), harness.Config{Kind: harness.Latchkey, Members: 3})
-			require.NoError(b, err)
-			defer cluster.Close()
-			a, err := cluster.StartAgent(b.Context(), os.Stderr)
-			require.NoError(b, err)
-			defer a.Kill()
-			p := newPrograms(b.Context(), b, language)
-			p.env = []string{"JOBS=" + strconv.Itoa(b.N)}
-			b.ResetTimer()
-			p.start(a.URL, "throughput").succeed()
-			b.StopTimer()
-			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "jobs/s")
-		})
-	}
-}

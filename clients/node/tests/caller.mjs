@@ -369,17 +369,6 @@ const scenarios = {
     await assert.rejects(patient.enqueue(name, 1), (error) => error instanceof Uncertain && error.idempotencyKey !== undefined);
     listener.close();
   },
-
-  async throughput() {
-    const jobs = Number(process.env.JOBS);
-    let added = 0;
-    let handled = 0;
-    const add = async () => {
-      while (added++ < jobs) await agent.enqueue(name, "x".repeat(100));
-    };
-    const worker = agent.work(name, { concurrency: 16, signal: stop }, () => ++handled === jobs && stopper.abort());
-    await Promise.all([worker, ...Array.from({ length: 16 }, add)]);
-  },
 };
 
 await scenarios[scenario]();

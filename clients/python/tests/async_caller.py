@@ -444,23 +444,6 @@ async def signatures():
         expect.assertEqual(parameters(latchkey.AsyncAgent, call), parameters(latchkey.Agent, call), call)
 
 
-async def throughput():
-    jobs = int(os.environ["JOBS"])
-    added = itertools.count()
-    handled = itertools.count(1)
-
-    async def add():
-        while next(added) < jobs:
-            await agent.enqueue(name, "x" * 100)
-
-    async def handle(job):
-        if next(handled) == jobs:
-            stop.set()
-
-    producers = [add() for _ in range(16)]
-    await asyncio.gather(agent.work(name, handle, concurrency=16, stop=stop), *producers)
-
-
 async def main():
     global stop
     stop = asyncio.Event()

@@ -396,16 +396,5 @@ def failures():
         latchkey.Agent(f"unix://{name}.sock", timeout=0.2).enqueue(name, 1)  # without a stream, nothing is sent
 
 
-def throughput():
-    jobs, handled = int(os.environ["JOBS"]), itertools.count(1)
-    added = itertools.count()
-
-    def add():
-        while next(added) < jobs:
-            agent.enqueue(name, "x" * 100)
-
-    together(lambda: agent.work(name, lambda job: next(handled) == jobs and stop.set(), concurrency=16, stop=stop), *[add] * 16)
-
-
 if __name__ == "__main__":
     globals()[scenario]()
