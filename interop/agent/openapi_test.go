@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -88,6 +89,9 @@ func (c *checker) do(status int, request, body string, headers ...string) *excha
 	require.Equal(c.t, status, res.StatusCode, request)
 	c.seen[fmt.Sprint(route.Operation.OperationID, " ", status)] = true
 	e := &exchange{t: c.t, input: &openapi3filter.ResponseValidationInput{RequestValidationInput: input, Status: status, Header: res.Header, Options: options}}
+	if status == http.StatusSwitchingProtocols {
+		return e
+	}
 	if kind := res.Header.Get("Content-Type"); kind != "application/x-ndjson" && kind != "text/event-stream" {
 		e.body, err = io.ReadAll(res.Body)
 		require.NoError(c.t, err)
@@ -145,6 +149,9 @@ func TestOpenAPI(t *testing.T) {
 	for c.do(anyStatus, "GET /readyz", "").input.Status != 200 {
 		require.True(t, pause(c.ctx, 100*time.Millisecond))
 	}
+	c.do(426, "GET stream", "")
+	c.do(101, "GET stream", "", "Connection", "Upgrade", "Upgrade", "websocket", "Sec-WebSocket-Version", "13",
+		"Sec-WebSocket-Key", base64.StdEncoding.EncodeToString(make([]byte, 16)), "Latchkey-Caller", "web-1/4711")
 	for _, hold := range []string{"lock/l?", "campaign/e?", "take/q?", "consume/t?group=g&"} {
 		c.do(204, "POST "+hold+"clock=only", "")
 	}
