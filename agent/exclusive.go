@@ -105,7 +105,11 @@ func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context)
 // logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
 func (a *Agent) logAbandoned(r *request, h *hold, ended error) {
 	if errors.Is(ended, errUnread) || r.disconnectedWhileHolding(h, ended) {
+		advice := "read the response while you hold, and then send the receipt to /v1/release"
+		if r.call != nil {
+			advice = "check whether that process has died, was blocked or was cut off"
+		}
 		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading",
-			"caller", r.caller.String(), "advice", "read the response while you hold, and then send the receipt to /v1/release")
+			"caller", r.caller.String(), "advice", advice)
 	}
 }

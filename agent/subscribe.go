@@ -30,7 +30,7 @@ func parsePosition(id string) (position, error) {
 	topic, offset, _ := strings.Cut(id, "-")
 	after, err := pubsub.ParseOffset(offset)
 	if err != nil {
-		return position{}, errInvalid.errorf("Last-Event-ID %q is not the id of an event of a subscription", id)
+		return position{}, errInvalid.errorf("the position or Last-Event-ID %q is not that of a subscription's event", id)
 	}
 	return position{topic, after}, nil
 }
