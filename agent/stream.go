@@ -130,7 +130,7 @@ func (s *stream) read(in *inbox) error {
 // execute does not wait. An error ends the stream.
 func (s *stream) execute(o *order) error {
 	switch {
-	case o.Do == "ping": // read has answered it
+	case o.Do == "ping": // read has sent the pong
 	case o.Do == "ack":
 		s.out.acknowledge(o.Bytes)
 	case o.Do == "start":

@@ -22,7 +22,7 @@ const (
 // script sees each order first, and reports whether it has handled it.
 type script func(s *scriptedStream, order frame) (handled bool)
 
-// scriptedAgent speaks the stream without a cluster. Unless its script intervenes, it answers each ping, grants each lock,
+// scriptedAgent speaks the stream without a cluster. Unless its script intervenes, it responds to each ping, grants each lock,
 // delivers one job to each work order, and accepts each verdict.
 type scriptedAgent struct {
 	url    string
@@ -149,7 +149,7 @@ func problem(n int64, status int, kind, detail string) frame {
 	return frame{Event: "done", N: n, Status: status, Body: body}
 }
 
-// silentAfterGrant is a script that answers no ping once it has granted a lock.
+// silentAfterGrant is a script that responds to no ping once it has granted a lock.
 func silentAfterGrant(s *scriptedStream, order frame) bool {
 	if order.Do != "lock" {
 		return false
