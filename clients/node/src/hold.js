@@ -24,7 +24,7 @@ const CLOCK_GAP = 100;
  * @typedef {{what: string, receipt: string, members: string, isLost: boolean}} Verdict
  */
 
-/** The key of a view's hold. All views share their getters, as items do. */
+/** The key of the function that returns a view's hold. All views share their getters, as items do. */
 const HOLDING = Symbol("holding");
 const SIGNAL = getter((holding) => holding.aborter.signal);
 const STOPPING = getter((holding) => holding.stopping);
@@ -34,9 +34,9 @@ function getter(read) {
   return {
     enumerable: true,
     configurable: true,
-    /** @this {{[HOLDING]: Holding}} */
+    /** @this {{[HOLDING]: () => Holding}} */
     get() {
-      return read(this[HOLDING]);
+      return read(this[HOLDING]());
     },
   };
 }
@@ -126,7 +126,7 @@ export class Holding {
       await this.refresh();
       check();
     };
-    Object.defineProperty(target, HOLDING, { value: this });
+    Object.defineProperty(target, HOLDING, { value: () => this });
     Object.defineProperty(target, "signal", SIGNAL);
     Object.defineProperty(target, "stopping", STOPPING);
     return /** @type {any} */ (Object.assign(target, { check, confirm }));

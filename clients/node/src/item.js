@@ -11,18 +11,16 @@ import { decodeText, findRounded } from "./json.js";
  *   traceback?: string}} JobFields
  */
 
-/** The key of what an item's value is decoded from. */
-const SOURCE = Symbol("source");
+/** The key of the function that returns an item's value. A proxy around the item would wrap an object, but not a function. */
+const READ_VALUE = Symbol("read value");
 
 /** All items share this getter, because one for each object would make V8 give each a shape of its own. */
 const VALUE = {
   enumerable: true,
   configurable: true,
-  /** @this {{[SOURCE]: {id: string, data: Buffer, value?: unknown}}} */
+  /** @this {{[READ_VALUE]: () => unknown}} */
   get() {
-    const source = this[SOURCE];
-    if (!("value" in source)) source.value = decodeOrDiscard(source.id, source.data);
-    return source.value;
+    return this[READ_VALUE]();
   },
 };
 
@@ -31,7 +29,13 @@ export function item(fields) {
   const { id, uid, time, key, group, tenant, headers = {} } = fields;
   const data = bytes(fields);
   const members = { id, uid, time: new Date(time), key: key ?? group, tenant, headers, data };
-  Object.defineProperty(members, SOURCE, { value: { id, data } });
+  /** @type {{value: unknown} | undefined} */
+  let decoded;
+  const readValue = () => {
+    decoded ??= { value: decodeOrDiscard(id, data) };
+    return decoded.value;
+  };
+  Object.defineProperty(members, READ_VALUE, { value: readValue });
   return /** @type {import("../index.js").Item<T>} */ (Object.defineProperty(members, "value", VALUE));
 }
 

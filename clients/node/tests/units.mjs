@@ -189,6 +189,25 @@ test("Agents share a stream, and each call keeps its own context and errors", as
   assert.equal(streams, 1);
 });
 
+test("a job can be read through a proxy that wraps nested objects, as reactive stores do", async () => {
+  const isPlain = (value) => Object.prototype.toString.call(value) === "[object Object]";
+  const wrap = (value) => (isPlain(value) ? new Proxy(value, { get: (...args) => wrap(Reflect.get(...args)) }) : value);
+  const server = fakeAgent((socket) => speak(socket, ({ do: what, n }) => ({
+    ping: [{ event: "pong", valid: 600_000 }],
+    work: [{ event: "held", n: -1, work: n, receipt: "r", item: ITEM }],
+    release: [{ event: "done", n, status: 204 }],
+  })[what] ?? []));
+  const stop = new AbortController();
+  let proxy;
+  await serving(server, (url) => new Agent({ url }).work("q", { signal: stop.signal }, (job) => {
+    proxy = wrap(job);
+    stop.abort();
+  }));
+  assert.equal(proxy.value, 1);
+  assert(proxy.signal instanceof AbortSignal);
+  assert(proxy.stopping instanceof AbortSignal);
+});
+
 test("a handler that blocks lets the event loop run before the next one begins", async () => {
   const server = fakeAgent((socket) => speak(socket, ({ do: what, n }) => ({
     ping: [{ event: "pong", valid: 600_000 }],
