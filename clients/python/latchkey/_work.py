@@ -26,7 +26,7 @@ def work(worker: Worker, handler: Handler) -> None:
 
     def loop() -> None:
         try:
-            while not worker.is_inherited():
+            while not worker.is_inherited() and not worker.stop.is_set():
                 _handle_next(worker, turn, waiting_handler)
         except Stopped:
             pass
@@ -38,13 +38,14 @@ def work(worker: Worker, handler: Handler) -> None:
     try:
         for _ in range(worker.concurrency - 1):
             thread = threading.Thread(target=loop, name="latchkey worker", daemon=True)
+            threads.append(thread)  # first, because start can be interrupted
             thread.start()
-            threads.append(thread)
         loop()
     finally:  # also at the limit on threads
         worker.withdraw()
         for thread in threads:
-            thread.join()
+            if thread.is_alive():  # one that begins later finds the worker stopped
+                thread.join()
         run(worker.close())
     if errors:
         raise errors[0]

@@ -4,6 +4,7 @@ import json
 import socket
 import threading
 import unittest
+from unittest import mock
 
 import latchkey
 from latchkey._grant import Grant
@@ -14,6 +15,8 @@ from latchkey._stream import Stream
 from latchkey._verdict import failure_by
 from latchkey._websocket import BINARY, CLOSE, CONTINUATION, FINAL, PING, PONG, TEXT, WebSocket
 from latchkey._window import PIECE_BYTES, WINDOW_BYTES, Window
+from latchkey._work import work
+from latchkey._worker import Worker
 
 
 def frame(first, payload):
@@ -79,6 +82,24 @@ class Frames(unittest.TestCase):
             self.websocket.flush()
             received += self.peer.recv(1 << 16)
         self.assertTrue(received == expected)
+
+
+class Threads(unittest.TestCase):
+    def test_work_leaves_no_thread_whose_start_was_interrupted(self):
+        started = []
+        has_ordered = threading.Event()
+
+        class Interrupted(threading.Thread):
+            def start(self):
+                super().start()
+                started.append(self)
+                has_ordered.wait(20)
+                raise KeyboardInterrupt
+
+        link = mock.Mock(submit=lambda _: has_ordered.set())
+        with mock.patch("threading.Thread", Interrupted), self.assertRaises(KeyboardInterrupt):
+            work(Worker(link, "q", {}, 2, Inbox()), self.fail)
+        self.assertFalse(started[0].is_alive())
 
 
 class Windows(unittest.TestCase):
