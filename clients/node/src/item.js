@@ -36,7 +36,7 @@ export function item(fields) {
     return decoded.value;
   };
   Object.defineProperty(members, READ_VALUE, { value: readValue });
-  return /** @type {import("../index.js").Item<T>} */ (Object.defineProperty(members, "value", VALUE));
+  return /** @type {any} */ (Object.defineProperty(members, "value", VALUE));
 }
 
 /**
