@@ -24,23 +24,6 @@ const CLOCK_GAP = 100;
  * @typedef {{what: string, receipt: string, members: string, isLost: boolean}} Verdict
  */
 
-/** The key of the function that returns a view's hold. All views share their getters, as items do. */
-const HOLDING = Symbol("holding");
-const SIGNAL = getter((holding) => holding.aborter.signal);
-const STOPPING = getter((holding) => holding.stopping);
-
-/** @param {(holding: Holding) => AbortSignal} read */
-function getter(read) {
-  return {
-    enumerable: true,
-    configurable: true,
-    /** @this {{[HOLDING]: () => Holding}} */
-    get() {
-      return read(this[HOLDING]());
-    },
-  };
-}
-
 /** It makes its signals and errors only when they are used. */
 export class Holding {
   /** Whether it has ended before its verdict. */
@@ -126,9 +109,8 @@ export class Holding {
       await this.refresh();
       check();
     };
-    Object.defineProperty(target, HOLDING, { value: () => this });
-    Object.defineProperty(target, "signal", SIGNAL);
-    Object.defineProperty(target, "stopping", STOPPING);
+    Object.defineProperty(target, "signal", { enumerable: true, configurable: true, get: () => this.aborter.signal });
+    Object.defineProperty(target, "stopping", { enumerable: true, configurable: true, get: () => this.stopping });
     return /** @type {any} */ (Object.assign(target, { check, confirm }));
   }
 

@@ -11,32 +11,19 @@ import { decodeText, findRounded } from "./json.js";
  *   traceback?: string}} JobFields
  */
 
-/** The key of the function that returns an item's value. A proxy around the item would wrap an object, but not a function. */
-const READ_VALUE = Symbol("read value");
-
-/** All items share this getter, because one for each object would make V8 give each a shape of its own. */
-const VALUE = {
-  enumerable: true,
-  configurable: true,
-  /** @this {{[READ_VALUE]: () => unknown}} */
-  get() {
-    return this[READ_VALUE]();
-  },
-};
-
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
 export function item(fields) {
   const { id, uid, time, key, group, tenant, headers = {} } = fields;
   const data = bytes(fields);
-  const members = { id, uid, time: new Date(time), key: key ?? group, tenant, headers, data };
-  /** @type {{value: unknown} | undefined} */
+  /** @type {{value: T} | undefined} */
   let decoded;
-  const readValue = () => {
-    decoded ??= { value: decodeOrDiscard(id, data) };
-    return decoded.value;
+  return {
+    id, uid, time: new Date(time), key: key ?? group, tenant, headers, data,
+    get value() {
+      decoded ??= { value: decodeOrDiscard(id, data) };
+      return decoded.value;
+    },
   };
-  Object.defineProperty(members, READ_VALUE, { value: readValue });
-  return /** @type {any} */ (Object.defineProperty(members, "value", VALUE));
 }
 
 /**
