@@ -6,11 +6,11 @@ end in the caller's thread. AsyncAgent gives it an inbox that suspends.
 
 from __future__ import annotations
 
-import contextlib
+import collections
 import logging
 import math
-import queue
 import random
+import threading
 import time
 from typing import Any, Awaitable, Callable, Coroutine, Protocol, TypeVar
 
@@ -51,28 +51,34 @@ class Stop:
 
 
 class Inbox:
-    """Any thread or signal handler may put. One caller at a time gets."""
+    """Any thread or signal handler may put. One caller at a time gets.
+
+    It is no SimpleQueue. Before Python 3.13, the get of one blocks forever if its timeout passes during a signal handler.
+    """
 
     def __init__(self, stop: Flag | None = None) -> None:
         self.stop = stop
-        self._items: queue.SimpleQueue[object] = queue.SimpleQueue()
+        self._items: collections.deque[object] = collections.deque()
+        self._wakeup = threading.Lock()  # put releases it
 
     def put(self, item: object) -> None:
-        self._items.put(item)
+        self._items.append(item)
+        try:
+            self._wakeup.release()
+        except RuntimeError:  # a wake-up is pending
+            pass
 
     async def get(self, timeout: float = math.inf) -> Any:
         """Returns the next item, or None after timeout. It raises Stopped if the stop is set."""
-        if self.stop is None and timeout == math.inf:
-            return self._items.get()
         while self.stop is None or not self.stop.is_set():
-            # Before Python 3.13, a get whose time passes while it takes the queue's free lock blocks forever. This one takes it.
-            with contextlib.suppress(queue.Empty):
-                return self._items.get_nowait()
-            with contextlib.suppress(queue.Empty):
-                return self._items.get(timeout=max(min(timeout, STOP_POLL), 0))
-            timeout -= STOP_POLL
+            if self._items:
+                return self._items.popleft()
             if timeout <= 0:
                 return None
+            if self.stop is None and timeout == math.inf:
+                self._wakeup.acquire()
+            elif not self._wakeup.acquire(timeout=min(timeout, STOP_POLL)):
+                timeout -= STOP_POLL
         raise Stopped
 
     def is_orphaned(self) -> bool:

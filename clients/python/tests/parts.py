@@ -1,14 +1,16 @@
 """The parts of the client that need no agent. The scenario "parts" of caller.py runs these tests."""
 
 import json
+import signal
 import socket
 import threading
+import time
 import unittest
 from unittest import mock
 
 import latchkey
 from latchkey._grant import Grant
-from latchkey._inbox import Inbox, run
+from latchkey._inbox import STOP_POLL, Inbox, Stopped, run
 from latchkey._lane import BYTES_MAX, JOBS_MAX, Job
 from latchkey._promise import NEVER, Instant, Promise
 from latchkey._stream import Stream
@@ -158,6 +160,18 @@ class Inboxes(unittest.TestCase):
         thread.start()
         thread.join(60)
         self.assertFalse(thread.is_alive())
+
+    def test_stop_by_a_signal_handler_that_outlasts_the_wait(self):
+        stop = threading.Event()
+
+        def set_late(*_):
+            time.sleep(2 * STOP_POLL)
+            stop.set()
+
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, set_late))
+        signal.setitimer(signal.ITIMER_REAL, STOP_POLL / 2)
+        with self.assertRaises(Stopped):
+            run(Inbox(stop).get())
 
 
 class Lanes(unittest.TestCase):
