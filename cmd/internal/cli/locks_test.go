@@ -23,8 +23,8 @@ func TestLocksCommand(t *testing.T) {
 	lines, stop := sh.begin("lock", "jobs/a", "--owner=w1", "--info=nightly", "--", "/bin/sh", "-c",
 		"trap 'echo bye; exit 0' TERM; echo running; "+clitest.Busy)
 	require.True(t, lines.Scan())
-	require.Regexp(t, `^jobs/a, w1, [0-9]+, 0, nightly, \n$`, sh.must("", "locks", "list", "jobs/"))
-	require.Regexp(t, `^holds, w1, [0-9]+, [0-9a-f]{16}, nightly, \n$`, sh.must("", "locks", "show", "jobs/a"))
+	require.Regexp(t, `^jobs/a, w1, [0-9]+, 0, nightly, , \S+Z\n$`, sh.must("", "locks", "list", "jobs/"))
+	require.Regexp(t, `^holds, w1, [0-9]+, [0-9a-f]{16}, nightly, , \S+Z\n$`, sh.must("", "locks", "show", "jobs/a"))
 
 	out := sh.must("", "locks", "request-release", "jobs/a", "--by=me", "--reason=now")
 	require.Regexp(t, `^lock jobs/a: w1 \(token [0-9]+\) was asked to release it\n$`, out)
@@ -98,7 +98,7 @@ func TestLockCommandYields(t *testing.T) {
 
 	watched, end := sh.begin("locks", "watch", "jobs/a")
 	require.True(t, watched.Scan())
-	require.Equal(t, "jobs/a, , , 0, , ", watched.Text())
+	require.Equal(t, "jobs/a, , , 0, , , ", watched.Text())
 	sh.must("", "lock", "jobs/a", "--owner=w2", "--", "true")
 	require.True(t, watched.Scan())
 	require.Contains(t, watched.Text(), "jobs/a, ")

@@ -28,7 +28,7 @@ func TestRWLockCommand(t *testing.T) {
 	require.Contains(t, errOut, `lock "jobs/a" is held by `)
 	code, _, errOut = sh.run("", "rwlock", "jobs/a", "--wait=50ms", "--", "true")
 	require.Equal(t, cmdutil.ExitNotAcquired, code)
-	require.Regexp(t, `^latchkey: the wait timed out after 50ms: lock "jobs/a" is held by ".+" with key jobs/a/\S+ since \S+Z\n$`, errOut)
+	require.Regexp(t, `^latchkey: the wait timed out after 50ms: lock "jobs/a" is held by ".+" with key jobs/a/\S+\n$`, errOut)
 	code, _, errOut = sh.run("", "lock", "jobs/a", "--", "true")
 	require.Equal(t, cmdutil.ExitFailed, code)
 	require.Contains(t, errOut, "read-write lock")
