@@ -54,6 +54,7 @@ func (s *sidecar) connect() *peer {
 	options := &websocket.DialOptions{HTTPClient: s.http, HTTPHeader: http.Header{callerHeader: {"web-1/4711"}}}
 	conn, _, err := websocket.Dial(s.t.Context(), "ws://localhost"+streamPath, options) //nolint:bodyclose // conn owns it
 	require.NoError(s.t, err)
+	synctest.Wait() // a write during the hijack can leave a bufconn with a read deadline that was removed
 	conn.SetReadLimit(-1)
 	p := &peer{t: s.t, conn: conn, arrived: wakeup.New()}
 	s.t.Cleanup(p.disconnect)
