@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import threading
 from typing import Callable
 
 from ._futures import NOT_PLAIN, waiting_for_futures
 from ._hold import Delivery
-from ._inbox import Stopped, run
+from ._inbox import STOP_POLL, Stopped, run
 from ._verdict import RELEASE
 from ._worker import Worker
 
@@ -21,13 +22,13 @@ def work(worker: Worker, handler: Handler) -> None:
     if not callable(handler) or is_async or inspect.isgeneratorfunction(handler):
         raise TypeError(f"{handler!r}: {NOT_PLAIN}")
     waiting_handler = waiting_for_futures(handler)
-    turn = threading.Lock()
+    turn = threading.RLock()  # only its owner can release it
     errors: list[BaseException] = []
 
-    def loop() -> None:
+    def loop(patience: float = -1) -> None:
         try:
             while not worker.is_inherited() and not worker.stop.is_set():
-                _handle_next(worker, turn, waiting_handler)
+                _handle_next(worker, turn, patience, waiting_handler)
         except Stopped:
             pass
         except BaseException as error:
@@ -40,7 +41,7 @@ def work(worker: Worker, handler: Handler) -> None:
             thread = threading.Thread(target=loop, name="latchkey worker", daemon=True)
             threads.append(thread)  # first, because start can be interrupted
             thread.start()
-        loop()
+        loop(STOP_POLL)  # Python may run no signal handler until the main thread's wait ends
     finally:  # also at the limit on threads
         worker.withdraw()
         for thread in threads:
@@ -51,17 +52,21 @@ def work(worker: Worker, handler: Handler) -> None:
         raise errors[0]
 
 
-def _handle_next(worker: Worker, turn: threading.Lock, handler: Handler) -> None:
+def _handle_next(worker: Worker, turn: threading.RLock, patience: float, handler: Handler) -> None:
     """The threads take turns up to the handler's call. So if a handler keeps the GIL, at most one other delivery has started."""
     handout = None
     try:
-        with turn:
-            handout, item = run(worker.next())
-            delivery = Delivery(handout, item)
-            if not worker.start(handout):
-                return
-        _call_handler(worker, handler, delivery)
+        if not turn.acquire(timeout=patience):
+            return
+        handout, item = run(worker.next())
+        delivery = Delivery(handout, item)
+        has_started = worker.start(handout)
+        turn.release()
+        if has_started:
+            _call_handler(worker, handler, delivery)
     except BaseException:
+        with contextlib.suppress(RuntimeError):  # this thread does not have the turn
+            turn.release()
         if handout:  # it was interrupted outside the handler
             worker.withdraw()
             handout.finish(RELEASE)

@@ -103,6 +103,25 @@ class Threads(unittest.TestCase):
             work(Worker(link, "q", {}, 2, Inbox()), self.fail)
         self.assertFalse(started[0].is_alive())
 
+    def test_stop_by_a_signal_that_does_not_interrupt_the_main_thread(self):
+        stop = threading.Event()
+        ordered = threading.Event()
+        start = threading.Thread.start
+
+        def start_ahead(thread):
+            start(thread)
+            ordered.wait()  # that thread has the turn
+
+        def submit(_):
+            ordered.set()
+            time.sleep(STOP_POLL)
+            signal.pthread_kill(threading.get_ident(), signal.SIGALRM)
+
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, lambda *_: stop.set()))
+        with mock.patch.object(threading.Thread, "start", start_ahead):
+            work(Worker(mock.Mock(submit=submit), "queue", {}, 2, Inbox(stop)), self.fail)
+        self.assertTrue(stop.is_set())
+
 
 class Windows(unittest.TestCase):
     def test_orders_of_any_size_arrive_whole_and_in_order(self):
