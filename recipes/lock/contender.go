@@ -21,8 +21,9 @@ type Contender struct {
 	Mode    Mode   // of a read-write lock; ModeWrite for others
 	// Permits is the number of permits held or requested from a semaphore, and zero for locks.
 	Permits int64
-	// Since is when the holder acquired the lock, by its own clock. It is up to two seconds too early. It is zero if it is
-	// not known: for a waiter, in the first second after a long wait, for a read-write lock or semaphore, and for other clients.
+	// Since is when the holder acquired the lock, by its own clock. It is up to two seconds too early. After a long wait,
+	// it is the start of that wait for the first second, or for good if a release is requested in that second. It is zero
+	// for a waiter, for a read-write lock or semaphore, and for other clients.
 	Since time.Time
 	// Request is the latest release request, or nil.
 	Request *Request

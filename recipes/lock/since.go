@@ -21,9 +21,8 @@ var errNoEdit = errors.New("key needs no edit")
 // sinceKeeper keeps the time of acquisition in the keys of a Lock or a set true, without a write in a handover.
 //
 // A key is created with the current time. That is right for a contender that gets the lock within sinceTolerance, and
-// such a contender writes nothing more. One that waits longer removes the time. When it has then held the lock for
-// sinceTolerance, it writes the time of its grant. Both writes happen in the background. A waiter that dies or is cut off
-// before the first one keeps its time, which is then too early by at most its session's TTL.
+// such a contender writes nothing more. A waiter writes nothing either. After a longer wait, a contender that has held the
+// lock for sinceTolerance writes the time of its grant, in the background. Until then its key has the start of the wait.
 type sinceKeeper struct {
 	hold    *hold
 	created time.Time
@@ -59,29 +58,16 @@ func (k *sinceKeeper) acquired() {
 
 // correct replaces the time of creation if the wait is long. ctx ends with the claim.
 func (k *sinceKeeper) correct(ctx context.Context) {
-	outdated := time.NewTimer(sinceTolerance - time.Since(k.created))
-	defer outdated.Stop()
-	select {
-	case <-ctx.Done():
-		return
-	case at := <-k.granted:
-		if at.Sub(k.created) > sinceTolerance {
-			k.write(ctx, at.Unix())
-		}
-		return
-	case <-outdated.C:
-	}
-	k.write(ctx, 0)
 	select {
 	case <-ctx.Done():
 	case at := <-k.granted:
-		if backoff.Sleep(ctx, sinceTolerance-time.Since(at)) {
+		if at.Sub(k.created) > sinceTolerance && backoff.Sleep(ctx, sinceTolerance-time.Since(at)) {
 			k.write(ctx, at.Unix())
 		}
 	}
 }
 
-// write sets the time in all keys, or removes it if since is 0. The time is only for display, so errors are ignored.
+// write sets the time in all keys. The time is only for display, so errors are ignored.
 func (k *sinceKeeper) write(ctx context.Context, since int64) {
 	claim := k.hold.claim
 	change := func(old []byte) ([]byte, error) { return withSince(old, since) }
@@ -100,7 +86,7 @@ func (k *sinceKeeper) write(ctx context.Context, since int64) {
 // with a release request, which would receive the request again.
 func withSince(value []byte, since int64) ([]byte, error) {
 	r := recordOf(client.KV{Value: value})
-	if r.Broken.By != "" || r.Request != nil && since != 0 {
+	if r.Broken.By != "" || r.Request != nil {
 		return nil, errNoEdit
 	}
 	r.Broken.Since = since

@@ -92,10 +92,8 @@ func TestLongWaitIsNotCountedAsHeld(t *testing.T) {
 				h := handOverAfter(t, time.Minute, c, m.Client(), take)
 				acquired := time.Now().Truncate(time.Second)
 				synctest.Wait()
-				require.Zero(t, holderOf(t, c).Since, "nothing is written in a handover")
-				_, err := lock.New(c, "l").TryAcquire(t.Context())
-				require.ErrorIs(t, err, lock.ErrHeld)
-				require.NotContains(t, err.Error(), "since")
+				kv := storedKey(t, c)
+				require.Equal(t, kv.CreateRevision, kv.ModRevision, "nothing is written in a wait or a handover")
 
 				bubble.Sleep(2 * time.Second)
 				require.WithinDuration(t, acquired, holderOf(t, c).Since, 0)
