@@ -21,12 +21,13 @@ linters:
           files:
             - ${base-path}/server/internal/{pbwire,replica,state}/*.go
             - ${base-path}/recipes/queue/internal/{scheduler,schema}/*.go
-            - ${base-path}/internal/{charset,keyrange,layout,pemfile}/*.go
+            - ${base-path}/internal/{charset,keyrange,layout,pemfile,traceback}/*.go
           allow:
             - github.com/latchkey-go/latchkey/api/latchkey/v1 # for its messages, which are commands as those of etcd are
             - github.com/latchkey-go/latchkey/internal/charset
             - github.com/latchkey-go/latchkey/internal/keyrange
             - github.com/latchkey-go/latchkey/internal/layout
+            - github.com/latchkey-go/latchkey/internal/traceback
             - github.com/latchkey-go/latchkey/recipes/queue/internal/schema
             - github.com/latchkey-go/latchkey/server/internal/pbwire
           deny:

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/charset"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -61,11 +61,11 @@ func (r *request) failure() (verdict, error) {
 }
 
 // newFailure returns as much of a worker's error as is stored.
-func newFailure(reason []byte, traceback string) *caller.Failure {
+func newFailure(reason []byte, trace string) *traceback.Failure {
 	message := strings.TrimSpace(strings.ToValidUTF8(string(reason), ""))
-	whole := caller.Failure{Message: cmp.Or(message, "the worker gave no reason"), Traceback: traceback}
-	kept := strings.ToValidUTF8(caller.Cut(whole.Error(), caller.FailureBytesMax), "")
-	return new(caller.ParseFailure(kept))
+	whole := traceback.Failure{Message: cmp.Or(message, "the worker gave no reason"), Traceback: trace}
+	kept := strings.ToValidUTF8(traceback.Cut(whole.Error(), traceback.FailureBytesMax), "")
+	return new(traceback.ParseFailure(kept))
 }
 
 // finish passes a verdict to the request that has the receipt, and responds with the outcome (guarantee "Releases").

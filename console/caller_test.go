@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/tests/fixture"
@@ -38,8 +39,8 @@ func TestTracebackIsOnlyOnTheJobsPage(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		r := newQueueRig(t)
-		r.bury("", (&caller.Failure{Message: "boom", Traceback: "at send"}).Error())
-		id := r.bury("", (&caller.Failure{Message: "boom", Traceback: "at <module>"}).Error())
+		r.bury("", (&traceback.Failure{Message: "boom", Traceback: "at send"}).Error())
+		id := r.bury("", (&traceback.Failure{Message: "boom", Traceback: "at <module>"}).Error())
 
 		list := r.show(deadTab)
 		groups, _ := groupsOf(list)

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/errpattern"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -24,7 +24,7 @@ type letterRange struct {
 }
 
 func errorDigest(letter queue.Info) string {
-	return digest([]string{errpattern.Of(caller.WithoutTraceback(letter.LastError))})
+	return digest([]string{errpattern.Of(traceback.Strip(letter.LastError))})
 }
 
 // letterGroup is the dead letters whose errors differ only in numbers.

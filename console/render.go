@@ -15,8 +15,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/charset"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 )
 
 const (
@@ -100,7 +100,7 @@ func shorten(text string) string {
 }
 
 // shortError returns the start of a stored error, without its traceback.
-func shortError(text string) string { return shorten(caller.WithoutTraceback(text)) }
+func shortError(text string) string { return shorten(traceback.Strip(text)) }
 
 // formatted is a value prepared for reading.
 type formatted struct {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -140,7 +140,7 @@ func (s *Sampler) readDeadFollowUps(set string) ([]DeadFollowUp, error) {
 		var ended batch.Ended[json.RawMessage]
 		err = json.Unmarshal(job.Payload, &ended)
 		if err == nil && ended.ID != "" { // anything else was not enqueued by a batch
-			dead = append(dead, DeadFollowUp{Batch: ended.ID, Error: caller.WithoutTraceback(job.LastError)})
+			dead = append(dead, DeadFollowUp{Batch: ended.ID, Error: traceback.Strip(job.LastError)})
 		}
 	}
 	return dead, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -34,7 +35,7 @@ func TestMembersOfOneSessionNameTheirCallers(t *testing.T) {
 
 func TestDeadLetterKeepsTheTraceback(t *testing.T) {
 	inGroupBubble(t, 1, func(r *groupRig) {
-		failure := &caller.Failure{Message: "KeyError('xref')", Traceback: strings.Repeat("  library.py\n", 1000) + "  app.py"}
+		failure := &traceback.Failure{Message: "KeyError('xref')", Traceback: strings.Repeat("  library.py\n", 1000) + "  app.py"}
 		r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
 			if m.Attempt == 1 {
 				return failure
@@ -47,7 +48,7 @@ func TestDeadLetterKeepsTheTraceback(t *testing.T) {
 
 		letters := r.letters()
 		require.Len(r, letters, 1)
-		stored := caller.ParseFailure(letters[0].Error)
+		stored := traceback.ParseFailure(letters[0].Error)
 		require.Equal(r, failure.Message, stored.Message)
 		require.True(r, strings.HasSuffix(stored.Traceback, "app.py"))
 		require.Positive(r, r.events.of("KeyError"))

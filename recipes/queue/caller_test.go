@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -79,7 +80,7 @@ func TestFailureKeepsItsTraceback(t *testing.T) {
 	frames := func(n int) string {
 		return strings.Repeat("  File \"library.py\", line 1\n", n) + "  File \"app.py\", line 7"
 	}
-	for name, failure := range map[string]*caller.Failure{
+	for name, failure := range map[string]*traceback.Failure{
 		"whole": {Message: message, Traceback: frames(100)},
 		"cut":   {Message: message, Traceback: frames(1000)},
 	} {
@@ -88,7 +89,7 @@ func TestFailureKeepsItsTraceback(t *testing.T) {
 				p := r.open(queue.WithMaxAttempts(2))
 				p.pullFor(7, 1, func(*queue.Delivery[string]) error { return queue.Retry(failure, time.Minute) })
 				id := p.enqueue("fails", queue.KeepResult(time.Hour))
-				stored := caller.Cut(failure.Error(), caller.FailureBytesMax)
+				stored := traceback.Cut(failure.Error(), traceback.FailureBytesMax)
 				require.Equal(t, name == "whole", stored == failure.Error())
 
 				r.Elapse(30 * time.Second)

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/charset"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
 
@@ -19,7 +19,7 @@ func (e undecodable) Unwrap() error { return e.error }
 // Undecodable marks the error of a codec, which may quote the payload. Only [Text] treats the result differently.
 func Undecodable(err error) error { return undecodable{err} }
 
-// Text returns an error's text for the log: without the stack of a panic or the traceback of a [caller.Failure], and
+// Text returns an error's text for the log: without the stack of a panic or the traceback of a [traceback.Failure], and
 // with only the type of a codec's error.
 func Text(err error) string {
 	if err == nil {
@@ -34,7 +34,7 @@ func Text(err error) string {
 	if e, ok := errors.AsType[*callback.PanicError](err); ok {
 		return strings.Replace(err.Error(), "\n\n"+string(e.Stack), "", 1)
 	}
-	return caller.WithoutTraceback(err.Error())
+	return traceback.Strip(err.Error())
 }
 
 // codecCause describes a codec's error without quoting the payload.

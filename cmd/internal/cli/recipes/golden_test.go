@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/testing/clitest"
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -68,7 +68,7 @@ func TestLocksOutput(t *testing.T) {
 }
 
 func TestJobShowsItsTraceback(t *testing.T) {
-	failure := &caller.Failure{Message: "KeyError('xref')", Traceback: "  File \"app.py\", line 7\n    send(\x1b)\n"}
+	failure := &traceback.Failure{Message: "KeyError('xref')", Traceback: "  File \"app.py\", line 7\n    send(\x1b)\n"}
 	job := queue.Info{
 		ID: "j1", State: queue.Dead, Payload: []byte("{}"), Attempts: 1, LastError: failure.Error(),
 		History: []queue.FailedAttempt{{Started: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), Worker: "web:7", Error: failure.Message}},

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -159,7 +159,7 @@ func jobAnswer(in queue.Info, reason queue.WaitReason) cmdutil.Answer {
 			for _, a := range j.History {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", timeText(a.Started), cmdutil.Printable(a.Worker), cmdutil.Printable(a.Error))
 			}
-			for line := range strings.Lines(caller.ParseFailure(j.LastError).Traceback) {
+			for line := range strings.Lines(traceback.ParseFailure(j.LastError).Traceback) {
 				fmt.Fprintf(w, "\t%s\n", cmdutil.Printable(strings.TrimSuffix(line, "\n")))
 			}
 		},

@@ -3,8 +3,8 @@ package sweep
 import (
 	"slices"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/layout"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -13,7 +13,7 @@ import (
 const errorBytesMax = 256
 
 func failure(reason, text string) store.Outcome {
-	return store.Outcome{Section: store.Failed, Reason: reason, Error: layout.TruncateText(caller.WithoutTraceback(text), errorBytesMax)}
+	return store.Outcome{Section: store.Failed, Reason: reason, Error: layout.TruncateText(traceback.Strip(text), errorBytesMax)}
 }
 
 func anyResult(jobs []store.Job) bool {

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -42,7 +42,7 @@ type Letter struct {
 func newLetter(m *store.Message, attempts int, cause error) Letter {
 	l := Letter{
 		Offset: m.Offset, Partition: m.Partition, Key: m.Key, Header: m.Header, Payload: m.Payload, Time: m.Time,
-		Attempts: attempts, Error: caller.Cut(cause.Error(), deadErrorBytesMax), At: time.Now().UnixMilli(), UID: m.UID.String(),
+		Attempts: attempts, Error: traceback.Cut(cause.Error(), deadErrorBytesMax), At: time.Now().UnixMilli(), UID: m.UID.String(),
 	}
 	if origin, err := store.ParseOffset(m.Header[store.HeaderOrigin]); err == nil && m.Header[store.HeaderGroup] != "" {
 		l.Offset = origin

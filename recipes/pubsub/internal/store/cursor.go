@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -64,7 +64,7 @@ func ShortError(err error) string { return ShortText(err.Error()) }
 
 // ShortText is ShortError for an error's text.
 func ShortText(text string) string {
-	text = caller.WithoutTraceback(text)
+	text = traceback.Strip(text)
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], ""))
 }
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 )
 
 const (
@@ -56,6 +56,6 @@ func (h History) Attempts() (attempts []Attempt) {
 
 // ShortError returns the start of an error's text, without a traceback. It does not keep the whole text in memory.
 func ShortError(text string) string {
-	text = caller.WithoutTraceback(text)
+	text = traceback.Strip(text)
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), shortErrorMax)], ""))
 }

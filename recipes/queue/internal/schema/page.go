@@ -1,6 +1,6 @@
 package schema
 
-import "github.com/latchkey-go/latchkey/internal/caller"
+import "github.com/latchkey-go/latchkey/internal/traceback"
 
 // ErrorMax limits the bytes of a job's last error in the store. One with a traceback has that limit only in a page.
 const ErrorMax = 1024
@@ -21,7 +21,7 @@ func (f Finished) Encode() []byte {
 	it := *f.Item
 	it.Tried = ""
 	it.Hung = ""
-	it.LastError = caller.Cut(it.LastError, ErrorMax)
+	it.LastError = traceback.Cut(it.LastError, ErrorMax)
 	f.Item = &it
 	if page, ok := f.encodeIfFits(); ok {
 		return page

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/caller"
+	"github.com/latchkey-go/latchkey/internal/traceback"
 )
 
 // OutcomeErrorMax limits the bytes of the error in an Outcome.
@@ -25,7 +25,7 @@ type Outcome struct {
 
 // Encode returns the key's value.
 func (o Outcome) Encode() []byte {
-	o.Error = caller.Cut(o.Error, OutcomeErrorMax)
+	o.Error = traceback.Cut(o.Error, OutcomeErrorMax)
 	encoded, _ := json.Marshal(o) // cannot fail: the value is valid JSON
 	return encoded
 }

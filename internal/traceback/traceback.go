@@ -1,4 +1,6 @@
-package caller
+// Package traceback joins, splits and shortens the stored text of a failure that has the traceback of a handler in
+// another process.
+package traceback
 
 import (
 	"slices"
@@ -8,8 +10,8 @@ import (
 )
 
 const (
-	// tracebackHeading precedes the traceback in the stored text of a failure.
-	tracebackHeading = "\n\nTraceback of the handler:\n"
+	// heading precedes the traceback in the stored text of a failure.
+	heading = "\n\nTraceback of the handler:\n"
 	// ellipsis stands for what [Cut] has left out.
 	ellipsis = "…"
 	// lineShare is the part of its limit that [Cut] allows one line of a traceback.
@@ -30,17 +32,17 @@ func (f *Failure) Error() string {
 	if f.Traceback == "" {
 		return f.Message
 	}
-	return f.Message + tracebackHeading + f.Traceback
+	return f.Message + heading + f.Traceback
 }
 
 // ParseFailure splits the stored text of an error. That of any other error than a [Failure] is all message.
 func ParseFailure(stored string) Failure {
-	message, traceback, _ := strings.Cut(stored, tracebackHeading)
-	return Failure{Message: message, Traceback: traceback}
+	message, trace, _ := strings.Cut(stored, heading)
+	return Failure{Message: message, Traceback: trace}
 }
 
-// WithoutTraceback returns an error's text for a log, a list or statistics.
-func WithoutTraceback(stored string) string { return ParseFailure(stored).Message }
+// Strip returns an error's text without its traceback, for a log, a list or statistics.
+func Strip(stored string) string { return ParseFailure(stored).Message }
 
 // Cut returns at most limit bytes of an error's text. The limit is at least 256.
 //
@@ -61,7 +63,7 @@ func Cut(stored string, limit int) string {
 		}
 	}
 	f.Message = shorten(f.Message, limit/4)
-	f.Traceback = strings.Join(ends(lines, limit-len(f.Message)-len(tracebackHeading)), "\n")
+	f.Traceback = strings.Join(ends(lines, limit-len(f.Message)-len(heading)), "\n")
 	return f.Error()
 }
 
