@@ -75,7 +75,7 @@ class Inbox:
                 return self._items.popleft()
             if timeout <= 0:
                 return None
-            if self.stop is None and timeout == math.inf:
+            if self.stop is None and timeout == math.inf and not _runs_signal_handlers():
                 self._wakeup.acquire()
             elif not self._wakeup.acquire(timeout=min(timeout, STOP_POLL)):
                 timeout -= STOP_POLL
@@ -84,6 +84,11 @@ class Inbox:
     def is_orphaned(self) -> bool:
         """Returns whether the caller will never run again."""
         return False
+
+
+def _runs_signal_handlers() -> bool:
+    """A signal that another thread receives does not end the main thread's wait. Its handler runs only after that wait."""
+    return threading.current_thread() is threading.main_thread()
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:

@@ -192,6 +192,24 @@ class Inboxes(unittest.TestCase):
         with self.assertRaises(Stopped):
             run(Inbox(stop).get())
 
+    def test_endless_wait_runs_the_handler_of_another_threads_signal(self):
+        inbox = Inbox()
+        returned = threading.Event()
+
+        def receive_signal():
+            time.sleep(STOP_POLL)  # until the main thread waits
+            signal.pthread_kill(threading.get_ident(), signal.SIGALRM)
+            if not returned.wait(20):
+                inbox.put("no handler has run")
+
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, lambda *_: inbox.put("signal")))
+        thread = threading.Thread(target=receive_signal)
+        thread.start()
+        item = run(inbox.get())
+        returned.set()
+        thread.join()
+        self.assertEqual(item, "signal")
+
 
 class Lanes(unittest.TestCase):
     def setUp(self):
