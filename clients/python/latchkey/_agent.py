@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import threading
-from typing import TYPE_CHECKING, Any, Callable, Coroutine, Generator, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Coroutine, TypeVar
 
-from . import _calls
+from . import _calls, _subscription
 from ._base import BaseAgent
 from ._claim import Claim
 from ._hold import Hold
-from ._inbox import Inbox, Stopped, run
-from ._item import Message
+from ._inbox import Inbox, run
 from ._requests import group_params
-from ._subscription import Subscription
 from ._work import Handler, work
 from ._worker import Worker
 
@@ -84,6 +81,7 @@ class Agent(BaseAgent):
     cancel = _blocking(_calls.cancel)
     set_tenant_limits = _blocking(_calls.set_tenant_limits)
     publish = _blocking(_calls.publish)
+    subscribe = _subscription.subscribe
 
     def lock(self, name: str, *, wait: float | None = None, owner: str | None = None, info: str | None = None) -> Hold:
         """Returns once the lock is held. After wait it raises Held, or Unavailable in an outage; 0 tries once.
@@ -118,20 +116,6 @@ class Agent(BaseAgent):
     ) -> None:
         """Is work for the messages of a consumer group. A new group starts at the oldest message."""
         work(Worker(self._link, topic, group_params(group, max_age), concurrency, Inbox(stop)), handler)
-
-    def subscribe(
-        self, topic: str, *, after: str | None = None, earliest: bool = False, stop: threading.Event | None = None,
-        max_age: float | None = None,
-    ) -> Generator[Message, None, None]:
-        """Yields each message once, through any outage, until stop is set. It raises Gap if some may be missing.
-
-        It starts behind the position after, or else with the oldest message if earliest is set, or else with those that
-        are published once this call has returned.
-        """
-        subscription = Subscription(self._link, topic, after, earliest, max_age)
-        with contextlib.suppress(Stopped):
-            subscription.position = subscription.position or run(subscription.find_position(Inbox(stop)))
-        return subscription.messages(stop)
 
 
 def _acquire(claim: Claim) -> Hold:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
-from . import _calls
+from . import _async_subscription, _calls
 from ._async_hold import AsyncBlock
 from ._async_inbox import LoopInbox, check_stop
-from ._async_subscription import AsyncSubscription
 from ._async_work import AsyncHandler, AsyncWorker
 from ._base import BaseAgent
 from ._claim import Claim
 from ._requests import Params, group_params
-from ._subscription import Subscription
 from ._worker import Worker
 
 
@@ -61,6 +59,7 @@ class AsyncAgent(BaseAgent):
     cancel = _calls.cancel
     set_tenant_limits = _calls.set_tenant_limits
     publish = _calls.publish
+    subscribe = _async_subscription.subscribe
 
     def lock(self, name: str, *, wait: float | None = None, owner: str | None = None, info: str | None = None) -> AsyncBlock:
         """Holds the lock during an async with block. A loss cancels the body, and the statement raises Lost.
@@ -89,18 +88,6 @@ class AsyncAgent(BaseAgent):
     ) -> None:
         """Is work for the messages of a consumer group. A new group starts at the oldest message."""
         await self._work(topic, group_params(group, max_age), handler, concurrency, stop)
-
-    def subscribe(
-        self, topic: str, *, after: str | None = None, earliest: bool = False, stop: asyncio.Event | None = None,
-        max_age: float | None = None,
-    ) -> AsyncSubscription:
-        """Is Agent.subscribe for async for. It starts at the call, in the background; the first read raises a refusal.
-
-        A later publish to the topic waits for that start, with any Agent or AsyncAgent of this process that has the same
-        URL. Before any other publish, wait for the start yourself: "messages = await agent.subscribe(...)".
-        """
-        check_stop(stop)
-        return AsyncSubscription(Subscription(self._link, topic, after, earliest, max_age), stop)
 
     async def _work(self, name: str, params: Params, handler: AsyncHandler, concurrency: int, stop: asyncio.Event | None) -> None:
         check_stop(stop)

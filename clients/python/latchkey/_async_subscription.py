@@ -7,12 +7,26 @@ import contextlib
 import math
 from typing import Generator, Iterator
 
-from ._async_inbox import LoopInbox, forwarding
+from ._async_inbox import LoopInbox, check_stop, forwarding
+from ._base import BaseAgent
 from ._inbox import Stop, Stopped
 from ._item import Message
 from ._subscription import Start, Subscription
 
 LINGER = 0.5  # seconds for which the agent's side outlasts a canceled read
+
+
+def subscribe(
+    self: BaseAgent, topic: str, *, after: str | None = None, earliest: bool = False, stop: asyncio.Event | None = None,
+    max_age: float | None = None,
+) -> AsyncSubscription:
+    """Is Agent.subscribe for async for. It starts at the call, in the background; the first read raises a refusal.
+
+    A later publish to the topic waits for that start, with any Agent or AsyncAgent of this process that has the same
+    URL. Before any other publish, wait for the start yourself: "messages = await agent.subscribe(...)".
+    """
+    check_stop(stop)
+    return AsyncSubscription(Subscription(self._link, topic, after, earliest, max_age), stop)
 
 
 class AsyncSubscription:

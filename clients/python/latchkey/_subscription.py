@@ -8,6 +8,7 @@ import threading
 import time
 from typing import Any, Callable, Generator
 
+from ._base import BaseAgent
 from ._endpoint import SILENCE
 from ._errors import Gap, Unavailable
 from ._inbox import TRANSIENT, Backoff, Inbox, Stop, Stopped, persist, run
@@ -22,6 +23,21 @@ SLOTS = 32  # messages that may be on their way to the reader
 RECONNECT_PAUSE = 0.1  # seconds
 
 _starting: set[Start] = set()  # those of every AsyncAgent
+
+
+def subscribe(
+    self: BaseAgent, topic: str, *, after: str | None = None, earliest: bool = False, stop: threading.Event | None = None,
+    max_age: float | None = None,
+) -> Generator[Message, None, None]:
+    """Yields each message once, through any outage, until stop is set. It raises Gap if some may be missing.
+
+    It starts behind the position after, or else with the oldest message if earliest is set, or else with those that
+    are published once this call has returned.
+    """
+    subscription = Subscription(self._link, topic, after, earliest, max_age)
+    with contextlib.suppress(Stopped):
+        subscription.position = subscription.position or run(subscription.find_position(Inbox(stop)))
+    return subscription.messages(stop)
 
 
 class Subscription:
