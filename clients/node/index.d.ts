@@ -151,6 +151,16 @@ export interface JobInfo<T = unknown, R = unknown> {
 export interface Message<T = unknown> extends Item<T> {
   /** A subscription with this as `after` continues behind the message. */
   readonly position: string;
+  /** The topic that it was published to. */
+  readonly topic: string;
+}
+
+/** The messages of a topic, or of the topics that match a pattern. */
+export interface Subscription<T = unknown> extends AsyncGenerator<Message<T>, void> {
+  /** A subscription with this as `after` continues with what this one has not yielded. It is set once `started` has resolved. */
+  readonly position: string | undefined;
+  /** Resolves to the position once that is known, without waiting for a message. */
+  started(): Promise<string>;
 }
 
 export interface HoldOptions {
@@ -241,8 +251,10 @@ export interface WorkOptions {
 }
 
 export interface SubscribeOptions extends TopicOptions {
-  /** The position of a message or a Gap. */
+  /** The position of a message, a subscription or a Gap. */
   after?: string;
+  /** Takes the topic as a pattern, such as "orders/*". It excludes `maxAge`. */
+  match?: boolean;
   /** Without `after`, starts with the oldest message instead of the next one. */
   earliest?: boolean;
   /** Ends the iteration. */
@@ -306,7 +318,7 @@ export class Agent {
    * Yields each message once, through any outage, and what this process publishes to the same URL after the call. It throws Gap if some
    * may be missing.
    */
-  subscribe<T = unknown>(topic: string, options?: SubscribeOptions): AsyncGenerator<Message<T>, void>;
+  subscribe<T = unknown>(topic: string, options?: SubscribeOptions): Subscription<T>;
 }
 
 /** The base of the errors that the client throws. */

@@ -96,7 +96,7 @@ export class Agent {
   /**
    * @template T
    * @param {string} topic @param {import("../index.js").SubscribeOptions} options
-   * @returns {AsyncGenerator<import("../index.js").Message<T>, void>}
+   * @returns {import("../index.js").Subscription<T>}
    */
   subscribe(topic, options = {}) {
     return subscribe(this.#transport, topic, options);

@@ -5,7 +5,7 @@ import { decodeText, findRounded } from "./json.js";
 /**
  * @typedef {{data?: string, data_base64?: string}} Payload
  * @typedef {Payload & {id: string, uid: string, time: string, key?: string, group?: string, tenant?: string,
- *   headers?: Record<string, string>, attempt: number, last_error?: string}} ItemFields
+ *   headers?: Record<string, string>, attempt: number, last_error?: string, topic?: string}} ItemFields
  * @typedef {Payload & {id: string, state: import("../index.js").JobInfo["state"], last_error?: string, ended?: string, time?: string,
  *   due?: string, attempts?: number, priority?: number, group?: string, tenant?: string, headers?: Record<string, string>,
  *   traceback?: string}} JobFields
@@ -24,6 +24,14 @@ export function item(fields) {
       return decoded.value;
     },
   };
+}
+
+/**
+ * Reads a message of a subscription. Only that of a pattern names its topic.
+ * @template T @param {ItemFields} fields @param {string} subscribed @param {string} position @returns {import("../index.js").Message<T>}
+ */
+export function message(fields, subscribed, position) {
+  return Object.assign(item(fields), { topic: fields.topic ?? subscribed, position });
 }
 
 /**
