@@ -42,11 +42,13 @@ func newAgentCommand(a *app) *cobra.Command {
 	var flags agentFlags
 	c := &cobra.Command{
 		Use:   "agent",
-		Short: "serve queues, topics, locks and elections over HTTP, for any language",
-		Long: `Serve queues, topics, locks and elections over HTTP until interrupted. A lock, a leadership, a job or a message is
-held until its caller sends the receipt. If the caller's connection ends first, the next holder waits for the receipt,
-for at most --ttl; a request with release=close ends its hold at once. GET /v1/openapi.json describes the routes.
-The Python and Node clients use one WebSocket for all their calls, which a proxy must forward.
+		Short: "serve queues, topics, locks and other recipes over HTTP, for any language",
+		Long: `Serve queues, batches, topics, locks, rate limits, elections and barriers over HTTP until interrupted.
+GET /v1/openapi.json describes the routes.
+
+A lock, a leadership, a job or a message is held until its caller sends the receipt. If the caller's connection ends
+first, the next holder waits for the receipt, for at most --ttl or the request's own ttl; a request with release=close
+ends its hold at once. The Python and Node clients send their calls over WebSockets, which a proxy must forward.
 
 Only this machine can connect unless --listen says otherwise. Any other address needs a token, which every caller then
 sends as "Authorization: Bearer TOKEN". All callers act as the agent's --user.
@@ -83,7 +85,7 @@ then is told to stop, and the agent waits for it: at most for the time that it h
 	f.StringVar(&flags.certFile, "listen-cert", "", "serve HTTPS with the certificate chain in this PEM `FILE`")
 	f.StringVar(&flags.keyFile, "listen-key", "", "key `FILE` of --listen-cert")
 	f.StringVar(&flags.tokenFile, "token-file", "", "require the token in this `FILE` of every caller (or "+agentTokenVariable+")")
-	cmdutil.TTLVar(f, &flags.ttl, 10*time.Second, "how long others wait for its locks and jobs after this agent was cut off")
+	cmdutil.TTLVar(f, &flags.ttl, 10*time.Second, "how long others wait for its locks and jobs after this agent was cut off, unless a caller sets its own ttl")
 	f.DurationVar(&flags.drain, "drain", 20*time.Second, "how long callers may keep their jobs and locks, enqueue and publish after a signal")
 	f.IntVar(&flags.conf.MaxRequests, "max-requests", agent.DefaultMaxRequests, "how many HTTP requests may hold, wait or subscribe at once; as many may enqueue or publish, wait for results, or manage tenants")
 	return a.AddGlobals(c)
