@@ -7,9 +7,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// combinedParams are the parameters of enqueue that a job of a combined request can have.
-const combinedParams = "delay at priority group tenant attempts keep-result header"
-
 // add enqueues the jobs of a combined request, all or none.
 func (a *Agent) add(r *request, o *order) error {
 	items := make([]queue.Item[[]byte], len(o.Jobs))

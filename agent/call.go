@@ -14,13 +14,14 @@ import (
 
 // call is an order that has a response.
 type call struct {
-	stream *stream
-	n      int64
-	ctx    context.Context // ends when the order is withdrawn, or the stream ends
-	cancel context.CancelCauseFunc
-	slots  *slots // of a worker or subscription; nil for any other call
-	turn   turns  // of which a brief order has taken one
-	reply  recorder
+	stream  *stream
+	n       int64
+	ctx     context.Context // ends when the order is withdrawn, or the stream ends
+	cancel  context.CancelCauseFunc
+	slots   *slots // of a worker, subscription or watch; nil for any other call
+	movesOn bool   // its caller orders it again after an error, and can then reach another agent
+	turn    turns  // of which a brief order has taken one
+	reply   recorder
 }
 
 func newCall(s *stream, o *order) *call {
@@ -29,9 +30,10 @@ func newCall(s *stream, o *order) *call {
 	switch o.Do {
 	case "work":
 		c.slots = newSlots(o.Slots, o.Concurrency)
-	case "subscribe":
+	case "subscribe", "watch":
 		c.slots = newSlots(o.Slots, streamedMax)
 	}
+	c.movesOn = c.slots != nil || o.Do == "cron"
 	return c
 }
 
@@ -52,23 +54,18 @@ func (r *recorder) Write(b []byte) (int, error) {
 
 // streamRoute returns how a stream serves an order. Most orders are served like their HTTP routes.
 func streamRoute(o *order) (route, bool) {
-	served, ok := routes[o.Do]
 	switch o.Do {
 	case "add":
 		return route{class: adding, serve: func(a *Agent, r *request) error { return a.add(r, o) }}, true
 	case "work":
-		return route{class: streamed, params: "group max-age", serve: func(a *Agent, r *request) error { return a.runWorker(r, o) }}, true
-	case "lock":
-		return route{class: streamed, params: "wait owner info", serve: served.serve}, true
-	case "campaign":
-		return route{class: streamed, params: "wait", serve: served.serve}, true
-	case "subscribe":
-		served.class = streamed
-	case "wait":
-		served.class = connected
-	case "take", "consume", "watch", "leader":
-		ok = false
+		serve := func(a *Agent, r *request) error { return a.runWorker(r, o) }
+		return route{class: streamed, params: "group max-age timeout follow-up", serve: serve}, true
+	case "take", "consume", "leader":
+		return route{}, false
 	}
+	served, ok := routes[o.Do]
+	served.class = served.class.onStream()
+	served.params = strings.TrimSuffix(served.params, holdParams)
 	return served, ok
 }
 
@@ -132,7 +129,8 @@ func (c *call) route(o *order) error {
 	r.server = s.server
 	r.caller = s.caller
 	r.call = c
-	r.handlerMayNeed = o.Do == "wait" || o.Do == "lock" && (o.Handler == nil || *o.Handler)
+	r.ttl = s.ttl
+	r.handlerMayNeed = handlerMayNeed(o.Do, served.class, o.Handler == nil || *o.Handler)
 	if turn := s.turns[served.class]; turn != nil {
 		if err := turn.take(c.ctx); err != nil {
 			return err
@@ -154,6 +152,7 @@ func (o *order) request(ctx context.Context, params string) (*request, error) {
 	}
 	r.name = o.Name
 	r.traceback = o.Traceback
+	r.jobs = o.Jobs
 	if o.Key != nil {
 		r.Header.Set("Idempotency-Key", *o.Key)
 	}
@@ -174,8 +173,8 @@ func (in *input) request(ctx context.Context, params string) (*request, error) {
 	return r, err
 }
 
-// keepExclusive keeps a lock or leadership, and returns nil once the caller's release is stored.
-func (c *call) keepExclusive(r *request, h *hold) error {
+// keep keeps the call's own hold, and returns nil once the caller's verdict is stored.
+func (c *call) keep(r *request, h *hold) error {
 	s := c.stream
 	g, err := s.keep(c.ctx, r, h)
 	s.mu.Lock()

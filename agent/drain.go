@@ -25,6 +25,8 @@ func (a *Agent) Shutdown(ctx context.Context) {
 	defer context.AfterFunc(ctx, a.stop)()
 	a.lasting.Wait()
 	a.pools.close()
+	a.topicFeeds.close()
+	a.sessions.close()
 }
 
 func (a *Agent) drainDeadline() time.Time {

@@ -16,11 +16,10 @@ type order struct {
 	Name string `json:"name"`
 	input
 
-	Key       *string `json:"key"`
-	Handler   *bool   `json:"handler"`
-	Position  string  `json:"position"`
-	Traceback string  `json:"traceback"`
-	Bytes     int64   `json:"bytes"`
+	Handler   *bool  `json:"handler"`
+	Position  string `json:"position"`
+	Traceback string `json:"traceback"`
+	Bytes     int64  `json:"bytes"`
 
 	Concurrency int `json:"concurrency"`
 	Slots       int `json:"slots"`
@@ -35,7 +34,9 @@ type order struct {
 
 // input is the query and the body of an HTTP route.
 type input struct {
-	Query string         `json:"query"`
+	Query string `json:"query"`
+	// Key is the Idempotency-Key of an order, or the key of one of the jobs that it adds to a batch.
+	Key   *string        `json:"key"`
 	Value jsontext.Value `json:"value"`
 	payload
 }
@@ -67,6 +68,7 @@ const (
 	eventPosition = "position"
 	eventMessage  = "message"
 	eventGap      = "gap"
+	eventRunning  = "running"
 	eventDone     = "done"
 )
 
@@ -83,6 +85,7 @@ type notice struct {
 	Position string      `json:"position,omitzero"`
 	Cause    string      `json:"cause,omitzero"`
 	Canceled bool        `json:"canceled,omitzero"`
+	Broken   bool        `json:"broken,omitzero"`
 	Status   int         `json:"status,omitzero"`
 }
 

@@ -15,8 +15,8 @@ var errWithdrawn = errors.New("the caller has withdrawn the request")
 
 // grant is a hold on a stream.
 type grant struct {
-	call *call  // the lock's or leadership's own, or the "work" of a delivery
-	name string // of the lock, election, queue or topic
+	call *call  // the hold's own, or the "work" of a delivery
+	name string // of the recipe
 	hold *hold
 	lost chan struct{} // closed when loss is set
 
@@ -38,7 +38,7 @@ func (g *grant) silenceMax() time.Duration {
 		return unstartedMax
 	}
 	_, hasTimeout := g.hold.ctx.Deadline()
-	return unreadLimit(g.isDelivery(), hasTimeout)
+	return g.hold.unreadLimit(g.isDelivery(), hasTimeout)
 }
 
 // keep is [Agent.keep] for a stream, and the only place that gives one of its holds away (invariant 5). The caller is told
@@ -77,16 +77,17 @@ func (s *stream) keep(ctx context.Context, r *request, h *hold) (*grant, error) 
 	return g, nil
 }
 
-// itemField is the bulk of a delivery.
-type itemField struct {
-	Item *item `json:"item"`
+// heldFields is the bulk of a delivery, or of a barrier's party.
+type heldFields struct {
+	Item    *item    `json:"item,omitempty"`
+	Arrival *arrival `json:"arrival,omitempty"`
 }
 
 // offer tells the caller of a hold, or returns why it cannot.
 func (s *stream) offer(ctx context.Context, g *grant) error {
 	var payload bulk
-	if g.isDelivery() {
-		payload = encode(itemField{g.hold.first.item})
+	if fields := (heldFields{g.hold.first.item, g.hold.first.Arrival}); fields != (heldFields{}) {
+		payload = encode(fields)
 	}
 	var refusal error
 	err := s.out.withRoom(ctx, payload, func(rest bulk) { refusal = s.grant(ctx, g, rest) })
@@ -105,7 +106,7 @@ func (s *stream) grant(ctx context.Context, g *grant, payload bulk) error {
 		return context.Cause(g.call.ctx)
 	case h.ctx.Err() != nil || h.session.Err() != nil:
 		return cause(h.ctx, client.ErrSessionExpired)
-	case time.Since(s.pings.last) >= unreadMax:
+	case time.Since(s.pings.last) >= h.unreadLimit(false, false):
 		return errUnread
 	}
 	if s.session != h.session {
@@ -220,7 +221,7 @@ func (s *stream) loseLocked(g *grant, why error) {
 
 func lossNotice(n int64, why error) notice {
 	l := outcome{eventLost, why}.line()
-	return notice{N: n, Event: eventLost, Cause: l.Cause, Canceled: l.Canceled}
+	return notice{N: n, Event: eventLost, Cause: l.Cause, Canceled: l.Canceled, Broken: l.Broken}
 }
 
 // start notes that the handler of a delivery begins.
@@ -244,8 +245,8 @@ func (s *stream) decide(o *order) {
 		}
 		return
 	}
-	if refusal == nil && v.needsJob() && g.hold.job == nil {
-		refusal = errOnlyJobs
+	if refusal == nil {
+		refusal = v.checkFor(g.hold)
 	}
 	if refusal != nil {
 		g.refusal = errLost.errorf("%w, so the attempt has failed: %w", errCompletionRefused, refusal)

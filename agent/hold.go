@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 const (
@@ -32,7 +31,10 @@ const (
 	eventLost      = "lost"
 	eventCompleted = "completed"
 	eventFailed    = "failed"
+	eventSnoozed   = "snoozed"
 	eventReleased  = "released"
+	eventSealed    = "sealed"
+	eventLeft      = "left"
 	eventUncertain = "uncertain"
 )
 
@@ -51,7 +53,9 @@ type line struct {
 	Paused   bool        `json:"paused,omitempty"`   // the next line comes only when the caller has read this one
 	Cause    string      `json:"cause,omitempty"`
 	Canceled bool        `json:"canceled,omitempty"` // the cause of the loss is that the job was canceled, replaced or buried
+	Broken   bool        `json:"broken,omitempty"`   // the cause of the loss is that the barrier has broken
 	Token    fence.Token `json:"token,omitempty"`
+	Arrival  *arrival    `json:"arrival,omitempty"`
 	Receipt  string      `json:"receipt,omitempty"`
 	*item
 }
@@ -73,7 +77,11 @@ type hold struct {
 	// stepDown is set for a leadership, which has no end of its own that a drain could wait for.
 	stepDown <-chan *election.StepDown
 	// job is nil unless the hold is a job, which alone can have progress, a result and a next job.
-	job *queue.Delivery[[]byte]
+	job *heldJob
+	// batch is nil unless the hold is a batch that is being filled.
+	batch *heldBatch
+	// ttl is 0 for a hold of the client's default session. Any other hold has its session from the start.
+	ttl time.Duration
 	// mayBlock is set for work whose caller cannot read while its handler blocks its runtime.
 	mayBlock bool
 	// keep gives the hold away with one call of finish, which has the caller's verdict, or else of abandon. The request may
@@ -104,6 +112,12 @@ func (h *hold) endBy(t time.Time) {
 // receiptDeadline returns when the hold is given away if its caller, which gets no more lines, sends no receipt.
 func (h *hold) receiptDeadline() time.Time { return h.promised.Add(h.stopTime) }
 
+// unreadLimit returns how long the hold outlasts its caller's last read or ping. A caller that has asked for a long TTL may
+// be silent for that long.
+func (h *hold) unreadLimit(mayBlock, hasTimeout bool) time.Duration {
+	return max(unreadLimit(mayBlock, hasTimeout), h.ttl)
+}
+
 // validity returns how long a line may promise (guarantee "Promises"), and the error with which the hold would end
 // then.
 func (h *hold) validity(now time.Time) (time.Duration, error) {
@@ -112,7 +126,7 @@ func (h *hold) validity(now time.Time) (time.Duration, error) {
 	if left := timeout.Add(min(timeoutSlack, h.stopTime)).Sub(now); hasTimeout && left < valid {
 		valid, expired = left, context.DeadlineExceeded
 	}
-	if left := unreadLimit(h.mayBlock && h.reading.began, hasTimeout) - now.Sub(h.reading.last); left < valid {
+	if left := h.unreadLimit(h.mayBlock && h.reading.began, hasTimeout) - now.Sub(h.reading.last); left < valid {
 		valid, expired = left, errUnread
 	}
 	if left := h.end.Sub(now); !h.end.IsZero() && left < valid {
@@ -162,6 +176,14 @@ func (a *Agent) keep(r *request, h *hold) error {
 	return nil
 }
 
+// keepOwn keeps a hold that is no delivery, on the request's stream or in its response.
+func (a *Agent) keepOwn(r *request, h *hold) error {
+	if r.call != nil {
+		return r.call.keep(r, h)
+	}
+	return a.keep(r, h)
+}
+
 // disconnectedWhileHolding reports whether a hold's connection has ended without a release, after the caller may have
 // received the grant. A write that failed may have arrived too.
 func (r *request) disconnectedWhileHolding(h *hold, ended error) bool {
@@ -184,17 +206,24 @@ func (a *Agent) logOverrun(r *request, h *hold, why error) {
 // enter gives a hold its receipt and its session, whose lease Client.Close then keeps until leave is called. If the client
 // has another session by now, the hold's has been lost and its context ends. After an error, the hold has been abandoned.
 func (a *Agent) enter(h *hold) (leave func(), err error) {
-	h.session, err = a.client.Session(h.ctx)
+	if h.ttl == 0 {
+		h.session, err = a.client.Session(h.ctx)
+	}
+	var leaveSession func()
 	if err == nil {
-		leave, err = h.session.Enter()
+		leaveSession, err = h.session.Enter()
 	}
 	if err != nil {
 		h.abandon(err)
 		return nil, errUnavailable.errorf("%w", err)
 	}
 	h.stopTime = h.session.StopTime()
-	h.receipt = a.receipts.open(h.job)
-	return leave, nil
+	h.receipt = a.receipts.open(h)
+	done := a.sessions.use(h.ttl)
+	return func() {
+		leaveSession()
+		done()
+	}, nil
 }
 
 // giveAway stores the end of a hold, and closes its receipt. The verdict of a caller that was told of a loss does not count,
@@ -212,7 +241,7 @@ func (a *Agent) giveAway(h *hold, ended error, told bool) outcome {
 
 // storeVerdict stores the caller's verdict. A stopped agent gives that the time for which it would have waited for the receipt.
 func (a *Agent) storeVerdict(h *hold) outcome {
-	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	ctx, cancel := h.receipt.verdict.context()
 	defer cancel()
 	deadline := h.receiptDeadline()
 	stop := context.AfterFunc(a.stopped, func() {

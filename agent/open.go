@@ -69,6 +69,9 @@ type queueKey struct {
 	name      string
 	maxLength int
 	mustExist bool
+	// Of a worker:
+	timeout time.Duration
+	session *client.Session // nil for the client's default session
 }
 
 type topicKey struct {
@@ -95,6 +98,12 @@ func (a *Agent) useQueue(ctx context.Context, key queueKey, f func(*queue.Queue[
 		ctx, cancel := context.WithTimeout(ctx, a.client.RequestTimeout())
 		defer cancel()
 		opts := []queue.Option{queue.WithCodec(client.Raw()), queue.WithMaxLength(key.maxLength)}
+		if key.timeout > 0 {
+			opts = append(opts, queue.WithTimeout(key.timeout))
+		}
+		if key.session != nil {
+			opts = append(opts, queue.WithSession(key.session))
+		}
 		if key.mustExist {
 			opts = append(opts, queue.MustExist())
 		}

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/caller"
 	"github.com/latchkey-go/latchkey/internal/wakeup"
-	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // poolIdle is how long a pool outlives its last caller, who is likely to ask for more work.
@@ -16,8 +16,11 @@ const poolIdle = time.Second
 // delivery is a job or message on its way to a caller.
 type delivery struct {
 	item *item
-	ctx  context.Context         // ends when it is lost
-	job  *queue.Delivery[[]byte] // nil for a message
+	ctx  context.Context // ends when it is lost
+	job  *heldJob        // nil for a message
+	// ttl and session are those of its worker, or zero for the client's default session.
+	ttl     time.Duration
+	session *client.Session
 	// settle must be called once. It returns nil if the verdict has taken effect.
 	settle func(context.Context, verdict) error
 }
@@ -32,8 +35,9 @@ type source struct {
 
 // poolKey names a queue, or with a group a topic, and the process or host that the pool's workers stand for.
 type poolKey struct {
-	name, group string
-	caller      caller.Process
+	workSettings
+	group  string
+	caller caller.Process
 }
 
 // pools has a pool for each queue and group that has callers. The zero value is empty.

@@ -9,13 +9,12 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // outcomesMax is how many outcomes are remembered at least, and half as many as at most.
 const outcomesMax = 1 << 15
-
-var errOnlyJobs = errInvalid.errorf("only a job can have a result or be repeated")
 
 // outcome is how a hold has ended.
 type outcome struct {
@@ -35,15 +34,32 @@ func settled(v verdict, err error) outcome {
 }
 
 func (o outcome) line() line {
+	l := line{Event: o.event, Canceled: errors.Is(o.err, queue.ErrCancelled), Broken: errors.Is(o.err, barrier.ErrBroken)}
 	if o.err != nil {
-		return line{Event: o.event, Cause: o.err.Error(), Canceled: errors.Is(o.err, queue.ErrCancelled)}
+		l.Cause = o.err.Error()
 	}
-	return line{Event: o.event}
+	return l
+}
+
+// recipeError is the error of a verdict that its caller gets as the recipe has returned it, and not as a loss.
+type recipeError struct{ error }
+
+func (e *recipeError) Unwrap() error { return e.error }
+
+// asRecipeError wraps an error unless it is nil.
+func asRecipeError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &recipeError{written(err)}
 }
 
 // refusal returns the error for a request that needs another outcome, or a hold that has not ended.
 func (o outcome) refusal() error {
+	_, isRecipeError := errors.AsType[*recipeError](o.err)
 	switch {
+	case isRecipeError, errors.Is(o.err, barrier.ErrBroken):
+		return o.err
 	case o.event == eventUncertain:
 		return errUncertain.errorf("%w; if it was not stored, a job or message is delivered again, and a lock is free when its lease ends", o.err)
 	case errors.Is(o.err, errCompletionRefused):
@@ -56,8 +72,8 @@ func (o outcome) refusal() error {
 
 // receipt connects the request that has a hold with those that finish it.
 type receipt struct {
-	id  string
-	job *queue.Delivery[[]byte] // nil for any other hold
+	id   string
+	hold *hold // other requests may use only what is set before it is kept
 
 	once    sync.Once
 	decided chan struct{} // closed when verdict is set
@@ -83,6 +99,17 @@ func (r *receipt) isDecided() bool {
 	}
 }
 
+// checkHeld returns an error if the hold has a verdict or is lost.
+func (r *receipt) checkHeld() error {
+	if r.isDecided() {
+		return outcome{event: r.verdict.event}.refusal()
+	}
+	if r.hold.ctx.Err() != nil {
+		return outcome{eventLost, context.Cause(r.hold.ctx)}.refusal()
+	}
+	return nil
+}
+
 // awaitVerdict returns when the receipt is decided, or at the deadline.
 func (r *receipt) awaitVerdict(deadline time.Time) {
 	select {
@@ -98,8 +125,8 @@ type receipts struct {
 	recent, older map[string]outcome
 }
 
-func (rs *receipts) open(job *queue.Delivery[[]byte]) *receipt {
-	r := &receipt{id: rand.Text(), job: job, decided: make(chan struct{}), closed: make(chan struct{})}
+func (rs *receipts) open(h *hold) *receipt {
+	r := &receipt{id: rand.Text(), hold: h, decided: make(chan struct{}), closed: make(chan struct{})}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.held == nil {
@@ -138,14 +165,35 @@ func (rs *receipts) find(id string) (*receipt, outcome, error) {
 		"changed nothing, and unless an earlier one completed the work, it is delivered again", id)
 }
 
+// findHeld returns a receipt whose hold has not ended.
+func (rs *receipts) findHeld(id string) (*receipt, error) {
+	r, ended, err := rs.find(id)
+	switch {
+	case err != nil:
+		return nil, err
+	case r == nil:
+		return nil, ended.refusal()
+	}
+	return r, r.checkHeld()
+}
+
+// findJob is findHeld for a request that needs a job. what says what only a job can do.
+func (rs *receipts) findJob(id, what string) (*receipt, error) {
+	r, err := rs.findHeld(id)
+	if err == nil && r.hold.job == nil {
+		return nil, errInvalid.errorf("receipt %q is not a job's; only a job %s", id, what)
+	}
+	return r, err
+}
+
 // finish decides a receipt unless that has been done, and waits for its outcome.
 func (rs *receipts) finish(ctx context.Context, id string, v verdict) (outcome, error) {
 	r, o, err := rs.find(id)
 	if r == nil {
 		return o, err
 	}
-	if v.needsJob() && r.job == nil {
-		return o, fmt.Errorf("receipt %q is not a job's; %w", id, errOnlyJobs)
+	if err := v.checkFor(r.hold); err != nil {
+		return o, fmt.Errorf("receipt %q: %w", id, err)
 	}
 	r.decide(v)
 	select {

@@ -21,6 +21,8 @@ const (
 	streamPath = "/v1/stream"
 	// streamedMax is the limit of the classes whose requests need no connection of their own.
 	streamedMax = 1 << 16
+	// callsMax limits the calls of one stream. It has room for all classes, so that none can block another.
+	callsMax = 4 * streamedMax
 	// closeTimeout is how long a stream that the agent ends waits for its caller to read the last notices.
 	closeTimeout = time.Second
 )
@@ -38,6 +40,7 @@ type stream struct {
 	agent  *Agent
 	out    *outbox
 	caller caller.Process
+	ttl    time.Duration   // of the session of its holds; 0 for the client's own
 	server context.Context // ends when the http.Server shuts down
 	ctx    context.Context // ends with the connection
 
@@ -74,7 +77,7 @@ func (a *Agent) serveStream(r *request) error {
 	conn.SetReadLimit(orderBytesMax)
 	ctx, cancel := context.WithCancelCause(caller.With(context.WithoutCancel(r.Context()), r.caller))
 	s := &stream{
-		agent: a, out: newOutbox(), caller: r.caller, server: r.server, ctx: ctx,
+		agent: a, out: newOutbox(), caller: r.caller, ttl: r.sessionTTL(), server: r.server, ctx: ctx,
 		finished: make(chan struct{}), calls: make(map[int64]*call), grants: make(map[int64]*grant),
 	}
 	s.turns = map[class]turns{adding: make(turns, orderTurns), finishing: make(turns, orderTurns), managing: make(turns, orderTurns)}
@@ -99,7 +102,7 @@ func checkUpgrade(r *request) error {
 	if !upgrades || !r.ProtoAtLeast(1, 1) || !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		return errNoUpgrade
 	}
-	return r.parse("", nil)
+	return r.parse("", []string{"ttl"})
 }
 
 // read executes the caller's orders until the connection ends.
@@ -137,6 +140,8 @@ func (s *stream) execute(o *order) error {
 		s.start(o.N)
 	case o.Do == "more":
 		s.addSlots(o.N, o.Slots)
+	case o.Do == "progress" && o.N < 0:
+		s.setProgress(o)
 	case o.N < 0, o.Name == "" && verdicts[o.Do] != nil:
 		s.decide(o)
 	default:
@@ -156,8 +161,8 @@ func (s *stream) open(o *order) error {
 		s.out.put(problemNotice(o.N, eventDone, errStopping))
 		return nil
 	}
-	if len(s.calls) >= streamedMax {
-		s.out.put(problemNotice(o.N, eventDone, errBusy.errorf("%d calls of the stream are open, which is the agent's limit", streamedMax)))
+	if len(s.calls) >= callsMax {
+		s.out.put(problemNotice(o.N, eventDone, errBusy.errorf("%d calls of the stream are open, which is the agent's limit", callsMax)))
 		return nil
 	}
 	c := newCall(s, o)
@@ -220,8 +225,8 @@ func (s *stream) finishIfIdleLocked() {
 // outageInterval separates two looks at whether the agent has its cluster.
 const outageInterval = 15 * time.Second
 
-// reportOutage ends workers and subscriptions while the agent is cut off. Their callers then log that, and can reach
-// another agent.
+// reportOutage ends workers, subscriptions, watches and cron entries while the agent is cut off. Their callers then log
+// that, and can reach another agent.
 func (s *stream) reportOutage() {
 	trouble := s.agent.client.Trouble()
 	if trouble == nil {
@@ -230,7 +235,7 @@ func (s *stream) reportOutage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.calls {
-		if c.slots != nil {
+		if c.movesOn {
 			c.cancel(errUnavailable.errorf("%w", trouble))
 		}
 	}

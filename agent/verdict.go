@@ -2,27 +2,97 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
+// verdict is what becomes of a hold. A release gives work back without counting an attempt.
+type verdict struct {
+	event string // that of the hold's last line
+	// Of a release: no caller has received the work.
+	unsent bool
+	// Of a failure:
+	cause error
+	dead  bool
+	// Of a snooze, or of a failure in place of the backoff:
+	delay *time.Duration
+	// Of a job's completion:
+	result json.RawMessage
+	repeat []queue.EnqueueOption // how the next job differs from this one; nil if there is none
+}
+
+// checkFor returns an error unless the verdict suits the kind of hold.
+func (v verdict) checkFor(h *hold) error {
+	isParty := h.first.Arrival != nil
+	switch {
+	case (v.result != nil || v.repeat != nil) && h.job == nil:
+		return errInvalid.errorf("only a job can have a result or be repeated")
+	case v.repeat != nil && h.first.Batch != nil:
+		return errInvalid.errorf("a follow-up cannot be repeated: its batch ends once")
+	case v.event == eventSnoozed && h.first.item == nil:
+		return errInvalid.errorf("only a job or message can be snoozed")
+	case v.event == eventSealed && h.batch == nil:
+		return errInvalid.errorf("only a batch can be sealed")
+	case v.event == eventLeft && !isParty:
+		return errInvalid.errorf("only a barrier's party can leave")
+	case v.event == eventCompleted && h.batch != nil:
+		return errInvalid.errorf("a batch is finished by seal, not by complete")
+	case v.event == eventCompleted && isParty:
+		return errInvalid.errorf("a barrier's party finishes by leave, not by complete")
+	}
+	return nil
+}
+
+// context limits the time for storing the verdict. A party that leaves waits for the others, without a limit.
+func (v verdict) context() (context.Context, context.CancelFunc) {
+	if v.event == eventLeft {
+		return context.WithCancel(context.Background())
+	}
+	return context.WithTimeout(context.Background(), settleTimeout)
+}
+
+// failure returns what a handler would return for the verdict of a failure.
+func (v verdict) failure() error {
+	switch {
+	case v.dead:
+		return queue.Discard(v.cause)
+	case v.delay != nil:
+		return queue.Retry(v.cause, *v.delay)
+	}
+	return v.cause
+}
+
 // verdicts has the reader of each route that ends a hold.
 var verdicts = map[string]func(*request) (verdict, error){
 	"complete": (*request).completion,
 	"fail":     (*request).failure,
+	"snooze":   (*request).snoozing,
 	"release":  (*request).releasing,
+	"seal":     (*request).sealing,
+	"leave":    (*request).leaving,
 }
 
 func (a *Agent) complete(r *request) error { return a.finish(r, (*request).completion) }
 func (a *Agent) fail(r *request) error     { return a.finish(r, (*request).failure) }
+func (a *Agent) snooze(r *request) error   { return a.finish(r, (*request).snoozing) }
 func (a *Agent) release(r *request) error  { return a.finish(r, (*request).releasing) }
+func (a *Agent) seal(r *request) error     { return a.finish(r, (*request).sealing) }
+func (a *Agent) leave(r *request) error    { return a.finish(r, (*request).leaving) }
 
 func (*request) releasing() (verdict, error) { return verdict{event: eventReleased}, nil }
+func (*request) sealing() (verdict, error)   { return verdict{event: eventSealed}, nil }
+func (*request) leaving() (verdict, error)   { return verdict{event: eventLeft}, nil }
+
+func (r *request) snoozing() (verdict, error) {
+	return verdict{event: eventSnoozed, delay: new(r.duration("delay"))}, r.require("delay")
+}
 
 func (r *request) completion() (verdict, error) {
 	v := verdict{event: eventCompleted}

@@ -57,12 +57,15 @@ func (a *Agent) watchJob(r *request) error {
 	if err != nil {
 		return err
 	}
+	if r.call != nil {
+		return a.watchOnStream(ctx, r, first)
+	}
 	lines := &statusLines{response: r.response}
 	if err := lines.send(encode(first)); err != nil || first.hasEnded() {
 		return nil //nolint:nilerr // a caller that has gone cannot be told of a failure
 	}
 	err = a.withHeartbeats(ctx, lines.heartbeat, func(ctx context.Context) error {
-		return a.withExistingQueue(ctx, r, func(q *queue.Queue[[]byte]) error { return sendChanges(ctx, q, first.ID, lines) })
+		return a.withExistingQueue(ctx, r, func(q *queue.Queue[[]byte]) error { return sendChanges(ctx, q, first.ID, lines.send) })
 	})
 	if err != nil {
 		_ = lines.send(encode(newProblem(err)))
@@ -70,8 +73,35 @@ func (a *Agent) watchJob(r *request) error {
 	return nil
 }
 
+// watchOnStream sends each status when the caller has a slot for it. The recipe skips the changes meanwhile.
+func (a *Agent) watchOnStream(ctx context.Context, r *request, first jobStatus) error {
+	c := r.call
+	c.slots.open(ctx)
+	defer c.slots.close()
+	var last []byte
+	send := func(status []byte) error {
+		if bytes.Equal(status, last) {
+			return nil
+		}
+		last = status
+		if c.slots.take(ctx) == nil {
+			return context.Cause(ctx)
+		}
+		defer c.slots.taken.Done()
+		return c.stream.out.send(ctx, notice{N: c.n, Event: eventMessage}, bulkField("item", status))
+	}
+	err := send(encode(first))
+	if err == nil && !first.hasEnded() {
+		err = a.withExistingQueue(ctx, r, func(q *queue.Queue[[]byte]) error { return sendChanges(ctx, q, first.ID, send) })
+	}
+	if err != nil {
+		return cause(ctx, err)
+	}
+	return nil
+}
+
 // sendChanges returns nil when it has sent the job's end.
-func sendChanges(ctx context.Context, q *queue.Queue[[]byte], id queue.ID, lines *statusLines) error {
+func sendChanges(ctx context.Context, q *queue.Queue[[]byte], id queue.ID, send func([]byte) error) error {
 	for in, err := range q.Watch(ctx, id) {
 		if errors.Is(err, queue.ErrNotFound) {
 			return errNoJob.errorf("job %.200q has left queue %q, and its outcome is not kept: enqueue jobs with keep-result, "+
@@ -80,7 +110,7 @@ func sendChanges(ctx context.Context, q *queue.Queue[[]byte], id queue.ID, lines
 		if err != nil {
 			return err
 		}
-		if err := lines.send(encode(statusOf(in))); err != nil {
+		if err := send(encode(statusOf(in))); err != nil {
 			return err
 		}
 	}

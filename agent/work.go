@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
-	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // settleTimeout outlasts a change of the cluster's leader. An outage ends the wait earlier, with the session.
@@ -15,9 +14,8 @@ const settleTimeout = 30 * time.Second
 
 func (a *Agent) take(r *request) error {
 	return a.work(r, func(ctx context.Context) error {
-		return a.withQueue(ctx, r, func(q *queue.Queue[[]byte]) error {
-			return a.deliver(ctx, r, poolKey{name: r.name, caller: r.caller}, a.queueSource(q))
-		})
+		settings := r.workSettings()
+		return a.deliver(ctx, r, poolKey{workSettings: settings, caller: r.caller}, a.queueSource(settings))
 	})
 }
 
@@ -28,7 +26,8 @@ func (a *Agent) consume(r *request) error {
 	}
 	return a.work(r, func(ctx context.Context) error {
 		return a.withTopic(ctx, r, func(t *pubsub.Topic[[]byte]) error {
-			return a.deliver(ctx, r, poolKey{r.name, group, r.caller}, groupSource(t, group))
+			settings := r.workSettings()
+			return a.deliver(ctx, r, poolKey{settings, group, r.caller}, a.groupSource(t, group, settings))
 		})
 	})
 }
@@ -70,7 +69,7 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 
 // deliveryHold returns the hold whose end settles d.
 func (a *Agent) deliveryHold(d *delivery) *hold {
-	h := &hold{first: line{item: d.item}, ctx: d.ctx, job: d.job, finish: d.settle}
+	h := &hold{first: line{item: d.item}, ctx: d.ctx, job: d.job, ttl: d.ttl, session: d.session, finish: d.settle}
 	h.abandon = func(ended error) {
 		ctx, cancel := context.WithTimeout(a.stopped, settleTimeout)
 		defer cancel()

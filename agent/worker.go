@@ -28,6 +28,9 @@ func (a *Agent) runWorker(r *request, o *order) error {
 	if o.Concurrency < 1 || o.Concurrency > jobsMax {
 		return errInvalid.errorf("concurrency %d must be 1 to %d", o.Concurrency, jobsMax)
 	}
+	if r.query.Has("group") && r.is("follow-up", "true") {
+		return errInvalid.errorf("parameters group and follow-up cannot be combined: a group has messages, and a batch has a follow-up")
+	}
 	c := r.call
 	w := &worker{agent: a, stream: c.stream, request: r, slots: c.slots, concurrency: o.Concurrency}
 	ctx, cancel := a.waiting(r)
@@ -68,7 +71,7 @@ func (w *worker) pull(ctx, pulling context.Context) (err error) {
 	if group := w.request.query.Get("group"); group != "" {
 		err = w.agent.withTopic(ctx, w.request, func(t *pubsub.Topic[[]byte]) error { return w.pullMessages(ctx, t.Group(group)) })
 	} else {
-		err = w.pullJobs(ctx, pulling)
+		err = w.agent.withPuller(ctx, pulling, w.request.workSettings(), w.pullJobs)
 	}
 	return resumable(err)
 }
@@ -82,23 +85,19 @@ func resumable(err error) error {
 	return err
 }
 
-func (w *worker) pullJobs(ctx, pulling context.Context) error {
-	return w.agent.withQueue(ctx, w.request, func(q *queue.Queue[[]byte]) error {
-		opts := []queue.RunOption{queue.WithConcurrency(w.concurrency), queue.WithMiddleware(keepAtClose)}
-		for job, err := range q.Jobs(demand.With(pulling, w.slots.newMeter()), opts...) {
-			if err != nil {
-				return err
-			}
-			d := w.agent.jobDelivery(q, job)
-			if period := w.slots.tryTake(); period != nil {
-				go w.deliver(period, d)
-				continue
-			}
-			_ = d.settle(pulling, verdict{event: eventReleased, unsent: true}) // after an error the job is no longer this worker's
-			w.slots.jobReturned()
+func (w *worker) pullJobs(pulling context.Context, from *puller) error {
+	for d, err := range from.jobs(demand.With(pulling, w.slots.newMeter()), w.concurrency) {
+		if err != nil {
+			return err
 		}
-		return nil
-	})
+		if period := w.slots.tryTake(); period != nil {
+			go w.deliver(period, d)
+			continue
+		}
+		_ = d.settle(pulling, verdict{event: eventReleased, unsent: true}) // after an error the job is no longer this worker's
+		w.slots.jobReturned()
+	}
+	return nil
 }
 
 // pullMessages keeps a member in the group while the caller can take messages. A member that has left keeps the messages
@@ -108,6 +107,7 @@ func (w *worker) pullMessages(ctx context.Context, group *pubsub.Group[[]byte]) 
 	defer members.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	m := member{w.request.workSettings(), group, w.concurrency}
 	for {
 		period := w.slots.await(ctx)
 		if period == nil {
@@ -117,7 +117,7 @@ func (w *worker) pullMessages(ctx context.Context, group *pubsub.Group[[]byte]) 
 		members.Go(func() {
 			defer leave()
 			offer := func(d *delivery) bool { return w.offerMessage(joined, d) }
-			if err := runMember(joined, leave, group, w.concurrency, offer); err != nil && joined.Err() == nil {
+			if err := w.agent.runMember(joined, leave, m, offer); err != nil && joined.Err() == nil {
 				fail(err)
 			}
 		})

@@ -51,7 +51,7 @@ func Count(ctx context.Context, route string) (end func()) {
 
 func (t *Tracker) count(route string) (end func()) {
 	switch route {
-	case "add", "enqueue", "publish", "cancel", "complete", "fail", "release":
+	case "add", "enqueue", "enqueue-many", "batch-add", "publish", "cancel", "complete", "fail", "snooze", "release", "seal":
 		t.add(1)
 		return func() { t.add(-1) }
 	}

@@ -27,9 +27,13 @@ type runningFollowUp struct {
 // markingFollowUps returns h with contexts in which callerOf finds the follow-up's batch.
 func (s *Set[T]) markingFollowUps(h queue.Handler[Ended[T]]) queue.Handler[Ended[T]] {
 	return func(ctx context.Context, j *queue.Job[Ended[T]]) error {
-		f := runningFollowUp{store: s.store, ref: store.RefOf(j.Value.ID), job: j.ID, origin: origin.Of(ctx)}
-		return h(context.WithValue(ctx, followUpKey{}, f), j)
+		return h(s.markFollowUp(ctx, j.Value.ID, string(j.ID)), j)
 	}
+}
+
+func (s *Set[T]) markFollowUp(ctx context.Context, batch, job string) context.Context {
+	f := runningFollowUp{store: s.store, ref: store.RefOf(batch), job: queue.ID(job), origin: origin.Of(ctx)}
+	return context.WithValue(ctx, followUpKey{}, f)
 }
 
 // callerOf returns the origin of a batch that is created with ctx. For a follow-up, it reads the follow-up's batch. A handler
