@@ -5,6 +5,8 @@
 // in doubt, each of its jobs is enqueued again alone, under its [Job.Key]. That enqueue first settles the request: it finds
 // the job's ID, or stores that the request is void, so that a late copy adds nothing.
 //
+// A [Bulk] request uses the same keys, one for each of its transactions. It is repeated as a whole.
+//
 // Package queue has no exported names for this. Its Enqueue and EnqueueBatch find the request in their context.
 package combined
 

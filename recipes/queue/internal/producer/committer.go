@@ -18,8 +18,8 @@ const exclusiveMax = 8
 // committer writes the jobs of concurrent calls. Calls that arrive while a shared transaction is in flight form the next
 // one. A call that is alone commits on its own goroutine, and no goroutine outlives its transaction.
 type committer struct {
-	// exclusive has an element for each transaction of a batch, or of a job with a unique key, whose refusal must not
-	// affect others.
+	// exclusive has an element for each transaction of a batch, of a bulk request, or of a job with a unique key, whose
+	// size or refusal must not affect others.
 	exclusive chan struct{}
 	shared    *writer // used by the goroutine that has set busy
 
@@ -34,6 +34,7 @@ type call struct {
 	store    *store.Store
 	jobs     []*Job
 	oneShard bool
+	isBulk   bool
 	inPlace  int // see room
 
 	request   *schema.Request // nil unless the jobs are a combined request
@@ -85,7 +86,7 @@ func deleteWriterKeys(ctx context.Context, m *committer) {
 
 // submit writes the jobs of a call.
 func (m *committer) submit(ctx context.Context, c *call) result {
-	if c.oneShard || (load{}).with(c.jobs...).unique > 0 {
+	if c.oneShard || c.isBulk || (load{}).with(c.jobs...).unique > 0 {
 		select {
 		case m.exclusive <- struct{}{}:
 			defer func() { <-m.exclusive }()

@@ -16,12 +16,19 @@ func CallerKey(hash string) string { return layout.QueueCallers + hash }
 type Caller struct {
 	Closed  uint64   // no request up to this number is applied any more
 	Applied uint64   // the number of the last request that was applied; 0 for none
-	Jobs    []string // the IDs that it has added
+	Sum     string   // identifies all jobs of the bulk request that it is part of; otherwise empty
+	Jobs    []string // the IDs of the items that it has added
 }
+
+// sumMark precedes a sum. No ID begins with it.
+const sumMark = "="
 
 // Encode returns the value of a caller's key. It begins with Closed, so that a transaction can compare that.
 func (c Caller) Encode() []byte {
 	value := fmt.Appendf(nil, "%016x %016x", c.Closed, c.Applied)
+	if c.Sum != "" {
+		value = append(value, " "+sumMark+c.Sum...)
+	}
 	for _, job := range c.Jobs {
 		value = append(value, ' ')
 		value = append(value, job...)
@@ -43,7 +50,12 @@ func DecodeCaller(kv KV) (c Caller, ok bool) {
 	if closedErr != nil || appliedErr != nil {
 		return Caller{}, false
 	}
-	return Caller{Closed: closed, Applied: applied, Jobs: fields[2:]}, true
+	c = Caller{Closed: closed, Applied: applied, Jobs: fields[2:]}
+	if len(c.Jobs) > 0 && strings.HasPrefix(c.Jobs[0], sumMark) {
+		c.Sum = c.Jobs[0][len(sumMark):]
+		c.Jobs = c.Jobs[1:]
+	}
+	return c, true
 }
 
 // Request is a combined request, as a batch writes it.
@@ -53,6 +65,7 @@ type Request struct {
 	// Creates means that the key is expected to be missing. No single condition accepts both a missing key and a lower number.
 	Creates bool
 	Lease   int64
+	Sum     string
 	Jobs    []string
 }
 
@@ -72,5 +85,6 @@ func (r *Request) inTurn() Compare {
 
 // put stores that the request was applied.
 func (r *Request) put() Op {
-	return Op{Kind: OpPut, Key: r.Key, Value: Caller{Closed: r.Number, Applied: r.Number, Jobs: r.Jobs}.Encode(), Lease: r.Lease}
+	caller := Caller{Closed: r.Number, Applied: r.Number, Sum: r.Sum, Jobs: r.Jobs}
+	return Op{Kind: OpPut, Key: r.Key, Value: caller.Encode(), Lease: r.Lease}
 }
