@@ -14,7 +14,7 @@ import (
 // Filter selects jobs. Package queue documents the fields.
 type Filter struct {
 	State, Group, After string
-	Tenant              string
+	Tenant, Unique      string
 	Limit               int
 	Error               string
 	Since, Until        time.Time
@@ -49,10 +49,21 @@ func (f Filter) matches(j Job) bool {
 		return false
 	case f.Tenant != "" && f.Tenant != j.Tenant:
 		return false
+	case f.Unique != "" && !hasKey(j.Item, f.Unique):
+		return false
 	case !strings.Contains(j.LastError, f.Error):
 		return false
 	}
 	return f.covers(cmp.Or(j.Ended, j.Died, j.Enqueued))
+}
+
+// hasKey reports whether an item was enqueued with a unique key. Its text decides only if it has no hash, because the text of a
+// long key is cut, and a worker may have dropped it.
+func hasKey(it *schema.Item, key string) bool {
+	if hash := cmp.Or(it.Unique, it.KeyHash); hash != "" {
+		return hash == store.Hash(key)
+	}
+	return it.KeyText == key
 }
 
 // isReached reports whether so many jobs use up the filter's limit.

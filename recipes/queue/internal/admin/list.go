@@ -9,7 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
+	"github.com/latchkey-go/latchkey/internal/listing"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -62,7 +64,8 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 	if err := f.checkStored(); err != nil {
 		return err
 	}
-	r := a.store.Snapshot()
+	position := listing.Of(ctx)
+	r := a.store.SnapshotAt(client.Revision(position.Revision))
 	now := time.Now().UnixMilli()
 	claims, err := readClaims(ctx, r, schema.ClaimPrefix)
 	if err != nil {
@@ -73,6 +76,7 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 		return err
 	}
 	began := r.Revision
+	position.Revision = int64(began)
 	if !snapshot {
 		r = a.store.Latest()
 	}
@@ -95,7 +99,9 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 				return err
 			}
 			j := jobOf(kv, claims, now)
-			if kv.CreateRevision <= began && f.matches(j) && !visit(j) {
+			if kv.CreateRevision > began || !f.matches(j) {
+				position.Cursor = j.Cursor()
+			} else if !visit(j) {
 				return nil
 			}
 		}

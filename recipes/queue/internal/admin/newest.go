@@ -45,8 +45,9 @@ func (a *Admin) newest(ctx context.Context, prefix string, f Filter) iter.Seq2[c
 			yield(client.KV{}, fmt.Errorf("%w: %q is not a cursor of this listing", store.ErrOption, after))
 			return
 		}
-		// Each request sorts all keys, so the pages grow.
-		for limit := int64(store.PageSize); ; limit = min(4*limit, newestPageMax) {
+		// Each request sorts all keys, so the pages grow, and the first one is to cover the filter's limit.
+		first := max(store.PageSize, 2*min(int64(f.Limit), newestPageMax/2))
+		for limit := first; ; limit = min(4*limit, newestPageMax) {
 			keys, next, err := a.newestKeys(ctx, prefix, rev, limit)
 			if err != nil {
 				yield(client.KV{}, err)
