@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 const (
@@ -194,9 +195,10 @@ func (r *request) disconnectedWhileHolding(h *hold, ended error) bool {
 const overrunAdvice = "stop as soon as a hold is stopping or lost, or raise the agent's --ttl and --drain"
 
 // logOverrun logs a caller that was to send its receipt, and has not within the stop time. One that has only disconnected or
-// stopped reading is logged when its hold is abandoned.
+// stopped reading is logged when its hold is abandoned. A canceled job has no next holder.
 func (a *Agent) logOverrun(r *request, h *hold, why error) {
-	if r.releasesOnClose() || h.receipt.isDecided() || errors.Is(why, errGone) || errors.Is(why, errUnread) {
+	hasGone := errors.Is(why, errGone) || errors.Is(why, errUnread)
+	if r.releasesOnClose() || h.receipt.isDecided() || hasGone || errors.Is(why, queue.ErrCancelled) {
 		return
 	}
 	a.log.With("name", r.name).Warn("a caller has not finished within its stop time, so the next holder can run beside it",

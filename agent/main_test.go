@@ -116,7 +116,11 @@ type fields struct {
 	Attempts          int
 	Duplicate, Vacant bool
 	Paused, Removed   bool
-	Canceled          bool
+	Canceled, Broken  bool
+	Arrival           arrival
+	Batch             batchStatus
+	RetryMS           int64 `json:"retry_ms"`
+	SnoozeMS          int64 `json:"snooze_ms"`
 	Due, Ended        time.Time
 	Result, Progress  json.RawMessage
 	Time              time.Time

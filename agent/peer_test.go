@@ -24,7 +24,8 @@ type frame map[string]any
 type received struct {
 	N, Work, Valid, Ends, Bytes, Token int64
 	Event, Receipt, Cause, Position    string
-	Canceled                           bool
+	Canceled, Broken                   bool
+	Arrival                            arrival
 	Status, Size                       int
 	Item                               fields
 	Body                               struct {
@@ -50,9 +51,11 @@ type peer struct {
 	number       int64
 }
 
-func (s *sidecar) connect() *peer {
+func (s *sidecar) connect() *peer { return s.connectWith("") }
+
+func (s *sidecar) connectWith(query string) *peer {
 	options := &websocket.DialOptions{HTTPClient: s.http, HTTPHeader: http.Header{callerHeader: {"web-1/4711"}}}
-	conn, _, err := websocket.Dial(s.t.Context(), "ws://localhost"+streamPath, options) //nolint:bodyclose // conn owns it
+	conn, _, err := websocket.Dial(s.t.Context(), "ws://localhost"+streamPath+query, options) //nolint:bodyclose // conn owns it
 	require.NoError(s.t, err)
 	synctest.Wait() // a write during the hijack can leave a bufconn with a read deadline that was removed
 	conn.SetReadLimit(-1)

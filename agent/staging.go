@@ -22,7 +22,15 @@ type heldJob struct {
 	conflict error
 }
 
-var errJobEnded = errLost.errorf("the job has ended first")
+// stagedOpsMax leaves room for the completion in a server's default of 128 operations. A server would refuse only the
+// completion, and the job would then do its work again in each attempt.
+const stagedOpsMax = 90
+
+var (
+	errJobEnded      = errLost.errorf("the job has ended first")
+	errStagedTooMuch = errTooLarge.errorf("a completion has room for %d jobs, and fewer if they have keys or are for several queues; "+
+		"add more by a batch or by enqueue-many", stagedOpsMax)
+)
 
 // stage adds to the job's transaction. Staging reads from the cluster, so it is repeated in an outage.
 func (j *heldJob) stage(ctx context.Context, add func(*client.Tx) error) error {
@@ -30,6 +38,9 @@ func (j *heldJob) stage(ctx context.Context, add func(*client.Tx) error) error {
 	defer j.mu.Unlock()
 	if j.isSettled {
 		return errJobEnded
+	}
+	if j.Tx().Len() >= stagedOpsMax {
+		return errStagedTooMuch
 	}
 	err := j.despiteOutage(ctx, func() error { return add(j.Tx()) })
 	switch {

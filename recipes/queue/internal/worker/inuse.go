@@ -18,6 +18,8 @@ type InUseError struct {
 	Since time.Time
 	// Finished is closed when the caller gives the job up.
 	Finished <-chan struct{}
+	// IsCanceled is set for a job that has no next holder.
+	IsCanceled bool
 }
 
 // Error returns the text of [ErrReturned].
@@ -94,7 +96,7 @@ func (p *pullMode) deliver(ctx context.Context, slot *attempt.Slot, call attempt
 
 	finished := inUse.await(session.StopTime())
 	switch {
-	case finished:
+	case finished, inUse.IsCanceled && session.Err() == nil:
 		release()
 	case session.Err() == nil:
 		// The stop time is over, and the job goes back to the queue.
