@@ -80,7 +80,8 @@ func TestSubscriptionReportsGaps(t *testing.T) {
 	})
 }
 
-// Trimming overtakes a subscriber that is slow, or whose agent is cut off. The history is compacted, so nothing can be read from it.
+// Trimming overtakes a subscriber that is slower than the agent's window allows, or whose agent is cut off. The history is
+// compacted, so nothing can be read from it.
 func TestOvertakenSubscriberIsTold(t *testing.T) {
 	for _, slow := range []bool{true, false} {
 		t.Run(strconv.FormatBool(slow), func(t *testing.T) {
@@ -91,18 +92,19 @@ func TestOvertakenSubscriberIsTold(t *testing.T) {
 				if !slow {
 					s.cut(5 * time.Second)
 				}
+				ballast := strings.Repeat("x", keptBytes/16)
 				for i := range 20 {
-					_, err := topic.Publish(t.Context(), []byte(strconv.Itoa(i)), pubsub.WithHeader("ballast", strings.Repeat("x", 8<<10)))
+					_, err := topic.Publish(t.Context(), []byte(strconv.Itoa(i)+ballast))
 					require.NoError(t, err)
+					synctest.Wait() // until the agent is blocked on the slow subscriber
 				}
-				synctest.Wait() // until the agent is blocked on the slow subscriber
 				c.trim("t", 1)
 				require.NoError(t, c.c.Compact(t.Context(), c.c.Seen()))
-				c.Elapse(2 * slowWrites)
+				c.Elapse(time.Second)
 				if slow {
-					live.expect("message 0")
+					live.expect("message 0" + ballast)
 				}
-				live.expect("gap", "message 19")
+				live.expect("gap", "message 19"+ballast)
 			})
 		})
 	}

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // feed is the [eventSink] of a subscription on a stream. It is safe for concurrent use.
@@ -10,19 +11,20 @@ type feed struct {
 	ctx  context.Context
 	call *call
 
-	mu     sync.Mutex // protects what follows
-	id     string     // the position that the subscription has reached
-	sentID string
+	mu          sync.Mutex // protects what follows
+	id          string     // the position that the subscription has reached
+	sentID      string
+	isReportDue bool
 }
 
-// serveFeed sends the position id, and calls follow. Meanwhile it reports each second whether the position has advanced.
+// serveFeed sends the position id, and calls follow. An advance of the position is reported within a second.
 func (a *Agent) serveFeed(ctx context.Context, c *call, id string, follow func(context.Context, eventSink) error) error {
 	f := &feed{ctx: ctx, call: c, id: id}
 	c.slots.open(ctx)
 	defer c.slots.close()
-	_ = f.comment()
-	err := a.withHeartbeats(ctx, f.comment, func(ctx context.Context) error { return follow(ctx, f) })
-	_ = f.comment()
+	f.putPosition()
+	err := follow(ctx, f)
+	f.putPosition()
 	return resumable(cause(ctx, err))
 }
 
@@ -30,17 +32,26 @@ func (f *feed) advance(id string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.id = id
+	if !f.isReportDue {
+		f.isReportDue = true
+		time.AfterFunc(lineInterval, f.report)
+	}
 }
 
-// comment sends the position if that has advanced. It never fails.
-func (f *feed) comment() error {
+// report sends the position once the window has room, so that positions do not pile up for a caller that is blocked.
+func (f *feed) report() {
+	_ = f.call.stream.out.inWindow(f.ctx, f.putPosition) // serveFeed sends the last one
+}
+
+// putPosition sends the position if that has advanced.
+func (f *feed) putPosition() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.isReportDue = false
 	if f.id != f.sentID {
 		f.sentID = f.id
 		f.call.stream.out.put(notice{N: f.call.n, Event: eventPosition, Position: f.id}, nil)
 	}
-	return nil
 }
 
 // send waits for a slot if the event is a message.

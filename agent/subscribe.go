@@ -3,59 +3,10 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
-	"strings"
-	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/errclass"
-	"github.com/latchkey-go/latchkey/internal/gapless"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
-
-// slowWrites is how long a subscription may spend writing before it checks whether trimming has overtaken it.
-const slowWrites = 100 * time.Millisecond
-
-// position is a place in a topic. Its text is the id of an event.
-type position struct {
-	topic string // identifies the cluster and the incarnation of the topic, without which an offset means nothing
-	after pubsub.Offset
-}
-
-func (p position) String() string { return p.topic + "-" + p.after.String() }
-
-func parsePosition(id string) (position, error) {
-	topic, offset, _ := strings.Cut(id, "-")
-	after, err := pubsub.ParseOffset(offset)
-	if err != nil {
-		return position{}, errInvalid.errorf("the position or Last-Event-ID %q is not that of a subscription's event", id)
-	}
-	return position{topic, after}, nil
-}
-
-// span is the positions before and after the messages that a topic has.
-type span struct {
-	first, last position
-	epoch       uint64 // of the client
-}
-
-// foreign reports whether p belongs to another topic or cluster than the span.
-func (s span) foreign(p position) bool {
-	return p.topic != s.first.topic || p.after.Compare(s.last.after) > 0
-}
-
-// gap returns why messages after p may be missing from the span, or "".
-func (s span) gap(p position) string {
-	switch {
-	case s.foreign(p):
-		return "the topic or its cluster was created again or restored"
-	case p.after.Compare(s.first.after) < 0:
-		return "the topic was trimmed beyond the last event"
-	}
-	return ""
-}
 
 // eventSink takes the events of a subscription or an election.
 type eventSink interface {
@@ -67,37 +18,33 @@ type eventSink interface {
 
 // subscription is the state of one response. It is owned by the request's goroutine.
 type subscription struct {
-	client *client.Client
-	topic  *pubsub.Topic[[]byte]
-	span   span
-	at     position
+	hub      *hub
+	span     *span
+	at       position
+	accepted trims // those that at.accepted stands for
 }
 
-func (a *Agent) subscribe(r *request) (err error) {
-	s := &subscription{client: a.client}
-	id := r.Header.Get("Last-Event-ID")
-	if id != "" {
-		if s.at, err = parsePosition(id); err != nil {
-			return err
-		}
+func (a *Agent) subscribe(r *request) error {
+	of, err := a.subjectOf(r)
+	if err != nil {
+		return err
 	}
+	key := hubKey{topicKey{r.name, r.duration("max-age")}, r.is("match", "true")}
+	h, err := a.topicFeeds.enter(a.client, key, of)
+	if err != nil {
+		return err
+	}
+	defer a.topicFeeds.leave(key)
 	ctx, cancel := a.waiting(r)
 	defer cancel()
-	err = a.withTopic(ctx, r, func(t *pubsub.Topic[[]byte]) error {
-		s.topic = t
-		if id == "" && r.is("from", "earliest") {
-			s.expire(ctx)
-		}
-		return s.readSpan(ctx)
-	})
-	switch {
-	case err != nil:
+	s := &subscription{hub: h}
+	if id := r.Header.Get("Last-Event-ID"); id != "" {
+		err = s.resume(ctx, id)
+	} else {
+		err = s.begin(ctx, r.is("from", "earliest"))
+	}
+	if err != nil {
 		return cause(ctx, err)
-	case id != "":
-	case r.is("from", "earliest"):
-		s.at = s.span.first
-	default:
-		s.at = s.span.last
 	}
 	// The first id lets a caller resume that has not had a message yet.
 	if r.call != nil {
@@ -107,47 +54,47 @@ func (a *Agent) subscribe(r *request) (err error) {
 	return nil
 }
 
-// expire deletes the messages that have expired while the topic was idle, which the recipe does when a subscription starts.
-// A new subscriber has not missed those, so its first position must follow them. What is left at the timeout is a gap.
-func (s *subscription) expire(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, s.client.RequestTimeout())
-	defer cancel()
-	for range s.topic.Subscribe(gapless.Request(ctx), pubsub.Earliest()) { //nolint:errcheck // readSpan reports an error that lasts
-		break
+// begin finds the first position of a new subscriber.
+func (s *subscription) begin(ctx context.Context, earliest bool) (err error) {
+	rounds := &s.hub.opened
+	if earliest {
+		rounds = &s.hub.expired
 	}
-}
-
-func (s *subscription) readSpan(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, s.client.RequestTimeout())
-	defer cancel()
-	epoch := s.client.Epoch()
-	cluster, err := s.client.ClusterID(ctx)
-	if err != nil && !errors.Is(err, client.ErrNotSupported) {
+	if s.span, err = rounds.get(ctx); err != nil {
 		return err
 	}
-	extent, err := s.topic.Extent(ctx)
-	if err != nil {
-		return err
+	if earliest {
+		s.restart(s.span.first())
+	} else {
+		s.restart(s.span.last)
 	}
-	if s.client.Epoch() != epoch {
-		return client.ErrClusterChanged
-	}
-	topic := digest(fmt.Appendf(nil, "%s %d", cluster, extent.Created))
-	end := func(rev client.Revision) position {
-		return position{topic, pubsub.Offset{Revision: rev, Index: math.MaxUint64}}
-	}
-	s.span = span{first: end(extent.Trimmed), last: end(extent.Revision), epoch: epoch}
 	return nil
 }
 
-// check reads the span again, through any outage.
-func (s *subscription) check(ctx context.Context) error {
-	for {
-		err := s.readSpan(ctx)
-		if !errclass.Retryable.Has(err) || !backoff.Sleep(ctx, lineInterval) {
-			return err
-		}
+func (s *subscription) resume(ctx context.Context, id string) (err error) {
+	if s.at, err = parsePosition(id); err != nil {
+		return err
 	}
+	if s.span, err = s.hub.opened.get(ctx); err != nil {
+		return err
+	}
+	if beyond := s.span.trims.beyond(s.at.after); beyond.mark() == s.at.accepted {
+		s.accepted = beyond
+	}
+	return nil
+}
+
+// restart continues after an offset of the span, and accepts all that is trimmed.
+func (s *subscription) restart(after pubsub.Offset) {
+	s.at.origin = s.span.origin
+	s.accepted = s.span.trims
+	s.moveTo(after)
+}
+
+func (s *subscription) moveTo(after pubsub.Offset) {
+	s.accepted = s.accepted.beyond(after)
+	s.at.after = after
+	s.at.accepted = s.accepted.mark()
 }
 
 // follow sends the messages after s.at, and an event before those that may follow a gap (guarantee "Subscriptions"). A
@@ -159,11 +106,17 @@ func (s *subscription) follow(ctx context.Context, out eventSink) error {
 				return err
 			}
 		}
-		if why := s.span.gap(s.at); why != "" {
-			s.at = s.span.first
-			if err := s.sendGap(out, why); err != nil {
-				return err
-			}
+		why := s.span.gap(s.at)
+		after := s.at.after
+		if first := s.span.first(); s.span.foreign(s.at) || first.Compare(after) > 0 {
+			after = first
+		}
+		s.restart(after)
+		if why == "" {
+			continue
+		}
+		if err := s.sendGap(out, why); err != nil {
+			return err
 		}
 	}
 }
@@ -173,50 +126,38 @@ func (s *subscription) sendGap(out eventSink, why string) error {
 }
 
 // forward sends messages and progress until the cluster changes, the recipe may have skipped a message, or the next one is
-// trimmed. It reads the span after the caller was slow.
+// trimmed. In the first two cases it reads the span again.
 func (s *subscription) forward(ctx context.Context, out eventSink) error {
-	var writing time.Duration
-	epoch := s.span.epoch
-	for m, err := range s.topic.Subscribe(gapless.Request(ctx), pubsub.After(s.at.after)) {
-		if errors.Is(err, pubsub.ErrSlow) {
+	for e, err := range s.hub.read(ctx, place{s.span.origin, s.span.epoch, s.at.after, s.accepted}) {
+		switch {
+		case errors.Is(err, pubsub.ErrSlow), errors.Is(err, client.ErrClusterChanged):
 			return s.check(ctx)
-		}
-		if _, damaged := errors.AsType[*pubsub.DecodeError](err); err != nil && !damaged {
+		case err != nil:
 			return err
-		}
-		progress := m.Offset.Index == gapless.ProgressIndex
-		if writing > slowWrites || s.client.Epoch() != epoch {
-			if err := s.check(ctx); err != nil || s.span.epoch != epoch || s.span.foreign(s.at) {
+		case e.isProgress(): // trimming the revisions up to it is then no gap
+			s.moveTo(e.offset)
+			out.advance(s.at.String())
+		case s.accepted.covers(e.topic, e.offset): // it is from the store's history
+		case s.span.trims.covers(e.topic, e.offset):
+			return nil
+		default:
+			if err := s.send(out, e); err != nil {
 				return err
 			}
-			writing = 0
 		}
-		if progress {
-			s.advance(out, m.Offset)
-			continue
-		}
-		if m.Offset.Compare(s.span.first.after) <= 0 {
-			return nil
-		}
-		began := time.Now()
-		s.at.after = m.Offset
-		if err != nil {
-			err = s.sendGap(out, err.Error())
-		} else {
-			err = out.send(eventMessage, s.at.String(), encode(messageItem(m)))
-		}
-		if err != nil {
-			return err
-		}
-		writing += time.Since(began)
 	}
 	return nil
 }
 
-// advance moves the position past revisions without messages, so that trimming those is no gap.
-func (s *subscription) advance(out eventSink, to pubsub.Offset) {
-	if to.Compare(s.at.after) > 0 {
-		s.at.after = to
-		out.advance(s.at.String())
+func (s *subscription) check(ctx context.Context) (err error) {
+	s.span, err = s.hub.check(ctx)
+	return err
+}
+
+func (s *subscription) send(out eventSink, e *entry) error {
+	s.moveTo(e.offset)
+	if e.damaged != nil {
+		return s.sendGap(out, e.damaged.Error())
 	}
+	return out.send(eventMessage, s.at.String(), e.item)
 }

@@ -144,7 +144,7 @@ func TestSlowSubscriberWithEveryMessageGetsNoGap(t *testing.T) {
 		c.publishTogether("kept")
 		c.trim("t", 1)
 		forget()
-		c.Elapse(2 * slowWrites)
+		c.Elapse(time.Second)
 		live.expect("message "+large, "message kept")
 	})
 }

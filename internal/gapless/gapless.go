@@ -1,4 +1,4 @@
-// Package gapless lets the agent ask a topic's Subscribe to account for every revision. Only the reader of a topic knows
+// Package gapless lets the agent ask Subscribe and Match to account for every revision. Only the reader of a topic knows
 // whether trimmed revisions had messages that it has not yielded. A gapless subscription differs in three ways:
 //
 //   - Between messages it yields progress: a Msg with only an Offset, whose Index is [ProgressIndex]. No message up to that
@@ -12,6 +12,8 @@ package gapless
 import (
 	"context"
 	"math"
+
+	"github.com/latchkey-go/latchkey/client"
 )
 
 // ProgressIndex is the index of the last offset of a revision, which no message has.
@@ -19,10 +21,17 @@ const ProgressIndex uint64 = math.MaxUint64
 
 type contextKey struct{}
 
-// Request returns a context whose subscriptions are gapless.
-func Request(ctx context.Context) context.Context {
-	return context.WithValue(ctx, contextKey{}, true)
+// Accepted has, by topic, the revision up to which the caller knows that messages are trimmed. A subscription to a pattern
+// skips those without ErrSlow. It cannot start after them, because other topics may still have older messages.
+type Accepted map[string]client.Revision
+
+// Request returns a context whose subscriptions are gapless. accepted may be nil.
+func Request(ctx context.Context, accepted Accepted) context.Context {
+	return context.WithValue(ctx, contextKey{}, accepted)
 }
 
-// Requested reports whether ctx derives from [Request].
-func Requested(ctx context.Context) bool { return ctx.Value(contextKey{}) != nil }
+// Requested reports whether ctx derives from [Request], and returns what was passed to that.
+func Requested(ctx context.Context) (Accepted, bool) {
+	accepted, ok := ctx.Value(contextKey{}).(Accepted)
+	return accepted, ok
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/gapless"
 	"github.com/latchkey-go/latchkey/internal/layout"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -93,6 +94,10 @@ func merge[T any](ctx context.Context, what string, from Start, conf subscribe.M
 	return retry.Stream(ctx, conf.Client, func(yield func(*Msg[T], error) bool) {
 		run := conf
 		run.Expire = retention.Expire
+		if accepted, ok := gapless.Requested(ctx); ok {
+			run.Accepted = accepted
+			run.Progress = func(o store.Offset) bool { return yield(&Msg[T]{Offset: Offset(o)}, nil) }
+		}
 		log := report.Logger(conf.Client, nil).With("subscription", what)
 		var gap unseenGap
 		run.Yield = func(topic string, m *store.Message, afterGap bool) bool {

@@ -73,7 +73,7 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 		t.handle.Client.Hooks().Announce(hooks.Activity{Kind: hooks.Process, Recipe: hooks.Topic, Name: t.Name()})
 		log := store.Recipe.For(t.handle.Client, t.Name()).Log
 		options := conf.Options
-		if gapless.Requested(ctx) {
+		if _, ok := gapless.Requested(ctx); ok {
 			options.Progress = func(o store.Offset) bool { return yield(&Msg[T]{Offset: Offset(o)}, nil) }
 		}
 		var gap unseenGap

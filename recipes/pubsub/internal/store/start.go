@@ -121,12 +121,16 @@ func (t *Topic) Resume(ctx context.Context, after Offset) (Place, error) {
 		return Place{}, err
 	}
 	place, err := t.locate(ctx, &state, Start{Kind: After, Offset: after})
-	complete := after.Revision
-	if after != EndOf(complete) {
-		complete-- // the offset's own commit may continue after it
-	}
-	place.Position.Revision = min(place.Position.Revision, max(complete, t.Created))
+	place.Position.Revision = min(place.Position.Revision, max(after.Complete(), t.Created))
 	return place, err
+}
+
+// Complete returns the last revision that has no message after o. The offset's own commit may continue after it.
+func (o Offset) Complete() client.Revision {
+	if o == EndOf(o.Revision) {
+		return o.Revision
+	}
+	return max(o.Revision-1, 0)
 }
 
 // locate finds the place that a start means in a state.

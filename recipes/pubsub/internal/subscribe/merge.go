@@ -29,6 +29,9 @@ type Merge struct {
 	Expire func(context.Context, *store.Topic)
 	// Yield is the body of the loop.
 	Yield func(topic string, m *store.Message, gap bool) bool
+	// Progress is that of Options, and makes the merge gapless. Accepted is then that of package gapless.
+	Progress func(store.Offset) bool
+	Accepted map[string]client.Revision
 
 	// The rest is owned by the goroutine of Run.
 	lanes []lane
@@ -81,6 +84,9 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.Revision, from store.Start) error {
 	m.at = store.Place{Position: sequence.Position{Revision: listed}}
 	m.known = make(map[string]client.Revision)
+	if m.Progress != nil && from.Kind == store.After {
+		return m.resume(ctx, topics, listed, from.Offset)
+	}
 	starts := checkIdle(ctx, topics, from)
 	for i, t := range topics {
 		if from.Kind != store.Latest {
@@ -106,6 +112,41 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 	}
 	if m.at.Position.Revision > listed { // a topic that was created since may have messages up to there
 		m.at.Position = sequence.Position{Revision: listed}
+	}
+	return nil
+}
+
+// resume begins a gapless merge after an offset. It skips nothing that is trimmed, and nothing of a topic that was deleted:
+// the read finds that in the store's history, or calls checkComplete.
+func (m *Merge) resume(ctx context.Context, topics []*store.Topic, listed client.Revision, after store.Offset) error {
+	m.at.After = after
+	m.at.Position.Revision = min(after.Complete(), listed)
+	for i, t := range topics {
+		p, err := t.Resume(ctx, after)
+		if err != nil {
+			return err
+		}
+		if i == 0 || p.Position.From < m.at.Position.From {
+			m.at.Position.From = p.Position.From
+		}
+	}
+	return nil
+}
+
+// checkComplete returns store.ErrSlow if a scan after a revision may miss messages whose trimming was not accepted
+// (invariant 4).
+func (m *Merge) checkComplete(ctx context.Context, topics []*store.Topic, after client.Revision) error {
+	for _, t := range topics {
+		state, err := t.State(ctx)
+		if errors.Is(err, store.ErrNoTopic) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if state.History.Trimmed.Until > max(after, m.Accepted[t.Name]) {
+			return store.ErrSlow
+		}
 	}
 	return nil
 }
@@ -141,6 +182,9 @@ func checkIdle(ctx context.Context, topics []*store.Topic, from store.Start) []s
 func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.Revision, epoch uint64) error {
 	l := sequence.Log{Under: layout.TopicRoot + m.Prefix, Now: listed, Found: m.found}
 	l.BeforeScan = func(ctx context.Context, after client.Revision) error {
+		if m.Progress != nil {
+			return m.checkComplete(ctx, topics, after)
+		}
 		for _, t := range topics {
 			until, err := t.TrimmedBeyond(ctx, after)
 			if err != nil {
@@ -152,6 +196,11 @@ func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.R
 			}
 		}
 		return nil
+	}
+	if m.Progress != nil && m.at.Position.Revision == 0 { // a scan from the beginning does not call BeforeScan
+		if err := m.checkComplete(ctx, topics, 0); err != nil {
+			return err
+		}
 	}
 	m.lanes = nil
 	for _, t := range topics {
@@ -221,5 +270,8 @@ func (m *Merge) deliver(b sequence.Batch) bool {
 		}
 	}
 	m.at.Position = b.Position
+	if end := store.EndOf(b.Position.Revision); m.Progress != nil && end.Compare(m.at.After) >= 0 {
+		return m.Progress(end)
+	}
 	return true
 }
