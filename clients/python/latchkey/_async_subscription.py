@@ -11,26 +11,28 @@ from ._async_inbox import LoopInbox, check_stop, forwarding
 from ._base import BaseAgent
 from ._inbox import Stop, Stopped
 from ._item import Message
-from ._subscription import Start, Subscription
+from ._subscription import Reader
+from ._subscription_start import Start
 
 LINGER = 0.5  # seconds for which the agent's side outlasts a canceled read
 
 
 def subscribe(
-    self: BaseAgent, topic: str, *, after: str | None = None, earliest: bool = False, stop: asyncio.Event | None = None,
-    max_age: float | None = None,
+    self: BaseAgent, topic: str, *, match: bool = False, after: str | None = None, earliest: bool = False,
+    stop: asyncio.Event | None = None, max_age: float | None = None,
 ) -> AsyncSubscription:
     """Is Agent.subscribe for async for. It starts at the call, in the background; the first read raises a refusal.
 
-    A later publish to the topic waits for that start, with any Agent or AsyncAgent of this process that has the same
-    URL. Before any other publish, wait for the start yourself: "messages = await agent.subscribe(...)".
+    A later publish to the topic (with match, to any topic) waits for that start, with any Agent or AsyncAgent of this
+    process that has the same URL. Before any other publish, and before you use the subscription's position, wait for
+    the start yourself: "messages = await agent.subscribe(...)".
     """
     check_stop(stop)
-    return AsyncSubscription(Subscription(self._link, topic, after, earliest, max_age), stop)
+    return AsyncSubscription(Reader(self._link, topic, match, after, earliest, max_age), stop)
 
 
 class AsyncSubscription:
-    """The messages of a topic, for async for. One task at a time may read it.
+    """The messages of a topic or pattern, for async for. One task at a time may read it.
 
     A canceled read loses nothing, so a caller may poll with a short timeout.
     """
@@ -40,16 +42,26 @@ class AsyncSubscription:
     _linger: asyncio.TimerHandle | None = None
     _is_reading = False
 
-    def __init__(self, subscription: Subscription, stop: asyncio.Event | None) -> None:
-        self._subscription = subscription
+    def __init__(self, reader: Reader, stop: asyncio.Event | None) -> None:
+        self._reader = reader
         self._caller_stop = stop
         self._stop = Stop(stop)
-        if not subscription.position:
-            self._start = Start(subscription, self._stop)
+        if not reader.position:
+            self._start = reader.start(self._stop)
+
+    @property
+    def position(self) -> str:
+        """A subscription with after=position continues with exactly what this one has not yet yielded.
+
+        Without after, it is known once the subscription has been awaited or read. Before that it raises RuntimeError.
+        """
+        if not self._reader.position:
+            raise RuntimeError('the subscription has not started: use "messages = await agent.subscribe(...)"')
+        return self._reader.latest_position()
 
     def __del__(self) -> None:
         self._stop.set()
-        self._subscription.disconnect()
+        self._reader.disconnect()
 
     def __await__(self) -> Generator[object, None, AsyncSubscription]:
         """Waits until the subscription has started, without waiting for a message."""
@@ -61,7 +73,7 @@ class AsyncSubscription:
     async def __anext__(self) -> Message:
         with self._reading() as inbox:
             await self._find_position(inbox)
-            return await self._subscription.next(inbox)
+            return await self._reader.next(inbox)
         await asyncio.sleep(0)  # a caller that repeats its async for must not block the loop
         raise StopAsyncIteration
 
@@ -77,13 +89,13 @@ class AsyncSubscription:
         return self
 
     async def _find_position(self, inbox: LoopInbox) -> None:
-        while not self._subscription.position and not self._stop.is_set():
-            start = self._start = self._start or Start(self._subscription, self._stop)
+        while not self._reader.position and not self._stop.is_set():
+            start = self._start = self._start or self._reader.start(self._stop)
             await start.wait(inbox, math.inf)
             self._start = None  # after an error or a fork, the next read tries again
             if start.error:
                 raise start.error
-            self._subscription.position = start.position
+            self._reader.position = start.position
         if self._stop.is_set():
             raise Stopped
 
@@ -101,9 +113,9 @@ class AsyncSubscription:
             with forwarding(self._caller_stop, self._inbox.wake):
                 yield self._inbox
         except Stopped:
-            self._subscription.disconnect()
+            self._reader.disconnect()
         except asyncio.CancelledError:
-            self._linger = self._inbox.loop.call_later(LINGER, self._subscription.disconnect)
+            self._linger = self._inbox.loop.call_later(LINGER, self._reader.disconnect)
             raise
         finally:
             self._is_reading = False

@@ -18,7 +18,7 @@ from ._lane import Job
 from ._link import GRACE
 from ._requests import body, duration, identifier, order, pairs, query, text, timestamp
 from ._stream import Call
-from ._subscription import wait_for_subscriptions
+from ._subscription_start import wait_for_subscriptions
 
 ATTEMPTS_MAX = 2**31 - 1  # an agent on any machine accepts it, and no job reaches it
 EACH_TENANT: Any = ...  # not None, so that a missing name does not change the limits of all tenants

@@ -43,7 +43,9 @@ class Item:
 class Message(Item):
     """A message of a subscription."""
 
-    def __init__(self, fields: dict[str, Any], position: str) -> None:
+    def __init__(self, fields: dict[str, Any], subscribed: str, position: str) -> None:
         super().__init__(fields)
+        self.topic: str = fields.get("topic", subscribed)
+        """The topic that it was published to."""
         self.position = position
         """A subscription with after=position continues behind this message."""

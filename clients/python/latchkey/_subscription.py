@@ -1,77 +1,113 @@
-"""Reading a topic, and making this process's messages wait for its subscriptions that are still starting."""
+"""Reading a topic, or the topics that match a pattern."""
 
 from __future__ import annotations
 
 import contextlib
 import math
 import threading
-import time
-from typing import Any, Callable, Generator
+from typing import Any, Generator
 
 from ._base import BaseAgent
 from ._endpoint import SILENCE
 from ._errors import Gap, Unavailable
-from ._inbox import TRANSIENT, Backoff, Inbox, Stop, Stopped, persist, run
+from ._inbox import TRANSIENT, Inbox, Stop, Stopped, persist, run
 from ._item import Message
 from ._link import Link
 from ._process import current_process
 from ._requests import duration, order, text
 from ._stream import Call
+from ._subscription_start import Probe, Start
 from ._window import Notice
 
 SLOTS = 32  # messages that may be on their way to the reader
-RECONNECT_PAUSE = 0.1  # seconds
-
-_starting: set[Start] = set()  # those of every AsyncAgent
 
 
 def subscribe(
-    self: BaseAgent, topic: str, *, after: str | None = None, earliest: bool = False, stop: threading.Event | None = None,
-    max_age: float | None = None,
-) -> Generator[Message, None, None]:
+    self: BaseAgent, topic: str, *, match: bool = False, after: str | None = None, earliest: bool = False,
+    stop: threading.Event | None = None, max_age: float | None = None,
+) -> Subscription:
     """Yields each message once, through any outage, until stop is set. It raises Gap if some may be missing.
 
     It starts behind the position after, or else with the oldest message if earliest is set, or else with those that
-    are published once this call has returned.
+    are published once this call has returned. With match, topic is a pattern such as "orders/*".
     """
-    subscription = Subscription(self._link, topic, after, earliest, max_age)
+    reader = Reader(self._link, topic, match, after, earliest, max_age)
     with contextlib.suppress(Stopped):
-        subscription.position = subscription.position or run(subscription.find_position(Inbox(stop)))
-    return subscription.messages(stop)
+        reader.position = reader.position or run(reader.find_position(Inbox(stop)))
+    return Subscription(reader, stop)
 
 
-class Subscription:
+class Subscription(Generator[Message, None, None]):
+    """The messages of a topic or pattern, as a generator. Closing it or dropping the last reference ends it."""
+
+    def __init__(self, reader: Reader, stop: threading.Event | None) -> None:
+        self._reader = reader
+        self._messages = reader.messages(stop)
+
+    @property
+    def position(self) -> str:
+        """A subscription with after=position continues with exactly what this one has not yet yielded."""
+        return self._reader.latest_position()
+
+    def send(self, value: None) -> Message:
+        return self._messages.send(value)
+
+    def throw(self, *error: Any) -> Message:  # type: ignore[override]
+        return self._messages.throw(*error)
+
+    def close(self) -> None:
+        self._messages.close()
+
+
+class Reader:
     """Reads from a position. One caller at a time may use it, in any process."""
 
-    def __init__(self, link: Link, topic: str, after: str | None, earliest: bool, max_age: float | None) -> None:
+    def __init__(self, link: Link, name: str, match: bool, after: str | None, earliest: bool, max_age: float | None) -> None:
         self.position = after or ""  # the caller has had every message up to it
-        self.source = (link.endpoint.location, topic)
         self._link = link
-        self._fields = order("subscribe", topic, {"from": "earliest" if earliest else "latest", "max-age": duration(max_age)})
-        self._what = f"subscribe to {topic!r}"
-        self._backoff = Backoff(self._what)
+        self._name = name
+        self._is_pattern = bool(match)
+        params = {"from": "earliest" if earliest else "latest", "max-age": duration(max_age), "match": "true" if match else None}
+        self._fields = order("subscribe", name, params)
         self._feed: _Feed | None = None
+        self._outage: Start | None = None  # precedes the next order after a failure
         text("after", self.position)
 
     async def find_position(self, inbox: Inbox) -> str:
         """Gets a first position from the agent, through any outage. It leaves no order open."""
 
         def attempt() -> Any:
-            return self._link.exchange(_Probe(self._fields + ',"slots":1', inbox, SILENCE))
+            return self._link.exchange(Probe(self._fields, inbox))
 
-        return str(await persist(self._what, attempt, inbox, math.inf, TRANSIENT))
+        return str(await persist(f"subscribe to {self._name!r}", attempt, inbox, math.inf, TRANSIENT))
+
+    def start(self, stop: Stop) -> Start:
+        """Is find_position in the background."""
+        start = Start(self._link, self._name, self._fields, stop)
+        start.find_position(self._is_pattern)
+        return start
+
+    def latest_position(self) -> str:
+        """Includes how far the agent has come without a message."""
+        feed = self._feed
+        if feed:
+            sent, position = feed.progress
+            if position and sent == feed.taken:
+                return position
+        return self.position
 
     async def next(self, inbox: Inbox) -> Message:
         """Raises Gap, Stopped or the agent's refusal. A call that is canceled loses nothing."""
         if self._feed and (self._feed.inbox is not inbox or self._feed.is_inherited()):
             self.disconnect()
         while True:
-            pause = math.inf if self._feed else self._backoff.resume - time.monotonic()
-            if pause <= 0:
-                self._feed = _Feed(f'{self._fields},"position":{text("after", self.position)},"slots":{SLOTS}', inbox, SILENCE)
+            if self._outage:
+                await self._outage.wait(inbox, math.inf)
+                self._outage = None
+            if not self._feed:
+                self._feed = _Feed(f'{self._resuming_fields()},"slots":{SLOTS}', inbox, SILENCE)
                 self._link.submit(self._feed)
-                continue
-            item = await inbox.get(pause)
+            item = await inbox.get()
             if not item or item[0] is not self._feed:
                 continue
             feed, notice = item
@@ -81,30 +117,32 @@ class Subscription:
             self.position = notice["position"]
             feed.note_taken(notice)
             if notice["event"] == "message":
-                return Message(notice["item"], self.position)
+                return Message(notice["item"], self._name, self.position)
             gap = Gap(notice["cause"])
             gap.position = self.position
             raise gap
 
     def disconnect(self) -> None:
-        """Ends the order. The next read makes another."""
+        """Ends the order, or the wait for the agent. The next read makes another order."""
+        self.position = self.latest_position()
         feed, self._feed = self._feed, None
         if feed:
-            sent, position = feed.progress
-            if position and sent == feed.taken:
-                self.position = position
             feed.withdraw()
+        outage, self._outage = self._outage, None
+        if outage:
+            outage.stop.set()
+
+    def _resuming_fields(self) -> str:
+        return f'{self._fields},"position":{text("after", self.position)}'
 
     def _reconnect(self, feed: _Feed, error: Exception) -> None:
         """An order that had started is repeated after any error. If its topic was deleted, the next one finds the gap."""
         self.disconnect()
-        if feed.progress[1]:
-            self._backoff.reset()
-            self._backoff.resume = time.monotonic() + RECONNECT_PAUSE
-        elif isinstance(error, TRANSIENT):
-            self._backoff.note(error)
-        else:
+        if not feed.progress[1] and not isinstance(error, TRANSIENT):
             raise error
+        outage = Start(self._link, self._name, self._resuming_fields(), Stop(None))
+        outage.await_agent()
+        self._outage = outage
 
     def messages(self, stop: threading.Event | None) -> Generator[Message, None, None]:
         try:
@@ -119,17 +157,6 @@ class Subscription:
             return
         finally:
             self.disconnect()
-
-
-class _Probe(Call):
-    """An order whose outcome is its first position."""
-
-    def receive(self, notice: Notice) -> None:
-        if notice["event"] == "position":
-            self.cancel()
-            self.end(notice["position"])
-        else:
-            super().receive(notice)
 
 
 class _Feed(Call):
@@ -159,50 +186,3 @@ class _Feed(Call):
 
     def report(self, outcome: Any) -> None:
         self.inbox.put((self, outcome if isinstance(outcome, Exception) else Unavailable("the agent has ended the subscription")))
-
-
-class Start:
-    """Finds the first position of a subscription in a thread, until stop is set."""
-
-    def __init__(self, subscription: Subscription, stop: Stop) -> None:
-        self.source = subscription.source
-        self.stop = stop
-        self.position = ""
-        self.error: Exception | None = None
-        self._process = current_process()
-        self._waiters: set[Inbox] = set()
-        _starting.add(self)
-        try:
-            threading.Thread(target=self._run, args=(subscription,), name="latchkey subscribe", daemon=True).start()
-        except BaseException:
-            _starting.discard(self)
-            raise
-
-    async def wait(self, inbox: Inbox, deadline: float) -> bool:
-        """Returns False if the deadline comes first. A forked child lacks the thread, and does not wait."""
-        self._waiters.add(inbox)
-        try:
-            while self in _starting and self._process is current_process():
-                if await inbox.get(deadline - time.monotonic()) is None:
-                    return False
-            return True
-        finally:
-            self._waiters.discard(inbox)
-
-    def _run(self, subscription: Subscription) -> None:
-        try:
-            with contextlib.suppress(Stopped):
-                self.position = run(subscription.find_position(Inbox(self.stop)))
-        except Exception as error:
-            self.error = error
-        _starting.discard(self)
-        for inbox in self._waiters.copy():
-            inbox.put(False)
-
-
-async def wait_for_subscriptions(link: Link, topic: str, new_inbox: Callable[[], Inbox], deadline: float) -> None:
-    """Returns when this process's earlier subscriptions would get a new message. Another agent may serve another cluster."""
-    for start in _starting.copy():
-        if start.source == (link.endpoint.location, topic) and not await start.wait(new_inbox(), deadline):
-            raise Unavailable(f"publish to {topic!r} was not sent, because an earlier subscription of this process has not "
-                              "reached the cluster and would miss the message; check the agent, or close that subscription")
