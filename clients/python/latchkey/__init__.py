@@ -4,31 +4,44 @@ import importlib
 from typing import TYPE_CHECKING
 
 from ._agent import Agent
+from ._barrier import Party
+from ._batch import Batch, JobBatch
+from ._batch_status import BatchStatus
+from ._delivery import Delivery
 from ._errors import (
-    Dead, Discard, Duplicate, Full, Gap, Held, LatchkeyError, Lost, NotFound, Pending, Refused, Retry, Unavailable, Uncertain,
+    Broken, Dead, Discard, Duplicate, Exists, Failed, Full, Gap, Held, LatchkeyError, Limited, Lost, NotFound, Pending, Refused,
+    Retry, Snooze, Unavailable, Uncertain,
 )
-from ._hold import Delivery, Hold
+from ._hold import Hold, Permit
 from ._info import JobInfo
 from ._item import Message
+from ._tenants import TenantInfo, TenantLimits
 
 __all__ = [
-    "Agent", "Delivery", "Hold", "JobInfo", "Message",
-    "AsyncAgent", "AsyncDelivery", "AsyncHold", "AsyncSubscription",
-    "LatchkeyError", "Full", "Gap", "Held", "Lost", "Refused", "Unavailable", "Uncertain",
-    "Dead", "Duplicate", "NotFound", "Pending",
-    "Discard", "Retry",
+    "Agent", "Batch", "Delivery", "Hold", "JobBatch", "Party", "Permit",
+    "BatchStatus", "JobInfo", "Message", "TenantInfo", "TenantLimits",
+    "AsyncAgent", "AsyncBatch", "AsyncDelivery", "AsyncHold", "AsyncJobBatch", "AsyncParty", "AsyncPermit", "AsyncSubscription",
+    "LatchkeyError", "Broken", "Full", "Gap", "Held", "Limited", "Lost", "Refused", "Unavailable", "Uncertain",
+    "Dead", "Duplicate", "Exists", "Failed", "NotFound", "Pending",
+    "Discard", "Retry", "Snooze",
 ]
 
 if TYPE_CHECKING:
     from ._async_agent import AsyncAgent
-    from ._async_hold import AsyncHold
+    from ._async_barrier import AsyncParty
+    from ._async_batch import AsyncBatch, AsyncJobBatch
+    from ._async_hold import AsyncHold, AsyncPermit
     from ._async_subscription import AsyncSubscription
     from ._async_work import AsyncDelivery
 else:
     _ASYNC_MODULES = {
         "AsyncAgent": "._async_agent",
+        "AsyncBatch": "._async_batch",
         "AsyncDelivery": "._async_work",
         "AsyncHold": "._async_hold",
+        "AsyncJobBatch": "._async_batch",
+        "AsyncParty": "._async_barrier",
+        "AsyncPermit": "._async_hold",
         "AsyncSubscription": "._async_subscription",
     }
 

@@ -2,33 +2,21 @@
 
 from __future__ import annotations
 
-import functools
 import threading
-from typing import TYPE_CHECKING, Any, Callable, Coroutine, TypeVar
+from typing import Generator
 
-from . import _calls, _subscription
+from . import _barrier, _batch, _batch_status, _bulk, _calls, _claim, _cron, _listing, _rate, _subscription, _tenants
 from ._base import BaseAgent
-from ._claim import Claim
-from ._hold import Hold
-from ._inbox import Inbox, run
+from ._collector import Collector
+from ._delivery import Delivery
+from ._hold import Hold, Permit, acquiring
+from ._inbox import Inbox, blocking
+from ._info import JobInfo
+from ._reader import iterate, iterating
 from ._requests import group_params
-from ._work import Handler, work
-from ._worker import Worker
-
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec  # type checkers bring it along; typing has it since Python 3.10
-
-    P = ParamSpec("P")
-
-T = TypeVar("T")
-
-
-def _blocking(call: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
-    @functools.wraps(call)
-    def blocking(*args: P.args, **kwargs: P.kwargs) -> T:
-        return run(call(*args, **kwargs))
-
-    return blocking
+from ._watch import Watch
+from ._work import Handler, ManyHandler, check_handler, work, work_many
+from ._worker import new_worker
 
 
 class Agent(BaseAgent):
@@ -38,10 +26,11 @@ class Agent(BaseAgent):
     http://127.0.0.1:2391. The default token is $LATCHKEY_AGENT_TOKEN. cacert is the path of a PEM file with the CA of the
     agent's certificate; the default is $LATCHKEY_AGENT_CACERT, or else the system's roots.
 
-    timeout limits enqueue, publish, get, cancel and set_tenant_limits, with their repetitions.
+    timeout limits each call that is not a wait, such as enqueue, publish and get, with its repetitions.
 
-    In one process, all Agents with the same url, token and cacert share one connection and its thread. The first call opens
-    the connection, and it closes after 60 s without calls and holds. If it breaks, all of its holds are lost.
+    In one process, all Agents with the same url, token and cacert share one connection and its thread, and one more for
+    each ttl in use. The first call opens a connection, and it closes after 60 s without calls and holds. If it breaks, all of
+    its holds are lost.
 
     TLS:
 
@@ -54,8 +43,8 @@ class Agent(BaseAgent):
     - The connection's thread keeps them. This machine's clock need not agree with the agent's, and the two may drift.
     - If the machine is suspended beyond the agent's promise, check waits for a new one. Without it, they are lost within 300 ms.
     - A killed program keeps them for up to 10 s, or 15 s if the agent has a longer --ttl.
-    - A program that keeps the GIL for 20 s loses its locks and leaderships, and the jobs that it has not started. A handler
-      that keeps the GIL keeps its job until the job's timeout, or else for 30 minutes.
+    - A program that keeps the GIL for 20 s, or for a longer ttl, loses its locks and leaderships. It loses the jobs that it has
+      not started after 15 s. A handler that keeps the GIL keeps its job until the job's timeout, or else for 30 minutes.
 
     Forks and pickling, as by uWSGI, Gunicorn and multiprocessing:
 
@@ -75,26 +64,39 @@ class Agent(BaseAgent):
 
     _inbox = Inbox
 
-    enqueue = _blocking(_calls.enqueue)
-    get = _blocking(_calls.get)
-    wait = _blocking(_calls.wait)
-    cancel = _blocking(_calls.cancel)
-    set_tenant_limits = _blocking(_calls.set_tenant_limits)
-    publish = _blocking(_calls.publish)
+    enqueue = blocking(_calls.enqueue)
+    get = blocking(_calls.get)
+    wait = blocking(_calls.wait)
+    cancel = blocking(_calls.cancel)
+    publish = blocking(_calls.publish)
+    enqueue_many = blocking(_bulk.enqueue_many)
+    cron = blocking(_cron.cron)
+    forget_cron = blocking(_cron.forget_cron)
+    next_tick = blocking(_cron.next_tick)
+    set_tenant_limits = blocking(_tenants.set_tenant_limits)
+    reset_tenant_limits = blocking(_tenants.reset_tenant_limits)
+    pause_tenant = blocking(_tenants.pause_tenant)
+    resume_tenant = blocking(_tenants.resume_tenant)
+    tenants = blocking(_tenants.tenants)
+    limit = blocking(_rate.limit)
+    batch_status = blocking(_batch_status.batch_status)
+    wait_batch = blocking(_batch_status.wait_batch)
+    wait_gate = blocking(_barrier.wait_gate)
+    items = iterating(_listing.items)
     subscribe = _subscription.subscribe
 
-    def lock(self, name: str, *, wait: float | None = None, owner: str | None = None, info: str | None = None) -> Hold:
-        """Returns once the lock is held. After wait it raises Held, or Unavailable in an outage; 0 tries once.
+    lock = acquiring(_claim.lock, Hold)
+    read_lock = acquiring(_claim.read_lock, Hold)
+    write_lock = acquiring(_claim.write_lock, Hold)
+    lead = acquiring(_claim.lead, Hold)
+    semaphore = acquiring(_claim.semaphore, Permit)
+    barrier = acquiring(_barrier.barrier, _barrier.Party)
+    batch = acquiring(_batch.batch, _batch.Batch)
 
-        Operators see the holder's host and process, or else owner, and info as a note.
-        """
-        return _acquire(Claim.lock(self, name, wait, owner, info))
-
-    def lead(self, name: str, value: object = "", *, wait: float | None = None) -> Hold:
-        """Returns once the caller leads. As in Go, a value that is str or bytes is stored unchanged, and others as JSON."""
-        return _acquire(Claim.lead(self, name, value, wait))
-
-    def work(self, queue: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None) -> None:
+    def work(
+        self, queue: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None,
+        ttl: float | None = None, timeout: float | None = None,
+    ) -> None:
         """Calls handler for each job, through any outage, until stop is set and the running calls have returned.
 
         A return completes the job. An exception fails the attempt; see also Discard and Retry. For a result, see
@@ -107,22 +109,42 @@ class Agent(BaseAgent):
 
         A stopping agent grants locks only to processes that a handler may be waiting for, such as the handler's children. If a
         handler waits for another program that takes a lock, start that program with LATCHKEY_AGENT_WORKER=1.
+
+        ttl is that of lock. timeout limits each attempt at a job that has no timeout of its own.
         """
-        work(Worker(self._link, queue, {}, concurrency, Inbox(stop)), handler)
+        work(new_worker(self, queue, {}, concurrency, stop, ttl, timeout), handler)
+
+    def work_many(
+        self, queue: str, handler: ManyHandler, *, size: int, wait: float = 1, concurrency: int = 1,
+        stop: threading.Event | None = None, ttl: float | None = None, timeout: float | None = None,
+    ) -> None:
+        """Is work for lists of jobs. It calls handler when size jobs have arrived, or wait after the first.
+
+        A return or an exception applies to all of the jobs, except those whose fail was called.
+        """
+        work_many(Collector(self, queue, size, wait, concurrency, stop, ttl, timeout), handler)
 
     def consume(
         self, topic: str, group: str, handler: Handler, *, concurrency: int = 1, stop: threading.Event | None = None,
-        max_age: float | None = None,
+        max_age: float | None = None, ttl: float | None = None, timeout: float | None = None,
     ) -> None:
         """Is work for the messages of a consumer group. A new group starts at the oldest message."""
-        work(Worker(self._link, topic, group_params(group, max_age), concurrency, Inbox(stop)), handler)
+        work(new_worker(self, topic, group_params(group, max_age), concurrency, stop, ttl, timeout), handler)
 
+    def follow_up(
+        self, set: str, on_success: Handler, on_failure: Handler, *, concurrency: int = 1, stop: threading.Event | None = None,
+        ttl: float | None = None, timeout: float | None = None,
+    ) -> None:
+        """Is work for the batches of a set that have ended. A job's value is the batch's data, and its batch the status."""
+        check_handler(on_success)
+        check_handler(on_failure)
+        worker = new_worker(self, set, _batch.FOLLOW_UP, concurrency, stop, ttl, timeout)
+        work(worker, _batch.by_outcome(on_success, on_failure))
 
-def _acquire(claim: Claim) -> Hold:
-    claim.check_reentry()
-    try:
-        run(claim.acquire())
-        return Hold(claim)
-    except BaseException:
-        claim.withdraw()
-        raise
+    def batch_of(self, set: str, job: Delivery) -> _batch.JobBatch:
+        """Returns the batch that a running job belongs to, so that its handler can add jobs."""
+        return _batch.JobBatch(set, job)
+
+    def watch(self, queue: str, id: str, *, stop: threading.Event | None = None) -> Generator[JobInfo, None, None]:
+        """Yields a job's state and its changes until its end, through any outage. A slow reader skips changes."""
+        return iterate(Watch(self, queue, id), stop)

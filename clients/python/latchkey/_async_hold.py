@@ -1,4 +1,4 @@
-"""What a task holds, and the blocks of locks and leaderships.
+"""What a task holds, and the async with blocks of holds.
 
 1. A block's end begins the release without awaiting anything, so no cancellation can prevent it.
 2. A release or verdict waits for the functions of to_thread, whatever becomes of the tasks or the loop.
@@ -11,10 +11,10 @@ import functools
 import inspect
 import sys
 from types import TracebackType
-from typing import TYPE_CHECKING, Callable, TypeVar
+from typing import TYPE_CHECKING, Callable, Generic, TypeVar
 
 from ._async_cancel import cancel, cancelling, current_task, uncancel
-from ._async_inbox import call_soon
+from ._async_inbox import LoopInbox, call_soon
 from ._async_task_group import unwatch_task_groups, watch_task_groups
 from ._async_to_thread import ThreadCalls
 from ._cached import cached
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     P = ParamSpec("P")
 
 T = TypeVar("T")
+H = TypeVar("H", bound="AsyncBlockHold")
 
 _open_blocks: set[tuple[asyncio.Task[object], object, str]] = set()  # the task, the agent, and what is held
 
@@ -50,12 +51,12 @@ class _Mirror(asyncio.Event):
 class AsyncHolding(Holding):
     """A view of a grant from the running loop."""
 
-    _has_canceled = False
+    _inbox = LoopInbox
 
-    def __init__(self, grant: Grant) -> None:
+    def __init__(self, grant: Grant, thread_calls: ThreadCalls) -> None:
         self._grant = grant
         self._loop = asyncio.get_running_loop()
-        self._thread_calls = ThreadCalls()
+        self._thread_calls = thread_calls
         if sys.version_info < (3, 10):  # an Event must be made in its loop's thread
             self.lost, self.stopping
 
@@ -82,24 +83,21 @@ class AsyncHolding(Holding):
             raise TypeError(f"{func!r} is async, and would not run in a thread; await it instead")
         return await self._thread_calls.run(self._grant, functools.partial(func, *args, **kwargs))
 
-    def _cancel_at_loss(self, task: asyncio.Task[object]) -> None:
-        def cancel_task() -> None:
-            if not self._thread_calls.is_closed:
-                self._has_canceled = cancel(task)
 
-        self._grant.on_loss = functools.partial(call_soon, self._loop, cancel_task)
+class AsyncBlockHold(AsyncHolding):
+    """A hold inside its async with block."""
 
-
-class AsyncHold(AsyncHolding):
-    """A lock or leadership inside its async with block."""
+    _has_canceled = False
 
     def __init__(self, grant: Grant, task: asyncio.Task[object]) -> None:
-        super().__init__(grant)
-        self.token: int = grant.token
-        """The fencing token, which is larger than that of every earlier holder."""
+        super().__init__(grant, ThreadCalls())
         self._task = task
         self._earlier_cancellations = cancelling(task)
-        self._cancel_at_loss(task)
+        grant.on_loss = functools.partial(call_soon, self._loop, self._cancel_task)
+
+    def _cancel_task(self) -> None:
+        if not self._thread_calls.is_closed:
+            self._has_canceled = cancel(self._task)
 
     async def release(self) -> None:
         """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing.
@@ -116,6 +114,8 @@ class AsyncHold(AsyncHolding):
             raise
 
     async def _exit(self, error: BaseException | None) -> None:
+        if not self._thread_calls.is_closed:
+            self._grant.note_exit(error)
         # This takes back the cancellation that a loss has caused.
         is_canceled_by_loss_alone = self._has_canceled and uncancel(self._task) <= self._earlier_cancellations
         if isinstance(error, asyncio.CancelledError):
@@ -132,27 +132,41 @@ class AsyncHold(AsyncHolding):
                 report_release(failure, error)
 
 
-class AsyncBlock:
-    """What AsyncAgent.lock and lead return. Use it in one async with statement: a second entry raises Refused."""
+class AsyncHold(AsyncBlockHold):
+    """A lock or leadership inside its async with block."""
 
-    _held: AsyncHold  # set by __aenter__
+    def __init__(self, grant: Grant, task: asyncio.Task[object]) -> None:
+        super().__init__(grant, task)
+        self.token: int = grant.token
+        """The fencing token, which is larger than that of every earlier holder that excludes this one."""
+
+
+class AsyncPermit(AsyncBlockHold):
+    """Permits of a semaphore. It is an AsyncHold without a token."""
+
+
+class AsyncBlock(Generic[H]):
+    """What AsyncAgent.lock and the like return. Use it in one async with statement: a second entry raises Refused."""
+
+    _held: H  # set by __aenter__
     _is_entered = False
 
-    def __init__(self, claim: Claim) -> None:
+    def __init__(self, claim: Claim, kind: Callable[[Grant, asyncio.Task[object]], H]) -> None:
+        self._kind = kind
         self._claim = claim
         self._what = claim.what
 
-    async def __aenter__(self) -> AsyncHold:
+    async def __aenter__(self) -> H:
         task = current_task()
         if self._is_entered:
             raise Refused(f"{self._what} can be entered only once; call agent.lock or agent.lead for each block")
         self._is_entered = True
         self._key = (task, self._claim.location, self._what)
-        if self._claim.waits and self._key in _open_blocks:
+        if any((task, self._claim.location, rival) in _open_blocks for rival in self._claim.rivals):
             log.warning("latchkey: this task waits for %s inside its own block; it is not reentrant", self._what)
         try:
             await self._claim.acquire()
-            self._held = AsyncHold(self._claim.grant, task)
+            self._held = self._kind(self._claim.grant, task)
             self._held.check()
         except Lost:
             await self._held.release()
@@ -182,3 +196,13 @@ class AsyncBlock:
     def _warn_of_ended_task(self, _: object) -> None:
         log.warning("latchkey: the task that entered %s has ended, so a loss cancels nothing; enter it in the task that does "
                     "the work, not through gather or wait_for, and limit the wait with wait=", self._what)
+
+
+def entering(new_claim: Callable[P, Claim], kind: Callable[[Grant, asyncio.Task[object]], H]) -> Callable[P, AsyncBlock[H]]:
+    """Returns the method of AsyncAgent for a claim, which async with acquires."""
+
+    @functools.wraps(new_claim)
+    def block(*args: P.args, **kwargs: P.kwargs) -> AsyncBlock[H]:
+        return AsyncBlock(new_claim(*args, **kwargs), kind)
+
+    return block

@@ -7,7 +7,7 @@ import collections
 import contextlib
 import math
 import threading
-from typing import Any, Iterator
+from typing import Any, ContextManager, Iterator, Optional, cast
 
 from ._inbox import Flag, Inbox, Stopped
 from ._window import Action
@@ -71,6 +71,11 @@ class LoopInbox(Inbox):
         """Makes get look again."""
         if self._waiter and not self._waiter.done():
             self._waiter.set_result(None)
+
+    def watching_stop(self) -> ContextManager[None]:
+        stop = cast(Optional[asyncio.Event], self.stop)
+        check_stop(stop)
+        return forwarding(stop, self.wake)
 
     def is_orphaned(self) -> bool:
         return self.loop.is_closed()

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import os
-from typing import Callable
 
 from ._inbox import Inbox
-from ._link import link_to
+from ._link import TIMEOUT, link_to
 
 TIMEOUT_MAX = 300.0  # half of the time for which the agent remembers an idempotency key
 
 
 class BaseAgent:
-    _inbox: Callable[[], Inbox]  # decides how a call waits
+    _inbox: type[Inbox]  # decides how a call waits
 
     def __init__(
-        self, url: str | None = None, token: str | None = None, *, timeout: float = 30,
+        self, url: str | None = None, token: str | None = None, *, timeout: float = TIMEOUT,
         cacert: str | os.PathLike[str] | None = None,
     ) -> None:
         if not 0 < timeout <= TIMEOUT_MAX:

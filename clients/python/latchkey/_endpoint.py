@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import copy
 import hashlib
 import http.client
 import io
@@ -44,12 +45,19 @@ class Endpoint:
         self._host = "localhost" if self._path else parts.netloc.rpartition("@")[2]
         self._prefix = "" if self._path else urllib.parse.quote(parts.path.rstrip("/"), safe="/%:@!$&'()*+,;=")
         self.location = (self._path, self._address, self._prefix)  # equal for two spellings of one URL
+        self._query = ""
         self._tls = None
         if parts.scheme == "https":
             from ._tls import TLS  # Python can be built without ssl
             self._tls = TLS(self._address[0], cacert)
         elif cacert:
             raise ValueError(f"cacert={cacert!r} needs a URL with https://, not {url!r}")
+
+    def with_ttl(self, ttl: str) -> Endpoint:
+        """Returns the endpoint for streams whose holds have that TTL. The two share what they know of the agent's TLS."""
+        endpoint = copy.copy(self)
+        endpoint._query = f"?ttl={ttl}"
+        return endpoint
 
     def open(self, wait: Wait) -> WebSocket:
         """Raises Unavailable or Refused if it gets no stream."""
@@ -80,7 +88,7 @@ class Endpoint:
     def _upgrade(self, websocket: WebSocket, wait: Wait) -> None:
         key = base64.b64encode(os.urandom(16)).decode()
         lines = [
-            f"GET {self._prefix}/v1/stream HTTP/1.1",
+            f"GET {self._prefix}/v1/stream{self._query} HTTP/1.1",
             f"Host: {self._host if self._host.isascii() else self._host.encode('idna').decode()}",
             "Upgrade: websocket",
             "Connection: Upgrade",

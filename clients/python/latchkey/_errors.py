@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import datetime
 import math
-from typing import Any
+from typing import TYPE_CHECKING, Any, Sequence
+
+if TYPE_CHECKING:
+    from ._batch_status import BatchStatus
 
 SECONDS_MAX = 100 * 365 * 24 * 3600  # the agent and sockets take no duration above 292 years
 
@@ -12,13 +15,30 @@ SECONDS_MAX = 100 * 365 * 24 * 3600  # the agent and sockets take no duration ab
 class LatchkeyError(Exception):
     """The base of the errors that the client raises."""
 
+    ids: Sequence[str] = ()
+    """After enqueue_many, the leading jobs that are known to be added. Later ones may be added too, whatever the error."""
+    idempotency_key: str | None = None
+    """After enqueue_many or Uncertain, the key with which the same call adds only what is missing."""
+
 
 class Held(LatchkeyError):
-    """Another caller had the lock or leadership when the wait ended. Skip the work, or wait longer."""
+    """The wait for a lock, permit, leadership, gate or barrier has ended first. Skip the work, or wait longer."""
 
 
 class Lost(LatchkeyError):
     """The hold has ended, and another caller may have it. Stop working."""
+
+
+class Broken(Lost):
+    """Another party of the barrier has failed or was lost. Stop working."""
+
+
+class Limited(LatchkeyError):
+    """The rate limit had no permits in time. If it leaves a handler, the job or message is snoozed."""
+
+    retry_after: float = 0
+    """The seconds until the permits exist."""
+    _snooze: float | None = None  # staggered, so that the jobs do not return all at once
 
 
 class Full(LatchkeyError):
@@ -45,8 +65,6 @@ class Uncertain(LatchkeyError):
     the latest.
     """
 
-    idempotency_key: str | None = None
-
 
 class Gap(LatchkeyError):
     """A subscription may have missed messages. Rebuild what depends on them, then subscribe with after=position."""
@@ -61,16 +79,26 @@ class Duplicate(LatchkeyError):
     """The job that has the key."""
 
 
+class Exists(LatchkeyError):
+    """Another batch has the id, and nothing was added."""
+
+
 class NotFound(LatchkeyError):
-    """The job is not in the queue, and no result is kept. It was canceled, or keep_result was missing or has passed."""
+    """Nothing is kept of the job or batch. A job was canceled, or its keep_result was missing or has passed."""
 
 
 class Dead(LatchkeyError):
     """The job has become a dead letter. The message has its last error."""
 
 
+class Failed(LatchkeyError):
+    """The batch has ended without success."""
+
+    status: BatchStatus
+
+
 class Pending(LatchkeyError, TimeoutError):
-    """The job had not ended when the wait did. It is not canceled, so wait again or cancel it."""
+    """The job or batch had not ended when the wait did. It is not canceled, so wait again or cancel it."""
 
 
 class Discard(Exception):
@@ -85,26 +113,43 @@ class Retry(Exception):
         self.after = seconds("after", after)
 
 
+class Snooze(Exception):
+    """Raised by a handler: the job or message returns after that many seconds, and no attempt has failed."""
+
+    def __init__(self, after: float) -> None:
+        super().__init__(after)
+        self.after = seconds("after", after)
+
+
 def seconds(name: str, value: float) -> float:
     """Returns a valid duration of at most 100 years, or raises ValueError."""
     if isinstance(value, datetime.timedelta):
         raise TypeError(f"{name}={value!r} must be a number of seconds; pass its total_seconds()")
-    if not 0 <= value < math.inf:
+    try:
+        is_valid = 0 <= value < math.inf
+    except TypeError:
+        raise TypeError(f"{name}={value!r} must be a number of seconds") from None
+    if not is_valid:
         raise ValueError(f"{name}={value!r} must be a number of seconds, from 0, and finite")
     return min(value, SECONDS_MAX)
 
 
 _PROBLEMS: dict[str, type[LatchkeyError]] = {
     "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
-    "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
+    "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound, "no-batch": NotFound,
+    "broken": Broken, "duplicate": Duplicate, "exists": Exists, "limited": Limited,
 }
 
 
 def from_problem(problem: dict[str, Any]) -> LatchkeyError:
     """Returns the error for one of the agent's problem documents."""
     name = problem["type"].removeprefix("urn:latchkey:")
-    if name == "duplicate":
-        duplicate = Duplicate(problem["detail"])
-        duplicate.id = problem.get("id", "")
-        return duplicate
-    return _PROBLEMS.get(name, Uncertain if problem["status"] >= 500 else Refused)(problem["detail"])
+    error = _PROBLEMS.get(name, Uncertain if problem["status"] >= 500 else Refused)(problem["detail"])
+    if "ids" in problem:
+        error.ids = problem["ids"]
+    if isinstance(error, Duplicate):
+        error.id = problem.get("id", "")
+    elif isinstance(error, Limited):
+        error.retry_after = problem.get("retry_ms", 0) / 1000
+        error._snooze = problem.get("snooze_ms", 0) / 1000
+    return error

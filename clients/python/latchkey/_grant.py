@@ -1,4 +1,4 @@
-"""The state of a lock, leadership, job or message, which Agent and AsyncAgent show in their own ways.
+"""The state of a hold, such as a lock or a job, which Agent and AsyncAgent show in their own ways.
 
     waiting ─► held ─┬───────────► verdict ─► ended
                      └─► lost ───────┘
@@ -13,13 +13,15 @@ import sys
 import time
 from typing import Any, NoReturn
 
-from ._errors import Lost, Unavailable, Uncertain
+from ._cached import cached
+from ._errors import Broken, Lost, Unavailable, Uncertain
+from ._hold_requests import Requests
 from ._inbox import Inbox
-from ._link import GRACE, Link
+from ._link import GRACE, TIMEOUT, Link
 from ._promise import NEVER, UNCONFIRMED
 from ._requests import text
 from ._stream import Call
-from ._verdict import RELEASE, Verdict, failure
+from ._verdict import LEAVE, RELEASE, Verdict
 from ._window import Action, Notice
 
 CONFIRM_POLL = 0.01  # seconds between two looks at a promise that has ended
@@ -30,7 +32,7 @@ entered: dict[Grant, int] = {}  # the thread that has entered each block whose h
 
 
 def holds_anything() -> bool:
-    """Returns whether this process has a job, message, lock or leadership."""
+    """Returns whether this process has a hold of any kind."""
     return bool(_held)
 
 
@@ -44,20 +46,29 @@ class Grant(Call):
     cause = ""  # why it was lost
     stop_cause = ""  # why it will end soon
     is_canceled = False  # it is a job that was canceled or replaced
+    is_broken = False  # it is a party whose barrier is broken
+    has_requests = False
     is_running = False  # the holder's code has begun and not ended
     verdict: Verdict | None = None
     on_loss: Action | None = None
+    _parting = RELEASE  # the verdict of release
     _is_decided = False  # the stream's thread has taken the verdict
     _is_reported_orphan = False
 
-    def __init__(self, link: Link, what: str, fields: str, inbox: Inbox) -> None:
+    def __init__(self, link: Link, what: str, fields: str, inbox: Inbox, timeout: float = TIMEOUT) -> None:
         super().__init__(fields, inbox)
         self.link = link
+        self.timeout = timeout  # the Agent's
         self.what = what
         self._observers: list[Action] = []
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(f"{self.what} stays with its process, and cannot be pickled")
+
+    @cached
+    def requests(self) -> Requests:
+        self.has_requests = True
+        return Requests(self)
 
     def is_over(self) -> bool:
         return bool(self.cause or self.verdict)
@@ -89,14 +100,15 @@ class Grant(Call):
             raise self.loss()
 
     def loss(self) -> Lost:
-        return Lost(f"{self.what} is no longer held: {self.cause or 'it was released'}")
+        kind = Broken if self.is_broken else Lost
+        return kind(f"{self.what} is no longer held: {self.cause or 'it was released'}")
 
     def finish(self, verdict: Verdict) -> None:
         """Gives the verdict without waiting. The first one counts, and a repetition completes an interrupted call."""
         if self.is_inherited():
             return
-        if self.cause and verdict is not RELEASE:  # a handler that was told of a loss may have stopped halfway
-            verdict = RELEASE if self.stop_cause else failure(self.cause)
+        if self.cause and verdict is not RELEASE:  # code that was told of a loss may have stopped halfway
+            verdict = self._verdict_after_loss()
         self.verdict = self.verdict or verdict
         self.on_loss = None
         entered.pop(self, None)
@@ -107,16 +119,25 @@ class Grant(Call):
         else:
             self._post_verdict()
 
+    def _verdict_after_loss(self) -> Verdict:
+        return RELEASE
+
     def _post_verdict(self) -> None:
         self.stream.post(self._decide)
 
+    def note_exit(self, error: BaseException | None) -> None:
+        """Is called before the release that ends a with block."""
+
     def release(self) -> None:
-        """Is finish for a lock or leadership, whose holder learns from released whether the promise has lasted."""
+        """Is finish for the hold of a block, whose holder learns from released whether the promise has lasted."""
         if not self.is_inherited():
             self.is_running = False
             self.confirm()
             self.delay_exit()
-            self.finish(RELEASE)
+            self._part()
+
+    def _part(self) -> None:
+        self.finish(self._parting)
 
     async def released(self) -> None:
         """Returns once the release is stored. It raises Lost if the hold had ended, or Uncertain."""
@@ -125,7 +146,7 @@ class Grant(Call):
         if self.cause:
             raise self.loss()
         if isinstance(outcome, (Unavailable, Uncertain)):
-            raise Uncertain(f"release {self.what}: {outcome}") from outcome
+            raise Uncertain(f"{self._parting.route} {self.what}: {outcome}") from outcome
         if isinstance(outcome, Exception):
             raise outcome
 
@@ -139,6 +160,7 @@ class Grant(Call):
         if "ends" in notice:
             self.ends = self.stream.promise.end_of(notice["ends"])
         self.is_canceled = notice.get("canceled", self.is_canceled)
+        self.is_broken = notice.get("broken", self.is_broken)
         if event == "held":
             self._hold(notice)
         elif event == "stopping":
@@ -166,7 +188,7 @@ class Grant(Call):
     def lose(self, cause: str) -> None:
         if not self.receipt or self.is_over():
             return
-        if self.is_running:  # code that hangs never reaches the call that raises Lost
+        if self.is_running and not self.is_canceled:  # code that hangs never reaches the call that raises Lost
             self.stream.warnings.append(f"{self.what} was lost while its code is still running: {cause}")
         self.cause = cause
         on_loss = self.on_loss
@@ -229,6 +251,7 @@ class Grant(Call):
             self.expire(str(error))
 
     def report(self, outcome: Any) -> None:
+        self.is_broken = self.is_broken or isinstance(outcome, Broken)
         self.lose(str(outcome) if isinstance(outcome, Exception) else "the agent has ended it")
         super().report(outcome)
 
@@ -239,7 +262,8 @@ class _ByReceipt(Call):
     _has_response = False
 
     def __init__(self, grant: Grant, fields: str, deadline: float) -> None:
-        super().__init__(fields, grant.inbox, max(deadline - time.monotonic(), GRACE))
+        patience = math.inf if grant.verdict is LEAVE else max(deadline - time.monotonic(), GRACE)
+        super().__init__(fields, grant.inbox, patience)
         self._grant = grant
         self._deadline = deadline
 

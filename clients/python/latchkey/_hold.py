@@ -2,31 +2,31 @@
 
 from __future__ import annotations
 
-import datetime
-import json
+import functools
 import threading
 import weakref
 from types import TracebackType
-from typing import Callable
+from typing import TYPE_CHECKING, Callable, TypeVar
 
 from ._cached import cached
 from ._claim import Claim
-from ._errors import LatchkeyError, Lost, Refused, seconds
+from ._errors import LatchkeyError, Lost, Refused
 from ._grant import Grant
-from ._inbox import log, run
-from ._item import Item
-from ._requests import duration, identifier, query, timestamp
-from ._window import Notice
-from ._worker import Handout
+from ._inbox import Inbox, log, run
 
-RESULT_BYTES_MAX = 1 << 20
-ESCAPE_GROWTH = 5  # bytes that Go's JSON adds for each <, > and &
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec  # type checkers bring it along; typing has it since Python 3.10
+
+    P = ParamSpec("P")
+
+B = TypeVar("B", bound="Block")
 
 
 class Holding:
     """Something that is held."""
 
     _grant: Grant
+    _inbox: type[Inbox]  # decides how a request about the hold waits
 
     def check(self) -> None:
         """Raises Lost unless it is still held. Call it before each side effect, without await.
@@ -36,7 +36,11 @@ class Holding:
         self._grant.check()
 
 
-class _ThreadEvents(Holding):
+class ThreadHolding(Holding):
+    """A view of a grant from threads."""
+
+    _inbox = Inbox
+
     @cached
     def lost(self) -> threading.Event:
         """Set when the hold is lost or released, or the agent is silent, before another caller can have it."""
@@ -53,15 +57,13 @@ class _ThreadEvents(Holding):
         return event
 
 
-class Hold(_ThreadEvents):
-    """A lock or leadership. It has at most one with block, and leaving that releases it.
+class Block(ThreadHolding):
+    """A hold that has at most one with block, and leaving that releases it.
 
-    Call Agent.lock or Agent.lead for each block. Entering a Hold a second time raises Refused, or Lost if it has ended.
+    Call the Agent for each block. Entering a hold a second time raises Refused, or Lost if it has ended.
     """
 
     def __init__(self, claim: Claim) -> None:
-        self.token: int = claim.grant.token
-        """The fencing token, which is larger than that of every earlier holder."""
         self._claim = claim
         self._grant = claim.grant
         self._entry = threading.Lock()  # taken by the first with block, and never released
@@ -78,7 +80,7 @@ class Hold(_ThreadEvents):
             self._claim.withdraw()
             raise
 
-    def __enter__(self) -> Hold:
+    def __enter__(self: B) -> B:
         if not self._entry.acquire(blocking=False):  # it must not release, even after a loss: the first block may still run
             self.check()
             raise Refused(f"{self._grant.what} is already in a with block, and a Hold can be entered only once; "
@@ -93,12 +95,43 @@ class Hold(_ThreadEvents):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         try:
+            self._grant.note_exit(error)
             self.release()
         except LatchkeyError as failure:
             report_release(failure, error)
         except BaseException:
             self._claim.withdraw()
             raise
+
+
+class Hold(Block):
+    """A lock or leadership. It has at most one with block, and leaving that releases it."""
+
+    def __init__(self, claim: Claim) -> None:
+        super().__init__(claim)
+        self.token: int = claim.grant.token
+        """The fencing token, which is larger than that of every earlier holder that excludes this one."""
+
+
+class Permit(Block):
+    """Permits of a semaphore. It is a Hold without a token."""
+
+
+def acquiring(new_claim: Callable[P, Claim], kind: Callable[[Claim], B]) -> Callable[P, B]:
+    """Returns the method of Agent for a claim, which returns once that is held."""
+
+    @functools.wraps(new_claim)
+    def acquire(*args: P.args, **kwargs: P.kwargs) -> B:
+        claim = new_claim(*args, **kwargs)
+        claim.check_reentry()
+        try:
+            run(claim.acquire())
+            return kind(claim)
+        except BaseException:
+            claim.withdraw()
+            raise
+
+    return acquire
 
 
 def report_release(failure: LatchkeyError, error: BaseException | None) -> None:
@@ -114,53 +147,3 @@ def _report_dropped(grant: Grant) -> None:
     if not grant.is_inherited() and not grant.is_over():
         log.warning("latchkey: %s was dropped without a release, and stays held until this process exits; "
                     "use a with block, and with asyncio use AsyncAgent", grant.what)
-
-
-class BaseDelivery(Item, Holding):
-    _grant: Handout
-
-    def __init__(self, handout: Handout, item: Notice) -> None:
-        super().__init__(item)
-        self.attempt: int = handout.attempt
-        """Counts from 1."""
-        self.last_error: str | None = item.get("last_error")
-        self._grant = handout
-
-    def set_result(self, value: object) -> None:
-        """Sets the job's result, as JSON of at most 1 MiB. It is stored with the completion, if the job has keep_result."""
-        self.check()
-        if not self._grant.is_job:
-            raise Refused("a message has no result; only a job has one")
-        result = json.dumps(value, allow_nan=False, separators=(",", ":"), ensure_ascii=False)
-        encoded = result.encode(errors="backslashreplace")  # which writes a surrogate as JSON does
-        size = len(encoded) + ESCAPE_GROWTH * sum(map(encoded.count, b"<>&"))
-        if size > RESULT_BYTES_MAX:
-            raise ValueError(f"the result has {size} bytes as stored; the limit is {RESULT_BYTES_MAX}")
-        self._grant.result = encoded.decode()
-
-    def repeat(self, *, delay: float | None = None, at: datetime.datetime | None = None, key: str | None = None) -> None:
-        """Adds a copy of the job with its completion, which is due after delay or at a time. A second call replaces the first.
-
-        If the handler raises, or the job is canceled or replaced, there is no copy. The copy has a new id, and the job's value
-        and options, except until. key gives the copy another unique key. A job with until="start" needs it, or becomes a dead
-        letter. If another job has the copy's key, that job continues the series instead. The job's data and its result may
-        have 1 MiB together.
-        """
-        self.check()
-        if not self._grant.is_job:
-            raise Refused("a message cannot be repeated; enqueue a job instead")
-        if (delay is None) == (at is None):
-            raise TypeError("repeat needs either delay= or at=")
-        if key == "":
-            raise ValueError("key must not be empty")
-        params = {
-            "delay": None if delay is None else duration(seconds("delay", delay)),
-            "at": timestamp(at),
-            "key": identifier("key", key),
-        }
-        query(params)  # so that the handler gets any error at its own call
-        self._grant.repeat = params
-
-
-class Delivery(BaseDelivery, _ThreadEvents):
-    """A job or a group's message, which is held while its handler runs."""

@@ -7,14 +7,21 @@ end in the caller's thread. AsyncAgent gives it an inbox that suspends.
 from __future__ import annotations
 
 import collections
+import contextlib
+import functools
 import logging
 import math
 import random
 import threading
 import time
-from typing import Any, Awaitable, Callable, Coroutine, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, ContextManager, Coroutine, Generator, Protocol, TypeVar
 
 from ._errors import Full, LatchkeyError, TLSOutage, Unavailable, Uncertain
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec  # type checkers bring it along; typing has it since Python 3.10
+
+    P = ParamSpec("P")
 
 T = TypeVar("T")
 Errors = tuple[type[LatchkeyError], ...]
@@ -81,6 +88,10 @@ class Inbox:
                 timeout -= STOP_POLL
         raise Stopped
 
+    def watching_stop(self) -> ContextManager[None]:
+        """Makes the caller's stop end a get within the with block. This inbox polls, and needs no help."""
+        return contextlib.nullcontext()
+
     def is_orphaned(self) -> bool:
         """Returns whether the caller will never run again."""
         return False
@@ -91,7 +102,7 @@ def _runs_signal_handlers() -> bool:
     return threading.current_thread() is threading.main_thread()
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run(coroutine: Coroutine[Any, Any, T] | Generator[Any, None, T]) -> T:
     """Runs a coroutine whose inbox blocks."""
     try:
         coroutine.send(None)
@@ -99,6 +110,16 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     raise AssertionError("a blocking call was suspended")
+
+
+def blocking(call: Callable[P, Awaitable[T]]) -> Callable[P, T]:
+    """Turns a call of AsyncAgent, or of what it holds, into that of Agent."""
+
+    @functools.wraps(call)
+    def blocking_call(*args: P.args, **kwargs: P.kwargs) -> T:
+        return run(call(*args, **kwargs).__await__())
+
+    return blocking_call
 
 
 class Backoff:

@@ -33,6 +33,10 @@ class JobInfo:
     tenant: str | None = None
     traceback: str | None = None
     """Where last_error was raised, if the worker has sent that."""
+    key: str | None = None
+    """The job's unique key."""
+    progress: Any = None
+    """What a handler has last passed to set_progress."""
 
     @property
     def value(self) -> Any:
@@ -59,6 +63,8 @@ def parse_info(fields: dict[str, Any]) -> JobInfo:
         tenant=fields.get("tenant"),
         headers=fields.get("headers", {}),
         data=parse_data(fields) if "time" in fields else None,
+        key=fields.get("key"),
+        progress=fields.get("progress"),
     )
 
 

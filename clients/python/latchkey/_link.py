@@ -1,21 +1,26 @@
-"""The current stream of each process, which all Agents with the same settings share."""
+"""The current stream of each process, which all Agents with the same settings share. Each TTL has a Link of its own."""
 
 from __future__ import annotations
 
 import atexit
 import contextlib
+import math
 import sys
 import threading
 import time
 from typing import Any, Callable
 
 from ._endpoint import Endpoint
+from ._errors import SECONDS_MAX
 from ._inbox import Stopped
 from ._process import Process, current_process, is_uwsgi_master
+from ._requests import period
 from ._stream import Call, Stream
 
+TIMEOUT = 30  # seconds; the default of an Agent
 GRACE = 2.0  # seconds that the agent gets at least for a response
 CLEANUP_WAIT = 0.5  # seconds for which a caller that gives up waits for the agent
+TTL_MIN = 2  # seconds; the agent refuses less, and rounds more up to whole seconds
 
 Settings = tuple[str, str, str]  # the URL, the token and the CA file
 
@@ -23,17 +28,27 @@ _links: dict[Settings, Link] = {}
 
 
 def link_to(settings: Settings) -> Link:
-    return _links.setdefault(settings, Link(settings))  # a new Link checks the CA file
+    return _links.setdefault(settings, Link(settings, Endpoint(*settings)))  # a new Endpoint checks the CA file
 
 
 class Link:
-    def __init__(self, settings: Settings) -> None:
-        self.endpoint = Endpoint(*settings)
+    def __init__(self, settings: Settings, endpoint: Endpoint) -> None:
+        self.endpoint = endpoint
         self._settings = settings
         self._streams: dict[Process, Stream] = {}
+        self._by_ttl: dict[str, Link] = {}
 
     def __reduce__(self) -> tuple[Callable[[Settings], Link], tuple[Settings]]:
         return link_to, (self._settings,)
+
+    def with_ttl(self, ttl: float | None) -> Link:
+        """Returns the link for holds with that TTL. Values that mean the same TTL share it."""
+        name = period("ttl", ttl)
+        if ttl is None or name is None:
+            return self
+        if ttl >= TTL_MIN:
+            name = f"{math.ceil(min(ttl, SECONDS_MAX))}s"
+        return self._by_ttl.get(name) or self._by_ttl.setdefault(name, Link(self._settings, self.endpoint.with_ttl(name)))
 
     async def exchange(self, call: Call) -> Any:
         """Returns the first item of the call's inbox, or raises it. A caller that gives up withdraws the call."""
@@ -54,7 +69,7 @@ class Link:
         if sys.is_finalizing():
             self._serve_here(call, RuntimeError("the interpreter is shutting down"))
             return
-        stream = self._streams.get(call.process)
+        stream = call.home if call.home and not call.home.error else self._streams.get(call.process)
         if stream:
             stream.submit(call)
             return

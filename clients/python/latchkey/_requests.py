@@ -9,7 +9,10 @@ import math
 import urllib.parse
 from typing import Mapping, Union
 
-from ._errors import SECONDS_MAX
+from ._errors import SECONDS_MAX, seconds
+
+ATTEMPTS_MAX = 2**31 - 1  # an agent on any machine accepts it, and no job reaches it
+ESCAPE_GROWTH = 5  # bytes that Go's JSON adds for each <, > and &
 
 Params = Mapping[str, Union[str, int, list[str], None]]
 
@@ -33,6 +36,16 @@ def body(value: object) -> str:
     return ',"data":' + to_json(to_json(value))
 
 
+def stored_json(name: str, value: object, limit: int) -> str:
+    """Returns the JSON of a result or of progress, whose limit counts the bytes that Go stores."""
+    result = json.dumps(value, allow_nan=False, separators=(",", ":"), ensure_ascii=False)
+    encoded = result.encode(errors="backslashreplace")  # which writes a surrogate as JSON does
+    size = len(encoded) + ESCAPE_GROWTH * sum(map(encoded.count, b"<>&"))
+    if size > limit:
+        raise ValueError(f"the {name} has {size} bytes as stored; the limit is {limit}")
+    return encoded.decode()
+
+
 def text(name: str, value: str) -> str:
     """Returns a JSON string."""
     if not isinstance(value, str):
@@ -45,6 +58,48 @@ def duration(seconds: float | None) -> str | None:
     return None if seconds is None else f"{math.ceil(min(seconds, SECONDS_MAX) * 1000)}ms"
 
 
+def period(name: str, value: float | None) -> str | None:
+    """Is duration for an argument that a caller could take for a switch."""
+    if value is None:
+        return None
+    if isinstance(value, bool):
+        raise TypeError(f"{name}={value!r} must be a number of seconds, such as 3600")
+    return duration(seconds(name, value))
+
+
+def integer(name: str, value: int) -> int:
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise TypeError(f"{name}={value!r} must be an int")
+    return int(value)
+
+
+def flag(value: bool) -> str | None:
+    return "true" if value else None
+
+
+def job_params(
+    *, delay: float = 0, at: datetime.datetime | None = None, group: str | None, tenant: str | None, priority: int | None,
+    attempts: float | None, keep_result: float | None = None, timeout: float | None, headers: Mapping[str, str] | None,
+    key: str | None = None, until: str | None = None, replace: bool = False, max_length: int | None = None,
+) -> Params:
+    """Returns the options of a new job. Those without a default are in every call that adds jobs."""
+    return {
+        "delay": duration(seconds("delay", delay) or None),
+        "at": timestamp(at),
+        "group": group,
+        "tenant": identifier("tenant", tenant),
+        "priority": priority,
+        "key": identifier("key", key),
+        "until": until,
+        "replace": flag(replace),
+        "attempts": None if attempts is None else str(min(attempts, ATTEMPTS_MAX)),
+        "keep-result": period("keep_result", keep_result),
+        "timeout": period("timeout", timeout),
+        "max-length": max_length,
+        "header": pairs(headers),
+    }
+
+
 def group_params(group: str, max_age: float | None) -> Params:
     """Refuses a missing group, which would turn consume into work."""
     if group is None:
@@ -52,14 +107,14 @@ def group_params(group: str, max_age: float | None) -> Params:
     return {"group": group, "max-age": duration(max_age)}
 
 
-def timestamp(at: datetime.datetime | None) -> str | None:
+def timestamp(at: datetime.datetime | None, name: str = "at") -> str | None:
     """Refuses a time without a zone, which could be either local or UTC."""
     if at is None:
         return None
     if not isinstance(at, datetime.datetime):
-        raise TypeError(f"at={at!r} must be a datetime")
+        raise TypeError(f"{name}={at!r} must be a datetime")
     if at.utcoffset() is None:
-        raise ValueError(f"at={at!r} must have a time zone; for local time, pass at.astimezone()")
+        raise ValueError(f"{name}={at!r} must have a time zone; for local time, pass {name}.astimezone()")
     return at.astimezone(datetime.timezone.utc).isoformat()
 
 
@@ -68,6 +123,19 @@ def identifier(name: str, value: str | None) -> str | None:
     if value is not None and not isinstance(value, (str, int)):
         raise TypeError(f"{name}={value!r} must be a str")
     return value
+
+
+def required(name: str, value: str) -> str:
+    """Is identifier for an argument whose absence would widen the request."""
+    if identifier(name, value) is None:
+        raise TypeError(f"{name}=None must be a str")
+    return value if isinstance(value, str) else str(value)
+
+
+def job_id(id: str) -> str:
+    if not isinstance(id, str):
+        raise TypeError(f"id={id!r} must be the str that enqueue has returned")
+    return id
 
 
 def pairs(headers: Mapping[str, str] | None) -> list[str] | None:

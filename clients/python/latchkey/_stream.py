@@ -47,6 +47,7 @@ class Call:
     is_brief = True  # it ends without a further act of its caller
     n = 0
     stream: Stream
+    home: Stream | None = None  # the stream that it takes while that works, even if retired
     expiry = math.inf  # a run time
     is_sent = False
     is_withdrawn = False

@@ -5,12 +5,13 @@ from __future__ import annotations
 import traceback
 from typing import NamedTuple
 
-from ._errors import Discard, Retry
+from ._errors import Discard, Limited, Retry, Snooze
 from ._requests import duration, query, text
 
 TRACEBACK_MAX = 3072  # characters of a traceback's end that are sent; the agent keeps 4 KiB of it and the message together
 REASON_MAX = 4096
 ENTRY_MAX = 500  # characters of one entry of a traceback, so that a long message does not displace the failing line
+CAUSES_MAX = 100  # a chain of causes can be a cycle
 
 
 class Verdict(NamedTuple):
@@ -20,10 +21,26 @@ class Verdict(NamedTuple):
 
 RELEASE = Verdict("release")
 COMPLETE = Verdict("complete")
+SEAL = Verdict("seal")
+LEAVE = Verdict("leave")
 
 
 def failure(reason: str) -> Verdict:
     return Verdict("fail", _field("data", reason[:REASON_MAX]))
+
+
+def snooze_by(error: BaseException) -> Verdict | None:
+    """Returns the verdict for an error that is, or was raised from, a Snooze or Limited. The outermost request counts."""
+    cause: BaseException | None = error
+    for _ in range(CAUSES_MAX):
+        if cause is None or isinstance(cause, (Discard, Retry)):
+            break
+        if isinstance(cause, Snooze):
+            return Verdict("snooze", query({"delay": duration(cause.after)}))
+        if isinstance(cause, Limited) and cause._snooze is not None:
+            return Verdict("snooze", query({"delay": duration(cause._snooze)}))
+        cause = cause.__cause__
+    return None
 
 
 def failure_by(error: BaseException) -> Verdict:

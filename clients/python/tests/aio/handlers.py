@@ -219,7 +219,7 @@ class Threads(Case):
     async def test_blocked_loop_gives_back_the_jobs_that_it_has_not_started(self):
         body = Body()
         body.may_end.set()
-        with mock.patch("latchkey._worker.START_TIME", 0):
+        with mock.patch("latchkey._handout.START_TIME", 0):
             worker = asyncio.create_task(self.work(body.run))
             await until_open(1)
             latchkey.Agent().enqueue(self.name, 0)
