@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -152,7 +153,7 @@ func TestOpenAPI(t *testing.T) {
 	c.do(426, "GET stream", "")
 	c.do(101, "GET stream", "", "Connection", "Upgrade", "Upgrade", "websocket", "Sec-WebSocket-Version", "13",
 		"Sec-WebSocket-Key", base64.StdEncoding.EncodeToString(make([]byte, 16)), "Latchkey-Caller", "web-1/4711")
-	for _, hold := range []string{"lock/l?", "campaign/e?", "take/q?", "consume/t?group=g&"} {
+	for _, hold := range []string{"lock/l?", "campaign/e?", "take/q?", "consume/t?group=g&", "batch/s?id=b&", "enter/b?parties=1&"} {
 		c.do(204, "POST "+hold+"clock=only", "")
 	}
 	released := c.do(200, "POST lock/l?release=explicit", "")
@@ -180,6 +181,12 @@ func TestOpenAPI(t *testing.T) {
 	c.do(404, "POST complete/R", "")
 	c.followAJob()
 	c.manageTenants()
+	c.addAndListJobs()
+	c.chainAndSnooze()
+	c.shareLocksAndRates()
+	c.runBatches()
+	c.meetAtBarriers()
+	c.do(200, "GET subscribe/*?match=true&from=earliest", "").until(`"topic":"t"`)
 	c.do(201, "POST enqueue/q?key=k", "text")
 	c.do(409, "POST enqueue/q?key=k", "")
 	c.do(429, "POST enqueue/q?max-length=1", "")
@@ -230,6 +237,7 @@ func (c *checker) followAJob() {
 	watch := c.do(200, "GET watch/followed?id="+job.ID, "")
 	c.do(204, "POST progress/"+job.Receipt, `{"pages":1}`)
 	watch.until(`"progress"`)
+	require.JSONEq(c.t, `{"progress":{"pages":1}}`, string(c.do(200, "GET last-progress/"+job.Receipt, "").body))
 	c.do(200, "GET get/followed?key=k", "")
 	c.do(204, "POST complete/"+job.Receipt+"?result=body&key=k&delay=1h", `{"pages":[7]}`)
 	watch.until(`"result"`)
@@ -260,6 +268,97 @@ func (c *checker) manageTenants() {
 	for _, request := range []string{"POST enqueue/q?tenant=", "POST pause/q", "POST resume/q?tenant=", "POST limit/q?running=0&rate=-1"} {
 		c.do(400, request, "")
 	}
+}
+
+// addAndListJobs adds jobs in bulk and by a schedule, and lists them in pages.
+func (c *checker) addAndListJobs() {
+	const enqueue = "POST enqueue-many/listed?delay=1h&priority=0&tenant=a&attempts=2&keep-result=1h&timeout=1m&header=a:b"
+	c.do(201, enqueue, "1\n2\n", "Idempotency-Key", "7")
+	c.do(409, enqueue, "3\n", "Idempotency-Key", "7")
+	const list = "GET items/listed?state=delayed&tenant=a&since=2000-01-01T00:00:00Z&until=2100-01-01T00:00:00Z&limit=1"
+	var page struct{ Next string }
+	require.NoError(c.t, json.Unmarshal(c.do(200, list, "").body, &page))
+	c.do(200, list+"&after="+url.QueryEscape(page.Next), "")
+	c.do(200, "GET items/missing?key=k&group=g&error=e", "")
+
+	c.do(200, "POST cron/listed?entry=e&schedule=@yearly&catch-up=1h&skip-if-unfinished=true&timeout=1m", "1").until("running")
+	c.do(204, "POST forget-cron/listed?entry=retired", "")
+	c.do(200, "GET next-tick/@daily?since=2027-01-31T09:00:00Z", "")
+	for _, request := range []string{
+		"GET items/q?state=asleep", "GET items/q?tenant=", "GET items/q?limit=1001", "POST cron/q?entry=e", "POST forget-cron/q", "GET next-tick/@daily?since=now",
+	} {
+		c.do(400, request, "")
+	}
+}
+
+// chainAndSnooze stages a job in another job's transaction, and snoozes the new job.
+func (c *checker) chainAndSnooze() {
+	c.do(201, "POST enqueue/chained?timeout=1h", "1")
+	first := c.do(200, "POST take/chained?ttl=2m&timeout=1h", "").until("receipt").Receipt
+	c.do(200, "GET last-progress/"+first, "")
+	c.do(202, "POST enqueue/chained?job="+first, "2")
+	c.do(204, "POST complete/"+first, "")
+	second := c.do(200, "POST take/chained", "")
+	c.do(204, "POST snooze/"+second.until(`"data":"2"`).Receipt+"?delay=1h", "")
+	second.until("snoozed")
+	c.do(400, "POST snooze/R", "")
+}
+
+// shareLocksAndRates takes read-write locks, a semaphore's permits and a rate's permits.
+func (c *checker) shareLocksAndRates() {
+	for _, kind := range [][2]string{{"rw?mode=read", "rw?mode=write"}, {"permits?limit=2&permits=2", "permits?limit=2"}} {
+		receipt := c.do(200, "POST lock/"+kind[0]+"&ttl=2m", "").until("receipt").Receipt
+		c.do(409, "POST lock/"+kind[1]+"&wait=0", "")
+		c.do(204, "POST release/"+receipt, "")
+	}
+	const rate = "POST rate/r?key=k&rate=0.001&burst=2&n=2"
+	c.do(204, rate, "")
+	require.Contains(c.t, string(c.do(429, rate+"&wait=0", "").body), "snooze_ms")
+	for _, request := range []string{"POST lock/l?mode=both", "POST lock/l?limit=0", "POST lock/l?ttl=5", "POST rate/r?rate=1", "POST rate/r?rate=0&burst=1"} {
+		c.do(400, request, "")
+	}
+}
+
+// runBatches runs a batch to its follow-up. Its first job adds a second, which fails for good.
+func (c *checker) runBatches() {
+	const create = "POST batch/set?id=b&allow-retry=true&keep=1h&seal-timeout=1h"
+	c.do(404, "GET batch-status/set?id=b", "")
+	batch := c.do(200, create, `"data"`)
+	receipt := batch.until("receipt").Receipt
+	c.do(204, "POST batch-add/batched?key=first&attempts=1&batch="+receipt, "1")
+	c.do(200, "GET batch-status/set?id=b", "")
+	c.do(204, "POST seal/"+receipt, "")
+	batch.until("sealed")
+	c.do(409, create, `"data"`)
+
+	receipt = c.do(200, "POST take/batched", "").until("receipt").Receipt
+	c.do(204, "POST batch-add/batched?key=second&set=set&batch="+receipt, "2")
+	c.do(204, "POST complete/"+receipt, "")
+	c.do(204, "POST fail/"+c.do(200, "POST take/batched", "").until("receipt").Receipt+"?dead=true", "bad row")
+	c.do(204, "POST complete/"+c.do(200, "POST take/set?follow-up=true", "").until(`"error"`).Receipt, "")
+	c.do(200, "GET batch-status/set?id=b&wait=1m", "")
+	for _, request := range []string{"POST batch/set", "POST batch-add/q?batch=R", "GET batch-status/set"} {
+		c.do(400, request, "")
+	}
+}
+
+// meetAtBarriers passes a gate and a double barrier, and breaks another.
+func (c *checker) meetAtBarriers() {
+	c.do(204, "GET gate/open?wait=0", "")
+	alone := c.do(200, "POST enter/alone?parties=1&member=a", "")
+	c.do(204, "POST leave/"+alone.until("arrival").Receipt, "")
+	alone.until("left")
+	c.do(409, "POST enter/pair?parties=2&wait=100ms", "")
+	c.do(400, "POST enter/pair", "")
+
+	var other sync.WaitGroup
+	other.Go(func() { // a party that goes without leaving
+		if res, err := open(c.ctx, c.agent, "enter/pair?parties=2&release=close", "", ""); err == nil {
+			_ = res.Body.Close()
+		}
+	})
+	c.t.Cleanup(other.Wait)
+	c.do(200, "POST enter/pair?parties=2", "").until(`"broken":true`)
 }
 
 // A write that a frozen member has received may still be applied. Its Idempotency-Key makes the repetition safe.

@@ -87,7 +87,7 @@ then is told to stop, and the agent waits for it: at most for the time that it h
 	f.StringVar(&flags.tokenFile, "token-file", "", "require the token in this `FILE` of every caller (or "+agentTokenVariable+")")
 	cmdutil.TTLVar(f, &flags.ttl, 10*time.Second, "how long others wait for its locks and jobs after this agent was cut off, unless a caller sets its own ttl")
 	f.DurationVar(&flags.drain, "drain", 20*time.Second, "how long callers may keep their jobs and locks, enqueue and publish after a signal")
-	f.IntVar(&flags.conf.MaxRequests, "max-requests", agent.DefaultMaxRequests, "how many HTTP requests may hold, wait or subscribe at once; as many may enqueue or publish, wait for results, or manage tenants")
+	f.IntVar(&flags.conf.MaxRequests, "max-requests", agent.DefaultMaxRequests, "how many HTTP requests may hold or wait for a hold at once; as many may subscribe, enqueue or publish, wait for results, or list and manage")
 	return a.AddGlobals(c)
 }
 

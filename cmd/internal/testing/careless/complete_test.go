@@ -26,6 +26,8 @@ var (
 	others = []string{
 		"/v1/enqueue/", "/v1/publish/", "/v1/complete/", "/v1/fail/", "/v1/release/", "/v1/lock/", "/v1/campaign/", "/v1/leader/",
 		"/v1/get/", "/v1/wait/", "/v1/watch/", "/v1/progress/", "/v1/cancel/", "/v1/limit/", "/v1/pause/", "/v1/resume/", "/v1/tenants/",
+		"/v1/enqueue-many/", "/v1/cron/", "/v1/forget-cron/", "/v1/next-tick/", "/v1/items/", "/v1/last-progress/", "/v1/snooze/",
+		"/v1/batch/", "/v1/batch-add/", "/v1/seal/", "/v1/batch-status/", "/v1/rate/", "/v1/gate/", "/v1/enter/", "/v1/leave/",
 	}
 )
 
