@@ -1,4 +1,5 @@
-// Locks, elections, queues and topics through "latchkey agent". All durations are in milliseconds.
+// Locks, elections, rates, queues, batches, topics and barriers through "latchkey agent". All durations are in milliseconds.
+// docs/agent.md has the rules.
 
 export interface AgentOptions {
   /** http://HOST:PORT, https://HOST:PORT or unix://PATH. Default: $LATCHKEY_AGENT_URL, or else http://127.0.0.1:2391. */
@@ -17,7 +18,7 @@ export interface AgentOptions {
    */
   cacert?: string | Uint8Array;
   /**
-   * Limits enqueue, publish, get, cancel and setTenantLimits, with their repetitions. Default: 30 s.
+   * Limits each request that waits for nobody, such as enqueue, get or cancel, with its repetitions. Default: 30 s.
    *
    * It does not limit a release or a job's completion. If the connection breaks, those are repeated for up to 10 s.
    */
@@ -34,7 +35,8 @@ export interface AgentOptions {
  * A backward step lengthens no promise. A broken connection ends all holds that the process has through it.
  *
  * A killed program keeps what it holds for up to 10 s, or 15 s if the agent has a longer --ttl. A program that blocks the event
- * loop for 20 s loses its locks and leaderships. A handler that blocks keeps its job until the job's timeout, or else for 30 minutes.
+ * loop for 20 s, or for a longer `ttl`, loses its locks and leaderships. A handler that blocks keeps its job until the job's timeout,
+ * or else for 30 minutes.
  */
 export interface Holding {
   /** Aborts with Lost when the hold is lost, the agent is silent or the callback has ended, before another caller can have it. */
@@ -64,6 +66,17 @@ export interface Confirmable {
 export interface Hold extends Holding {
   /** The fencing token, which is larger than that of every earlier holder. */
   readonly token: number;
+}
+
+/** The permits of a semaphore. They have no token. */
+export type Permit = Holding & Confirmable;
+
+/** A party of a barrier. If another party fails, it is lost with Broken. */
+export interface Party extends Hold, Confirmable {
+  /** Counts from 0, and differs for each party. */
+  readonly index: number;
+  readonly parties: number;
+  readonly members: readonly string[];
 }
 
 /** A job or message. */
@@ -107,8 +120,75 @@ export interface Completable {
   readonly repeat: (options: RepeatOptions) => void;
 }
 
-/** What a handler of `work` gets. */
-export type Job<T = unknown> = Delivery<T> & Confirmable & Completable;
+/** Each job that a handler gets also has this. */
+export interface Running {
+  /**
+   * Adds a job that exists only if this job's completion is stored, and resolves to its id. It need not be awaited: the
+   * completion waits for it, and an error that was not awaited fails the attempt.
+   */
+  readonly enqueue: (queue: string, value: unknown, options?: JobOptions) => Promise<string>;
+  /** Gives this job the outcome of that exception when the handler ends, whatever the handler's own outcome is. */
+  readonly fail: (error: unknown) => void;
+  /** Sets what `get`, `watch` and later attempts see, as JSON of at most 4 KiB. It is cheap in a loop. */
+  readonly setProgress: (value: unknown) => void;
+  /** Returns the last progress, also of an earlier attempt. */
+  readonly progress: <P = unknown>() => Promise<P | undefined>;
+}
+
+/** What a handler of `work` or `workMany` gets. */
+export type Job<T = unknown> = Delivery<T> & Confirmable & Completable & Running;
+
+/** What a handler of `followUp` gets. Its value is the batch's data. */
+export type FollowUp<T = unknown> = Delivery<T> & Confirmable & Omit<Completable, "repeat"> & Running & { readonly batch: BatchStatus };
+
+export interface FollowUpHandlers<T = unknown> {
+  onSuccess: (job: FollowUp<T>) => unknown;
+  /** Runs if `job.batch` has an error. */
+  onFailure: (job: FollowUp<T>) => unknown;
+}
+
+/** Values by their keys. */
+export type BatchJobs = Readonly<Record<string, unknown>> | Iterable<readonly [key: string, value: unknown]>;
+
+/** Adds jobs to a batch, once for each key. Like a job's `enqueue`, its calls need not be awaited. */
+export interface BatchAdder {
+  readonly add: (queue: string, key: string, value: unknown, options?: BatchJobOptions) => Promise<void>;
+  readonly addAll: (queue: string, jobs: BatchJobs, options?: BatchJobOptions) => Promise<void>;
+}
+
+/** A batch that is being filled. */
+export interface Batch extends BatchAdder, Holding, Confirmable {
+  readonly id: string;
+}
+
+export interface BatchStatus {
+  readonly id: string;
+  readonly pending: number;
+  readonly succeeded: number;
+  readonly failed: number;
+  readonly sealed: boolean;
+  readonly canceled: boolean;
+  /** Whether it was not sealed in time. */
+  readonly abandoned: boolean;
+  readonly retryable: boolean;
+  readonly started: Date;
+  readonly ended?: Date;
+  /** Is set if it has ended without success. */
+  readonly error?: string;
+}
+
+export interface TenantInfo {
+  readonly name: string;
+  readonly ready: number;
+  readonly delayed: number;
+  readonly running: number;
+  readonly oldest?: Date;
+  /** 0 is no limit. */
+  readonly limits: { readonly running: number; readonly perSecond: number; readonly burst: number };
+  /** Whether the limits are its own, and not the queue's. */
+  readonly ownLimits: boolean;
+  readonly paused: boolean;
+}
 
 /** Needs exactly one of `delay` and `at`. */
 export interface RepeatOptions {
@@ -126,8 +206,12 @@ export interface JobInfo<T = unknown, R = unknown> {
   readonly id: string;
   /** "delayed" includes a wait for a retry. "running" means that a worker has claimed the job. Only "done" is a success. */
   readonly state: "ready" | "delayed" | "running" | "done" | "dead" | "canceled" | "replaced" | "expired";
-  /** What the handler has passed to `setResult`. */
+  /** The job's unique key. */
+  readonly key?: string;
+  /** What the handler has passed to `setResult`. Reading it throws RangeError if an integer would be rounded. */
   readonly result?: R;
+  /** What a handler has passed to `setProgress`. Reading it throws RangeError if an integer would be rounded. */
+  readonly progress?: unknown;
   readonly lastError?: string;
   /** The stack of the last failure, with its causes. */
   readonly traceback?: string;
@@ -163,7 +247,17 @@ export interface Subscription<T = unknown> extends AsyncGenerator<Message<T>, vo
   started(): Promise<string>;
 }
 
-export interface HoldOptions {
+export interface TTLOptions {
+  /** The TTL of the session that holds it, from 2 s to 24 h. Each TTL in use has a connection. Default: the agent's --ttl. */
+  ttl?: number;
+}
+
+export interface StopOptions {
+  /** Ends the call or the iteration, without an error. */
+  signal?: AbortSignal;
+}
+
+export interface HoldOptions extends TTLOptions {
   /** The call then rejects with Held, or with Unavailable in an outage. 0 tries a lock once. Default: no limit. */
   wait?: number;
   /** Ends the wait, or aborts the signal of the hold. */
@@ -180,6 +274,34 @@ export interface LockOptions extends HoldOptions {
   info?: string;
 }
 
+export interface SemaphoreOptions extends LockOptions {
+  /** How many to take. Default: 1. */
+  permits?: number;
+}
+
+export interface LimitOptions {
+  /** How many permits to take. Default: 1. */
+  n?: number;
+  /** The call then rejects with Limited, or with Unavailable in an outage. 0 only asks. Default: no limit. */
+  wait?: number;
+  /** Ends the wait. */
+  signal?: AbortSignal;
+}
+
+export interface GateOptions {
+  /** The call then rejects with Held, or with Unavailable in an outage. 0 looks once. Default: no limit. */
+  wait?: number;
+  /** Ends the wait. */
+  signal?: AbortSignal;
+}
+
+export interface BarrierOptions extends HoldOptions {
+  /** Names this party in `members`. */
+  member?: string;
+  /** Ends the wait to enter, or the wait for the others to leave. During the callback, it breaks the barrier at the callback's end. */
+  signal?: AbortSignal;
+}
+
 export interface AddOptions {
   /** A name with a colon is refused, as is a lone surrogate, or a NUL in the name of a job's header. */
   headers?: Record<string, string>;
@@ -187,10 +309,27 @@ export interface AddOptions {
   idempotencyKey?: string;
 }
 
-export interface EnqueueOptions extends AddOptions {
+/** The options that every call which adds jobs has. */
+export interface CommonJobOptions extends Pick<AddOptions, "headers"> {
+  /** The number of failures that make the job a dead letter. Infinity means no limit. Default: 20, and no limit with a group. */
+  attempts?: number;
+  /** The jobs of a group run one at a time, in order. */
+  group?: string;
+  /** Whose job it is. Tenants take turns, and a tenant's jobs run in any order. It excludes `group`. */
+  tenant?: string;
+  /** 0 is first. */
+  priority?: number;
+  /** Limits each attempt. The handler then loses the job. Default: the worker's `timeout`. */
+  timeout?: number;
+}
+
+export interface BatchJobOptions extends CommonJobOptions {
   delay?: number;
   /** When the job can run, in place of `delay`. */
   at?: Date;
+}
+
+export interface JobOptions extends BatchJobOptions {
   /**
    * The job's unique key. While another job has it, the call rejects with Duplicate. A job has one unique key, so this excludes
    * `idempotencyKey`, and a request that may have been applied is not sent again: the call rejects with Uncertain.
@@ -200,18 +339,65 @@ export interface EnqueueOptions extends AddOptions {
   until?: "done" | "start";
   /** Cancels the job that has the key, in place of Duplicate. The new job has a new id, and inherits nothing. */
   replace?: boolean;
-  /** The number of failures that make the job a dead letter. Infinity means no limit. Default: 20, and no limit with a group. */
-  attempts?: number;
   /** How long `get` and `wait` find the job's outcome after its end. */
   keepResult?: number;
-  /** The jobs of a group run one at a time, in order. */
-  group?: string;
-  /** Whose job it is. Tenants take turns, and a tenant's jobs run in any order. It excludes `group`. */
-  tenant?: string;
-  /** 0 is first. */
-  priority?: number;
   /** A queue with this many jobs rejects with Full. */
   maxLength?: number;
+}
+
+export interface EnqueueOptions extends JobOptions, AddOptions {}
+
+export interface EnqueueManyOptions extends BatchJobOptions, Pick<JobOptions, "keepResult">, AddOptions {}
+
+/** An error of `enqueueMany` after its first request also has this. */
+export interface PartlyAdded {
+  /** The leading jobs that are known to be added. */
+  readonly ids: string[];
+  /** The same call with this key adds the rest, within ten minutes. */
+  readonly idempotencyKey: string;
+}
+
+export interface CronOptions extends CommonJobOptions, Pick<JobOptions, "keepResult">, StopOptions {
+  /** The latest missed tick fires once, unless it is later than this. Default: no limit. */
+  catchUp?: number;
+  /** Skips a tick while the entry's last job has not finished. */
+  skipIfUnfinished?: boolean;
+}
+
+export interface NextTickOptions {
+  /** Default: now. */
+  since?: Date;
+}
+
+/** `tenant`, `key` and `group` are refused if they are present but undefined. */
+export interface ItemsOptions {
+  /** Default: ready, delayed and running. "finished" is done, canceled, replaced and expired. */
+  state?: JobInfo["state"] | "finished";
+  tenant?: string;
+  /** The unique key. */
+  key?: string;
+  group?: string;
+  /** A part of the last error. */
+  error?: string;
+  since?: Date;
+  until?: Date;
+  /** The most jobs to yield. Default: all. */
+  limit?: number;
+}
+
+export interface BatchOptions extends TTLOptions {
+  /** The value of the follow-up, as JSON. Default: null. */
+  data?: unknown;
+  /** Lets an operator retry the batch after it has failed. */
+  allowRetry?: boolean;
+  /** How long the batch is kept after the batch's end. */
+  keep?: number;
+  /** How long the batch may stay unsealed before it is abandoned. */
+  sealTimeout?: number;
+  /** Pass it in a handler, whose second run then adds nothing and gets no error. */
+  job?: Delivery;
+  /** Aborts the batch's signal, and leaves the batch unsealed. */
+  signal?: AbortSignal;
 }
 
 /** They hold for all workers together. A limit that is 0 or left out is no limit. */
@@ -229,7 +415,7 @@ export interface TenantLimits {
 export interface WaitOptions {
   /** The call then rejects with Pending, or with Unavailable in an outage. 0 looks once; any other lasts at least 500 ms. Default: no limit. */
   timeout?: number;
-  /** Ends the wait, and leaves the job in the queue. */
+  /** Ends the wait, and leaves the job or batch as it is. */
   signal?: AbortSignal;
 }
 
@@ -243,11 +429,20 @@ export interface PublishOptions extends AddOptions, TopicOptions {
   key?: string;
 }
 
-export interface WorkOptions {
+export interface WorkOptions extends TTLOptions {
+  /** Limits each attempt at a message, or at a job without a timeout of its own. */
+  timeout?: number;
   /** Default: 1. The agent allows up to 4,096. */
   concurrency?: number;
   /** Stops the worker. The call resolves when the running handlers have finished. An agent that does not respond adds 15 s or more. */
   signal?: AbortSignal;
+}
+
+export interface WorkManyOptions extends WorkOptions {
+  /** The most jobs for one call of the handler. `size` times `concurrency` is at most 4,096. */
+  size: number;
+  /** How long the first job waits for more. Default: 1 s. */
+  wait?: number;
 }
 
 export interface SubscribeOptions extends TopicOptions {
@@ -261,29 +456,47 @@ export interface SubscribeOptions extends TopicOptions {
   signal?: AbortSignal;
 }
 
-/** A return completes the work, and its value is ignored. An exception fails the attempt; see also Discard and Retry. */
+/** A return completes the work, and its value is ignored. An exception fails the attempt; see also Discard, Retry and Snooze. */
 export type Handler<T = unknown> = (delivery: Delivery<T>) => unknown;
 export type Holder<R> = (hold: Hold) => R | PromiseLike<R>;
 /** A Handler that may call `confirm`. */
 export type ConfirmingHandler<T = unknown> = (delivery: Delivery<T> & Confirmable) => unknown;
-/** A Handler that may call `confirm`, `setResult` and `repeat`. */
+/** A Handler that may use all that a Job has. */
 export type JobHandler<T = unknown> = (job: Job<T>) => unknown;
 /** A Holder that may call `confirm`. */
 export type ConfirmingHolder<R> = (hold: Hold & Confirmable) => R | PromiseLike<R>;
 /** The last arguments of a call: options, which may be left out, and a callback. */
 export type WithOptions<O, F> = [callback: F] | [options: O, callback: F];
 
-/** Agents with the same url, token and cacert share one connection, which keeps the process alive only during a call. */
+/** Agents with the same url, token and cacert share one connection for each TTL, which keeps the process alive only during a call. */
 export class Agent {
   constructor(options?: AgentOptions);
   /** Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early. */
   lock<R>(name: string, ...args: WithOptions<LockOptions, ConfirmingHolder<R>>): Promise<R>;
+  /** Is lock for one of the readers of a read-write lock. Its token is no fencing token. */
+  readLock<R>(name: string, ...args: WithOptions<LockOptions, ConfirmingHolder<R>>): Promise<R>;
+  /** Is lock for the writer of a read-write lock. */
+  writeLock<R>(name: string, ...args: WithOptions<LockOptions, ConfirmingHolder<R>>): Promise<R>;
+  /** Is lock for permits of a semaphore that has `limit` of them. */
+  semaphore<R>(name: string, limit: number, ...args: WithOptions<SemaphoreOptions, (permit: Permit) => R | PromiseLike<R>>): Promise<R>;
   /** Is lock for a leadership. As in Go, a value that is a string or bytes is stored unchanged, and others as JSON. */
   lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, ConfirmingHolder<R>>): Promise<R>;
+  /** Waits for permits. Each key gets `rate` of them a second, and `burst` at once. */
+  limit(name: string, key: string, rate: number, burst: number, options?: LimitOptions): Promise<void>;
+  /** Waits until a gate is open. */
+  waitGate(name: string, options?: GateOptions): Promise<void>;
+  /** Runs the callback when all parties have entered, and settles when all have left. An exception breaks the barrier. */
+  barrier<R>(name: string, parties: number, ...args: WithOptions<BarrierOptions, (party: Party) => R | PromiseLike<R>>): Promise<R>;
   /** Adds a job once, and returns its id. The value is sent as JSON, unless it is a Uint8Array. */
   enqueue(queue: string, value: unknown, options?: EnqueueOptions): Promise<string>;
+  /** Adds a job for each value, and returns their ids in order. It is not atomic: see PartlyAdded. */
+  enqueueMany(queue: string, values: Iterable<unknown> & object, options?: EnqueueManyOptions): Promise<string[]>;
   /** Returns a job's state, and its result once it is done. It rejects with NotFound if nothing is kept of the job. */
-  get<T = unknown, R = unknown>(queue: string, id: string): Promise<JobInfo<T, R>>;
+  get<T = unknown, R = unknown>(queue: string, job: string | { key: string }): Promise<JobInfo<T, R>>;
+  /** Yields a job and its changes until its end, through any outage. A slow reader skips changes, but never the end. */
+  watch<T = unknown, R = unknown>(queue: string, id: string, options?: StopOptions): AsyncGenerator<JobInfo<T, R>, void>;
+  /** Yields the jobs that match all the options. */
+  items<T = unknown, R = unknown>(queue: string, options?: ItemsOptions): AsyncGenerator<JobInfo<T, R>, void>;
   /**
    * Waits for a job that was enqueued with `keepResult`, through any outage. It returns the job's result, or undefined.
    *
@@ -300,6 +513,31 @@ export class Agent {
   cancel(queue: string, job: string | { key: string }): Promise<boolean>;
   /** Replaces the limits of each tenant of a queue, or those of one tenant. After Uncertain, call it again. */
   setTenantLimits(queue: string, limits: TenantLimits): Promise<void>;
+  /** Gives a tenant the queue's limits again. */
+  resetTenantLimits(queue: string, tenant: string): Promise<void>;
+  /** Starts no further jobs of a tenant until `resumeTenant`. */
+  pauseTenant(queue: string, tenant: string): Promise<void>;
+  resumeTenant(queue: string, tenant: string): Promise<void>;
+  tenants(queue: string): Promise<TenantInfo[]>;
+  /** Adds a job at each tick of the schedule, through any outage. Processes that run the same entry add one job together. */
+  cron(queue: string, entry: string, schedule: string, value: unknown, options?: CronOptions): Promise<void>;
+  /** Deletes what is stored of an entry that no process runs any more. */
+  forgetCron(queue: string, entry: string): Promise<void>;
+  /** Returns a schedule's next tick, for the option `at`. */
+  nextTick(schedule: string, options?: NextTickOptions): Promise<Date>;
+  /**
+   * Creates a batch, which the callback fills, and seals it. After an exception, the same call adds the rest.
+   * It rejects with Exists if the id is taken.
+   */
+  batch<R>(set: string, id: string, ...args: WithOptions<BatchOptions, (batch: Batch) => R | PromiseLike<R>>): Promise<R>;
+  /** Lets the handler of a batch's job add to that batch. */
+  batchOf(set: string, job: Delivery): BatchAdder;
+  /** It rejects with NotFound if nothing is kept of the batch. */
+  batchStatus(set: string, id: string): Promise<BatchStatus>;
+  /** Waits for a batch's end, through any outage. It rejects with Failed, Pending or NotFound. */
+  waitBatch(set: string, id: string, options?: WaitOptions): Promise<BatchStatus>;
+  /** Is work for the batches of a set that have ended. */
+  followUp<T = unknown>(set: string, ...args: WithOptions<WorkOptions, FollowUpHandlers<T>>): Promise<void>;
   /** Publishes a message like enqueue, and returns its offset. */
   publish(topic: string, value: unknown, options?: PublishOptions): Promise<string>;
   /**
@@ -312,6 +550,8 @@ export class Agent {
    * or message back without calling the handler.
    */
   work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, JobHandler<T>>): Promise<void>;
+  /** Is work for several jobs at once. The handler's outcome applies to all, except those on which it has called `fail`. */
+  workMany<T = unknown>(queue: string, options: WorkManyOptions, handler: (jobs: Job<T>[]) => unknown): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
   consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, ConfirmingHandler<T>>): Promise<void>;
   /**
@@ -323,22 +563,39 @@ export class Agent {
 
 /** The base of the errors that the client throws. */
 export class LatchkeyError extends Error {}
-/** Another caller had the lock or leadership when the wait ended. Skip the work, or wait longer. */
+/** The wait for a lock, leadership, gate or barrier has ended. Skip the work, or wait longer. */
 export class Held extends LatchkeyError {}
 /** The hold has ended, and another caller may have it. Stop working. */
 export class Lost extends LatchkeyError {}
+/** Another party of the barrier has failed. Stop working. */
+export class Broken extends Lost {}
+/** A batch has that id, and nothing was added. */
+export class Exists extends LatchkeyError {}
 /** The queue or the store is full, and nothing was added. Try again when workers have caught up. */
 export class Full extends LatchkeyError {}
 /** The agent or the cluster was not reached in time, and nothing was changed. Try again. */
 export class Unavailable extends LatchkeyError {}
 /** The request is wrong, and repeating it does not help. Correct what the message names. */
 export class Refused extends LatchkeyError {}
-/** The job is not in the queue, and no result is kept. It was canceled, or `keepResult` was missing or has passed. */
+/** Nothing is kept of the job or batch. A job was canceled, or `keepResult` was missing or has passed. */
 export class NotFound extends LatchkeyError {}
 /** The job has become a dead letter. The message has its last error. */
 export class Dead extends LatchkeyError {}
-/** The job had not ended when the wait did. It is not canceled, so wait again or cancel it. */
+/** The job or batch had not ended when the wait did. It is not canceled, so wait again or cancel it. */
 export class Pending extends LatchkeyError {}
+
+/** The rate has no permits in time. If this leaves a handler, also as a cause, the job or message is snoozed. */
+export class Limited extends LatchkeyError {
+  constructor(message: string, retryAfter: number);
+  /** The milliseconds until the permits exist. */
+  readonly retryAfter: number;
+}
+
+/** The batch has ended without success. */
+export class Failed extends LatchkeyError {
+  constructor(message: string, status: BatchStatus);
+  readonly status: BatchStatus;
+}
 
 /** Another job has the key, and nothing was added. To take its place, pass `replace: true`. */
 export class Duplicate extends LatchkeyError {
@@ -368,5 +625,11 @@ export class Discard extends Error {}
 /** Thrown by a handler: the attempt has failed, and the next one follows after that many milliseconds. */
 export class Retry extends Error {
   constructor(after: number, message?: string);
+  readonly after: number;
+}
+
+/** Thrown by a handler: the job or message comes again after that many milliseconds, and no attempt has failed. */
+export class Snooze extends Error {
+  constructor(after: number);
   readonly after: number;
 }

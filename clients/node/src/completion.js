@@ -1,34 +1,61 @@
-// The verdict of a handler: what it adds to its job's completion, or why it has failed.
+// What a handler does with its job or message, up to the verdict.
 import { inspect } from "node:util";
 
-import { Discard, Lost, Refused, Retry, refuseUnknown } from "./errors.js";
-import { timestamp, uniqueKey } from "./jobs.js";
-import { encode } from "./json.js";
-import { duration } from "./order.js";
+import { Lost, Refused, Unavailable, checkOptions, refuseUnknown } from "./errors.js";
+import { jobParams, uniqueKey } from "./jobs.js";
+import { encode, encodeStored } from "./json.js";
+import { duration, encodeOrder, timestamp } from "./order.js";
+import { Outstanding } from "./outstanding.js";
+import { Progress } from "./progress.js";
+import { requestAbout } from "./requests.js";
 
 const RESULT_BYTES_MAX = 1 << 20;
-/** The bytes that Go's JSON adds for each <, > and &. */
-const ESCAPE_GROWTH = 5;
-const REASON_MAX = 4096;
-/** The characters of an error's text in a traceback. A long text would displace the line that has failed. */
-const HEADING_MAX = 200;
-const CAUSES_MAX = 8;
+const PROGRESS_BYTES_MAX = 4096;
+/** Leads from a handler's argument to its Completion, also from a copy or a proxy. */
+const COMPLETION = Symbol("latchkey");
 
-/** @typedef {import("./order.js").Order} Order */
+/**
+ * @typedef {import("./order.js").Order} Order
+ * @typedef {"job" | "message" | "follow-up"} Kind
+ */
 
 /** Checks its arguments at once, so that a handler gets the error at its own call. */
 export class Completion {
-  #holding;
-  #isJob;
+  /** @type {{error: unknown} | undefined} What the handler has passed to fail. */
+  failure;
+  #kind;
   /** @type {Record<string, string | undefined> | undefined} */
   #repetition;
   /** @type {string | undefined} */
   #result;
+  /** @type {Progress | undefined} */
+  #progress;
+  /** @type {Outstanding | undefined} */
+  #calls;
 
-  /** @param {import("./hold.js").Holding} holding @param {boolean} isJob */
-  constructor(holding, isJob) {
-    this.#holding = holding;
-    this.#isJob = isJob;
+  /** @param {import("./hold.js").Holding} holding @param {Kind} kind */
+  constructor(holding, kind) {
+    this.holding = holding;
+    this.#kind = kind;
+  }
+
+  /** @param {unknown} delivery A handler's argument. @returns {Completion} */
+  static of(delivery) {
+    const find = /** @type {any} */ (delivery)?.[COMPLETION];
+    if (!find) throw new TypeError(`job: ${inspect(delivery, { depth: -1 })} must be the job or message that a handler has got`);
+    return find();
+  }
+
+  /** The calls that the verdict waits for. */
+  get calls() {
+    this.#calls ??= new Outstanding(this.holding);
+    return this.#calls;
+  }
+
+  /** Is called at the handler's end. It returns a promise if the handler has made calls: see Outstanding's settle. */
+  settle() {
+    this.#progress?.finish();
+    return this.#calls?.settle().finally(() => this.#progress?.finish());
   }
 
   /** @returns {Order} */
@@ -39,29 +66,64 @@ export class Completion {
 
   /**
    * Returns what a handler gets.
-   * @returns {import("../index.js").Completable}
+   * @returns {import("../index.js").Completable & import("../index.js").Running & {[COMPLETION]: () => Completion}}
    */
   view() {
-    return { setResult: (value) => this.#setResult(value), repeat: (options) => this.#repeat(options) };
+    return {
+      setResult: (value) => this.#setResult(value),
+      repeat: (options) => this.#repeat(options),
+      enqueue: (queue, value, options = {}) => this.calls.start(() => this.#enqueue(queue, value, options)),
+      fail: (error) => this.#fail(error),
+      setProgress: (value) => this.#checkProgress().set(encodeStored("progress", value, PROGRESS_BYTES_MAX)),
+      progress: async () => this.#checkProgress().get(),
+      [COMPLETION]: () => this,
+    };
   }
 
   /** @param {unknown} value */
   #setResult(value) {
     this.#check("a message has no result; only a job has one");
-    const result = encode(value);
-    if (typeof result !== "string") throw new TypeError("a result is JSON, and cannot be bytes");
-    const size = Buffer.byteLength(result) + ESCAPE_GROWTH * (result.match(/[<>&]/g)?.length ?? 0);
-    if (size > RESULT_BYTES_MAX) throw new RangeError(`the result has ${size} bytes as stored; the limit is ${RESULT_BYTES_MAX}`);
-    this.#result = result;
+    this.#result = encodeStored("result", value, RESULT_BYTES_MAX);
   }
 
   /** @param {import("../index.js").RepeatOptions} options */
   #repeat({ delay, at, key, ...rest } = {}) {
     this.#check("a message cannot be repeated; enqueue a job instead");
+    if (this.#kind === "follow-up") throw new Refused("a follow-up cannot be repeated; enqueue a job instead");
     refuseUnknown(rest);
     if ((delay === undefined) === (at === undefined)) throw new TypeError("repeat needs either { delay } or { at }");
     if (key === "") throw new RangeError("key must not be empty");
-    this.#repetition = { delay: duration("delay", delay), at: timestamp(at), key: uniqueKey(key) };
+    this.#repetition = { delay: duration("delay", delay), at: timestamp("at", at), key: uniqueKey(key) };
+  }
+
+  /**
+   * A request in doubt is not repeated, because it could stage the job twice.
+   * @param {string} queue @param {unknown} value @param {import("../index.js").JobOptions} options @returns {Promise<string>}
+   */
+  async #enqueue(queue, value, options) {
+    this.#check("no job can commit with a message; call the Agent's enqueue with an idempotencyKey from the message's uid");
+    const params = { ...jobParams(checkOptions(options, "delay")), job: this.holding.grant.receipt };
+    const members = encodeOrder({ do: "enqueue", name: queue, params, body: encode(value) });
+    const despite = (/** @type {unknown} */ error) => error instanceof Unavailable;
+    const send = () => requestAbout(this.holding, members, `enqueue to ${JSON.stringify(queue)}`, { despite });
+    const { body } = await this.calls.inOrder(params.group, send);
+    return body.id;
+  }
+
+  /**
+   * Accepts a lost job, because an exception would fail the handler's other jobs.
+   * @param {unknown} error
+   */
+  #fail(error) {
+    if (error === undefined) throw new TypeError("fail needs an error, such as a Discard, Retry or Snooze");
+    if (this.holding.ended && !this.holding.isLost) throw new Lost(`${this.holding.what} is no longer held`);
+    this.failure = { error };
+  }
+
+  #checkProgress() {
+    this.#check("a message has no progress; only a job has one");
+    this.#progress ??= new Progress(this.holding);
+    return this.#progress;
   }
 
   /**
@@ -69,38 +131,7 @@ export class Completion {
    * @param {string} refusalOfMessage
    */
   #check(refusalOfMessage) {
-    if (!this.#isJob) throw new Refused(refusalOfMessage);
-    if (this.#holding.ended) throw new Lost(`${this.#holding.what} is no longer held`);
+    if (this.#kind === "message") throw new Refused(refusalOfMessage);
+    if (this.holding.ended) throw new Lost(`${this.holding.what} is no longer held`);
   }
-}
-
-/**
- * Returns the verdict for what a handler has thrown.
- * @param {unknown} error @returns {Order}
- */
-export function failure(error) {
-  const dead = error instanceof Discard ? "true" : undefined;
-  const delay = error instanceof Retry ? duration("after", error.after) : undefined;
-  const isDeliberate = (error instanceof Discard || error instanceof Retry) && error.cause === undefined;
-  const stacks = error instanceof Error && !isDeliberate ? traceback(error) : undefined;
-  return { do: "fail", params: { dead, delay }, data: summary(error).slice(0, REASON_MAX), traceback: stacks };
-}
-
-/** @param {unknown} error */
-function summary(error) {
-  return error instanceof Error ? `${error.name}: ${error.message}` : inspect(error);
-}
-
-/**
- * Returns the stacks of an error and its causes. Their other properties may have secrets.
- * @param {unknown} error
- */
-function traceback(error) {
-  const stacks = [];
-  for (let link = error; link !== undefined && stacks.length < CAUSES_MAX; link = link instanceof Error ? link.cause : undefined) {
-    const calls = link instanceof Error && String(link.stack).match(/^ +at .*/gm);
-    const heading = link instanceof Error ? summary(link) : inspect(link, { depth: -1 });
-    stacks.push([heading.slice(0, HEADING_MAX), ...(calls || [])].join("\n"));
-  }
-  return stacks.join("\nCaused by: ");
 }

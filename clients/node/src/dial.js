@@ -66,9 +66,10 @@ export class Dialer {
 
   /**
    * Makes the handshake, and returns the bytes that have arrived after the response.
-   * @param {net.Socket} socket @returns {Promise<Buffer>}
+   * @param {net.Socket} socket @param {string | undefined} ttl of the stream's holds @returns {Promise<Buffer>}
    */
-  upgrade(socket) {
+  upgrade(socket, ttl) {
+    const path = ttl === undefined ? this.#path : `${this.#path}?ttl=${ttl}`;
     const key = randomBytes(16).toString("base64");
     const accept = createHash("sha1").update(key + ACCEPT_SUFFIX).digest("base64");
     const headers = {
@@ -77,7 +78,7 @@ export class Dialer {
       ...(this.#token && { Authorization: `Bearer ${this.#token}` }),
     };
     return new Promise((resolve, reject) => {
-      const request = http.get({ path: this.#path, headers, createConnection: () => socket });
+      const request = http.get({ path, headers, createConnection: () => socket });
       const fail = (/** @type {Error} */ cause) => reject(this.#connectError(socket, cause));
       request.on("error", fail);
       request.on("response", (response) => refusal(response).then(reject, fail));

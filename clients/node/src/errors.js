@@ -1,4 +1,5 @@
 // The errors that the client throws, and those that a handler throws. index.d.ts says what to do about each.
+import { inspect, types } from "node:util";
 
 export class LatchkeyError extends Error {
   name = this.constructor.name;
@@ -6,6 +7,8 @@ export class LatchkeyError extends Error {
 
 export class Held extends LatchkeyError {}
 export class Lost extends LatchkeyError {}
+export class Broken extends Lost {}
+export class Exists extends LatchkeyError {}
 export class Full extends LatchkeyError {}
 export class Unavailable extends LatchkeyError {}
 export class Refused extends LatchkeyError {}
@@ -18,6 +21,22 @@ export class Duplicate extends LatchkeyError {
   constructor(message, id) {
     super(message);
     this.id = id;
+  }
+}
+
+export class Limited extends LatchkeyError {
+  /** @param {string} message @param {number} retryAfter */
+  constructor(message, retryAfter) {
+    super(message);
+    this.retryAfter = milliseconds("retryAfter", retryAfter);
+  }
+}
+
+export class Failed extends LatchkeyError {
+  /** @param {string} message @param {import("../index.js").BatchStatus} status */
+  constructor(message, status) {
+    super(message);
+    this.status = status;
   }
 }
 
@@ -53,6 +72,17 @@ export class Retry extends Error {
   }
 }
 
+export class Snooze extends Error {
+  name = "Snooze";
+
+  /** @param {number} after */
+  constructor(after) {
+    super(`snoozed for ${after} ms`);
+    this.after = milliseconds("after", after);
+  }
+}
+
+const CAUSES_MAX = 8;
 /** 100 years. The agent takes no duration above 292. */
 const MILLISECONDS_MAX = 100 * 365 * 24 * 3_600_000;
 
@@ -63,6 +93,16 @@ const MILLISECONDS_MAX = 100 * 365 * 24 * 3_600_000;
 export function milliseconds(name, value) {
   if (!Number.isFinite(value) || value < 0) throw new RangeError(`${name}: ${value} must be a number of milliseconds, from 0`);
   return Math.min(value, MILLISECONDS_MAX);
+}
+
+/**
+ * Returns options, or throws for a value that would be ignored in their place.
+ * @template {object} O @param {O} options @param {string} example An option of the call.
+ */
+export function checkOptions(options, example = "signal") {
+  const isOptions = typeof options === "object" && options !== null && !types.isDate(options) && !(options instanceof AbortSignal);
+  if (!isOptions) throw new TypeError(`the argument ${inspect(options, { depth: -1 })} must be options, such as { ${example} }`);
+  return options;
 }
 
 /**
@@ -77,10 +117,10 @@ export function refuseUnknown(rest) {
 /** @type {Record<string, typeof LatchkeyError>} */
 const problems = {
   "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
-  "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound,
+  "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound, "no-batch": NotFound, "broken": Broken, "exists": Exists,
 };
 
-/** @typedef {{type: string, status: number, detail: string, id?: string}} Problem */
+/** @typedef {{type: string, status: number, detail: string, id?: string, ids?: string[], retry_ms?: number, snooze_ms?: number}} Problem */
 
 /** @type {WeakMap<object, Problem>} */
 const origins = new WeakMap();
@@ -90,12 +130,18 @@ const origins = new WeakMap();
  * @param {Problem} problem
  */
 export function fromProblem(problem) {
-  const { type, status, detail, id = "" } = problem;
-  const name = type.replace("urn:latchkey:", "");
-  const Kind = problems[name] ?? (status >= 500 ? Uncertain : Refused);
-  const error = name === "duplicate" ? new Duplicate(detail, id) : new Kind(detail);
+  const error = errorFor(problem);
   origins.set(error, problem);
   return error;
+}
+
+/** @param {Problem} problem */
+function errorFor({ type, status, detail, id = "", retry_ms: retryAfter = 0 }) {
+  const name = type.replace("urn:latchkey:", "");
+  if (name === "duplicate") return new Duplicate(detail, id);
+  if (name === "limited") return new Limited(detail, retryAfter);
+  const Kind = problems[name] ?? (status >= 500 ? Uncertain : Refused);
+  return new Kind(detail);
 }
 
 /**
@@ -120,6 +166,18 @@ export function isTransient(error) {
  */
 export function isCausedByLoss(error) {
   return error instanceof Error && (error instanceof Lost || error.name === "AbortError");
+}
+
+/**
+ * Returns an error and its first causes. They may form a cycle.
+ * @param {unknown} error
+ */
+export function causesOf(error) {
+  const links = [];
+  for (let link = error; link !== undefined && links.length < CAUSES_MAX; link = link instanceof Error ? link.cause : undefined) {
+    links.push(link);
+  }
+  return links;
 }
 
 /**

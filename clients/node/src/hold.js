@@ -1,9 +1,9 @@
-// A lock, leadership, job or message, from its grant to its verdict.
+// A lock, leadership, batch, party of a barrier, job or message, from its grant to its verdict.
 import { performance } from "node:perf_hooks";
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { countHolds } from "./drain.js";
-import { Lost, Unavailable, Uncertain, problemOf } from "./errors.js";
+import { Broken, Lost, Unavailable, Uncertain, problemOf } from "./errors.js";
 import { hasPassed, instant } from "./lease.js";
 import { encodeOrder } from "./order.js";
 import { GRACE } from "./stream.js";
@@ -31,7 +31,11 @@ export class Holding {
   /** Whether it is a job that was canceled, replaced or buried. */
   isCanceled = false;
   isCallbackRunning = false;
+  /** @type {(() => void) | undefined} Is called when it is lost or will end soon. */
+  onTrouble;
   #owner;
+  /** Whether another party has broken its barrier. */
+  #isBroken = false;
   /** @type {Instant | undefined} Its own end, if it has one. */
   #deadline;
   /** @type {string | undefined} */
@@ -61,6 +65,20 @@ export class Holding {
     return this.#endCause !== undefined;
   }
 
+  get transport() {
+    return this.#owner.transport;
+  }
+
+  /** Whether the agent has said that it will end soon. */
+  get isStopping() {
+    return this.#stopCause !== undefined;
+  }
+
+  /** The milliseconds until its own end. */
+  get timeLeft() {
+    return this.#deadline ? this.#deadline.monotonic - performance.now() : Infinity;
+  }
+
   /** Whether the last promise that was read has ended. After a blocked event loop, a pong may renew it. */
   get isBehind() {
     if (this.ended) return false;
@@ -70,7 +88,8 @@ export class Holding {
 
   /** Says why it has ended. */
   get error() {
-    this.#error ??= new Lost(`${this.what} is no longer held: ${this.#endCause}`);
+    const Kind = this.#isBroken ? Broken : Lost;
+    this.#error ??= new Kind(`${this.what} is no longer held: ${this.#endCause}`);
     return this.#error;
   }
 
@@ -102,9 +121,7 @@ export class Holding {
    */
   view(target) {
     this.isCallbackRunning = true;
-    const check = () => {
-      if (this.#hasEndedByNow()) throw this.error;
-    };
+    const check = () => this.check();
     const confirm = async () => {
       await this.refresh();
       check();
@@ -112,6 +129,11 @@ export class Holding {
     Object.defineProperty(target, "signal", { enumerable: true, configurable: true, get: () => this.aborter.signal });
     Object.defineProperty(target, "stopping", { enumerable: true, configurable: true, get: () => this.stopping });
     return /** @type {any} */ (Object.assign(target, { check, confirm }));
+  }
+
+  /** Throws unless it is known to be held. */
+  check() {
+    if (this.#hasEndedByNow()) throw this.error;
   }
 
   /** Is catchUp after reading what the agent has sent. Input is read between two immediates, not always before the first. */
@@ -130,14 +152,16 @@ export class Holding {
   }
 
   /** @param {Notice} notice */
-  onNotice({ event, ends, cause, canceled = false, body }) {
+  onNotice({ event, ends, cause, canceled = false, broken = false, body }) {
     if (ends !== undefined) this.#deadline = this.stream.lease.deadlineAfter(ends);
     if (event === "stopping") {
       this.#stopCause = cause;
       this.#owner.scope.runInAsyncScope(this.#signalStop, this);
+      this.onTrouble?.();
     }
     if (event === "lost" || event === "done") {
       this.isCanceled = canceled;
+      this.#isBroken = broken || body?.type === "urn:latchkey:broken";
       this.reportLoss(cause ?? body?.detail ?? "the agent has ended it");
     }
   }
@@ -151,12 +175,12 @@ export class Holding {
   }
 
   /**
-   * Ends it as lost. That is reported, because a callback that hangs never settles its call.
+   * Ends it as lost. That is reported, because a callback that hangs never settles its call. A cancellation is intended.
    * @param {string} cause
    */
   reportLoss(cause) {
     this.#lose(cause);
-    if (!this.isCallbackRunning) return;
+    if (!this.isCallbackRunning || this.isCanceled) return;
     const { scope, transport } = this.#owner;
     scope.runInAsyncScope(transport.report, transport, new Lost(`${this.what} was lost while its callback is still running: ${cause}`));
   }
@@ -167,7 +191,8 @@ export class Holding {
    */
   conclude(order) {
     this.isCallbackRunning = false;
-    if (this.isLost) order = order.do === "release" || this.#stopCause ? { do: "release" } : { do: "fail", data: this.error.message };
+    const countsAsAttempt = this.grant.item && order.do !== "release" && !this.#stopCause;
+    if (this.isLost) order = countsAsAttempt ? { do: "fail", data: this.error.message } : { do: "release" };
     else this.#end("it was released"); // stops what the callback has left running
     return { what: this.what, receipt: this.grant.receipt, members: encodeOrder(order), isLost: this.isLost };
   }
@@ -195,6 +220,7 @@ export class Holding {
   #lose(cause) {
     this.isLost = true;
     this.#end(cause);
+    this.onTrouble?.();
   }
 
   /** @param {string} cause */
@@ -208,11 +234,12 @@ export class Holding {
 
 /**
  * Sends the verdict on a hold of a broken stream. For a lost hold, that only spares the next holder the rest of the promise.
- * @param {Transport} transport @param {Verdict} verdict
+ * @param {Transport} transport @param {Verdict} verdict @param {{signal?: AbortSignal}} [waiting] For a verdict that waits for others.
  */
-export async function sendByReceipt(transport, { what, receipt, members, isLost }) {
+export async function sendByReceipt(transport, { what, receipt, members, isLost }, waiting) {
   const deadline = performance.now() + (isLost ? GRACE : VERDICT_TIME);
-  const attempt = () => transport.request(`${encodeOrder({ name: receipt })},${members}`, deadline);
+  const patience = waiting && !isLost ? Infinity : deadline;
+  const attempt = () => transport.request(`${encodeOrder({ name: receipt })},${members}`, patience, waiting?.signal);
   const despite = (/** @type {unknown} */ error) => error instanceof Unavailable || (error instanceof Uncertain && !problemOf(error));
   await transport.persist(`finish ${what}`, attempt, { deadline, despite });
 }

@@ -1,5 +1,6 @@
 // index.d.ts documents these.
 export { Agent } from "./agent.js";
 export {
-  Dead, Discard, Duplicate, Full, Gap, Held, LatchkeyError, Lost, NotFound, Pending, Refused, Retry, Unavailable, Uncertain,
+  Broken, Dead, Discard, Duplicate, Exists, Failed, Full, Gap, Held, LatchkeyError, Limited, Lost, NotFound, Pending, Refused, Retry,
+  Snooze, Unavailable, Uncertain,
 } from "./errors.js";

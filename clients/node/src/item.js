@@ -1,14 +1,15 @@
 // Jobs and messages as a program sees them.
 import { Discard, describe } from "./errors.js";
-import { decodeText, findRounded } from "./json.js";
+import { decodeText, findRounded, findRoundedIn, roundingError } from "./json.js";
 
 /**
  * @typedef {{data?: string, data_base64?: string}} Payload
  * @typedef {Payload & {id: string, uid: string, time: string, key?: string, group?: string, tenant?: string,
- *   headers?: Record<string, string>, attempt: number, last_error?: string, topic?: string}} ItemFields
+ *   headers?: Record<string, string>, attempt: number, last_error?: string, topic?: string, batch?: BatchFields}} ItemFields
  * @typedef {Payload & {id: string, state: import("../index.js").JobInfo["state"], last_error?: string, ended?: string, time?: string,
  *   due?: string, attempts?: number, priority?: number, group?: string, tenant?: string, headers?: Record<string, string>,
- *   traceback?: string}} JobFields
+ *   traceback?: string, key?: string, result?: any, progress?: unknown}} JobFields
+ * @typedef {Omit<import("../index.js").BatchStatus, "started" | "ended"> & {started: string, ended?: string}} BatchFields
  */
 
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
@@ -36,22 +37,44 @@ export function message(fields, subscribed, position) {
 
 /**
  * Reads the agent's response to get or wait.
- * @template T, R @param {{body: JobFields & {result?: R}, source: string}} notice @returns {import("../index.js").JobInfo<T, R>}
+ * @template T, R @param {{body: JobFields, source: string}} notice @returns {import("../index.js").JobInfo<T, R>}
  */
 export function jobInfo({ body: fields, source }) {
-  const { id, state, result, last_error: lastError, traceback, attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
-  // The source also has the job's progress, which is not read, and other notices.
-  const rounded = findRounded(source).find((integer) => JSON.stringify(result)?.includes(JSON.stringify(Number(integer))));
-  if (rounded) throw new RangeError(`the result of ${id} has the integer ${rounded}, which JavaScript would round: set it as a string`);
+  const rounded = findRounded(source);
+  const integer = findRoundedIn(fields.result, rounded);
+  if (integer) throw roundingError(`the result of ${fields.id}`, integer);
+  return listedJob(fields, rounded);
+}
+
+/**
+ * Reads one job among others. A field that cannot be decoded throws only when it is read, and is not enumerable, so that
+ * JSON.stringify accepts any job.
+ * @template T, R @param {JobFields} fields @param {string[]} rounded of its notice @returns {import("../index.js").JobInfo<T, R>}
+ */
+export function listedJob(fields, rounded) {
+  const { id, state, key, result, progress, last_error: lastError, traceback } = fields;
+  const { attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
   const data = fields.time ? bytes(fields) : undefined;
   const times = { ended: date(fields.ended), time: date(fields.time), due: date(fields.due) };
-  const info = { id, state, result, lastError, traceback, ...times, attempts, priority, group, tenant, headers, data };
-  // It is not enumerable, so that JSON.stringify accepts a job with any data.
+  const info = { id, state, key, result, progress, lastError, traceback, ...times, attempts, priority, group, tenant, headers, data };
+  for (const name of /** @type {const} */ (["result", "progress"])) {
+    const integer = findRoundedIn(info[name], rounded);
+    if (!integer) continue;
+    const get = () => {
+      throw roundingError(`the ${name} of ${id}`, integer);
+    };
+    Object.defineProperty(info, name, { enumerable: false, get });
+  }
   return Object.defineProperty(info, "value", { get: () => data && decode(id, data) });
 }
 
+/** @param {BatchFields} fields @returns {import("../index.js").BatchStatus} */
+export function batchStatus({ id, pending, succeeded, failed, sealed, canceled, abandoned, retryable, started, ended, error }) {
+  return { id, pending, succeeded, failed, sealed, canceled, abandoned, retryable, started: new Date(started), ended: date(ended), error };
+}
+
 /** @param {string | undefined} text */
-function date(text) {
+export function date(text) {
   return text === undefined ? undefined : new Date(text);
 }
 

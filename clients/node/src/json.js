@@ -2,6 +2,10 @@
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
 
+/** The bytes that Go's JSON adds for each <, > and &. */
+const ESCAPE_GROWTH = 5;
+const OPAQUE_TYPES = [Promise, Map, Set, ArrayBuffer];
+
 const UTF8 = new TextDecoder("utf-8", { fatal: true });
 const ENCODING_BY_MARK = new Map([["fffe", "utf-16le"], ["feff", "utf-16be"]]);
 
@@ -30,12 +34,24 @@ export function encode(value) {
 }
 
 /**
+ * Returns the JSON of a value that the agent encodes again, or throws if that will be too large.
+ * @param {string} subject @param {unknown} value @param {number} bytesMax
+ */
+export function encodeStored(subject, value, bytesMax) {
+  const text = encode(value);
+  if (typeof text !== "string") throw new TypeError(`a ${subject} is JSON, and cannot be bytes`);
+  const size = Buffer.byteLength(text) + ESCAPE_GROWTH * (text.match(/[<>&]/g)?.length ?? 0);
+  if (size > bytesMax) throw new RangeError(`the ${subject} has ${size} bytes as stored; the limit is ${bytesMax}`);
+  return text;
+}
+
+/**
  * Throws for objects that JSON.stringify would turn into {}, such as a promise that was not awaited, and for
  * numbers that it would turn into null.
  * @param {string} key @param {unknown} value
  */
 function refuseOpaque(key, value) {
-  const type = typeof value === "object" && [Promise, Map, Set, ArrayBuffer].find((opaque) => value instanceof opaque);
+  const type = typeof value === "object" && OPAQUE_TYPES.find((opaque) => value instanceof opaque);
   const subject = () => (key ? `field ${JSON.stringify(key)}` : "the value");
   if (type) throw new TypeError(`${subject()} is of type ${type.name}, which has no JSON`);
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${subject()} is ${value}, which has no JSON`);
@@ -48,6 +64,21 @@ function refuseOpaque(key, value) {
  */
 export function findRounded(text) {
   return (/\d{16}/.test(text) && text.match(STRING_OR_NUMBER)?.filter(isRounded)) || [];
+}
+
+/**
+ * Returns the one of those integers that a parsed value has, if any.
+ * @param {unknown} value @param {string[]} rounded from findRounded, for the text that has the value among others
+ */
+export function findRoundedIn(value, rounded) {
+  if (value === undefined || rounded.length === 0) return undefined;
+  const text = JSON.stringify(value);
+  return rounded.find((integer) => text.includes(JSON.stringify(Number(integer))));
+}
+
+/** @param {string} subject @param {string} integer */
+export function roundingError(subject, integer) {
+  return new RangeError(`${subject} has the integer ${integer}, which JavaScript would round: set it as a string`);
 }
 
 /** @param {string} token */

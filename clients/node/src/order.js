@@ -1,5 +1,5 @@
 // Orders as text. They are checked here, because one that the agent cannot decode would end the stream of all calls.
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 
 import { milliseconds } from "./errors.js";
 
@@ -28,6 +28,44 @@ export function checkText(subject, text) {
   if (typeof text !== "string") throw new TypeError(`${subject} ${inspect(text)} must be a string`);
   if (/\p{Surrogate}/u.test(text)) throw new TypeError(`${subject} ${JSON.stringify(text)} must have no lone surrogate`);
   return text;
+}
+
+/**
+ * Returns the text of a name, which may be a number. It refuses an object, because most have the same text.
+ * @param {string} option @param {unknown} value
+ */
+export function scalar(option, value) {
+  if (!["string", "number", "bigint"].includes(typeof value)) throw new TypeError(`${option}: ${inspect(value)} must be a string`);
+  return checkText(option, String(value));
+}
+
+/**
+ * Returns a number, or throws. The agent checks its range.
+ * @param {string} name @param {unknown} value
+ */
+export function checkNumber(name, value) {
+  if (typeof value !== "number") throw new TypeError(`${name}: ${inspect(value)} must be a number`);
+  return value;
+}
+
+/**
+ * Returns a count that the client itself uses, or throws.
+ * @param {string} name @param {unknown} value
+ */
+export function checkCount(name, value) {
+  const isCount = typeof value === "number" && Number.isSafeInteger(value) && value >= 1;
+  if (!isCount) throw new RangeError(`${name}: ${inspect(value)} must be a whole number from 1`);
+  return value;
+}
+
+/**
+ * Returns a time as a parameter.
+ * @param {string} name @param {Date | undefined} time
+ */
+export function timestamp(name, time) {
+  if (time === undefined) return undefined;
+  if (!types.isDate(time) || Number.isNaN(time.getTime())) throw new TypeError(`${name}: ${inspect(time)} must be a valid Date`);
+  return time.toISOString();
 }
 
 /**

@@ -3,10 +3,11 @@ import { randomUUID } from "node:crypto";
 import { performance } from "node:perf_hooks";
 
 import { Refused, Uncertain, describe, isTransient, refuseUnknown } from "./errors.js";
-import { jobParams, writeOnce } from "./jobs.js";
+import { jobParams } from "./jobs.js";
 import { encode } from "./json.js";
 import { laneFor } from "./lane.js";
 import { checkText, duration, encodeOrder, headerParams } from "./order.js";
+import { writeOnce } from "./requests.js";
 import { awaitSubscriptions } from "./subscribe.js";
 
 /** @typedef {import("./transport.js").Transport} Transport */

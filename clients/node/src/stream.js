@@ -57,12 +57,12 @@ export class Stream {
   /** @type {((outcome?: unknown) => void) | undefined} Ends the wait for the latest start. */
   #onStartWritten;
 
-  /** @param {import("./dial.js").Dialer} dialer */
-  constructor(dialer) {
+  /** @param {import("./dial.js").Dialer} dialer @param {string | undefined} ttl of its holds */
+  constructor(dialer, ttl) {
     this.#socket = dialer.connect();
     this.#timer = setInterval(() => this.#tick(), TICK).unref();
     this.#socket.on("error", (cause) => this.#isOpen && this.#break(describe(cause), cause));
-    dialer.upgrade(this.#socket).then((head) => this.#open(head), (error) => this.#close(error));
+    dialer.upgrade(this.#socket, ttl).then((head) => this.#open(head), (error) => this.#close(error));
   }
 
   /** Whether new calls need another stream. */
@@ -104,13 +104,13 @@ export class Stream {
 
   /**
    * Asks the agent to end a call, and waits that long for its outcome.
-   * @param {Call} call
+   * @param {Call} call @param {number} patience @param {string} verdict for a call that is a hold
    */
-  withdraw(call, patience = GRACE) {
+  withdraw(call, patience = GRACE, verdict = '"do":"release"') {
     if (!this.#calls.has(call.n)) return;
     call.deadline = Math.min(call.deadline, performance.now() + patience);
     if (this.#outbox.remove(call.order)) this.#forget(call).reject(new Unavailable("the request to the agent was not sent in time"));
-    else this.send(call.n, '"do":"release"');
+    else this.send(call.n, verdict);
   }
 
   /** @param {import("./window.js").Outgoing} order */
@@ -129,6 +129,11 @@ export class Stream {
     });
     this.#flush(this.#onStartWritten);
     return this.#socket.writableLength > 0 ? written : undefined;
+  }
+
+  /** Writes the queued orders now, and not at the end of the event loop's turn. */
+  flush() {
+    this.#flush();
   }
 
   /** Sends a ping, unless one is in flight. */

@@ -4,6 +4,7 @@ import { performance } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Full, TLSOutage, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
+import { duration } from "./order.js";
 import { GRACE, Stream } from "./stream.js";
 
 const PAUSE_MIN = 100;
@@ -11,7 +12,10 @@ const PAUSE_MAX = 1000;
 /** An attempt that has lasted this many milliseconds has ended the outage before it. */
 const RECOVERY_TIME = 30_000;
 
-/** @type {Map<string, {dialer: import("./dial.js").Dialer, stream?: Stream}>} The current stream for each identity of a dialer. */
+/**
+ * The current streams for each identity of a dialer, by their TTL.
+ * @type {Map<string, {dialer: import("./dial.js").Dialer, streams: Map<string | undefined, Stream>}>}
+ */
 const endpoints = new Map();
 /** A stream outlives the call that opens it, so it must not keep that call's asynchronous context. */
 const moduleScope = new AsyncResource("latchkey");
@@ -19,21 +23,40 @@ const moduleScope = new AsyncResource("latchkey");
 export class Transport {
   #endpoint;
   #onError;
+  #ttl;
 
-  /** @param {import("./dial.js").Dialer} dialer @param {number} timeout @param {(error: Error) => void} onError */
-  constructor(dialer, timeout, onError) {
-    this.#endpoint = endpoints.get(dialer.identity) ?? { dialer };
+  /** @param {import("./dial.js").Dialer} dialer @param {number} timeout @param {(error: Error) => void} onError @param {string} [ttl] */
+  constructor(dialer, timeout, onError, ttl) {
+    this.#ttl = ttl;
+    this.#endpoint = endpoints.get(dialer.identity) ?? { dialer, streams: new Map() };
     endpoints.set(dialer.identity, this.#endpoint);
     this.#onError = onError;
     this.location = dialer.location;
     this.timeout = timeout;
   }
 
-  /** Returns the stream for a new call. */
+  /**
+   * Returns the transport for holds with that TTL. They have a stream of their own, because a stream has one session.
+   * @param {number | undefined} ttl @returns {Transport}
+   */
+  withTTL(ttl) {
+    return ttl === undefined ? this : new Transport(this.#endpoint.dialer, this.timeout, this.#onError, duration("ttl", ttl));
+  }
+
+  /**
+   * Returns the stream for a new call.
+   * @returns {Stream}
+   */
   stream() {
-    const endpoint = this.#endpoint;
-    if (!endpoint.stream || endpoint.stream.isSpent) endpoint.stream = moduleScope.runInAsyncScope(() => new Stream(endpoint.dialer));
-    return endpoint.stream;
+    const { dialer, streams } = this.#endpoint;
+    const current = streams.get(this.#ttl);
+    if (current && !current.isSpent) return current;
+    for (const [ttl, other] of streams) {
+      if (other.isClosed) streams.delete(ttl);
+    }
+    const stream = moduleScope.runInAsyncScope(() => new Stream(dialer, this.#ttl));
+    streams.set(this.#ttl, stream);
+    return stream;
   }
 
   /**

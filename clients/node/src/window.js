@@ -14,6 +14,7 @@ const WINDOW_BYTES = 64 << 10;
  * @property {number} status @property {any} body @property {string} cause @property {string} position @property {string} receipt
  * @property {number} token @property {import("./item.js").ItemFields} item @property {number} bytes
  * @property {number} [size] @property {number} [work] @property {number} [valid] @property {number} [ends] @property {boolean} [canceled]
+ * @property {boolean} [broken] @property {{index: number, parties: number, members: string[]}} arrival
  */
 
 /** Sends orders first in, first out, as far as the window allows. */

@@ -1,19 +1,24 @@
 // Running a handler on jobs or messages.
 import { AsyncResource } from "node:async_hooks";
-import { types } from "node:util";
 
-import { Completion, failure } from "./completion.js";
+import { attempt } from "./attempt.js";
+import { Collector } from "./collector.js";
 import { markChildren } from "./drain.js";
-import { LatchkeyError, Lost, Uncertain, describe, fromProblem, isCausedByLoss, problemOf, refuseUnknown } from "./errors.js";
+import { Lost, Uncertain, describe, fromProblem, problemOf, refuseUnknown } from "./errors.js";
 import { Holding, sendByReceipt } from "./hold.js";
-import { item } from "./item.js";
-import { encodeOrder } from "./order.js";
+import { checkCount, duration, encodeOrder } from "./order.js";
 import { checkSignal, whileListening } from "./transport.js";
+
+/** The slots that the agent allows one order. */
+const COLLECTED_MAX = 4096;
+const SOURCE_NOUNS = { "job": "queue", "message": "topic", "follow-up": "batch set" };
 
 /**
  * @typedef {import("./order.js").Order} Order
  * @typedef {import("./hold.js").Verdict} Verdict
  * @typedef {import("./window.js").Notice} Notice
+ * @typedef {{kind: import("./completion.js").Kind, name: string, params?: import("./order.js").Params}} Target What to work on.
+ * @typedef {{source: Source, holding: Holding}} Delivery
  * @typedef {object} Source One work order.
  * @property {import("./stream.js").Stream} stream @property {import("./stream.js").Call} call
  * @property {Set<{verdict: Verdict, order: import("./window.js").Outgoing}>} verdicts Has at least the unacknowledged ones.
@@ -26,54 +31,72 @@ import { checkSignal, whileListening } from "./transport.js";
  */
 let lastTurn = Promise.resolve();
 
-/** @template T */
 export class Worker {
   #owner;
   #target;
-  #isQueue;
   #handler;
   #stopper = new AbortController();
-  /** The handlers that have no delivery. */
+  /** The deliveries that the worker can take now. */
   #freeSlots = 0;
   /** @type {Source | undefined} The latest order. Older ones only take verdicts. */
   #source;
+  /** @type {Collector<Delivery> | undefined} */
+  #collector;
   /** @type {Set<Promise<unknown>>} The orders, handlers and repeated verdicts that run waits for. */
   #tasks = new Set();
   /** @type {unknown[]} */
   #errors = [];
 
-  /**
-   * @param {import("./transport.js").Transport} transport @param {Order} target A queue, or a topic with the parameter group.
-   * @param {import("../index.js").JobHandler<T>} handler
-   */
+  /** @param {import("./transport.js").Transport} transport @param {Target} target @param {import("./attempt.js").Handler} handler */
   constructor(transport, target, handler) {
     this.#target = target;
-    this.#isQueue = target.params?.group === undefined;
-    const what = `${this.#isQueue ? "queue" : "topic"} ${JSON.stringify(target.name)}`;
-    this.#owner = { transport, what, scope: new AsyncResource("latchkey") };
+    this.#owner = { transport, what: `${SOURCE_NOUNS[target.kind]} ${JSON.stringify(target.name)}`, scope: new AsyncResource("latchkey") };
     this.#handler = handler;
   }
 
-  /** @param {import("../index.js").WorkOptions} options */
-  async run({ concurrency = 1, signal, ...rest }) {
+  /**
+   * @param {import("../index.js").WorkOptions} options
+   * @param {{size: number, wait: number}} [collection] Without it, each call of the handler gets one delivery.
+   */
+  async run({ concurrency = 1, signal, ttl, timeout, ...rest }, collection) {
     refuseUnknown(rest);
-    if (!Number.isSafeInteger(concurrency) || concurrency < 1) {
-      throw new RangeError(`concurrency: ${concurrency} must be a whole number from 1`);
+    const slots = checkCount("concurrency", concurrency) * (collection?.size ?? 1);
+    if (collection && slots > COLLECTED_MAX) {
+      throw new RangeError(`size ${collection.size} times concurrency ${concurrency} must be at most ${COLLECTED_MAX}`);
     }
+    const params = { ...this.#target.params, timeout: duration("timeout", timeout) };
+    const order = { name: this.#target.name, params, do: "work", concurrency: slots };
+    this.#owner.transport = this.#owner.transport.withTTL(ttl);
     checkSignal(signal);
     if (signal?.aborted) return;
     markChildren();
-    this.#freeSlots = concurrency;
+    this.#freeSlots = slots;
+    this.#collector = collection && this.#newCollector({ ...collection, concurrency });
     const { transport, what } = this.#owner;
-    const attempt = () => this.#order(encodeOrder({ ...this.#target, do: "work", concurrency, slots: this.#freeSlots }));
-    const ordering = transport.persist(what, attempt, { signal: this.#stopper.signal });
+    const orderOnce = () => this.#order(encodeOrder({ ...order, slots: this.#freeSlots }));
+    const ordering = transport.persist(what, orderOnce, { signal: this.#stopper.signal });
     this.#track(whileListening(signal, () => this.#stop(), ordering));
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
     if (this.#errors.length > 0) throw this.#errors[0];
   }
 
+  /** @param {{size: number, wait: number, concurrency: number}} limits @returns {Collector<Delivery>} */
+  #newCollector(limits) {
+    const { scope } = this.#owner;
+    /** @param {Delivery[]} deliveries */
+    const handle = async (deliveries) => {
+      const turn = lastTurn.then(() => this.#begin(deliveries, true));
+      lastTurn = this.#track(turn);
+      await turn.then(({ handling }) => handling, () => {}); // the task has the error
+    };
+    /** @param {Delivery} delivery */
+    const giveBack = (delivery) => this.#finish(delivery, { do: "release" });
+    return new Collector(limits, scope.bind(handle), scope.bind(giveBack));
+  }
+
   #stop() {
     this.#stopper.abort();
+    this.#collector?.hurry();
     this.#source?.stream.withdraw(this.#source.call, Infinity);
   }
 
@@ -101,8 +124,12 @@ export class Worker {
     const stream = this.#owner.transport.stream();
     return new Promise((resolve, reject) => {
       const call = stream.call(members, Infinity, (notice) => {
-        if (notice.n === call.n && notice.event === "stopping") reject(fromProblem(notice.body));
-        else this.#owner.scope.runInAsyncScope(this.#onNotice, this, source, notice);
+        if (notice.n === call.n && notice.event === "stopping") {
+          this.#collector?.hurry();
+          reject(fromProblem(notice.body));
+        } else {
+          this.#owner.scope.runInAsyncScope(this.#onNotice, this, source, notice);
+        }
       });
       /** @type {Source} */
       const source = { stream, call, verdicts: new Set() };
@@ -117,50 +144,42 @@ export class Worker {
   /** @param {Source} source @param {Notice} notice */
   #onNotice(source, notice) {
     if (notice.event === "held") {
-      const holding = new Holding(source.stream, notice, this.#owner);
+      const delivery = { source, holding: new Holding(source.stream, notice, this.#owner) };
       this.#freeSlots--;
-      lastTurn = this.#track(lastTurn.then(() => this.#begin(source, holding)));
+      if (this.#collector && !this.#stopper.signal.aborted) this.#collector.add(delivery);
+      else lastTurn = this.#track(lastTurn.then(() => this.#begin([delivery], false)));
     } else if (notice.event === "done" && !notice.canceled) {
       this.#reportUnfinished(`a delivery of ${this.#owner.what}`, fromProblem(notice.body));
     }
   }
 
   /**
-   * Calls the handler once the delivery's start has left the process, or gives the delivery back.
-   * @param {Source} source @param {Holding} holding
+   * Calls the handler once the starts of the deliveries have left the process. It gives back those that it does not handle.
+   * @param {Delivery[]} deliveries @param {boolean} areCollected Those are handled after the worker's stop too.
+   * @returns {Promise<{handling?: Promise<unknown>}>} It does not wait for the handler.
    */
-  async #begin(source, holding) {
-    if (!holding.ended && (holding.isBehind || source.stream.hasMissedTicks)) await holding.refresh();
-    const isWanted = !holding.ended && !this.#stopper.signal.aborted;
-    const writing = isWanted && source.stream.start(holding.grant.n);
-    if (writing) await writing.then(() => holding.catchUp());
-    if (isWanted && !holding.ended) this.#track(this.#handle(source, holding));
-    else this.#finish(source, holding, { do: "release" });
-  }
-
-  /** @param {Source} source @param {Holding} holding */
-  async #handle(source, holding) {
-    const { attempt, last_error: lastError } = holding.grant.item;
-    const completion = new Completion(holding, this.#isQueue);
-    /** @type {Order} */
-    let verdict = { do: "fail" };
-    try {
-      const delivery = holding.view(Object.assign(item(holding.grant.item), completion.view(), { attempt, lastError }));
-      const result = await this.#handler.call(undefined, /** @type {import("../index.js").Job<T>} */ (delivery));
-      if (types.isGeneratorObject(result)) throw new TypeError("the handler has returned a generator, which has not run; iterate over it");
-      verdict = completion.order();
-    } catch (cause) {
-      verdict = failure(cause);
-      const hasStoppedAsTold = holding.isCanceled && isCausedByLoss(cause);
-      const message = `attempt ${attempt} at ${holding.what} failed: ${verdict.data}`;
-      if (!hasStoppedAsTold) this.#owner.transport.report(new LatchkeyError(message, { cause }));
-    } finally {
-      this.#finish(source, holding, verdict);
+  async #begin(deliveries, areCollected) {
+    const started = new Set();
+    for (const { source, holding } of deliveries) {
+      if (!holding.ended && (holding.isBehind || source.stream.hasMissedTicks)) await holding.refresh();
+      if (holding.ended || (this.#stopper.signal.aborted && !areCollected)) continue;
+      const writing = source.stream.start(holding.grant.n);
+      if (writing) await writing.then(() => holding.catchUp());
+      started.add(holding);
     }
+    /** @type {Delivery[]} */
+    const held = [];
+    for (const delivery of deliveries) {
+      if (started.has(delivery.holding) && !delivery.holding.ended) held.push(delivery);
+      else this.#finish(delivery, { do: "release" });
+    }
+    if (held.length === 0) return {};
+    const holdings = held.map(({ holding }) => holding);
+    return { handling: this.#track(attempt(holdings, this.#target.kind, this.#handler, (i, verdict) => this.#finish(held[i], verdict))) };
   }
 
-  /** @param {Source} source @param {Holding} holding @param {Order} order */
-  #finish(source, holding, order) {
+  /** @param {Delivery} delivery @param {Order} order */
+  #finish({ source, holding }, order) {
     const { stream, verdicts } = source;
     const verdict = holding.conclude(order);
     this.#freeSlots++;

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import test from "node:test";
 
-import { failure } from "../src/completion.js";
+import { failure } from "../src/failure.js";
 import { Agent, Discard, Refused, Retry, Unavailable, Uncertain } from "../src/index.js";
 import { jobInfo } from "../src/item.js";
 import { Lane } from "../src/lane.js";

@@ -1,0 +1,69 @@
+// One call of a handler, and the verdicts that follow from it.
+import { types } from "node:util";
+
+import { Completion } from "./completion.js";
+import { LatchkeyError, causesOf, isCausedByLoss } from "./errors.js";
+import { failure } from "./failure.js";
+import { batchStatus, item } from "./item.js";
+
+/**
+ * @typedef {import("./hold.js").Holding} Holding
+ * @typedef {import("./order.js").Order} Order
+ * @typedef {(jobs: any[]) => unknown} Handler
+ */
+
+/**
+ * Calls the handler at once, and gives each hold's verdict to finish.
+ * @param {Holding[]} holdings @param {import("./completion.js").Kind} kind @param {Handler} handler
+ * @param {(index: number, verdict: Order) => void} finish
+ */
+export async function attempt(holdings, kind, handler, finish) {
+  const completions = holdings.map((holding) => new Completion(holding, kind));
+  /** @type {{error: unknown} | undefined} */
+  let thrown;
+  try {
+    const result = await handler(completions.map(view));
+    if (types.isGeneratorObject(result)) throw new TypeError("the handler has returned a generator, which has not run; iterate over it");
+  } catch (error) {
+    thrown = { error };
+  }
+  /** @type {Set<unknown>} An error of several jobs is reported once. */
+  const reported = new Set();
+  for (const [i, completion] of completions.entries()) {
+    /** @type {Order} */
+    let verdict = { do: "fail" };
+    try {
+      const settling = completion.settle();
+      const unawaited = settling && await settling;
+      const failed = completion.failure ?? thrown ?? unawaited;
+      verdict = failed ? failure(failed.error) : completion.order();
+      if (failed && !reported.has(failed.error) && isWorthReporting(completion.holding, failed.error, verdict)) {
+        reported.add(failed.error);
+        const count = failed === thrown ? completions.filter((other) => !other.failure).length : 1;
+        report(completion.holding, count, failed.error, verdict);
+      }
+    } finally {
+      finish(i, verdict);
+    }
+  }
+}
+
+/** @param {Completion} completion */
+function view(completion) {
+  const { holding } = completion;
+  const fields = holding.grant.item;
+  const delivery = Object.assign(item(fields), completion.view(), { attempt: fields.attempt, lastError: fields.last_error });
+  return holding.view(fields.batch ? Object.assign(delivery, { batch: batchStatus(fields.batch) }) : delivery);
+}
+
+/** @param {Holding} holding @param {unknown} error @param {Order} verdict */
+function isWorthReporting(holding, error, verdict) {
+  const hasStoppedAsTold = holding.isCanceled && causesOf(error).some(isCausedByLoss);
+  return verdict.do === "fail" && !hasStoppedAsTold;
+}
+
+/** @param {Holding} holding @param {number} count of the jobs that have failed together @param {unknown} cause @param {Order} verdict */
+function report({ grant, what, transport }, count, cause, verdict) {
+  const others = count > 1 ? `, with ${count - 1} more,` : "";
+  transport.report(new LatchkeyError(`attempt ${grant.item.attempt} at ${what}${others} failed: ${verdict.data}`, { cause }));
+}
