@@ -11,8 +11,8 @@ import (
 // stallTimeout is the longest wait for a record. It includes the start of the clients.
 const stallTimeout = 2 * time.Minute
 
-// record is a script's report of one operation: a job from the call of enqueue to the start of its handler, or a lock
-// from the call to the end of its release. The times are those of the machine's monotonic clock.
+// record is a script's report of one operation: a job from the call of enqueue to the start of its handler, a bulk call,
+// or a lock from the call to the end of its release. The times are those of the machine's monotonic clock.
 type record struct {
 	id           int
 	began, ended time.Duration

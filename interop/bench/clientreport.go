@@ -67,21 +67,29 @@ func (r *Report) writeClients(w io.Writer) error {
 	for _, s := range clientScenarios {
 		for _, language := range clientLanguages {
 			for _, side := range clientSides {
-				r.writeClientRow(t, r.clientRunsOf(s.name, language, side.name))
+				r.writeClientRow(t, language, r.comparedRuns(s, language, side))
 			}
 		}
 	}
 	return t.Flush()
 }
 
-func (r *Report) writeClientRow(w io.Writer, runs clientRuns) {
+// comparedRuns returns a side's runs for the rows of a language. Every language's bulk calls are compared with a peer's in Python.
+func (r *Report) comparedRuns(s clientScenario, language string, side clientSide) clientRuns {
+	if s.operation == bulkOperation && side.peer && len(r.clientRunsOf(s.name, language, checkoutSide)) > 0 {
+		language = languagePython
+	}
+	return r.clientRunsOf(s.name, language, side.name)
+}
+
+func (r *Report) writeClientRow(w io.Writer, language string, runs clientRuns) {
 	if len(runs) == 0 {
 		return
 	}
 	first := runs[0]
 	var checkout clientRuns // stays empty in its own row, which has no ratios
 	if first.Side != checkoutSide {
-		checkout = r.clientRunsOf(first.Scenario, first.Language, checkoutSide)
+		checkout = r.clientRunsOf(first.Scenario, language, checkoutSide)
 	}
 	compared := func(figure func(*ClientRun) float64, format string) string {
 		values := runs.byPair(figure)

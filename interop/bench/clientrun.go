@@ -146,7 +146,7 @@ func (r *clientRig) measure(ctx context.Context) (*ClientRun, error) {
 		Language: r.language,
 		Side:     r.side.name,
 		Callers:  r.scenario.processes * r.scenario.callers,
-		Ops:      len(records),
+		Ops:      len(records) * r.scenario.operation.weight(),
 		CPU:      used,
 		Steal:    float64(steal-stealBefore) / float64(max(1, total-totalBefore)),
 	}

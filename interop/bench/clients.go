@@ -28,8 +28,20 @@ type clientOperation string
 
 const (
 	enqueueOperation clientOperation = "enqueue"
+	bulkOperation    clientOperation = "bulk" // one call with bulkJobs jobs, which no worker takes
 	lockOperation    clientOperation = "lock"
 )
+
+// bulkJobs is the size of a bulk call. The scripts have the same number.
+const bulkJobs = 1000
+
+// weight returns as how many the report counts one operation.
+func (op clientOperation) weight() int {
+	if op == bulkOperation {
+		return bulkJobs
+	}
+	return 1
+}
 
 // clientScenario is a load that programs in Python or Node make.
 type clientScenario struct {
@@ -46,6 +58,7 @@ var clientScenarios = []clientScenario{
 	{name: "processes16", operation: enqueueOperation, count: 8000, processes: 16, callers: 1},
 	{name: "lockalone", operation: lockOperation, count: 1000, processes: 1, callers: 1},
 	{name: "jobdelay", operation: enqueueOperation, count: 200, processes: 1, callers: 1, pause: 10 * time.Millisecond},
+	{name: "bulk1000", operation: bulkOperation, count: 20, processes: 1, callers: 1},
 }
 
 func findClientScenarios(name string) []clientScenario {

@@ -28,6 +28,8 @@ func TestClientScenariosAtASmallSize(t *testing.T) {
 		{"processes16", "python", "release", 1, 40, jobs},
 		{"callers16", "python", "celery", 1, 40, peerJobs},
 		{"jobdelay", "python", "rq", 1, 1, peerJobs},
+		{"bulk1000", "node,python,asyncio", "checkout", 3, 1000, []role{producerRole, agentRole, serverRole}},
+		{"bulk1000", "python", "rq", 1, 1000, []role{producerRole, serverRole}},
 		{"lockalone", "node,python,asyncio", "checkout", 3, 5, []role{producerRole, agentRole, serverRole}},
 		{"lockalone", "node,python,asyncio", "redis", 2, 5, []role{producerRole, serverRole}},
 	} {
@@ -59,7 +61,7 @@ func TestScaleMultipliesCountsAndCallers(t *testing.T) {
 		s = s.sized(10, 0)
 		sizes = append(sizes, [3]int{s.count, s.processes, s.callers})
 	}
-	require.Equal(t, [][3]int{{80_000, 1, 160}, {80_000, 160, 1}, {10_000, 1, 1}, {2000, 1, 1}}, sizes)
+	require.Equal(t, [][3]int{{80_000, 1, 160}, {80_000, 160, 1}, {10_000, 1, 1}, {2000, 1, 1}, {200, 1, 1}}, sizes)
 }
 
 func TestBadSelectionsOfClientsAreRefused(t *testing.T) {
@@ -124,4 +126,16 @@ func TestClientRatiosPairRuns(t *testing.T) {
 	require.NoError(t, r.writeClients(&table))
 	require.Contains(t, strings.Join(strings.Fields(table.String()), " "),
 		"lockalone node release 1 1000 250 3.00x [2.00-4.00] 4.00 0.38x [0.25-0.50] 3000 1000 - - 2000")
+}
+
+func TestBulkCallsOfNodeAreComparedWithPythonsPeer(t *testing.T) {
+	r := &Report{Clients: []*ClientRun{
+		{Scenario: "bulk1000", Language: languageNode, Side: checkoutSide, Callers: 1, Ops: 1000, Elapsed: time.Second, P50: time.Second},
+		{Scenario: "bulk1000", Language: languagePython, Side: checkoutSide, Callers: 1, Ops: 1000, Elapsed: 2 * time.Second, P50: time.Second},
+		{Scenario: "bulk1000", Language: languagePython, Side: "rq", Callers: 1, Ops: 1000, Elapsed: 8 * time.Second, P50: time.Second},
+	}}
+	var table strings.Builder
+	require.NoError(t, r.writeClients(&table))
+	require.Regexp(t, `(?s)node +checkout.* rq +1 +1000 +125 +8.00x.*python +checkout.* rq +1 +1000 +125 +4.00x`, table.String())
+	require.Equal(t, 2, strings.Count(table.String(), " rq "))
 }

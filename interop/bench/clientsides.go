@@ -34,9 +34,9 @@ type clientSide struct {
 }
 
 var clientSides = []clientSide{
-	{name: checkoutSide, operations: []clientOperation{enqueueOperation, lockOperation}, languages: clientLanguages},
+	{name: checkoutSide, operations: []clientOperation{enqueueOperation, bulkOperation, lockOperation}, languages: clientLanguages},
 	{name: releaseSide, operations: []clientOperation{enqueueOperation, lockOperation}, languages: clientLanguages},
-	{name: "rq", peer: true, operations: []clientOperation{enqueueOperation}, languages: []string{languagePython}},
+	{name: "rq", peer: true, operations: []clientOperation{enqueueOperation, bulkOperation}, languages: []string{languagePython}},
 	{name: "celery", peer: true, operations: []clientOperation{enqueueOperation}, languages: []string{languagePython}},
 	{name: "redis", peer: true, operations: []clientOperation{lockOperation}, languages: []string{languagePython, languageAsyncio}},
 }

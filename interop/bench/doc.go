@@ -102,14 +102,15 @@
 //	processes16  8,000 single jobs from 16 processes of one caller
 //	lockalone    one caller takes and releases a lock 1,000 times
 //	jobdelay     200 jobs, with a pause of 10 ms after each
+//	bulk1000     one caller enqueues 20 times 1,000 jobs, which no worker takes
 //
-// They always have one member, and one worker with 16 handlers. -scale multiplies the counts and the
+// They always have one member, and single jobs have one worker with 16 handlers. -scale multiplies the counts and the
 // 16 callers, and -clients sets the callers. -languages selects from node, python and asyncio, and -sides from:
 //
 //	checkout  the agent and the clients of this checkout
-//	release   those of the last release, with the same server
-//	rq        RQ on Redis: jobs, in python
-//	celery    Celery on Redis: jobs, in python
+//	release   those of the last release, with the same server; no bulk calls
+//	rq        RQ on Redis: jobs and bulk calls, in python
+//	celery    Celery on Redis: single jobs, in python
 //	redis     redis-py's lock, in python and asyncio
 //
 // A ratio is the figure of checkout, divided by that of another side in the same pair.

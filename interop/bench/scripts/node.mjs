@@ -6,6 +6,7 @@ import { pathToFileURL } from "node:url";
 
 const NAME = "bench";
 const PADDING = 256 - '{"id":,"sent":,"padding":""}'.length;
+const BULK_JOBS = 1000;
 const RECORDS_FD = 3;
 const FLUSH_MS = 100;
 
@@ -26,9 +27,22 @@ function writeRecords() {
   if (records.length > 0) writeFileSync(RECORDS_FD, records.splice(0).join(""));
 }
 
-function enqueue(agent, id) {
+// Returns a value that has 256 bytes as JSON.
+function newPayload(id) {
   const sent = now();
-  return agent.enqueue(NAME, { id, sent, padding: "x".repeat(PADDING - `${id}${sent}`.length) });
+  return { id, sent, padding: "x".repeat(PADDING - `${id}${sent}`.length) };
+}
+
+function enqueue(agent, id) {
+  return agent.enqueue(NAME, newPayload(id));
+}
+
+async function bulk(agent, call) {
+  const began = now();
+  const values = Array.from({ length: BULK_JOBS }, (_, index) => newPayload(call * BULK_JOBS + index));
+  const ids = await agent.enqueueMany(NAME, values);
+  if (ids.length !== BULK_JOBS) throw new Error(`call ${call} has added ${ids.length} of ${BULK_JOBS} jobs`);
+  record(call, began);
 }
 
 async function lock(agent, id) {
@@ -57,7 +71,7 @@ async function main(library, url, task, concurrency) {
   if (task === "work") {
     await agent.work(NAME, { concurrency: Number(concurrency) }, ({ value }) => record(value.id, value.sent));
   } else {
-    await runCallers(agent, { enqueue, lock }[task], Number(concurrency));
+    await runCallers(agent, { enqueue, bulk, lock }[task], Number(concurrency));
   }
 }
 

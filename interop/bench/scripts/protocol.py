@@ -2,11 +2,12 @@
 
     SCRIPT LIBRARY URL TASK CONCURRENCY
 
-The task "work" runs handlers. The tasks "enqueue" and "lock" run callers, and read lines "FROM TO PAUSE_MS" from the standard
-input. For each line, the callers divide the operations with the ids FROM to TO-1, and pause after each.
+The task "work" runs handlers. The tasks "enqueue", "bulk" and "lock" run callers, and read lines "FROM TO PAUSE_MS" from the
+standard input. For each line, the callers divide the operations with the ids FROM to TO-1, and pause after each.
 
-A script writes the record "ID BEGAN ENDED" to file descriptor 3 for each job that it has handled and each lock that it has
-released. The times are microseconds of the machine's monotonic clock. After an error, a script ends.
+A script writes the record "ID BEGAN ENDED" to file descriptor 3 for each job that it has handled, each bulk call that has
+returned, and each lock that it has released. The times are microseconds of the machine's monotonic clock. After an error, a
+script ends.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ import collections
 import os
 import threading
 import time
-from typing import Any
+from typing import Any, Sized
 
 NAME = "bench"
 Payload = dict[str, Any]
 
 _PADDING = 256 - len('{"id":,"sent":,"padding":""}')
+_BULK_JOBS = 1000
 _RECORDS_FD = 3
 _FLUSH_SECONDS = 0.1
 _RECORDS_PER_WRITE = 64  # several processes share the pipe, where a write of up to 4,096 bytes is atomic
@@ -42,6 +44,18 @@ def new_payload(number: int) -> Payload:
     """Returns a value that has 256 bytes as compact JSON."""
     sent = now()
     return {"id": number, "sent": sent, "padding": "x" * (_PADDING - len(f"{number}{sent}"))}
+
+
+def new_payloads(call: int) -> list[Payload]:
+    """Returns the values of a bulk call."""
+    return [new_payload(number) for number in range(call * _BULK_JOBS, (call + 1) * _BULK_JOBS)]
+
+
+def record_bulk(call: int, began: int, added: Sized) -> None:
+    """Records a bulk call, which must have returned something for each job."""
+    if len(added) != _BULK_JOBS:
+        raise RuntimeError(f"call {call} has added {len(added)} of {_BULK_JOBS} jobs")
+    record(call, began)
 
 
 def handle(payload: Payload) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from typing import Any, AsyncContextManager, Awaitable, Callable
+from typing import Any, AsyncContextManager, Awaitable, Callable, Sized
 
 import protocol
 from protocol import NAME, Payload
@@ -21,6 +21,9 @@ class Latchkey:
 
     async def enqueue(self, payload: Payload) -> None:
         await self._agent.enqueue(NAME, payload)
+
+    async def enqueue_many(self, payloads: list[Payload]) -> Sized:
+        return await self._agent.enqueue_many(NAME, payloads)
 
     async def work(self, handlers: int) -> None:
         async def handle(job: Any) -> None:
@@ -50,6 +53,12 @@ async def enqueue(library: Any, number: int) -> None:
     await library.enqueue(protocol.new_payload(number))
 
 
+async def bulk(library: Any, number: int) -> None:
+    began = protocol.now()
+    added = await library.enqueue_many(protocol.new_payloads(number))
+    protocol.record_bulk(number, began, added)
+
+
 async def lock(library: Any, number: int) -> None:
     began = protocol.now()
     async with library.lock():
@@ -77,7 +86,7 @@ async def main(name: str, url: str, task: str, concurrency: str) -> None:
     if task == "work":
         await library.work(int(concurrency))
     else:
-        await run_callers(library, {"enqueue": enqueue, "lock": lock}[task], int(concurrency))
+        await run_callers(library, {"enqueue": enqueue, "bulk": bulk, "lock": lock}[task], int(concurrency))
 
 
 if __name__ == "__main__":

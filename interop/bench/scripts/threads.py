@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 import time
-from typing import Any, Callable, ContextManager
+from typing import Any, Callable, ContextManager, Sized
 
 import protocol
 from protocol import NAME, Payload
@@ -25,6 +25,9 @@ class Latchkey:
 
     def enqueue(self, payload: Payload) -> None:
         self._agent.enqueue(NAME, payload)
+
+    def enqueue_many(self, payloads: list[Payload]) -> Sized:
+        return self._agent.enqueue_many(NAME, payloads)
 
     def work(self, handlers: int) -> None:
         self._agent.work(NAME, lambda job: protocol.handle(job.value), concurrency=handlers)
@@ -43,6 +46,11 @@ class RQ:
     def enqueue(self, payload: Payload) -> None:
         # Without a description, RQ formats the arguments to make one.
         self._queue.enqueue(protocol.handle, payload, result_ttl=0, description=NAME)
+
+    def enqueue_many(self, payloads: list[Payload]) -> Sized:
+        prepared = [self._queue.prepare_data(protocol.handle, (payload,), result_ttl=0, description=NAME) for payload in payloads]
+        jobs: Sized = self._queue.enqueue_many(prepared)
+        return jobs
 
     def work(self, handlers: int) -> None:
         """Runs a process for each handler, because a worker of RQ runs one job at a time. Returns if one ends."""
@@ -102,6 +110,12 @@ def enqueue(library: Any, number: int) -> None:
     library.enqueue(protocol.new_payload(number))
 
 
+def bulk(library: Any, number: int) -> None:
+    began = protocol.now()
+    added = library.enqueue_many(protocol.new_payloads(number))
+    protocol.record_bulk(number, began, added)
+
+
 def lock(library: Any, number: int) -> None:
     began = protocol.now()
     with library.lock():
@@ -137,7 +151,7 @@ def main(name: str, url: str, task: str, concurrency: str) -> None:
     if task == "work":
         library.work(int(concurrency))
     else:
-        run_callers(library, {"enqueue": enqueue, "lock": lock}[task], int(concurrency))
+        run_callers(library, {"enqueue": enqueue, "bulk": bulk, "lock": lock}[task], int(concurrency))
 
 
 if __name__ == "__main__":
