@@ -40,5 +40,5 @@ func checkSameValue(first, sum string) error {
 		return nil
 	}
 	return fmt.Errorf("%w: the batch has a job with this key and another value; to change the input, cancel and delete the batch, "+
-		"or to keep the first value, call Batch.Skip", ErrInvalid)
+		"or to keep the first value, add that one again or call Batch.Skip in Go", ErrInvalid)
 }
