@@ -100,7 +100,6 @@ func TestOvertakenSubscriberIsTold(t *testing.T) {
 				}
 				c.trim("t", 1)
 				require.NoError(t, c.c.Compact(t.Context(), c.c.Seen()))
-				c.Elapse(time.Second)
 				if slow {
 					live.expect("message 0" + ballast)
 				}

@@ -52,9 +52,9 @@ func (c *cluster) compactAll() {
 	require.NoError(c.t, c.c.Compact(c.t.Context(), c.c.Seen()))
 }
 
-// trimPast trims the topic "t" to its retention, which must delete the message with an id.
-func (c *cluster) trimPast(id string) {
-	trimmed, err := c.topic("t").Trim(c.t.Context())
+// trimPast trims a topic to its retention, which must delete the message with an id.
+func (c *cluster) trimPast(topic, id string) {
+	trimmed, err := c.topic(topic).Trim(c.t.Context())
 	require.NoError(c.t, err)
 	p, err := parsePosition(id)
 	require.NoError(c.t, err)
@@ -90,7 +90,7 @@ func TestTrimmingWhatWasReceivedIsNoGap(t *testing.T) {
 
 				s.cut(4 * time.Second)
 				c.publishTogether("c")
-				c.trimPast(afterB)
+				c.trimPast("t", afterB)
 				other.resume(afterA).expect("gap", "message c")
 				other.resume(afterB).expect("message c")
 				other.resume(start).expect("message c")
@@ -144,7 +144,6 @@ func TestSlowSubscriberWithEveryMessageGetsNoGap(t *testing.T) {
 		c.publishTogether("kept")
 		c.trim("t", 1)
 		forget()
-		c.Elapse(time.Second)
 		live.expect("message "+large, "message kept")
 	})
 }

@@ -1,4 +1,5 @@
 // Following a topic, or the topics that match a pattern.
+/* global FinalizationRegistry */
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Full, Gap, Unavailable, isTransient, refuseUnknown } from "./errors.js";

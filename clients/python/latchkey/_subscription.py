@@ -52,7 +52,7 @@ class Subscription(Generator[Message, None, None]):
     def send(self, value: None) -> Message:
         return self._messages.send(value)
 
-    def throw(self, *error: Any) -> Message:  # type: ignore[override]
+    def throw(self, *error: Any) -> Message:
         return self._messages.throw(*error)
 
     def close(self) -> None:

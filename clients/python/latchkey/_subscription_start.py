@@ -221,7 +221,7 @@ class _Starter:
         is_scout = probe is self._scout
         if is_scout:
             self._scout = None
-        if isinstance(outcome, TRANSIENT):
+        if isinstance(outcome, Exception) and isinstance(outcome, TRANSIENT):
             self._failed.extend(probe.starts)
             if is_scout or not self._backoff:
                 self._backoff = self._backoff or Backoff(f"subscribe to {probe.starts[0].name!r}")

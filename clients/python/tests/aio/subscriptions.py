@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import gc
+import threading
 
 import latchkey
 from case import Case, ask, main, soon, until, until_open
@@ -75,6 +76,22 @@ class WithoutItsAgent(Case):
         self.assertFalse(is_held_back(self.name + "-other"))
         await messages.aclose()
         await until_not_held_back(self.name)
+
+    async def test_pattern_holds_back_every_topic(self):
+        messages = latchkey.AsyncAgent(ABSENT).subscribe("another/*", match=True)
+        self.assertTrue(is_held_back(self.name))
+        await messages.aclose()
+        await until_not_held_back(self.name)
+
+    async def test_many_share_a_thread_and_a_warning(self):
+        stop = asyncio.Event()
+        with self.assertLogs("latchkey") as logged:
+            subscriptions = [latchkey.AsyncAgent("unix://crowded.sock").subscribe(f"t{i}", stop=stop) for i in range(200)]
+            await until("the outage is logged", lambda: logged.output)
+            await until("the threads are few", lambda: threading.active_count() < 10)
+            stop.set()
+            await soon(asyncio.gather(*subscriptions))
+        self.assertEqual(len(logged.output), 1)
 
     async def test_holds_back_no_message_to_another_agent(self):
         messages = latchkey.AsyncAgent(ABSENT).subscribe(self.name)
