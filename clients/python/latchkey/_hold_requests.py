@@ -18,6 +18,7 @@ from ._errors import Lost
 from ._inbox import Errors, Inbox
 from ._process import current_process
 from ._stream import Call
+from ._window import Notice
 
 if TYPE_CHECKING:
     from ._grant import Grant
@@ -160,6 +161,11 @@ class _Attempt(Call):
     def begin(self) -> None:
         if not self._is_paused:
             super().begin()
+
+    def receive(self, notice: Notice) -> None:
+        if notice.get("canceled"):  # this can precede the hold's own notice
+            self._grant.is_canceled = True
+        super().receive(notice)
 
     def sweep(self) -> None:
         if self._grant.is_over():
