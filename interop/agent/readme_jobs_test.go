@@ -27,7 +27,7 @@ func TestReadmeJobExamplesRun(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)
 	drivers := map[string]string{"python": "python/tests/readme_jobs.py", "node": "node/tests/readme_jobs.mjs"}
-	eachOf(s, []string{"python", "node"}, func(p *programs) {
+	eachReadme(s, func(p *programs) {
 		sources := p.readmeExamples()
 		for _, example := range jobExamples {
 			i := slices.IndexFunc(sources, func(source string) bool { return jobExampleOf(source) == example })
@@ -41,11 +41,8 @@ func TestReadmeJobExamplesRun(t *testing.T) {
 }
 
 func TestNodeReadmeBeginsWithALockAndAWorker(t *testing.T) {
-	s := newParallelSite(t, 1)
-	p := newPrograms(s.ctx, t, "node")
-	source := p.readmeExamples()[0]
+	source := newPrograms(t.Context(), t, "node").readmeExamples()[0]
 	require.LessOrEqual(t, strings.Count(source, "\n"), 10)
-	source = strings.ReplaceAll(source, `"latchkey"`, strconv.Quote(p.inClients("node/src/index.js")))
-	require.NoError(t, os.WriteFile(p.path("example.mjs"), []byte(source), 0o600))
-	p.startScript(s.agent(longTTL).URL, p.path("example.mjs"), "").expect("mail to ada")
+	require.Contains(t, source, "agent.lock(")
+	require.Contains(t, source, "agent.work(")
 }

@@ -62,16 +62,30 @@ func (p *programs) readmeExamples() (examples []string) {
 	return examples
 }
 
-// startScheduler runs the scheduler of the client's README, without any paragraph about a lock.
+// eachReadme runs a subtest for each client's README.
+func eachReadme(s *site, f func(p *programs)) { eachOf(s, []string{"python", "node"}, f) }
+
+// readmeExample returns the one example of the client's README that contains the text.
+func (p *programs) readmeExample(text string) string {
+	examples := slices.DeleteFunc(p.readmeExamples(), func(s string) bool { return !strings.Contains(s, text) })
+	require.Len(p.t, examples, 1, "the examples with %s", text)
+	return examples[0]
+}
+
+// writeExample prepares a source to run with the client of this repository, and returns its file.
+func (p *programs) writeExample(source string) string {
+	source = strings.ReplaceAll(source, `from "latchkey"`, "from "+strconv.Quote(p.inClients("node/src/index.js")))
+	file := p.path(readmes[p.language].extension)
+	require.NoError(p.t, os.WriteFile(file, []byte(source), 0o600))
+	p.env = append(p.env, "PYTHONUNBUFFERED=1")
+	return file
+}
+
+// startScheduler runs the scheduler of the client's README.
 func (p *programs) startScheduler(url, failure string) *caller {
 	readme := readmes[p.language]
-	schedulers := slices.DeleteFunc(p.readmeExamples(), func(s string) bool { return !strings.Contains(s, readme.campaign) })
-	require.Len(p.t, schedulers, 1)
-	paragraphs := slices.DeleteFunc(strings.Split(schedulers[0], "\n\n"), func(s string) bool { return strings.Contains(s, `"nightly"`) })
-	names := strings.NewReplacer(`"scheduler"`, strconv.Quote(p.name), `"latchkey"`, strconv.Quote(p.inClients("node/src/index.js")))
-	source := names.Replace(readme.tick + strings.Join(paragraphs, "\n\n"))
-	require.NoError(p.t, os.WriteFile(p.path(readme.extension), []byte(source), 0o600))
-	return p.startScript(url, p.path(readme.extension), failure)
+	source := strings.ReplaceAll(p.readmeExample(readme.campaign), `"scheduler"`, strconv.Quote(p.name))
+	return p.startScript(url, p.writeExample(readme.tick+source), failure)
 }
 
 // awaitTicks waits for two more ticks, because one may be left from a term that has ended.

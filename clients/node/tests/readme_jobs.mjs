@@ -4,7 +4,7 @@ import { EventEmitter, on } from "node:events";
 import { readFileSync } from "node:fs";
 import { runInThisContext } from "node:vm";
 
-import { Agent, NotFound } from "../src/index.js";
+import { Agent, NotFound, Refused } from "../src/index.js";
 
 const [scenario, name] = process.argv.slice(2);
 const stop = new AbortController();
@@ -29,14 +29,9 @@ async function request(route, params) {
   return res;
 }
 
-async function holder(key) {
-  const duplicate = await agent.enqueue(name, "refused", { key }).catch((error) => error);
-  return agent.get(name, duplicate.id);
-}
-
-async function expectHour(hour) {
-  const { due } = await holder("ada");
-  assert.deepEqual([due.getUTCHours(), due.getUTCMinutes()], [hour, 0]);
+async function expectNineInTokyo() {
+  const due = await global.nextRun("acme", "ada");
+  assert.deepEqual([due.getUTCHours(), due.getUTCMinutes()], [0, 0]);
   assert(due > Date.now() - 300_000 && due < Date.now() + 25 * 3_600_000, due);
 }
 
@@ -60,17 +55,23 @@ const scenarios = {
   },
 
   async digests() {
-    const hour = (new Date().getUTCHours() + 12) % 24;
-    await global.subscribe("ada", (hour + 1) % 24);
-    await global.subscribe("ada", hour);
-    await expectHour(hour);
-    const now = await agent.enqueue(name, (await holder("ada")).value, { key: "ada", replace: true, keepResult: 3_600_000 });
+    const tokyo = { user: "ada", schedule: "CRON_TZ=Asia/Tokyo 0 9 * * *" };
+    await global.putSchedule("globex", "ada", "0 7 1 1 *");
+    await global.putSchedule("acme", "ada", "CRON_TZ=Europe/London 0 9 * * *");
+    await global.putSchedule("acme", "ada", tokyo.schedule);
+    await assert.rejects(global.putSchedule("acme", "ada", "at nine"), Refused);
+    await expectNineInTokyo();
+    assert.deepEqual(await global.listSchedules("acme"), [tokyo]);
+
+    const now = await agent.enqueue(name, tokyo, { key: "acme/ada", tenant: "acme", replace: true, keepResult: 3_600_000 });
     void startWorker();
     await agent.wait(name, now);
     assert.equal(await nextHandled(), "ada");
-    await expectHour(hour);
-    await global.unsubscribe("ada");
-    assert.equal(await agent.cancel(name, { key: "ada" }), false);
+    await expectNineInTokyo();
+    assert.deepEqual(await global.listSchedules("acme"), [tokyo]);
+
+    await global.deleteSchedule("acme", "ada");
+    await assert.rejects(global.nextRun("acme", "ada"), NotFound);
   },
 };
 

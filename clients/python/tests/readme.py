@@ -17,7 +17,7 @@ names = {
     "threading": threading,
     "rows": ["row"],
     "write": lambda row, token: print("wrote", row),
-    "rate_limited": lambda: False,
+    "mailbox_is_full": lambda to: False,
     "send": lambda to, uid: print("sent to", to),
     "bill": lambda order: print("billed", order["id"]),
 }

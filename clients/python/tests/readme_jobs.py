@@ -27,12 +27,6 @@ class App:
     post = get
 
 
-def holder(key):
-    with expect.assertRaises(latchkey.Duplicate) as caught:
-        agent.enqueue(name, "refused", key=key)
-    return agent.get(name, caught.exception.id)
-
-
 def reports():
     started, status = example["start_report"]()
     expect.assertEqual(status, 202)
@@ -53,20 +47,27 @@ def reindex():
 
 def digests():
     def expect_nine_in_tokyo():
-        due = holder("ada").due
+        due = example["next_run"]("acme", "ada")
         expect.assertEqual(due.time(), datetime.time(0))
         expect.assertTrue(time.time() - 300 < due.timestamp() < time.time() + 25 * 3600, due)
 
-    example["subscribe"]("ada", "Europe/London")
-    example["subscribe"]("ada", "Asia/Tokyo")
+    tokyo = {"user": "ada", "schedule": "CRON_TZ=Asia/Tokyo 0 9 * * *"}
+    example["put_schedule"]("globex", "ada", "0 7 1 1 *")
+    example["put_schedule"]("acme", "ada", "CRON_TZ=Europe/London 0 9 * * *")
+    example["put_schedule"]("acme", "ada", tokyo["schedule"])
+    expect.assertRaises(latchkey.Refused, example["put_schedule"], "acme", "ada", "at nine")
     expect_nine_in_tokyo()
-    now = agent.enqueue(name, holder("ada").value, key="ada", replace=True, keep_result=3600)
+    expect.assertEqual(example["list_schedules"]("acme"), [tokyo])
+
+    now = agent.enqueue(name, tokyo, key="acme/ada", tenant="acme", replace=True, keep_result=3600)
     agent.start_worker()
     agent.wait(name, now)
     expect.assertEqual(handled.get(), "ada")
     expect_nine_in_tokyo()
-    example["unsubscribe"]("ada")
-    expect.assertFalse(agent.cancel(name, key="ada"))
+    expect.assertEqual(example["list_schedules"]("acme"), [tokyo])
+
+    example["delete_schedule"]("acme", "ada")
+    expect.assertRaises(latchkey.NotFound, example["next_run"], "acme", "ada")
 
 
 agent = Agent(timeout=300)
