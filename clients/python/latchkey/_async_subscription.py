@@ -7,7 +7,7 @@ import contextlib
 import math
 from typing import Generator, Iterator
 
-from ._async_inbox import LoopInbox, check_stop, forwarding
+from ._async_inbox import LoopInbox, check_stop
 from ._base import BaseAgent
 from ._inbox import Stop, Stopped
 from ._item import Message
@@ -110,7 +110,7 @@ class AsyncSubscription:
             self._inbox = LoopInbox(self._stop)
         self._is_reading = True
         try:
-            with forwarding(self._caller_stop, self._inbox.wake):
+            with _woken_by(self._caller_stop, self._inbox):
                 yield self._inbox
         except Stopped:
             self._reader.disconnect()
@@ -119,3 +119,40 @@ class AsyncSubscription:
             raise
         finally:
             self._is_reading = False
+
+
+class _StopWatch:
+    """Wakes the reads of one loop when their stop is set. They share it, because removing one of an Event's waiters
+    searches all the others."""
+
+    def __init__(self, stop: asyncio.Event) -> None:
+        self.inboxes: set[LoopInbox] = set()
+        self.task = asyncio.create_task(self._wake_all(stop))
+
+    async def _wake_all(self, stop: asyncio.Event) -> None:
+        await stop.wait()
+        for inbox in self.inboxes:
+            inbox.wake()
+
+
+_stop_watches: dict[tuple[asyncio.Event, asyncio.AbstractEventLoop], _StopWatch] = {}
+
+
+@contextlib.contextmanager
+def _woken_by(stop: asyncio.Event | None, inbox: LoopInbox) -> Iterator[None]:
+    if stop is None:
+        yield
+        return
+    key = (stop, inbox.loop)
+    watch = _stop_watches.get(key)
+    if not watch or watch.task.done():  # the program may have cleared its stop again
+        watch = _stop_watches[key] = _StopWatch(stop)
+    watch.inboxes.add(inbox)
+    try:
+        yield
+    finally:
+        watch.inboxes.remove(inbox)
+        if not watch.inboxes:
+            watch.task.cancel()
+            if _stop_watches.get(key) is watch:
+                del _stop_watches[key]

@@ -83,6 +83,10 @@ async def crowd():
     await tell_and_wait("serving")
     await agent.publish(name, "last")
     await last
+    ends = asyncio.gather(*[messages.__anext__() for messages in subscriptions], return_exceptions=True)
+    await asyncio.sleep(0)  # the reads begin
+    stop.set()
+    expect.assertEqual({type(end) for end in await ends}, {StopAsyncIteration})
 
 
 asyncio.run(globals()[scenario]())
