@@ -2,6 +2,7 @@ package agent
 
 import (
 	"io"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -104,6 +105,30 @@ func TestOvertakenSubscriberIsTold(t *testing.T) {
 					live.expect("message 0" + ballast)
 				}
 				live.expect("gap", "message 19"+ballast)
+			})
+		})
+	}
+}
+
+// Guarantee of agent: Subscriptions.
+func TestAnotherClusterIsAGap(t *testing.T) {
+	for name, request := range map[string]string{"topic": "GET subscribe/t", "pattern": "GET subscribe/*?match=true"} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(_ *testing.T, c *cluster) {
+				c.publish("t")
+				s := c.sidecar(Config{})
+				live := s.do(200, request, "")
+				c.publish("t", "old")
+				afterOld := live.expect("message old")
+
+				c.Server.Kill()
+				conf := c.Config()
+				conf.DataDir = filepath.Join(filepath.Dir(conf.DataDir), "new")
+				conf.InitialClusterToken = "new"
+				c.Restart()
+				c.publish("t", "a", "b", "c")
+				live.expect("gap", "message a")
+				s.do(200, request, "", "Last-Event-ID", afterOld).expect("gap", "message a")
 			})
 		})
 	}
