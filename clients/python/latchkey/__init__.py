@@ -15,10 +15,11 @@ from ._errors import (
 from ._hold import Hold, Permit
 from ._info import JobInfo
 from ._item import Message
+from ._subscription import Subscription
 from ._tenants import TenantInfo, TenantLimits
 
 __all__ = [
-    "Agent", "Batch", "Delivery", "Hold", "JobBatch", "Party", "Permit",
+    "Agent", "Batch", "Delivery", "Hold", "JobBatch", "Party", "Permit", "Subscription",
     "BatchStatus", "JobInfo", "Message", "TenantInfo", "TenantLimits",
     "AsyncAgent", "AsyncBatch", "AsyncDelivery", "AsyncHold", "AsyncJobBatch", "AsyncParty", "AsyncPermit", "AsyncSubscription",
     "LatchkeyError", "Broken", "Full", "Gap", "Held", "Limited", "Lost", "Refused", "Unavailable", "Uncertain",
