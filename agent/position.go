@@ -89,7 +89,7 @@ func (ts trims) covers(topic string, offset pubsub.Offset) bool {
 func (ts trims) byTopic() gapless.Accepted {
 	revisions := make(gapless.Accepted, len(ts))
 	for _, t := range ts {
-		revisions[t.topic] = t.until
+		revisions[t.topic] = int64(t.until)
 	}
 	return revisions
 }

@@ -12,8 +12,6 @@ package gapless
 import (
 	"context"
 	"math"
-
-	"github.com/latchkey-go/latchkey/client"
 )
 
 // ProgressIndex is the index of the last offset of a revision, which no message has.
@@ -23,7 +21,7 @@ type contextKey struct{}
 
 // Accepted has, by topic, the revision up to which the caller knows that messages are trimmed. A subscription to a pattern
 // skips those without ErrSlow. It cannot start after them, because other topics may still have older messages.
-type Accepted map[string]client.Revision
+type Accepted map[string]int64
 
 // Request returns a context whose subscriptions are gapless. accepted may be nil.
 func Request(ctx context.Context, accepted Accepted) context.Context {

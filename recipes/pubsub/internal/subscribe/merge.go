@@ -31,7 +31,7 @@ type Merge struct {
 	Yield func(topic string, m *store.Message, gap bool) bool
 	// Progress is that of Options, and makes the merge gapless. Accepted is then that of package gapless.
 	Progress func(store.Offset) bool
-	Accepted map[string]client.Revision
+	Accepted map[string]int64
 
 	// The rest is owned by the goroutine of Run.
 	lanes []lane
@@ -144,7 +144,7 @@ func (m *Merge) checkComplete(ctx context.Context, topics []*store.Topic, after 
 		if err != nil {
 			return err
 		}
-		if state.History.Trimmed.Until > max(after, m.Accepted[t.Name]) {
+		if state.History.Trimmed.Until > max(after, client.Revision(m.Accepted[t.Name])) {
 			return store.ErrSlow
 		}
 	}
