@@ -49,7 +49,7 @@ func TestNodeHoldsHaveTheirTTL(t *testing.T) {
 	for _, id := range leases {
 		lease, err := c.TimeToLive(s.ctx, id)
 		require.NoError(t, err)
-		ttls = append(ttls, lease.TTL)
+		ttls = append(ttls, lease.Granted)
 	}
 	require.Subset(t, ttls, []time.Duration{77 * time.Second, 88 * time.Second})
 	require.NoError(t, holder.in.Close())
@@ -97,7 +97,7 @@ func TestNodeHandlesCollectedJobsInADrain(t *testing.T) {
 	a := s.agent(longTTL)
 	worker := startNodeRecipe(t, s, a.URL, "outages", "draining").expect("ready")
 	require.NoError(t, a.Signal(syscall.SIGTERM))
-	worker.expect("handled 2").succeed()
+	worker.expect("handled 1").succeed()
 	require.NoError(t, a.Wait())
 	require.Equal(t, 1, s.countJobs(s.lastingClient(), "draining"))
 }

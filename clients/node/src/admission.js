@@ -15,7 +15,12 @@ import { deadlineOf, withWait } from "./requests.js";
 export async function limit(transport, { name, key, rate, burst }, options) {
   const { n = 1, wait, signal, ...rest } = checkOptions(options);
   refuseUnknown(rest);
-  const params = { key: scalar("key", key), rate: checkNumber("rate", rate), burst: checkNumber("burst", burst), n: checkNumber("n", n) };
+  const params = {
+    key: scalar("key", key) || undefined, // the empty key is left out
+    rate: checkNumber("rate", rate),
+    burst: checkNumber("burst", burst),
+    n: checkNumber("n", n),
+  };
   const deadline = wait === 0 ? performance.now() + transport.timeout : deadlineOf("wait", wait);
   await pass(transport, { do: "rate", name, params }, `rate ${JSON.stringify(name)}`, { wait, signal, deadline });
 }

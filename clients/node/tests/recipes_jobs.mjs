@@ -3,7 +3,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 
 import { Discard, Duplicate, Lost, NotFound, Refused, Retry, Snooze } from "../src/index.js";
-import { HOUR, agent, collect, expectRefusals, expectReports, latch, name, runScenario, serve, take, until } from "./scenario.mjs";
+import {
+  HOUR, agent, collect, expectRefusals, expectReports, latch, name, runScenario, serve, take, until, untilDelivered,
+} from "./scenario.mjs";
 
 const never = () => assert.fail("the handler has run");
 const next = `${name}-next`;
@@ -28,7 +30,7 @@ await runScenario({
 
   async timeouts() {
     const hang = (job) => once(job.signal, "abort");
-    for (const [ofJob, ofWorker] of [[1000, undefined], [undefined, 1000]]) {
+    for (const [ofJob, ofWorker] of [[2000, undefined], [undefined, 2000]]) {
       const id = await agent.enqueue(name, 1, { timeout: ofJob, attempts: 1 });
       await serve((signal, handler) => agent.work(name, { signal, timeout: ofWorker }, handler), hang);
       assert.equal((await agent.get(name, id)).state, "dead");
@@ -163,20 +165,26 @@ await runScenario({
   },
 
   async collectingLostJobs() {
-    // A job that is canceled while it is collected is left out, and the stop ends the collection.
-    const ids = await agent.enqueueMany(name, range(3));
+    // A job that is canceled while it is collected is left out, and frees its slot.
+    const isRunning = async (id) => (await agent.get(name, id)).state === "running";
+    await agent.enqueue(name, 1);
+    await takeMany({ size: 2, wait: 0 }, async () => {
+      const canceled = await agent.enqueue(name, 2);
+      await until(() => isRunning(canceled));
+      await agent.cancel(name, canceled);
+      const successor = await agent.enqueue(name, 3);
+      await until(() => isRunning(successor));
+    }, (jobs) => assert.deepEqual(valuesOf(jobs), [3]));
+
+    // The stop ends the collection.
+    await agent.enqueue(name, 4);
     const stop = new AbortController();
     const calls = [];
-    const working = agent.workMany(name, { size: 4, wait: HOUR, signal: stop.signal }, (jobs) => calls.push(valuesOf(jobs).sort()));
-    await until(async () => (await listed(name, { state: "running" })).length === 3);
-    await agent.cancel(name, ids[0]);
-    await agent.enqueueMany(name, [3, 4]);
-    await until(() => calls.length > 0);
-    await agent.enqueue(name, 5);
-    await until(async () => String(await listed(name, { state: "running" })) === "5");
+    const working = agent.workMany(name, { size: 4, wait: HOUR, signal: stop.signal }, (jobs) => calls.push(valuesOf(jobs)));
+    await untilDelivered();
     stop.abort();
     await working;
-    assert.deepEqual(calls.flat().filter((value) => value > 0).sort(), [1, 2, 3, 4, 5]);
+    assert.deepEqual(calls, [[4]]);
 
     await agent.enqueueMany(name, [6, 7]);
     await takeMany({ size: 2, wait: HOUR }, async ([lost, kept]) => {

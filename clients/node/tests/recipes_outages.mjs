@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 
 import { Agent, Unavailable, Uncertain } from "../src/index.js";
-import { HOUR, agent, collect, endOfInput, name, reported, runScenario, take, until } from "./scenario.mjs";
+import { HOUR, agent, collect, endOfInput, name, reported, runScenario, take, until, untilDelivered } from "./scenario.mjs";
 
 const values = Array.from({ length: 10_000 }, (_, i) => i);
 
@@ -67,14 +67,14 @@ await runScenario({
   },
 
   async draining() {
-    await agent.enqueueMany(name, [1, 2]);
+    await agent.enqueue(name, 1);
     const stop = new AbortController();
     const working = agent.workMany(name, { size: 3, wait: HOUR, ttl: 40_000, signal: stop.signal }, async (jobs) => {
       stop.abort();
       await agent.lock(name, { ttl: 50_000 }, () => jobs[0].enqueue(name, 3));
       console.log(`handled ${jobs.length}`);
     });
-    await until(async () => (await collect(agent.items(name, { state: "running" }))).length === 2);
+    await untilDelivered();
     console.log("ready");
     await working;
     expectRetries();

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { mayServeHandler } from "../src/drain.js";
 import { Agent } from "../src/index.js";
 
 export const HOUR = 3_600_000;
@@ -33,6 +34,11 @@ export async function until(ask) {
     if (result) return result;
     await sleep(20);
   }
+}
+
+/** Returns when this process holds a job, which no handler needs to have seen. */
+export function untilDelivered() {
+  return until(mayServeHandler);
 }
 
 /** Returns when the test has closed the script's input. */
