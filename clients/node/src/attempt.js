@@ -27,9 +27,10 @@ export async function attempt(holdings, kind, handler, finish) {
   } catch (error) {
     thrown = { error };
   }
-  /** @type {Set<unknown>} An error of several jobs is reported once. */
-  const reported = new Set();
-  for (const [i, completion] of completions.entries()) {
+  /** @type {unknown[]} An error of several jobs is reported once. */
+  const reported = [];
+  for (let i = 0; i < completions.length; i++) {
+    const completion = completions[i];
     /** @type {Order} */
     let verdict = { do: "fail" };
     try {
@@ -37,8 +38,8 @@ export async function attempt(holdings, kind, handler, finish) {
       const unawaited = settling && await settling;
       const failed = completion.failure ?? thrown ?? unawaited;
       verdict = failed ? failure(failed.error) : completion.order();
-      if (failed && !reported.has(failed.error) && isWorthReporting(completion.holding, failed.error, verdict)) {
-        reported.add(failed.error);
+      if (failed && !reported.includes(failed.error) && isWorthReporting(completion.holding, failed.error, verdict)) {
+        reported.push(failed.error);
         const count = failed === thrown ? completions.filter((other) => !other.failure).length : 1;
         report(completion.holding, count, failed.error, verdict);
       }

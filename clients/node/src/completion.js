@@ -69,6 +69,7 @@ export class Completion {
    * @returns {import("../index.js").Completable & import("../index.js").Running & {[COMPLETION]: () => Completion}}
    */
   view() {
+    const find = () => this;
     return {
       setResult: (value) => this.#setResult(value),
       repeat: (options) => this.#repeat(options),
@@ -76,7 +77,7 @@ export class Completion {
       fail: (error) => this.#fail(error),
       setProgress: (value) => this.#checkProgress().set(encodeStored("progress", value, PROGRESS_BYTES_MAX)),
       progress: async () => this.#checkProgress().get(),
-      [COMPLETION]: () => this,
+      [COMPLETION]: find,
     };
   }
 

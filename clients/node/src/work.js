@@ -159,19 +159,24 @@ export class Worker {
    * @returns {Promise<{handling?: Promise<unknown>}>} It does not wait for the handler.
    */
   async #begin(deliveries, areCollected) {
-    const started = new Set();
-    for (const { source, holding } of deliveries) {
+    /** @type {Delivery[]} */
+    const started = [];
+    for (const delivery of deliveries) {
+      const { source, holding } = delivery;
       if (!holding.ended && (holding.isBehind || source.stream.hasMissedTicks)) await holding.refresh();
-      if (holding.ended || (this.#stopper.signal.aborted && !areCollected)) continue;
+      if (holding.ended || (this.#stopper.signal.aborted && !areCollected)) {
+        this.#finish(delivery, { do: "release" });
+        continue;
+      }
       const writing = source.stream.start(holding.grant.n);
       if (writing) await writing.then(() => holding.catchUp());
-      started.add(holding);
+      started.push(delivery);
     }
     /** @type {Delivery[]} */
     const held = [];
-    for (const delivery of deliveries) {
-      if (started.has(delivery.holding) && !delivery.holding.ended) held.push(delivery);
-      else this.#finish(delivery, { do: "release" });
+    for (const delivery of started) {
+      if (delivery.holding.ended) this.#finish(delivery, { do: "release" });
+      else held.push(delivery);
     }
     if (held.length === 0) return {};
     const holdings = held.map(({ holding }) => holding);
