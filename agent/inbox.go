@@ -6,6 +6,7 @@ import (
 	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/coder/websocket"
 )
@@ -16,12 +17,16 @@ const orderBytesMax = 8 << 20
 // errProtocol is the end of a stream whose caller does not keep to docs/internals/stream.md.
 var errProtocol = errors.New("invalid message")
 
+// pieceBuffers has empty buffers for pieces. Growing one for each large order would allocate four times its size, and an
+// idle stream should keep none.
+var pieceBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
 // inbox reads the orders of a stream. It is owned by the stream's reader.
 type inbox struct {
 	conn     *websocket.Conn
 	text     bytes.Buffer
-	pieces   []byte
-	received int64 // the bytes of all messages
+	pieces   *bytes.Buffer // nil without any
+	received int64         // the bytes of all messages
 }
 
 // read returns the orders of the next message. A piece has none.
@@ -55,18 +60,29 @@ func (in *inbox) read(ctx context.Context) ([]*order, error) {
 	return orders, nil
 }
 
-// addPiece keeps at least the last orderBytesMax bytes.
+// addPiece keeps the last orderBytesMax bytes.
 func (in *inbox) addPiece(piece []byte) {
-	in.pieces = append(in.pieces, piece...)
-	if len(in.pieces) > 2*orderBytesMax {
-		in.pieces = bytes.Clone(in.pieces[len(in.pieces)-orderBytesMax:])
+	if in.pieces == nil {
+		in.pieces = pieceBuffers.Get().(*bytes.Buffer)
 	}
+	in.pieces.Write(piece)
+	in.pieces.Next(max(0, in.pieces.Len()-orderBytesMax))
+}
+
+// forgetPieces gives their buffer back. No order refers to it, because decoding copies.
+func (in *inbox) forgetPieces() {
+	in.pieces.Reset()
+	pieceBuffers.Put(in.pieces)
+	in.pieces = nil
 }
 
 // complete adds the fields that were sent ahead in pieces.
 func (in *inbox) complete(o *order) error {
-	pieces := in.pieces
-	in.pieces = nil
+	var pieces []byte
+	if in.pieces != nil {
+		pieces = in.pieces.Bytes()
+		defer in.forgetPieces()
+	}
 	switch {
 	case o.Size > orderBytesMax:
 		return errTooLarge.errorf("the order has %d bytes; the limit is %d, and that of its body is %d", o.Size, orderBytesMax, bodyBytesMax)
