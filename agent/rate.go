@@ -9,6 +9,7 @@ import (
 )
 
 // takePermits responds when the caller has its permits. When its wait ends, it asks once more, which says when to try again.
+// So does a drain, in which the holder of a lock may need permits to finish.
 func (a *Agent) takePermits(r *request) error {
 	if err := r.require("rate", "burst"); err != nil {
 		return err
@@ -22,8 +23,12 @@ func (a *Agent) takePermits(r *request) error {
 	if !r.immediate() {
 		err = a.waitForPermits(r, limiter, n)
 	}
-	if errors.Is(err, errWaited) {
+	isStopping := errors.Is(err, errStopping)
+	if isStopping || errors.Is(err, errWaited) {
 		err = limiter.AllowN(r.Context(), r.query.Get("key"), n)
+	}
+	if isStopping && errors.Is(err, rate.ErrLimited) { // the caller's wait has not ended
+		return errStopping
 	}
 	if err != nil {
 		return err

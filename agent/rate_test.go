@@ -64,3 +64,20 @@ func TestBadRateIsRefused(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainGivesThePermitsThatExist(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		holder := s.connect()
+		n := holder.order("lock", "export")
+		holder.expect(eventHeld)
+		go s.Shutdown(t.Context())
+		holder.expect(eventStopping)
+		for range 20 {
+			holder.call(204, "rate", "crm", "query", "rate=0.01&burst=20")
+		}
+		holder.call(503, "rate", "crm", "query", "rate=0.01&burst=20")
+		holder.on(n, "release")
+		holder.done(n, 204)
+	})
+}
