@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/ctxjoin"
 	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
@@ -65,7 +66,8 @@ func (a *Agent) enterBarrier(r *request) error {
 		return cause(ctx, err)
 	}
 	defer done()
-	inside, err := barrier.NewDouble(a.client, r.name, r.number("parties"), r.partyOptions(session)...).Enter(ctx)
+	double := barrier.NewDouble(a.client, r.name, r.number("parties"), r.partyOptions(session)...)
+	inside, err := r.enterWhilePresent(ctx, double)
 	if err != nil {
 		return a.withArrivals(r, cause(ctx, err))
 	}
@@ -78,6 +80,26 @@ func (a *Agent) enterBarrier(r *request) error {
 		_ = inside.Fail(context.Background(), ended) // after an error it goes on in the background
 	}
 	return a.keepOwn(r, h)
+}
+
+// enterWhilePresent counts the caller of a stream as a party only while its pings arrive. The agent would otherwise vouch
+// for a caller that has died, or that has given up on its connection and enters a second time.
+func (r *request) enterWhilePresent(ctx context.Context, double *barrier.Double) (*barrier.Inside, error) {
+	if r.call == nil {
+		return double.Enter(ctx)
+	}
+	for {
+		pinging := r.call.stream.awaitPeriod(ctx)
+		if pinging == nil {
+			return nil, context.Cause(ctx)
+		}
+		present, cancel := ctxjoin.WithCancel(ctx, pinging)
+		inside, err := double.Enter(present)
+		cancel()
+		if pinging.Err() == nil || !errors.Is(err, context.Canceled) {
+			return inside, err
+		}
+	}
 }
 
 func (r *request) partyOptions(session *client.Session) []barrier.Option {

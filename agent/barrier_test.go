@@ -117,3 +117,21 @@ func TestStoppedAgentEndsTheWaitOfAPartyThatLeaves(t *testing.T) {
 		require.NoError(t, inside.Leave(t.Context()), "the party had finished")
 	})
 }
+
+func TestSilentCallerDoesNotCountAsAParty(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		silent := s.connect()
+		silent.order("enter", "import", "query", "parties=2&member=silent")
+		silent.expectNothing(time.Second)
+		silent.block(true)
+		c.Elapse(lateAfter + time.Second)
+
+		other := s.connect() // or the same caller, which has given up on its connection
+		other.order("enter", "import", "query", "parties=2&member=other")
+		other.expectNothing(time.Minute)
+		silent.block(false)
+		require.Equal(t, []string{"other", "silent"}, silent.expect(eventHeld).Arrival.Members)
+		other.expect(eventHeld)
+	})
+}
