@@ -243,7 +243,7 @@ func (a *Agent) giveAway(h *hold, ended error, told bool) outcome {
 
 // storeVerdict stores the caller's verdict. A stopped agent gives that the time for which it would have waited for the receipt.
 func (a *Agent) storeVerdict(h *hold) outcome {
-	ctx, cancel := h.receipt.verdict.context()
+	ctx, cancel := h.receipt.verdict.context(h)
 	defer cancel()
 	deadline := h.receiptDeadline()
 	stop := context.AfterFunc(a.stopped, func() {

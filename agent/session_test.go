@@ -128,3 +128,25 @@ func TestBadTTLIsRefused(t *testing.T) {
 		s.connect().call(400, "lock", "a", "query", "ttl=30s")
 	})
 }
+
+// Guarantee of agent: TTLs.
+func TestCompletionOutlastsAnOutageThatItsSessionSurvives(t *testing.T) {
+	for name, query := range map[string]string{"q": "", "t": "group=g"} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				c.enqueue(1)
+				_, err := c.topic("t", pubsub.MaxAge(time.Hour)).Publish(t.Context(), nil)
+				require.NoError(t, err)
+				s := c.sidecar(Config{})
+				p := s.connectWith("?ttl=5m")
+				work := p.work(name, 1, "query", query)
+				delivery := p.started()
+				s.cut(2 * settleTimeout)
+				p.on(delivery.N, "complete")
+				p.expect(eventStopping)
+				p.done(work, 503) // and no problem of the delivery
+				s.do(204, "POST complete/"+delivery.Receipt, "")
+			})
+		})
+	}
+}

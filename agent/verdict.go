@@ -50,10 +50,14 @@ func (v verdict) checkFor(h *hold) error {
 	return nil
 }
 
-// context limits the time for storing the verdict. A party that leaves waits for the others, without a limit.
-func (v verdict) context() (context.Context, context.CancelFunc) {
-	if v.event == eventLeft {
+// context limits the time for storing the verdict on a hold. A party that leaves waits for the others, without a limit. The
+// verdict on a job or message outlasts the outages that its session outlasts, because the work would otherwise be repeated.
+func (v verdict) context(h *hold) (context.Context, context.CancelFunc) {
+	switch {
+	case v.event == eventLeft:
 		return context.WithCancel(context.Background())
+	case h.first.item != nil:
+		return context.WithTimeout(context.Background(), max(settleTimeout, h.session.TTL()))
 	}
 	return context.WithTimeout(context.Background(), settleTimeout)
 }
