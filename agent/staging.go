@@ -18,6 +18,8 @@ type heldJob struct {
 
 	mu        sync.Mutex // protects the transaction, and what follows
 	isSettled bool
+	// stagedBytes is the size of the staged jobs' payloads.
+	stagedBytes int
 	// conflict is set once the transaction's reads are outdated. As in Go, the job then runs again without a failed attempt.
 	conflict error
 }
@@ -32,8 +34,9 @@ var (
 		"add more by a batch or by enqueue-many", stagedOpsMax)
 )
 
-// stage adds to the job's transaction. Staging reads from the cluster, so it is repeated in an outage.
-func (j *heldJob) stage(ctx context.Context, add func(*client.Tx) error) error {
+// stage adds a job whose payload has that size to the job's transaction. Staging reads from the cluster, so it is repeated
+// in an outage.
+func (j *heldJob) stage(ctx context.Context, size int, add func(*client.Tx) error) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.isSettled {
@@ -42,9 +45,15 @@ func (j *heldJob) stage(ctx context.Context, add func(*client.Tx) error) error {
 	if j.Tx().Len() >= stagedOpsMax {
 		return errStagedTooMuch
 	}
+	total := j.stagedBytes + size
+	if total > bodyBytesMax {
+		return errTooLarge.errorf("the payloads of the completion's jobs would have %d bytes together; the limit is %d", total, bodyBytesMax)
+	}
 	err := j.despiteOutage(ctx, func() error { return add(j.Tx()) })
 	switch {
-	case err != nil && j.Context().Err() != nil:
+	case err == nil:
+		j.stagedBytes = total
+	case j.Context().Err() != nil:
 		return outcome{eventLost, context.Cause(j.Context())}.refusal()
 	case errors.Is(err, client.ErrConflict):
 		j.conflict = err
@@ -80,7 +89,7 @@ func (a *Agent) enqueueWithCompletion(r *request, idempotency string, opts []que
 		return err
 	}
 	var id queue.ID
-	err = held.hold.job.stage(r.Context(), func(tx *client.Tx) error {
+	err = held.hold.job.stage(r.Context(), len(r.body), func(tx *client.Tx) error {
 		return a.withQueue(r.Context(), r, func(q *queue.Queue[[]byte]) (err error) {
 			id, err = q.EnqueueTx(tx, r.body, opts...)
 			return err

@@ -3,6 +3,7 @@ package agent
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,4 +108,20 @@ func TestStagingRefusesWhatTheCompletionCouldNotStore(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStagingRefusesPayloadsThatTheCompletionCouldNotStore(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{}).withoutPadding()
+		c.enqueue(1)
+		receipt := s.do(200, "POST take/q", "").next().Receipt
+		staging := "POST enqueue/next?job=" + receipt
+		half := strings.Repeat("x", bodyBytesMax/2)
+		s.do(202, staging+"&key=k", half)
+		s.refused(errDuplicate, staging+"&key=k", half)
+		s.do(202, staging, half)
+		require.Contains(t, s.refused(errTooLarge, staging, half).Detail, "1572864 bytes together")
+		s.do(204, "POST complete/"+receipt, "")
+		require.Len(t, c.states("next"), 2)
+	})
 }
