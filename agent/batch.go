@@ -29,8 +29,9 @@ type heldBatch struct {
 	// batch is nil if an earlier attempt of the caller's job has sealed the batch. Nothing is added then.
 	batch   *batch.Batch
 	adding  sync.RWMutex // is read-locked by each request that adds, and locked to end fill
-	filled  chan error   // takes the result of fill
-	created chan error   // has the result of the creator
+	refused refusals
+	filled  chan error // takes the result of fill
+	created chan error // has the result of the creator
 }
 
 // beginBatch returns once create has called fill, or has returned.
@@ -52,11 +53,11 @@ func beginBatch(ctx context.Context, create creator, id string, data json.RawMes
 	}
 }
 
-// end lets fill return, and returns the result of the creator. It must be called once.
+// end lets fill return, and returns the result of the creator. A refused job makes fill fail. It must be called once.
 func (b *heldBatch) end(result error) error {
 	b.adding.Lock()
 	defer b.adding.Unlock()
-	b.filled <- result
+	b.filled <- cmp.Or(result, b.refused.check())
 	return <-b.created
 }
 
@@ -181,7 +182,11 @@ func (a *Agent) addToHeldBatch(r *request, held *receipt, items []batch.Item[[]b
 	if err := held.checkHeld(); err != nil || b.batch == nil {
 		return err
 	}
-	return a.addAll(r, held, b.batch, items)
+	if err := a.addAll(r, held, b.batch, items); err != nil {
+		return err
+	}
+	b.refused.remove(r.name, items)
+	return nil
 }
 
 func (a *Agent) addToJobsBatch(r *request, held *receipt, items []batch.Item[[]byte]) error {

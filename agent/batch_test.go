@@ -3,11 +3,14 @@ package agent
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -170,5 +173,68 @@ func TestBadBatchIsRefused(t *testing.T) {
 		s.refused(errNoBatch, "GET batch-status/albums?id=x", "")
 		s.refused(errInvalid, "POST batch-add/q?batch="+s.fill("albums?id=y"), "")
 		s.refused(errNoBatch, "GET batch-status/albums?id=x&wait=1s", "")
+	})
+}
+
+// Guarantee of agent: Batches.
+func TestBatchIsNotSealedWithoutAJobThatTheAgentHasRefused(t *testing.T) {
+	const adding = "POST batch-add/other?key=b&batch="
+	for name, test := range map[string]struct {
+		want   problemType
+		refuse func(s *sidecar, receipt string)
+	}{
+		"parameter": {errInvalid, func(s *sidecar, receipt string) { s.refused(errInvalid, adding+receipt+"&delay=5", "") }},
+		"size": {errTooLarge, func(s *sidecar, receipt string) {
+			s.refused(errTooLarge, adding+receipt, strings.Repeat("x", bodyBytesMax+1))
+		}},
+		"outage": {errUnavailable, func(s *sidecar, receipt string) {
+			s.cut(s.client.RequestTimeout() + time.Second)
+			s.refused(errUnavailable, adding+receipt, "")
+		}},
+		"order": {errInvalid, func(s *sidecar, receipt string) {
+			s.connect().call(400, "batch-add", "other", "query", "x=1&batch="+receipt, "jobs", []frame{{"key": "b"}})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				s := c.sidecar(Config{}).withoutPadding()
+				receipt := s.fill("albums?id=x&ttl=1m", "a")
+				test.refuse(s, receipt)
+				c.Elapse(5 * time.Second)
+				require.Contains(t, s.refused(test.want, "POST seal/"+receipt, "").Detail, `job "b" of queue "other"`)
+				require.False(t, s.batchStatus("albums?id=x").Sealed)
+
+				receipt = s.fill("albums?id=x&ttl=1m", "a")
+				s.refused(errInvalid, adding+receipt+"&delay=5", "")
+				s.do(204, adding+receipt, "")
+				s.do(204, "POST seal/"+receipt, "")
+			})
+		})
+	}
+}
+
+func TestStreamReportsAVerdictThatDoesNotSuitItsHold(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.sidecar(Config{}).connect()
+		n := p.order("batch", "albums", "query", "id=x")
+		p.expect(eventHeld)
+		p.on(n, "complete")
+		require.Contains(t, p.done(n, 410).Body.Detail, "a batch is finished by seal")
+	})
+}
+
+func TestFollowUpWorkerReportsThatItMayNotSweep(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		ctx, root := t.Context(), c.c
+		s := c.sidecar(Config{}).withoutPadding()
+		s.do(204, "POST release/"+s.fill("albums?id=x"), "")
+		require.NoError(t, errors.Join(
+			root.AddUser(ctx, "root", "secret"), root.GrantRole(ctx, "root", "root"), root.AddUser(ctx, "ann", "pw"), root.AddRole(ctx, "ann"),
+			root.GrantPermission(ctx, "ann", client.Read, "", client.Prefix()),
+			root.GrantPermission(ctx, "ann", client.ReadWrite, "q", client.Prefix()),
+			root.GrantRole(ctx, "ann", "ann"), root.EnableAuth(ctx)))
+		s = c.sidecarWith(client.Config{Username: "ann", Password: "pw"}, Config{})
+		s.do(204, "POST take/albums.done?wait=1s", "")
+		s.refused(errForbidden, "POST take/albums?follow-up=true&wait=30s", "")
 	})
 }

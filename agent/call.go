@@ -78,6 +78,9 @@ func (c *call) serve(o *order) {
 	if c.turn != nil {
 		defer c.turn.give()
 	}
+	if err != nil && o.Do == "batch-add" {
+		s.agent.noteRefusedAdd(o.Name, o.Query, o.Jobs, err)
+	}
 	isWithdrawn := errors.Is(context.Cause(c.ctx), errWithdrawn)
 	if isWithdrawn && (errors.Is(err, errWithdrawn) || errors.Is(err, context.Canceled) && typeOf(err) == errUnavailable) {
 		err = nil
@@ -180,5 +183,5 @@ func (c *call) keep(r *request, h *hold) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.grants, g.n)
-	return err
+	return cmp.Or(err, g.refusal)
 }
