@@ -21,6 +21,8 @@ type subject interface {
 	open(ctx context.Context, f func() error) error
 	// extent returns a span whose origin lacks the cluster, and that has no epoch.
 	extent(ctx context.Context) (*span, error)
+	// hasIncarnations reports whether the origin can change within one cluster.
+	hasIncarnations() bool
 	subscribe(ctx context.Context, from pubsub.Start) iter.Seq2[*pubsub.Msg[[]byte], error]
 	item(m *pubsub.Msg[[]byte]) *item
 }
@@ -90,6 +92,8 @@ func (s *topicSubject) extent(ctx context.Context) (*span, error) {
 	return &span{origin: fmt.Sprintf("%d", extent.Created), trims: newTrims(trimmed), last: endOf(extent.Revision)}, nil
 }
 
+func (s *topicSubject) hasIncarnations() bool { return true }
+
 func (s *topicSubject) subscribe(ctx context.Context, from pubsub.Start) iter.Seq2[*pubsub.Msg[[]byte], error] {
 	return s.topic.Load().Subscribe(ctx, from)
 }
@@ -132,6 +136,8 @@ func (s *patternSubject) extentOf(ctx context.Context, name string) (pubsub.Exte
 	}
 	return t.Extent(ctx)
 }
+
+func (s *patternSubject) hasIncarnations() bool { return false }
 
 func (s *patternSubject) subscribe(ctx context.Context, from pubsub.Start) iter.Seq2[*pubsub.Msg[[]byte], error] {
 	return pubsub.Match[[]byte](ctx, s.client, s.pattern, from, pubsub.WithCodec(client.Raw()))

@@ -100,17 +100,21 @@ func (r *topicReader) run(started func()) {
 
 // read returns why it has ended. After pubsub.ErrSlow or client.ErrClusterChanged, its subscriptions may have a gap.
 func (r *topicReader) read(ctx context.Context, started func()) error {
-	now, err := r.hub.check(ctx)
+	now, err := r.checkOrigin(ctx)
 	if err != nil {
 		return err
 	}
-	if now.origin != r.start.origin {
-		return client.ErrClusterChanged
-	}
+	mayBeAnother := r.hub.subject.hasIncarnations() // the recipe reads the one that exists when it begins
 	ctx = gapless.Request(ctx, r.start.accepted.byTopic())
 	for m, err := range r.hub.subject.subscribe(ctx, pubsub.After(r.start.after)) {
 		if _, damaged := errors.AsType[*pubsub.DecodeError](err); err != nil && !damaged {
 			return err
+		}
+		if mayBeAnother {
+			if _, err := r.checkOrigin(ctx); err != nil {
+				return err
+			}
+			mayBeAnother = false
 		}
 		if r.hub.client.Epoch() != r.start.epoch {
 			return client.ErrClusterChanged
@@ -128,6 +132,18 @@ func (r *topicReader) read(ctx context.Context, started func()) error {
 		}
 	}
 	return errReaderLeft
+}
+
+// checkOrigin reads the span. It returns client.ErrClusterChanged unless the reader's offsets mean something there.
+func (r *topicReader) checkOrigin(ctx context.Context) (*span, error) {
+	now, err := r.hub.check(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if now.origin != r.start.origin || now.epoch != r.start.epoch {
+		return nil, client.ErrClusterChanged
+	}
+	return now, nil
 }
 
 func (r *topicReader) newEntry(m *pubsub.Msg[[]byte], damaged error) *entry {

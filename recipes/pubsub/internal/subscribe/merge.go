@@ -93,6 +93,9 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 			m.Expire(ctx, t)
 		}
 		p, err := t.Resolve(ctx, starts[i])
+		if errors.Is(err, store.ErrNoTopic) { // it was deleted after it was listed
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -101,7 +104,7 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 		if p.Gap && !isNewTopic {
 			m.gaps.add(p.Trimmed)
 		}
-		if i == 0 {
+		if isFirst := len(m.known) == 1; isFirst {
 			m.at = p
 		}
 		at := &m.at.Position
@@ -123,6 +126,9 @@ func (m *Merge) resume(ctx context.Context, topics []*store.Topic, listed client
 	m.at.Position.Revision = min(after.Complete(), listed)
 	for i, t := range topics {
 		p, err := t.Resume(ctx, after)
+		if errors.Is(err, store.ErrNoTopic) { // it was deleted after it was listed
+			continue
+		}
 		if err != nil {
 			return err
 		}
