@@ -56,7 +56,7 @@ class AsyncAgent(BaseAgent):
       method to correct that count.
 
     A blocked loop keeps its locks and its running jobs, because the connection has its own thread. Jobs that have not started
-    go back after 10 s, without counting an attempt. Only to_thread uses the loop's executor.
+    go back after 10 s or a quarter of their timeout, without counting an attempt. Only to_thread uses the loop's executor.
     """
 
     _inbox = LoopInbox

@@ -59,7 +59,7 @@ class Collector:
 
     def _deadline_of(self, handout: Handout) -> float:
         """Leaves the handler half of the job's time."""
-        return handout.arrived + min(self._wait, (handout.ends.monotonic - handout.arrived) / 2)
+        return handout.arrived + min(self._wait, handout.time_limit() / 2)
 
     def _note_change(self, handout: Handout) -> None:
         if (handout.cause or handout.is_stopping()) and not handout.is_running and not handout.verdict:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import math
 import queue
 import time
 from typing import TYPE_CHECKING, Any
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
     from ._worker import Worker
 
 START_TIME = 10.0  # seconds after which a delivery that has not started goes back
+START_SHARE = 0.25  # the same as a share of its time limit, which runs meanwhile and would count an attempt
 
 
 class WorkOrder(Call):
@@ -35,7 +35,7 @@ class WorkOrder(Call):
         self.worker = worker
         self.slots = slots  # only the worker changes it
         self.made = time.monotonic()
-        self.unstarted: dict[Handout, float] = {}  # with their arrivals; the thread that removes one starts or releases it
+        self.unstarted: dict[Handout, bool] = {}  # the thread that removes one starts or releases it
         self._offered = 0
         self._open: set[Handout] = set()  # those without a verdict
 
@@ -71,7 +71,7 @@ class WorkOrder(Call):
         self.has_delivered = True
         handout = Handout(self, notice)
         self._open.add(handout)
-        self.unstarted[handout] = handout.arrived
+        self.unstarted[handout] = True
         self.stream.calls[handout.n] = handout
         handout.receive(notice)
 
@@ -89,7 +89,7 @@ class WorkOrder(Call):
             handout.release_unless_started()
 
     def sweep(self) -> None:
-        if time.monotonic() - min(self.unstarted.copy().values(), default=math.inf) >= START_TIME:
+        if any(handout.is_overdue() for handout in self.unstarted.copy()):
             self.cancel()  # the worker orders again when it runs
         if self.is_over and not self.has_delivered:  # there is no verdict to wait for
             self.expiry = min(self.expiry, self.stream.run_time + GRACE)
@@ -128,6 +128,14 @@ class Handout(Grant):
         self.order = source
         self._written: queue.SimpleQueue[None] = queue.SimpleQueue()
 
+    def time_limit(self) -> float:
+        """Returns the seconds from its arrival to its end."""
+        return self.ends.monotonic - self.arrived
+
+    def is_overdue(self) -> bool:
+        """Returns whether it has waited too long for its start."""
+        return time.monotonic() - self.arrived >= min(START_TIME, START_SHARE * self.time_limit())
+
     def announce(self) -> bool:
         """Sends the order start without waiting, unless the delivery has gone back."""
         if not self.confirm() or not self._claim():
@@ -157,7 +165,7 @@ class Handout(Grant):
             self.finish(RELEASE)
 
     def _claim(self) -> bool:
-        return self.order.unstarted.pop(self, None) is not None
+        return self.order.unstarted.pop(self, False)
 
     def _verdict_after_loss(self) -> Verdict:
         return RELEASE if self.stop_cause else failure(self.cause)

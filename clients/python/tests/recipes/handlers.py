@@ -163,6 +163,20 @@ class Many(Case):
         await self.handle(ignore, call=self.work_many(size=2, wait=HOUR))
         self.assertEqual((await self.agent.get(self.name, job)).state, "done")
 
+    async def test_job_does_not_time_out_behind_a_busy_call(self):
+        ids = []
+
+        async def handler(jobs):
+            if jobs[0].value == "slow":
+                ids.append(await self.agent.enqueue(self.name, "next", timeout=6, attempts=1, keep_result=HOUR))
+                await self.refuses(latchkey.Pending, "", self.agent.wait(self.name, ids[0], timeout=8))
+
+        id = await self.agent.enqueue(self.name, "slow", attempts=1, keep_result=HOUR)
+        async with self.running(self.agent.work_many, self.name, handler, size=2, wait=0):
+            await soon(self.agent.wait(self.name, id))
+            await soon(self.agent.wait(self.name, ids[0]))
+        self.assertEqual(self.warnings, [])
+
     async def test_one_loss_spares_the_others(self):
         async def handler(jobs):
             await self.agent.cancel(self.name, jobs[0].id)
