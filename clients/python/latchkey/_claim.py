@@ -15,11 +15,11 @@ from ._grant import Grant, entered
 from ._inbox import TRANSIENT, Inbox, log, persist
 from ._requests import Params, body, duration, integer, order, text
 
-# The kinds of holds of the same name that a kind always waits for.
+# The kinds of holds of the same name that a kind waits for. A read lock waits for another if a writer comes between.
 _RIVALS = {
     "lock": ["lock"],
     "leadership": ["leadership"],
-    "read lock": ["write lock"],
+    "read lock": ["read lock", "write lock"],
     "write lock": ["read lock", "write lock"],
 }
 
@@ -81,7 +81,7 @@ class Claim:
         entered[self.grant] = threading.get_ident()
 
     def check_reentry(self) -> None:
-        """Reports a wait for a hold whose block this thread has entered, and raises Refused if the wait cannot succeed."""
+        """Reports a wait for a hold whose block this thread has entered, and raises Refused if it would block their loop."""
         own = [grant for grant, thread in entered.copy().items() if thread == threading.get_ident() and grant.what in self.rivals]
         if all(grant.is_inherited() or grant.link.endpoint.location != self.location for grant in own):
             return

@@ -5,7 +5,7 @@ import functools
 import unittest
 
 import latchkey
-from case import Case, ask, done, ignore, soon, until
+from case import Case, ask, done, ignore, is_async, soon, until
 
 
 class Locks(Case):
@@ -33,6 +33,21 @@ class Locks(Case):
             self.assertGreater(held.token, 0)
             await self.refuses(latchkey.Held, "", self.enter(self.agent.read_lock(self.name, wait=0)))
         self.assertEqual(self.warnings, [])
+
+    async def test_nested_read_lock_is_reported(self):
+        """It waits forever if a writer comes between the two."""
+
+        def nest():
+            with latchkey.Agent().read_lock(self.name), latchkey.Agent().read_lock(self.name):
+                pass
+
+        if is_async:
+            async with self.agent.read_lock(self.name), self.agent.read_lock(self.name):
+                pass
+        else:
+            await soon(asyncio.to_thread(nest))
+        (warning,) = self.warnings
+        self.assertRegex(warning, "read lock .* not reentrant")
 
     async def test_semaphore(self):
         async with self.agent.semaphore(self.name, 3, permits=2) as permit, self.agent.semaphore(self.name, 3):
