@@ -20,8 +20,8 @@ func TestPythonRecipes(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for language, files := range map[string][]string{
-		"python":  {"batches", "handlers", "holds", "queues", "restarts", "threads"},
-		"asyncio": {"batches", "handlers", "holds", "queues", "restarts", "tasks"},
+		"python":  {"arguments", "batches", "handlers", "holds", "queues", "restarts", "threads"},
+		"asyncio": {"arguments", "batches", "handlers", "holds", "queues", "restarts", "tasks"},
 	} {
 		for _, file := range files {
 			running.Go(func() {

@@ -35,7 +35,7 @@ def batch(
     origin = None if job is None else _grant_of(job)
     params = {
         "id": required("id", id),
-        "allow-retry": flag(allow_retry),
+        "allow-retry": flag("allow_retry", allow_retry),
         "keep": period("keep", keep),
         "seal-timeout": period("seal_timeout", seal_timeout),
         "job": origin.receipt if origin else None,

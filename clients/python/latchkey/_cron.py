@@ -37,7 +37,7 @@ async def cron(
         "entry": required("entry", entry),
         "schedule": schedule,
         "catch-up": period("catch_up", catch_up),
-        "skip-if-unfinished": flag(skip_if_unfinished),
+        "skip-if-unfinished": flag("skip_if_unfinished", skip_if_unfinished),
         **params,
     }) + body(value)
     inbox = self._inbox(stop)

@@ -125,6 +125,8 @@ def seconds(name: str, value: float) -> float:
     """Returns a valid duration of at most 100 years, or raises ValueError."""
     if isinstance(value, datetime.timedelta):
         raise TypeError(f"{name}={value!r} must be a number of seconds; pass its total_seconds()")
+    if value is True:  # wait=True would wait for one second
+        raise TypeError(f"{name}=True must be a number of seconds")
     try:
         is_valid = 0 <= value < math.inf
     except TypeError:

@@ -64,6 +64,8 @@ class Inbox:
     """
 
     def __init__(self, stop: Flag | None = None) -> None:
+        if stop is not None and not hasattr(stop, "is_set"):
+            raise TypeError(f"stop={stop!r} must be a threading.Event")
         self.stop = stop
         self._items: collections.deque[object] = collections.deque()
         self._wakeup = threading.Lock()  # put releases it

@@ -26,6 +26,9 @@ def order(route: str, name: str, params: Params) -> str:
 
 def query(params: Params) -> str:
     given = [param for param in params.items() if param[1] is not None]
+    for name, value in given:
+        if isinstance(value, (list, tuple, set, dict)) and name != "header":  # an empty one would leave the parameter out
+            raise TypeError(f"{name}={value!r} must be a single value")
     return f',"query":"{urllib.parse.urlencode(given, doseq=True)}"' if given else ""
 
 
@@ -73,7 +76,10 @@ def integer(name: str, value: int) -> int:
     return int(value)
 
 
-def flag(value: bool) -> str | None:
+def flag(name: str, value: bool) -> str | None:
+    """Refuses other values, because "false" would count as true."""
+    if value not in (True, False, None):
+        raise TypeError(f"{name}={value!r} must be True or False")
     return "true" if value else None
 
 
@@ -91,13 +97,20 @@ def job_params(
         "priority": priority,
         "key": identifier("key", key),
         "until": until,
-        "replace": flag(replace),
-        "attempts": None if attempts is None else str(min(attempts, ATTEMPTS_MAX)),
+        "replace": flag("replace", replace),
+        "attempts": _attempts(attempts),
         "keep-result": period("keep_result", keep_result),
         "timeout": period("timeout", timeout),
         "max-length": max_length,
         "header": pairs(headers),
     }
+
+
+def _attempts(attempts: float | None) -> str | None:
+    try:
+        return None if attempts is None else str(min(attempts, ATTEMPTS_MAX))
+    except TypeError:
+        raise TypeError(f"attempts={attempts!r} must be an int, or math.inf") from None
 
 
 def group_params(group: str, max_age: float | None) -> Params:
@@ -120,7 +133,7 @@ def timestamp(at: datetime.datetime | None, name: str = "at") -> str | None:
 
 def identifier(name: str, value: str | None) -> str | None:
     """Refuses an object, whose text may differ between two calls, or be the same for two objects."""
-    if value is not None and not isinstance(value, (str, int)):
+    if isinstance(value, bool) or value is not None and not isinstance(value, (str, int)):
         raise TypeError(f"{name}={value!r} must be a str")
     return value
 
@@ -139,7 +152,11 @@ def job_id(id: str) -> str:
 
 
 def pairs(headers: Mapping[str, str] | None) -> list[str] | None:
-    return [_pair(name, value) for name, value in headers.items()] if headers else None
+    if not headers:
+        return None
+    if not hasattr(headers, "items"):
+        raise TypeError(f"headers={headers!r} must be a dict")
+    return [_pair(name, value) for name, value in headers.items()]
 
 
 def _pair(name: str, value: str) -> str:

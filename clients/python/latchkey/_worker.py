@@ -18,7 +18,7 @@ from ._handout import Handout, WorkOrder, warn
 from ._inbox import TRANSIENT, Backoff, Flag, Inbox, Stop, log
 from ._link import TIMEOUT, Link
 from ._process import current_process
-from ._requests import Params, order, period
+from ._requests import Params, integer, order, period
 from ._stream import Call
 from ._verdict import RELEASE, Verdict, failure_by, snooze_by
 from ._window import Notice
@@ -37,8 +37,7 @@ class Worker:
     """One caller at a time may use next and poll, and then close. Any thread may use the rest."""
 
     def __init__(self, link: Link, name: str, params: Params, concurrency: int, inbox: Inbox, timeout: float = TIMEOUT) -> None:
-        if not isinstance(concurrency, int):
-            raise TypeError(f"concurrency={concurrency!r} must be an int")
+        concurrency = integer("concurrency", concurrency)
         if not 1 <= concurrency <= CONCURRENCY_MAX:
             raise ValueError(f"concurrency={concurrency!r} must be at least 1 and at most {CONCURRENCY_MAX}")
         self.concurrency = concurrency
@@ -50,7 +49,7 @@ class Worker:
         self.stop = inbox.stop = Stop(inbox.stop)
         self.inbox = inbox  # has deliveries, and functions for next to call
         self.unsettled: set[Call] = set()  # what close waits for
-        self._fields = f'{order("work", name, params)},"concurrency":{concurrency:d}'
+        self._fields = f'{order("work", name, params)},"concurrency":{concurrency}'
         self._free = concurrency  # the slots that no delivery of an earlier order has
         self._order: WorkOrder | None = None
         self._backoff = Backoff(self.what)
