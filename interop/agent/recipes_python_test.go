@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -65,6 +66,10 @@ func (p pythonSite) run(command, argument string) {
 	case "kill-after-first-job":
 		p.awaitJob(argument)
 		p.agent.Kill()
+	case "terminate":
+		require.NoError(p.t, p.agent.Signal(syscall.SIGTERM))
+	case "await-exit":
+		require.NoError(p.t, p.agent.Wait())
 	case "start":
 		require.NoError(p.t, p.agent.Start(p.ctx))
 	case "close-gate":

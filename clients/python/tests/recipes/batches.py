@@ -4,7 +4,7 @@ import functools
 import unittest
 
 import latchkey
-from case import Case, done, ignore, raising, soon
+from case import Case, done, ignore, raising, soon, until
 
 
 class Batches(Case):
@@ -75,6 +75,16 @@ class Batches(Case):
         await self.agent.enqueue(self.name, 1)
         await self.handle(start, start, call=functools.partial(self.agent.work, self.name, ttl=60))
         self.assertEqual((await self.values(self.name), await self.values(self.name + "-parts")), ([], [1]))
+
+    async def test_canceled_job_logs_nothing(self):
+        async def start(job):
+            async with self.agent.batch(self.name, "b", job=job) as batch:
+                await self.agent.cancel(self.name, job.id)
+                await until("the loss", batch.lost.is_set)
+
+        await self.agent.enqueue(self.name, 1)
+        await self.handle(start)
+        self.assertEqual(self.warnings, [])
 
     async def test_mistakes(self):
         await self.refuses(latchkey.NotFound, "", self.agent.batch_status(self.name, "b"))

@@ -5,6 +5,7 @@ import unittest
 
 import latchkey
 from case import HOUR, Case, ask, done, ignore, listed, soon, until
+from latchkey._grant import _held
 
 
 class Restarts(Case):
@@ -34,6 +35,22 @@ class Restarts(Case):
         await self.handle(ignore)
         states = [info.state for info in await soon(rest)]
         self.assertEqual((states[-1], states.count("ready")), ("done", 0))
+
+    async def test_drain_has_collected_jobs_handled(self):
+        following = self.name + "-next"
+
+        async def handler(jobs):
+            for job in jobs:
+                await done(job.enqueue(following, job.attempt))
+
+        await self.agent.enqueue_many(self.name, range(2))
+        async with self.running(self.agent.work_many, self.name, handler, size=3, wait=HOUR, ttl=HOUR):
+            await until("both have arrived", lambda: len(_held) == 2)
+            ask("terminate")
+            await until("both are handled", lambda: not _held)
+            ask("await-exit")
+            ask("start")
+        self.assertEqual((await self.values(self.name), await self.values(following)), ([], [1, 1]))
 
     async def test_enqueue_many_adds_each_job_once(self):
         count = 20_000
