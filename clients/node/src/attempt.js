@@ -59,7 +59,7 @@ function view(completion) {
 
 /** @param {Holding} holding @param {unknown} error @param {Order} verdict */
 function isWorthReporting(holding, error, verdict) {
-  const hasStoppedAsTold = holding.isCanceled && causesOf(error).some(isCausedByLoss);
+  const hasStoppedAsTold = holding.isLost && causesOf(error).some(isCausedByLoss); // the hold reports its own loss
   return verdict.do === "fail" && !hasStoppedAsTold;
 }
 

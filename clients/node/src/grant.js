@@ -50,7 +50,7 @@ export async function hold(transport, claim, { wait, signal, ttl, ...rest }, cal
     const causedByLoss = isCausedByLoss(error) && holding.ended;
     await conclude(grant, claim.failure?.(error) ?? { do: "release" }).catch((failure) => {
       if (causedByLoss) throw failure;
-      transport.report(failure); // the callback's own exception wins
+      holding.reportOnce(failure); // the callback's own exception wins
     });
     throw error;
   }

@@ -36,6 +36,7 @@ export class Holding {
   #owner;
   /** Whether another party has broken its barrier. */
   #isBroken = false;
+  #hasReportedLoss = false;
   /** @type {Instant | undefined} Its own end, if it has one. */
   #deadline;
   /** @type {string | undefined} */
@@ -175,14 +176,23 @@ export class Holding {
   }
 
   /**
-   * Ends it as lost. That is reported, because a callback that hangs never settles its call. A cancellation is intended.
+   * Ends it as lost. That is reported, because a callback that hangs never settles its call.
    * @param {string} cause
    */
   reportLoss(cause) {
     this.#lose(cause);
-    if (!this.isCallbackRunning || this.isCanceled) return;
+    if (this.isCallbackRunning) this.reportOnce(new Lost(`${this.what} was lost while its callback is still running: ${cause}`));
+  }
+
+  /**
+   * Gives onError the first news of its loss. A cancellation is intended, and is no news.
+   * @param {Error} error
+   */
+  reportOnce(error) {
+    if (this.#hasReportedLoss || this.isCanceled) return;
+    this.#hasReportedLoss = true;
     const { scope, transport } = this.#owner;
-    scope.runInAsyncScope(transport.report, transport, new Lost(`${this.what} was lost while its callback is still running: ${cause}`));
+    scope.runInAsyncScope(transport.report, transport, error);
   }
 
   /**

@@ -189,7 +189,7 @@ export class Worker {
     const verdict = holding.conclude(order);
     this.#freeSlots++;
     if (source !== this.#source) this.#source?.stream.send(this.#source.call.n, '"do":"more","slots":1');
-    if (verdict.isLost && !holding.isCanceled) this.#owner.transport.report(holding.error); // it may be delivered again
+    if (verdict.isLost) holding.reportOnce(holding.error); // it may be delivered again
     if (stream.isClosed) {
       this.#resend(verdict);
       return;

@@ -1,5 +1,6 @@
 // Batches and their follow-ups.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 
 import { Discard, Exists, Failed, Lost, NotFound, Pending, Refused, Retry } from "../src/index.js";
 import { HOUR, agent, collect, expectRefusals, expectReports, name, runScenario, serve, take } from "./scenario.mjs";
@@ -79,6 +80,14 @@ await runScenario({
     await take(name, (job) => create(job).then(() => Promise.reject(new Retry(1))), create);
     expectReports(/attempt 1 .* Retry/);
     assert.deepEqual((await collect(agent.items(queue))).map(({ value }) => value), [1]);
+  },
+
+  async inCanceledHandler() {
+    const id = await agent.enqueue(name, 1);
+    await take(name, (job) => agent.batch(name, "b", { job }, async (batch) => {
+      await Promise.all([once(job.signal, "abort"), once(batch.signal, "abort"), agent.cancel(name, id)]);
+      throw new Error("stopped", { cause: batch.signal.reason });
+    }));
   },
 
   async mistaken() {

@@ -29,12 +29,13 @@ await runScenario({
   },
 
   async timeouts() {
-    const hang = (job) => once(job.signal, "abort");
-    for (const [ofJob, ofWorker] of [[2000, undefined], [undefined, 2000]]) {
+    const returning = (job) => once(job.signal, "abort");
+    const throwing = (job) => returning(job).then(job.check);
+    for (const [ofJob, ofWorker, hang] of [[2000, undefined, returning], [undefined, 2000, throwing]]) {
       const id = await agent.enqueue(name, 1, { timeout: ofJob, attempts: 1 });
       await serve((signal, handler) => agent.work(name, { signal, timeout: ofWorker }, handler), hang);
       assert.equal((await agent.get(name, id)).state, "dead");
-      expectReports(/still running/, /no longer held/);
+      expectReports(/still running/);
     }
   },
 

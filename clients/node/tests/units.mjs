@@ -184,7 +184,7 @@ test("Agents share a stream, and each call keeps its own context and errors", as
       stop.abort();
     }));
   });
-  const events = ["abort", "handler", "handler", "no longer held", "still running", "too late"];
+  const events = ["abort", "handler", "handler", "still running", "too late"];
   assert.deepEqual(seen.sort(), events.map((event) => `${event} in worker`));
   assert.equal(streams, 1);
 });
