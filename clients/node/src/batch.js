@@ -106,9 +106,10 @@ async function addAll({ holding, calls, set, signal }, queue, jobs, options) {
   const pairs = pairsOf(jobs);
   const requests = packJobs(pairs.map(([, value]) => value), pairs.map(([key]) => scalar("key", key)));
   const what = `add to a batch in queue ${JSON.stringify(queue)}`;
-  await calls.inOrder(params.group, async () => {
+  const send = async () => {
     for (const request of requests) await requestAbout(holding, `${head},${request}`, what, { despite: isTransient, signal });
-  });
+  };
+  await calls.inTurn(send, { isOrdered: params.group !== undefined });
 }
 
 /** @param {any} jobs @returns {[string, unknown][]} */

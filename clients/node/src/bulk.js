@@ -22,10 +22,11 @@ const IN_FLIGHT_MAX = 4;
 export async function enqueueMany(transport, queue, values, options) {
   const { idempotencyKey = randomUUID(), ...jobOptions } = checkOptions(options, "delay");
   if (checkText("idempotencyKey", idempotencyKey) === "") throw new Refused("idempotencyKey must not be empty");
-  const head = encodeOrder({ do: "enqueue-many", name: queue, params: commonJobParams(jobOptions, "delay", "at", "keepResult") });
+  const params = commonJobParams(jobOptions, "delay", "at", "keepResult");
+  const head = encodeOrder({ do: "enqueue-many", name: queue, params });
   const requests = packJobs(list(values)).map((jobs, k) => `${head},${encodeOrder({ key: `${idempotencyKey}:${k}` })},${jobs}`);
   const what = `enqueue to ${JSON.stringify(queue)}`;
-  const outcomes = await sendAll(transport, requests, what, jobOptions.group ? 1 : IN_FLIGHT_MAX);
+  const outcomes = await sendAll(transport, requests, what, params.group === undefined ? IN_FLIGHT_MAX : 1);
 
   const failed = outcomes.findIndex(({ error }) => error);
   if (failed < 0) return outcomes.flatMap((outcome) => outcome.ids);

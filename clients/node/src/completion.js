@@ -107,7 +107,7 @@ export class Completion {
     const members = encodeOrder({ do: "enqueue", name: queue, params, body: encode(value) });
     const despite = (/** @type {unknown} */ error) => error instanceof Unavailable;
     const send = () => requestAbout(this.holding, members, `enqueue to ${JSON.stringify(queue)}`, { despite });
-    const { body } = await this.calls.inOrder(params.group, send);
+    const { body } = await this.calls.inTurn(send, { isOrdered: true });
     return body.id;
   }
 

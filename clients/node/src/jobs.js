@@ -26,7 +26,7 @@ export function jobParams(options) {
   return {
     "delay": duration("delay", delay),
     "at": timestamp("at", at),
-    group,
+    "group": group ?? undefined,
     "tenant": tenant === undefined || tenant === null ? undefined : scalar("tenant", tenant),
     priority,
     "key": uniqueKey(key),

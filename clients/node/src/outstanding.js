@@ -3,6 +3,9 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Lost } from "./errors.js";
 
+/** The requests of one hold that are sent at once. The agent serves no more. */
+const LANES = 64;
+
 /**
  * A promise that knows whether the program has asked for its outcome. It is never an unhandled rejection.
  * @template T @extends {Promise<T>}
@@ -36,8 +39,9 @@ export class Outstanding {
   #running = new Set();
   /** @type {{call: {isAwaited: boolean}, error: unknown}[]} */
   #failures = [];
-  /** @type {Promise<unknown>} */
-  #lastOrdered = Promise.resolve();
+  /** @type {Promise<unknown>[]} The last request of each lane. They never reject. */
+  #lanes = [];
+  #nextLane = 0;
   #isSettled = false;
 
   /** @param {import("./hold.js").Holding} holding */
@@ -61,13 +65,15 @@ export class Outstanding {
   }
 
   /**
-   * Sends the jobs of groups one request after the other, because the agent serves requests in any order.
-   * @template T @param {string | undefined} group @param {() => Promise<T>} send
+   * Sends a request after the last one of its lane. Until then its timeout does not run, and it delays no other call of the stream.
+   * Ordered requests share a lane, because the agent serves requests in any order.
+   * @template T @param {() => Promise<T>} send @param {{isOrdered: boolean}} options
    */
-  inOrder(group, send) {
-    if (!group) return send();
-    const sent = this.#lastOrdered.then(send);
-    this.#lastOrdered = sent.catch(() => {});
+  inTurn(send, { isOrdered }) {
+    const lane = isOrdered ? 0 : this.#nextLane;
+    this.#nextLane = (this.#nextLane + 1) % LANES;
+    const sent = Promise.resolve(this.#lanes[lane]).then(send);
+    this.#lanes[lane] = sent.catch(() => {});
     return sent;
   }
 

@@ -1,6 +1,7 @@
 // Batches and their follow-ups.
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Discard, Exists, Failed, Lost, NotFound, Pending, Refused, Retry } from "../src/index.js";
 import { HOUR, agent, collect, expectRefusals, expectReports, name, runScenario, serve, take } from "./scenario.mjs";
@@ -72,6 +73,22 @@ await runScenario({
     await expectStatus("b", 1, false);
     await agent.batch(name, "b", (batch) => batch.addAll(queue, jobs));
     await expectStatus("b", 2500, true);
+  },
+
+  async unawaited() {
+    // The adds wait for their turn outside the stream, where they delay no other call, and their timeouts do not run.
+    await agent.batch(name, "many", async (batch) => {
+      for (let i = 0; i < 2000; i++) void batch.add(queue, `k${i}`, "x".repeat(200));
+      await nextTurn();
+      const { pending } = await agent.batchStatus(name, "many");
+      assert(pending < 1000, `a call has waited for ${pending} adds`);
+    });
+    await expectStatus("many", 2000, true);
+
+    const values = Array.from({ length: 20 }, (_, i) => i);
+    const ordered = `${name}-ordered`;
+    await agent.batch(name, "ordered", (batch) => values.forEach((i) => batch.add(ordered, `k${i}`, i, { group: 0 })));
+    await take(ordered, ...values.map((i) => (job) => assert.equal(job.value, i)));
   },
 
   async inHandler() {
