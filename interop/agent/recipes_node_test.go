@@ -28,7 +28,7 @@ func TestNodeRecipes(t *testing.T) {
 		"batches": {"succeeding", "failing", "resuming", "unawaited", "inHandler", "inCanceledHandler", "mistaken"},
 		"jobs": {
 			"snoozing", "timeouts", "canceled", "chaining", "progress", "watching", "collecting", "collectingLostJobs",
-			"collectingConcurrently", "bulk", "listing", "tenants", "cron",
+			"collectingWhileBusy", "collectingConcurrently", "bulk", "listing", "tenants", "cron",
 		},
 	} {
 		running.Go(func() {

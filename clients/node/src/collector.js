@@ -12,7 +12,7 @@ export class Collector {
   #freeCalls;
   #handle;
   #giveBack;
-  /** @type {{delivery: D, due: number}[]} By arrival. Each is due by the monotonic clock. */
+  /** @type {{delivery: D, due: number, halftime: number}[]} By arrival. The times are by the monotonic clock. */
   #collected = [];
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
@@ -21,7 +21,7 @@ export class Collector {
   /**
    * @param {{size: number, wait: number, concurrency: number}} limits
    * @param {(deliveries: D[]) => Promise<unknown>} handle Resolves when they have their verdicts.
-   * @param {(delivery: D) => void} giveBack Gets those that were lost meanwhile.
+   * @param {(delivery: D) => void} giveBack Gets those that were lost meanwhile, or that no call was free for.
    */
   constructor({ size, wait, concurrency }, handle, giveBack) {
     this.#size = size;
@@ -32,11 +32,13 @@ export class Collector {
   }
 
   /**
-   * Leaves at least half of the job's time to the handler.
+   * Leaves half of the job's time to the handler. If no call is free by then, the job goes back, and counts no attempt.
    * @param {D} delivery
    */
   add(delivery) {
-    this.#collected.push({ delivery, due: performance.now() + Math.min(this.#wait, delivery.holding.timeLeft / 2) });
+    const now = performance.now();
+    const halftime = now + delivery.holding.timeLeft / 2;
+    this.#collected.push({ delivery, due: Math.min(now + this.#wait, halftime), halftime });
     delivery.holding.onTrouble = () => this.#lookSoon();
     this.#lookSoon();
   }
@@ -57,20 +59,30 @@ export class Collector {
   #look() {
     this.#isLookDue = false;
     clearTimeout(this.#timer);
-    this.#dropLost();
+    this.#giveBackIf(({ delivery }) => delivery.holding.ended);
     while (this.#freeCalls > 0 && this.#collected.length > 0) {
       const pause = this.#collected.length >= this.#size ? 0 : this.#firstDue() - performance.now();
       if (pause > 0) {
-        this.#timer = setTimeout(() => this.#look(), Math.min(pause, TIMER_MAX)).unref();
+        this.#lookAfter(pause);
         return;
       }
       void this.#call(this.#collected.splice(0, this.#size).map(({ delivery }) => delivery));
     }
+    const now = performance.now();
+    this.#giveBackIf(({ halftime }) => halftime <= now);
+    const firstHalftime = this.#collected.reduce((first, { halftime }) => Math.min(first, halftime), Infinity);
+    if (firstHalftime < Infinity) this.#lookAfter(firstHalftime - now);
   }
 
-  #dropLost() {
+  /** @param {number} pause */
+  #lookAfter(pause) {
+    this.#timer = setTimeout(() => this.#look(), Math.min(pause, TIMER_MAX)).unref();
+  }
+
+  /** @param {(entry: {delivery: D, halftime: number}) => boolean} isUnwanted */
+  #giveBackIf(isUnwanted) {
     for (const entry of this.#collected.splice(0)) {
-      if (entry.delivery.holding.ended) this.#giveBack(entry.delivery);
+      if (isUnwanted(entry)) this.#giveBack(entry.delivery);
       else this.#collected.push(entry);
     }
   }

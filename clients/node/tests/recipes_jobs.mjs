@@ -196,6 +196,16 @@ await runScenario({
     assert.deepEqual(await listed(name), []);
   },
 
+  async collectingWhileBusy() {
+    await agent.enqueue(name, 1);
+    await takeMany({ size: 2, wait: 0 }, async () => {
+      const id = await agent.enqueue(name, 2, { timeout: 4000 });
+      await until(async () => (await agent.get(name, id)).state === "running");
+      await agent.enqueue(next, "the timeout has passed", { delay: 4500 });
+      await take(next, () => {});
+    }, ([job]) => assert.deepEqual([job.value, job.attempt], [2, 1]));
+  },
+
   async collectingConcurrently() {
     await agent.enqueueMany(name, range(500));
     const stop = new AbortController();
