@@ -77,13 +77,19 @@ await runScenario({
 
   async unawaited() {
     // The adds wait for their turn outside the stream, where they delay no other call, and their timeouts do not run.
-    await agent.batch(name, "many", async (batch) => {
-      for (let i = 0; i < 2000; i++) void batch.add(queue, `k${i}`, "x".repeat(200));
+    const fill = (batch) => {
+      for (let i = 0; i < 1000; i++) void batch.add(queue, `k${i}`, i);
+    };
+    const stop = new AbortController();
+    await assert.rejects(agent.batch(name, "many", { signal: stop.signal }, async (batch) => {
+      fill(batch);
       await nextTurn();
-      const { pending } = await agent.batchStatus(name, "many");
-      assert(pending < 1000, `a call has waited for ${pending} adds`);
-    });
-    await expectStatus("many", 2000, true);
+      stop.abort();
+    }), { name: "AbortError" });
+    const { pending } = await agent.batchStatus(name, "many");
+    assert(pending < 500, `${pending} adds were sent at once`);
+    await agent.batch(name, "many", fill);
+    await expectStatus("many", 1000, true);
 
     const values = Array.from({ length: 20 }, (_, i) => i);
     const ordered = `${name}-ordered`;
