@@ -25,7 +25,7 @@ func TestNodeRecipes(t *testing.T) {
 	defer running.Wait()
 	for script, scenarios := range map[string][]string{
 		"holds":   {"locks", "rates", "barriers", "brokenBarriers"},
-		"batches": {"succeeding", "failing", "resuming", "unawaited", "inHandler", "inCanceledHandler", "mistaken"},
+		"batches": {"succeeding", "failing", "resuming", "unawaited", "methods", "inHandler", "inCanceledHandler", "mistaken"},
 		"jobs": {
 			"snoozing", "timeouts", "canceled", "chaining", "progress", "watching", "collecting", "collectingLostJobs",
 			"collectingWhileBusy", "collectingConcurrently", "bulk", "listing", "tenants", "cron",

@@ -97,7 +97,7 @@ export class Agent {
 
   /** @param {string} queue @param {unknown} value @param {import("../index.js").EnqueueOptions} options */
   async enqueue(queue, value, options = {}) {
-    return enqueue(this.#transport, queue, value, options);
+    return enqueue(this.#transport, queue, value, checkOptions(options, "delay"));
   }
 
   /** @param {string} queue @param {Iterable<unknown>} values @param {import("../index.js").EnqueueManyOptions} options */
@@ -212,14 +212,14 @@ export class Agent {
     checkCallback("onSuccess", onSuccess);
     checkCallback("onFailure", onFailure);
     /** @type {import("./attempt.js").Handler} */
-    const handler = ([job]) => (job.batch.error ? onFailure(job) : onSuccess(job));
+    const handler = ([job]) => (job.batch.error ? handlers.onFailure(job) : handlers.onSuccess(job));
     const worker = new Worker(this.#transport, { kind: "follow-up", name: set, params: { "follow-up": "true" } }, handler);
     return worker.run(checkOptions(options ?? {}));
   }
 
   /** @param {string} topic @param {unknown} value @param {import("../index.js").PublishOptions} options */
   async publish(topic, value, options = {}) {
-    return publish(this.#transport, topic, value, options);
+    return publish(this.#transport, topic, value, checkOptions(options, "key"));
   }
 
   /** @template T @param {string} queue @param {WithOptions<WorkOptions, import("../index.js").JobHandler<T>>} args */

@@ -7,7 +7,7 @@ import { hold } from "./grant.js";
 import { batchStatus } from "./item.js";
 import { commonJobParams } from "./jobs.js";
 import { encode } from "./json.js";
-import { checkText, duration, encodeOrder, scalar } from "./order.js";
+import { checkText, duration, encodeOrder, flag, scalar } from "./order.js";
 import { Outstanding } from "./outstanding.js";
 import { packJobs } from "./pack.js";
 import { poll, read, requestAbout } from "./requests.js";
@@ -30,7 +30,7 @@ export function createBatch(transport, set, id, { data = null, allowRetry, keep,
   const parent = job === undefined ? undefined : Completion.of(job).holding;
   const params = {
     "id": scalar("id", id),
-    "allow-retry": allowRetry ? "true" : undefined,
+    "allow-retry": flag("allowRetry", allowRetry),
     "keep": duration("keep", keep),
     "seal-timeout": duration("sealTimeout", sealTimeout),
     "job": parent?.grant.receipt,

@@ -2,7 +2,7 @@
 import { Unavailable, checkOptions, refuseUnknown } from "./errors.js";
 import { commonJobParams } from "./jobs.js";
 import { encode } from "./json.js";
-import { checkText, duration, encodeOrder, timestamp } from "./order.js";
+import { checkText, duration, encodeOrder, flag, timestamp } from "./order.js";
 import { read, writeOnce } from "./requests.js";
 import { checkSignal } from "./transport.js";
 
@@ -21,7 +21,7 @@ export async function cron(transport, { queue, entry, schedule, value }, options
     "entry": checkText("the entry", entry),
     "schedule": checkText("the schedule", schedule),
     "catch-up": duration("catchUp", catchUp),
-    "skip-if-unfinished": skipIfUnfinished ? "true" : undefined,
+    "skip-if-unfinished": flag("skipIfUnfinished", skipIfUnfinished),
   };
   const members = encodeOrder({ do: "cron", name: queue, params, body: encode(value) });
   const attempt = async () => {

@@ -1,5 +1,5 @@
 // The errors that the client throws, and those that a handler throws. index.d.ts says what to do about each.
-import { inspect, types } from "node:util";
+import { inspect } from "node:util";
 
 export class LatchkeyError extends Error {
   name = this.constructor.name;
@@ -82,6 +82,8 @@ export class Snooze extends Error {
   }
 }
 
+/** Their content is not in their properties, so they would pass for empty options. */
+const NOT_OPTIONS = [Date, AbortSignal, Promise, Map, URLSearchParams];
 const CAUSES_MAX = 8;
 /** 100 years. The agent takes no duration above 292. */
 const MILLISECONDS_MAX = 100 * 365 * 24 * 3_600_000;
@@ -91,7 +93,7 @@ const MILLISECONDS_MAX = 100 * 365 * 24 * 3_600_000;
  * @param {string} name @param {number} value
  */
 export function milliseconds(name, value) {
-  if (!Number.isFinite(value) || value < 0) throw new RangeError(`${name}: ${value} must be a number of milliseconds, from 0`);
+  if (!Number.isFinite(value) || value < 0) throw new RangeError(`${name}: ${inspect(value)} must be a number of milliseconds, from 0`);
   return Math.min(value, MILLISECONDS_MAX);
 }
 
@@ -100,7 +102,7 @@ export function milliseconds(name, value) {
  * @template {object} O @param {O} options @param {string} example An option of the call.
  */
 export function checkOptions(options, example = "signal") {
-  const isOptions = typeof options === "object" && options !== null && !types.isDate(options) && !(options instanceof AbortSignal);
+  const isOptions = typeof options === "object" && options !== null && !NOT_OPTIONS.some((kind) => options instanceof kind);
   if (!isOptions) throw new TypeError(`the argument ${inspect(options, { depth: -1 })} must be options, such as { ${example} }`);
   return options;
 }

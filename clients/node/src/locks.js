@@ -48,7 +48,10 @@ export function semaphore(transport, name, limit, { permits = 1, owner, info, ..
 
 /** @param {string | undefined} owner @param {string | undefined} info */
 function holderParams(owner, info) {
-  return { owner: owner && checkText("owner", owner), info: info && checkText("info", info) };
+  return {
+    owner: owner === undefined ? undefined : checkText("owner", owner),
+    info: info === undefined ? undefined : checkText("info", info),
+  };
 }
 
 /**

@@ -31,11 +31,12 @@ export function checkText(subject, text) {
 }
 
 /**
- * Returns the text of a name, which may be a number. It refuses an object, because most have the same text.
+ * Returns the text of a name, which may be a number. It refuses an object, because most have the same text, and likewise NaN.
  * @param {string} option @param {unknown} value
  */
 export function scalar(option, value) {
-  if (!["string", "number", "bigint"].includes(typeof value)) throw new TypeError(`${option}: ${inspect(value)} must be a string`);
+  const isScalar = typeof value === "string" || typeof value === "bigint" || Number.isFinite(value);
+  if (!isScalar) throw new TypeError(`${option}: ${inspect(value)} must be a string`);
   return checkText(option, String(value));
 }
 
@@ -56,6 +57,15 @@ export function checkCount(name, value) {
   const isCount = typeof value === "number" && Number.isSafeInteger(value) && value >= 1;
   if (!isCount) throw new RangeError(`${name}: ${inspect(value)} must be a whole number from 1`);
   return value;
+}
+
+/**
+ * Returns a switch as a parameter. The text "false" must not turn it on.
+ * @param {string} name @param {unknown} value
+ */
+export function flag(name, value = false) {
+  if (typeof value !== "boolean") throw new TypeError(`${name}: ${inspect(value)} must be true or false`);
+  return value ? "true" : undefined;
 }
 
 /**

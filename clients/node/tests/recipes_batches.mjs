@@ -97,6 +97,28 @@ await runScenario({
     await take(ordered, ...values.map((i) => (job) => assert.equal(job.value, i)));
   },
 
+  async methods() {
+    const stop = new AbortController();
+    class Handlers {
+      #outcome;
+
+      get outcome() {
+        return this.#outcome;
+      }
+
+      onSuccess() {
+        stop.abort();
+        this.#outcome = "success";
+      }
+
+      onFailure() {}
+    }
+    const handlers = new Handlers();
+    await agent.batch(name, "b", () => {});
+    await agent.followUp(name, { signal: stop.signal }, handlers);
+    assert.equal(handlers.outcome, "success");
+  },
+
   async inHandler() {
     await agent.enqueue(name, 1);
     const create = (job) => agent.batch(name, "b", { job }, (batch) => batch.add(queue, "a", job.attempt));
@@ -117,6 +139,8 @@ await runScenario({
     await expectRefusals(
       [() => agent.batch(name, undefined, never), TypeError, /id: undefined/],
       [() => agent.batch(name, "b", { allow_retry: true }, never), TypeError, /unknown option "allow_retry"/],
+      [() => agent.batch(name, NaN, never), TypeError, /id: NaN/],
+      [() => agent.batch(name, "b", { allowRetry: "false" }, never), TypeError, /allowRetry: 'false' must be true or false/],
       [() => agent.batch(name, "b", { data: Buffer.of(1) }, never), TypeError, /cannot be bytes/],
       [() => agent.batch(name, "b", { job: "id" }, never), TypeError, /job: 'id'/],
       [() => agent.batchOf(name, { id: "id" }), TypeError, /that a handler has got/],

@@ -39,6 +39,7 @@ await runScenario({
       [() => agent.semaphore(pool, 3, 2, never), TypeError, /2 must be options/],
       [() => agent.semaphore(pool, 0, never), Refused, /limit/],
       [() => agent.semaphore(pool, 3, { permits: 4 }, never), Refused, /4/],
+      [() => agent.lock(name, { owner: false }, never), TypeError, /owner false must be a string/],
       [() => agent.readLock(name, { permits: 1 }, never), TypeError, /unknown option "permits"/],
     );
   },
@@ -47,7 +48,7 @@ await runScenario({
     await expectRefusals(
       [() => agent.lock(name, { ttl: 30 }, never), Refused, /30ms/],
       [() => agent.work(name, { ttl: 30 }, never), Refused, /30ms/],
-      [() => agent.lead(name, "v", { ttl: "30s" }, never), RangeError, /ttl: 30s/],
+      [() => agent.lead(name, "v", { ttl: "30s" }, never), RangeError, /ttl: '30s'/],
     );
     await agent.enqueue(name, 1);
     const stop = new AbortController();

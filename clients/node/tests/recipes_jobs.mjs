@@ -241,6 +241,8 @@ await runScenario({
       ...["ab", Buffer.of(1), { a: 1 }, new Map(), null].map((bad) => [() => agent.enqueueMany(next, bad), TypeError, /must be an array/]),
       [() => agent.enqueueMany(next, [...values, NaN]), TypeError, /values\[5000\]: the value is NaN/],
       [() => agent.enqueueMany(next, [...values, "x".repeat(1 << 20)]), Refused, /values\[5000\] has 1048578 bytes/],
+      [() => agent.enqueue(next, 1, 5000), TypeError, /5000 must be options, such as { delay }/],
+      [() => agent.publish(next, 1, HOUR), TypeError, /3600000 must be options/],
       [() => agent.enqueueMany(next, [1], { key: "k" }), TypeError, /unknown option "key"/],
       [() => agent.enqueueMany(next, [1], { group: "g", tenant: "t" }), Refused, /tenant/],
     );
@@ -260,6 +262,7 @@ await runScenario({
     for (const [options, values] of selections) assert.deepEqual(await listed(name, options), values, JSON.stringify(options));
     assert.equal((await listed(name, { limit: 2 })).length, 2);
     const mistakes = [{ tenant: undefined }, { key: null }, { group: undefined }, { since: "today" }, { status: "dead" }, "dead"];
+    mistakes.push(Promise.resolve({ tenant: "a" }), new URLSearchParams("tenant=a"));
     mistakes.forEach((options) => assert.throws(() => agent.items(name, options), TypeError));
     for (const options of [{ tenant: "" }, { state: "failed" }]) await assert.rejects(listed(name, options), Refused);
   },
@@ -298,6 +301,7 @@ await runScenario({
       [() => agent.cron(name, "bad", "often", 1), Refused, /often/],
       [() => agent.cron(name, "bad", "@daily"), TypeError, /no JSON/],
       [() => agent.cron(name, "bad", "@daily", 1, { delay: 1 }), TypeError, /unknown option "delay"/],
+      [() => agent.cron(name, "bad", "@daily", 1, { skipIfUnfinished: "no" }), TypeError, /skipIfUnfinished: 'no'/],
       [() => agent.nextTick("often"), Refused, /often/],
       [() => agent.nextTick("@daily", since), TypeError, /must be options/],
     );
