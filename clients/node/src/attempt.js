@@ -2,7 +2,7 @@
 import { types } from "node:util";
 
 import { Completion } from "./completion.js";
-import { LatchkeyError, causesOf, isCausedByLoss } from "./errors.js";
+import { LatchkeyError, causesOf, isCausedByCancellation, isCausedByLoss } from "./errors.js";
 import { failure } from "./failure.js";
 import { batchStatus, item } from "./item.js";
 
@@ -60,7 +60,7 @@ function view(completion) {
 /** @param {Holding} holding @param {unknown} error @param {Order} verdict */
 function isWorthReporting(holding, error, verdict) {
   const hasStoppedAsTold = holding.isLost && causesOf(error).some(isCausedByLoss); // the hold reports its own loss
-  return verdict.do === "fail" && !hasStoppedAsTold;
+  return verdict.do === "fail" && !hasStoppedAsTold && !isCausedByCancellation(error);
 }
 
 /** @param {Holding} holding @param {number} count of the jobs that have failed together @param {unknown} cause @param {Order} verdict */

@@ -133,6 +133,6 @@ export class Completion {
    */
   #check(refusalOfMessage) {
     if (this.#kind === "message") throw new Refused(refusalOfMessage);
-    if (this.holding.ended) throw new Lost(`${this.holding.what} is no longer held`);
+    if (this.holding.ended) throw new Lost(this.holding.error.message);
   }
 }

@@ -122,7 +122,10 @@ const problems = {
   "uncertain": Uncertain, "unknown-receipt": Uncertain, "no-job": NotFound, "no-batch": NotFound, "broken": Broken, "exists": Exists,
 };
 
-/** @typedef {{type: string, status: number, detail: string, id?: string, ids?: string[], retry_ms?: number, snooze_ms?: number}} Problem */
+/**
+ * @typedef {{type: string, status: number, detail: string, id?: string, ids?: string[], retry_ms?: number, snooze_ms?: number,
+ *   canceled?: boolean}} Problem Its notice says whether a job's cancellation has caused it.
+ */
 
 /** @type {WeakMap<object, Problem>} */
 const origins = new WeakMap();
@@ -138,7 +141,8 @@ export function fromProblem(problem) {
 }
 
 /** @param {Problem} problem */
-function errorFor({ type, status, detail, id = "", retry_ms: retryAfter = 0 }) {
+function errorFor({ type, status, detail, id = "", retry_ms: retryAfter = 0, canceled }) {
+  if (canceled) return new Lost(detail);
   const name = type.replace("urn:latchkey:", "");
   if (name === "duplicate") return new Duplicate(detail, id);
   if (name === "limited") return new Limited(detail, retryAfter);
@@ -168,6 +172,14 @@ export function isTransient(error) {
  */
 export function isCausedByLoss(error) {
   return error instanceof Error && (error instanceof Lost || error.name === "AbortError");
+}
+
+/**
+ * Reports whether the agent has failed a request because its job was canceled. That response can precede the notice of the loss.
+ * @param {unknown} error
+ */
+export function isCausedByCancellation(error) {
+  return causesOf(error).some((link) => problemOf(link)?.canceled);
 }
 
 /**

@@ -3,7 +3,7 @@ import { performance } from "node:perf_hooks";
 import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { countHolds } from "./drain.js";
-import { Broken, Lost, Unavailable, Uncertain, problemOf } from "./errors.js";
+import { Broken, Lost, Unavailable, Uncertain, isCausedByCancellation, problemOf } from "./errors.js";
 import { hasPassed, instant } from "./lease.js";
 import { encodeOrder } from "./order.js";
 import { GRACE } from "./stream.js";
@@ -189,7 +189,7 @@ export class Holding {
    * @param {Error} error
    */
   reportOnce(error) {
-    if (this.#hasReportedLoss || this.isCanceled) return;
+    if (this.#hasReportedLoss || this.isCanceled || isCausedByCancellation(error)) return;
     this.#hasReportedLoss = true;
     const { scope, transport } = this.#owner;
     scope.runInAsyncScope(transport.report, transport, error);

@@ -199,7 +199,7 @@ export class Stream {
     const call = this.#calls.get(notice.work ?? n);
     if (event !== "done" || call?.n !== n) call?.onNotice?.(notice);
     else if (status < 400) this.#forget(call).resolve(notice);
-    else this.#forget(call).reject(fromProblem(notice.body));
+    else this.#forget(call).reject(fromProblem({ ...notice.body, canceled: notice.canceled }));
   }
 
   #tick() {

@@ -1,7 +1,7 @@
 // Batches and their follow-ups.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import { Discard, Exists, Failed, Lost, NotFound, Pending, Refused, Retry } from "../src/index.js";
 import { HOUR, agent, collect, expectRefusals, expectReports, name, runScenario, serve, take } from "./scenario.mjs";
@@ -132,6 +132,17 @@ await runScenario({
     await take(name, (job) => agent.batch(name, "b", { job }, async (batch) => {
       await Promise.all([once(job.signal, "abort"), once(batch.signal, "abort"), agent.cancel(name, id)]);
       throw new Error("stopped", { cause: batch.signal.reason });
+    }));
+
+    // The cancellations meet a start, an add or a seal, whose response can precede the notice of the loss.
+    const ids = await agent.enqueueMany(name, Array.from({ length: 30 }, (_, i) => i));
+    await take(name, ...ids.map(() => async (job) => {
+      const canceling = sleep(job.value).then(() => agent.cancel(name, job.id));
+      try {
+        for (let i = 0; ; i++) await agent.batch(name, `${job.value}-${i}`, { job }, (batch) => batch.add(queue, "a", 1));
+      } finally {
+        await canceling;
+      }
     }));
   },
 
