@@ -550,7 +550,11 @@ export class Agent {
    * or message back without calling the handler.
    */
   work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, JobHandler<T>>): Promise<void>;
-  /** Is work for several jobs at once. The handler's outcome applies to all, except those on which it has called `fail`. */
+  /**
+   * Is work for several jobs at once. The handler's outcome applies to all, except those on which it has called `fail`.
+   *
+   * A job that has waited for a free call for half of its timeout goes back to the queue, and counts no attempt.
+   */
   workMany<T = unknown>(queue: string, options: WorkManyOptions, handler: (jobs: Job<T>[]) => unknown): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
   consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, ConfirmingHandler<T>>): Promise<void>;
