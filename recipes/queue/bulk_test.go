@@ -232,7 +232,7 @@ func TestBulkJobsAreAddedOnceUnderFaults(t *testing.T) {
 	partial := 0
 	for seed := range testrun.Size[uint64](5, 20, 200) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			withRig(t, func(t *testing.T, r *rig) {
+			withRig(t, func(_ *testing.T, r *rig) {
 				c := &combinedTrial{rig: r, random: rand.New(rand.NewPCG(seed, 0)), reported: make(map[string]queue.ID)}
 				p := r.open(queue.WithShards(2))
 				for i := range c.processes {

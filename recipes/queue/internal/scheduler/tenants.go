@@ -44,7 +44,7 @@ func (x *Scheduler) configureTenants(conf *schema.Config) {
 	}
 	for _, s := range x.shards {
 		if !existed {
-			s.Restart(0) // to search for lines
+			s.Restart(conf.Mod) // to search for lines; an idle shard would watch from its last item, however old that is
 		}
 		s.backlog.refreshTenants()
 	}
