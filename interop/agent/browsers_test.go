@@ -62,6 +62,11 @@ func TestOneProcessServesTenThousandBrowsers(t *testing.T) {
 	}
 }
 
+func TestBurstOfMessagesLeavesTheLoopToOtherTasks(t *testing.T) {
+	s := newParallelSite(t, 1)
+	newPrograms(s.ctx, t, "asyncio").startBrowsers(s.agent(longTTL).URL, "burst").succeed()
+}
+
 func TestNodeEndsSubscriptionsThatAreClosedOrDropped(t *testing.T) {
 	s := newParallelSite(t, 1)
 	newPrograms(s.ctx, t, "node").startBrowsers(s.agent(longTTL).URL, "ending").succeed()

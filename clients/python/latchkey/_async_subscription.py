@@ -8,6 +8,7 @@ import math
 from typing import Generator, Iterator
 
 from ._async_inbox import LoopInbox, check_stop
+from ._async_turns import take_turn
 from ._base import BaseAgent
 from ._inbox import Stop, Stopped
 from ._item import Message
@@ -72,6 +73,7 @@ class AsyncSubscription:
 
     async def __anext__(self) -> Message:
         with self._reading() as inbox:
+            await take_turn()
             await self._find_position(inbox)
             return await self._reader.next(inbox)
         await asyncio.sleep(0)  # a caller that repeats its async for must not block the loop

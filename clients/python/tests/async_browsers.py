@@ -56,6 +56,31 @@ async def trimmed():
     expect.assertEqual((await agent.subscribe(name, after=messages.position).__anext__()).value, "kept")
 
 
+async def burst():
+    """The messages arrive while the loop is blocked. Another task must run between them."""
+    readers, values = 200, range(30)
+    count = 0
+
+    async def read(messages):
+        nonlocal count
+        for value in values:
+            expect.assertEqual((await messages.__anext__()).value, value)
+            count += 1
+
+    subscriptions = await asyncio.gather(*[agent.subscribe(name, max_age=3600) for _ in range(readers)])
+    await agent.publish(name, "first")
+    await asyncio.gather(*[messages.__anext__() for messages in subscriptions])
+    blocking = latchkey.Agent(timeout=300)
+    for value in values:
+        blocking.publish(name, value)
+    reads = asyncio.gather(*[read(messages) for messages in subscriptions])
+    while not reads.done():
+        before = count
+        await asyncio.sleep(0)
+        expect.assertLess(count - before, 5 * readers)
+    await reads
+
+
 async def crowd():
     """Browser i drops after i % ROUNDS messages, and comes back for the others and for one after the agent's restart."""
     stop = asyncio.Event()
