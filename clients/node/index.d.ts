@@ -201,6 +201,15 @@ export interface RepeatOptions {
   key?: string;
 }
 
+/** A run of a job that has failed. */
+export interface FailedAttempt {
+  readonly started: Date;
+  readonly took: number;
+  /** Its host and process id. */
+  readonly worker: string;
+  readonly error: string;
+}
+
 /** A job as `get` finds it. A finished job has `time` and `data` only if the queue's record has its data. */
 export interface JobInfo<T = unknown, R = unknown> {
   readonly id: string;
@@ -215,6 +224,10 @@ export interface JobInfo<T = unknown, R = unknown> {
   readonly lastError?: string;
   /** The stack of the last failure, with its causes. */
   readonly traceback?: string;
+  /** The worker that runs the job, or has completed it. */
+  readonly worker?: string;
+  /** The last five failed attempts, oldest first. */
+  readonly history: readonly FailedAttempt[];
   readonly ended?: Date;
   /** When it was enqueued. */
   readonly time?: Date;

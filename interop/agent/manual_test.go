@@ -20,7 +20,7 @@ var (
 	// example is a block of commands, and the block of output that may follow it.
 	example = regexp.MustCompile("(?s)```sh\n(.*?)```\n(?:\n```(?:json|text)\n(.*?)```)?")
 	// varying is what differs between runs.
-	varying = regexp.MustCompile(`"(valid_ms|until|token|receipt|time|started|ended|latchkey-batch)":[^,}]+|"u?id":"[^"]+"|"ids":\[[^]]+\]|^id: .*|is held by .*`)
+	varying = regexp.MustCompile(`"(valid_ms|until|token|receipt|time|started|ended|worker|latchkey-batch)":[^,}]+|"u?id":"[^"]+"|"ids":\[[^]]+\]|^id: .*|is held by .*`)
 	receipt = regexp.MustCompile(`"receipt":"(\w+)"`)
 	jobID   = regexp.MustCompile(`^\{"id":"([^"]+)"`)
 )

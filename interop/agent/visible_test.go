@@ -47,7 +47,7 @@ func TestCallerIsVisible(t *testing.T) {
 		require.Equal(p.t, fmt.Sprintf("%s:%d", host, pid), job.History[0].Worker)
 		worker.terminate()
 
-		p.expectTraceback(a.URL, id)
+		p.expectTraceback(a.URL, id, job.History[0].Worker)
 	})
 }
 
@@ -59,13 +59,13 @@ func (p *programs) ownerOf(c *client.Client, suffix string) string {
 }
 
 // expectTraceback checks what another process gets for a job that has failed in the scenario "visible".
-func (p *programs) expectTraceback(url string, id queue.ID) {
+func (p *programs) expectTraceback(url string, id queue.ID, worker string) {
 	lastError, handler := "KeyError('no address')", "send_invoice"
 	if p.language == "node" {
 		lastError, handler = "TypeError: no address", "sendInvoice"
 	}
 	p.env = []string{"JOB=" + string(id)}
-	reader := p.startStreams(url, "traceback").expect(lastError)
+	reader := p.startStreams(url, "traceback").expect(lastError).expect(worker + " " + lastError)
 	var traceback strings.Builder
 	for reader.lines.Scan() {
 		fmt.Fprintln(&traceback, reader.lines.Text())

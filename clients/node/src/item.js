@@ -8,7 +8,8 @@ import { decodeText, findRounded, findRoundedIn, roundingError } from "./json.js
  *   headers?: Record<string, string>, attempt: number, last_error?: string, topic?: string, batch?: BatchFields}} ItemFields
  * @typedef {Payload & {id: string, state: import("../index.js").JobInfo["state"], last_error?: string, ended?: string, time?: string,
  *   due?: string, attempts?: number, priority?: number, group?: string, tenant?: string, headers?: Record<string, string>,
- *   traceback?: string, key?: string, result?: any, progress?: unknown}} JobFields
+ *   traceback?: string, key?: string, result?: any, progress?: unknown, worker?: string,
+ *   history?: {started: string, took_ms: number, worker: string, error: string}[]}} JobFields
  * @typedef {Omit<import("../index.js").BatchStatus, "started" | "ended"> & {started: string, ended?: string}} BatchFields
  */
 
@@ -56,7 +57,8 @@ export function listedJob(fields, rounded) {
   const { attempts = 0, priority = 0, group, tenant, headers = {} } = fields;
   const data = fields.time ? bytes(fields) : undefined;
   const times = { ended: date(fields.ended), time: date(fields.time), due: date(fields.due) };
-  const info = { id, state, key, result, progress, lastError, traceback, ...times, attempts, priority, group, tenant, headers, data };
+  const runs = { attempts, lastError, traceback, worker: fields.worker, history: failedAttempts(fields) };
+  const info = { id, state, key, result, progress, ...runs, ...times, priority, group, tenant, headers, data };
   for (const name of /** @type {const} */ (["result", "progress"])) {
     const integer = findRoundedIn(info[name], rounded);
     if (!integer) continue;
@@ -66,6 +68,11 @@ export function listedJob(fields, rounded) {
     Object.defineProperty(info, name, { enumerable: false, get });
   }
   return Object.defineProperty(info, "value", { get: () => data && decode(id, data) });
+}
+
+/** @param {JobFields} fields @returns {import("../index.js").FailedAttempt[]} */
+function failedAttempts({ history = [] }) {
+  return history.map(({ started, took_ms: took, worker, error }) => ({ started: new Date(started), took, worker, error }));
 }
 
 /** @param {BatchFields} fields @returns {import("../index.js").BatchStatus} */

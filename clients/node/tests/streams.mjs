@@ -143,6 +143,7 @@ const scenarios = {
   async traceback() {
     const info = await agent.get(name, process.env.JOB);
     say(info.lastError);
+    say(`${info.history[0].worker} ${info.history[0].error}`);
     say(info.traceback);
   },
 

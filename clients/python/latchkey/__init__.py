@@ -13,14 +13,14 @@ from ._errors import (
     Retry, Snooze, Unavailable, Uncertain,
 )
 from ._hold import Hold, Permit
-from ._info import JobInfo
+from ._info import FailedAttempt, JobInfo
 from ._item import Message
 from ._subscription import Subscription
 from ._tenants import TenantInfo, TenantLimits
 
 __all__ = [
     "Agent", "Batch", "Delivery", "Hold", "JobBatch", "Party", "Permit", "Subscription",
-    "BatchStatus", "JobInfo", "Message", "TenantInfo", "TenantLimits",
+    "BatchStatus", "FailedAttempt", "JobInfo", "Message", "TenantInfo", "TenantLimits",
     "AsyncAgent", "AsyncBatch", "AsyncDelivery", "AsyncHold", "AsyncJobBatch", "AsyncParty", "AsyncPermit", "AsyncSubscription",
     "LatchkeyError", "Broken", "Full", "Gap", "Held", "Limited", "Lost", "Refused", "Unavailable", "Uncertain",
     "Dead", "Duplicate", "Exists", "Failed", "NotFound", "Pending",

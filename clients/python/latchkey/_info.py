@@ -10,6 +10,17 @@ from typing import Any, Literal
 
 
 @dataclasses.dataclass(frozen=True)
+class FailedAttempt:
+    """A run of a job that has failed."""
+
+    started: datetime.datetime
+    took: float
+    worker: str
+    """Its host and process id."""
+    error: str
+
+
+@dataclasses.dataclass(frozen=True)
 class JobInfo:
     """A job as Agent.get finds it. A finished job has time and data only if the queue's record has its data."""
 
@@ -37,6 +48,10 @@ class JobInfo:
     """The job's unique key."""
     progress: Any = None
     """What a handler has last passed to set_progress."""
+    worker: str | None = None
+    """The worker that runs the job, or has completed it."""
+    history: tuple[FailedAttempt, ...] = ()
+    """The last five failed attempts, oldest first."""
 
     @property
     def value(self) -> Any:
@@ -65,7 +80,13 @@ def parse_info(fields: dict[str, Any]) -> JobInfo:
         data=parse_data(fields) if "time" in fields else None,
         key=fields.get("key"),
         progress=fields.get("progress"),
+        worker=fields.get("worker"),
+        history=tuple(map(_parse_attempt, fields.get("history", ()))),
     )
+
+
+def _parse_attempt(fields: dict[str, Any]) -> FailedAttempt:
+    return FailedAttempt(parse_time(fields["started"]), fields["took_ms"] / 1000, fields["worker"], fields["error"])
 
 
 def parse_data(fields: dict[str, Any]) -> bytes:

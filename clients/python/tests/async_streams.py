@@ -139,6 +139,7 @@ async def visible(stop):
 async def traceback(stop):
     info = await agent.get(name, os.environ["JOB"])
     say(info.last_error)
+    say(info.history[0].worker, info.history[0].error)
     say(info.traceback)
 
 

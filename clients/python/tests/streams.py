@@ -132,6 +132,7 @@ def visible():
 def traceback():
     info = agent.get(name, os.environ["JOB"])
     say(info.last_error)
+    say(info.history[0].worker, info.history[0].error)
     say(info.traceback)
 
 
