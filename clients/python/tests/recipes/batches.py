@@ -99,6 +99,7 @@ class Batches(Case):
             await done(batch.add(self.name, "one", 1))
             with self.assertRaises(latchkey.Refused):
                 await done(batch.add(self.name, "two", 2, priority="high"))
+            await done(batch.add(self.name, "two", 2))
         self.assertTrue((await self.agent.batch_status(self.name, "b")).sealed)
 
     async def test_two_inputs_prevent_the_seal(self):
