@@ -84,7 +84,7 @@ func (a *Agent) createBatch(r *request) error {
 	stopWaiting()
 	if err != nil {
 		defer end(nil)
-		return cause(waiting, err)
+		return cmp.Or(context.Cause(waiting), lossOf(handling), err)
 	}
 	h := &hold{ctx: ctx, batch: b, ttl: r.ttl, session: session}
 	h.abandon = func(error) {
@@ -98,9 +98,21 @@ func (a *Agent) createBatch(r *request) error {
 		}
 		defer end(nil)
 		defer context.AfterFunc(finishing, func() { end(context.Cause(finishing)) })()
-		return asRecipeError(b.end(nil))
+		err := b.end(nil)
+		if err != nil && handling.Err() != nil {
+			return asRecipeError(lossOf(handling))
+		}
+		return asRecipeError(err)
 	}
 	return a.keepOwn(r, h)
+}
+
+// lossOf returns the error for a request whose handler has lost its job or message, or nil.
+func lossOf(handling context.Context) error {
+	if handling.Err() == nil {
+		return nil
+	}
+	return outcome{eventLost, context.Cause(handling)}.refusal()
 }
 
 func (r *request) batchData() (json.RawMessage, error) {

@@ -238,3 +238,14 @@ func TestFollowUpWorkerReportsThatItMayNotSweep(t *testing.T) {
 		s.refused(errForbidden, "POST take/albums?follow-up=true&wait=30s", "")
 	})
 }
+
+func TestBatchOfAJobThatTimesOutDuringTheSealIsLost(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{}).withoutPadding()
+		s.do(201, "POST enqueue/nights?timeout=2s", "")
+		job := s.do(200, "POST take/nights", "").next().Receipt
+		receipt := s.fill("imports?id=x&job="+job, "a")
+		s.cut(3 * time.Second)
+		require.Contains(t, s.refused(errLost, "POST seal/"+receipt, "").Detail, "time")
+	})
+}

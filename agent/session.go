@@ -85,9 +85,12 @@ func (s *sharedSession) get(ctx context.Context, c *client.Client, ttl time.Dura
 	if s.session != nil && s.session.Err() == nil {
 		return s.session, nil
 	}
-	session, err := c.NewSession(ctx, client.SessionTTL(ttl), client.SessionStopTime(0))
-	if err == nil {
+	session, err := c.NewSession(ctx, client.SessionTTL(ttl))
+	switch {
+	case err == nil:
 		s.session = session
+	case typeOf(err) == errInternal: // the TTL is too short for the client's stop time
+		err = errInvalid.errorf("parameter ttl=%v: %w", ttl, err)
 	}
 	return session, err
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -73,7 +74,7 @@ func TestShortTTLFreesTheLockOfADeadCallerSooner(t *testing.T) {
 }
 
 func TestBlockedCallerKeepsItsLockForItsTTL(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(_ *testing.T, c *cluster) {
 		p := c.sidecar(Config{}).connectWith("?ttl=1m")
 		p.order("lock", "a")
 		p.expect(eventHeld)
@@ -149,4 +150,18 @@ func TestCompletionOutlastsAnOutageThatItsSessionSurvives(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSessionOfATTLHasTheClientsStopTime(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecarWith(client.Config{SessionTTL: time.Minute, SessionStopTime: 15 * time.Second}, Config{})
+		require.Contains(t, s.refused(errInvalid, "POST lock/a?ttl=3s", "").Detail, "stop time 15s")
+		p := s.connectWith("?ttl=2m")
+		p.order("lock", "a")
+		p.expect(eventHeld)
+		p.disconnect()
+		died := time.Now()
+		s.do(200, "POST lock/a", "")
+		require.InDelta(t, promiseMax+15*time.Second, time.Since(died), float64(time.Second))
+	})
 }
