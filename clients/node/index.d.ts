@@ -566,7 +566,9 @@ export class Agent {
   /**
    * Is work for several jobs at once. The handler's outcome applies to all, except those on which it has called `fail`.
    *
-   * A job that has waited for a free call for half of its timeout goes back to the queue, and counts no attempt.
+   * A lost job ignores `setResult`, `setProgress` and `repeat`. If its Lost ends the handler, the others go back without a failed attempt.
+   *
+   * A job that has waited for a free call for 10 s or a quarter of its timeout goes back to the queue, and counts no attempt.
    */
   workMany<T = unknown>(queue: string, options: WorkManyOptions, handler: (jobs: Job<T>[]) => unknown): Promise<void>;
   /** Is work for the messages of a consumer group. A new group starts at the oldest message. */

@@ -3,7 +3,7 @@ import { types } from "node:util";
 
 import { Completion } from "./completion.js";
 import { LatchkeyError, causesOf, isCausedByCancellation, isCausedByLoss } from "./errors.js";
-import { failure } from "./failure.js";
+import { failure, isChoice } from "./failure.js";
 import { batchStatus, item } from "./item.js";
 
 /**
@@ -29,6 +29,7 @@ export async function attempt(holdings, kind, handler, finish) {
   }
   /** @type {unknown[]} An error of several jobs is reported once. */
   const reported = [];
+  const spared = bystanders(holdings, thrown?.error);
   for (let i = 0; i < completions.length; i++) {
     const completion = completions[i];
     /** @type {Order} */
@@ -36,17 +37,32 @@ export async function attempt(holdings, kind, handler, finish) {
     try {
       const settling = completion.settle();
       const unawaited = settling && await settling;
+      if (!completion.failure && spared?.has(completion.holding)) {
+        verdict = { do: "release" };
+        continue;
+      }
       const failed = completion.failure ?? thrown ?? unawaited;
       verdict = failed ? failure(failed.error) : completion.order();
       if (failed && !reported.includes(failed.error) && isWorthReporting(completion.holding, failed.error, verdict)) {
         reported.push(failed.error);
-        const count = failed === thrown ? completions.filter((other) => !other.failure).length : 1;
+        const count = failed === thrown ? completions.filter((other) => !other.failure && !spared?.has(other.holding)).length : 1;
         report(completion.holding, count, failed.error, verdict);
       }
     } finally {
       finish(i, verdict);
     }
   }
+}
+
+/**
+ * Returns the jobs that are still held, if the handler has ended with the Lost of another one of the call.
+ * @param {Holding[]} holdings @param {unknown} error @returns {Set<Holding> | undefined}
+ */
+function bystanders(holdings, error) {
+  if (error === undefined || isChoice(error)) return undefined;
+  const causes = causesOf(error);
+  const others = holdings.filter((holding) => !causes.some((cause) => holding.isOwnLoss(cause)));
+  return others.length < holdings.length ? new Set(others.filter((holding) => !holding.isLost)) : undefined;
 }
 
 /** @param {Completion} completion */

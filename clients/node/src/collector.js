@@ -4,6 +4,10 @@ import { clearTimeout, setTimeout } from "node:timers";
 
 /** The longest delay that a timer takes. */
 const TIMER_MAX = 2 ** 31 - 1;
+/** The milliseconds after which a job that waits for a free call goes back. */
+const START_TIME = 10_000;
+/** The same as a share of its time limit, which runs meanwhile and would count an attempt. */
+const START_SHARE = 0.25;
 
 /** @template {{holding: import("./hold.js").Holding}} D A delivery. */
 export class Collector {
@@ -12,7 +16,10 @@ export class Collector {
   #freeCalls;
   #handle;
   #giveBack;
-  /** @type {{delivery: D, due: number, halftime: number}[]} By arrival. The times are by the monotonic clock. */
+  #onStall;
+  /** @type {(() => void) | undefined} */
+  #onFreeCall;
+  /** @type {{delivery: D, due: number, overdue: number}[]} By arrival. The times are by the monotonic clock. */
   #collected = [];
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
@@ -22,23 +29,28 @@ export class Collector {
    * @param {{size: number, wait: number, concurrency: number}} limits
    * @param {(deliveries: D[]) => Promise<unknown>} handle Resolves when they have their verdicts.
    * @param {(delivery: D) => void} giveBack Gets those that were lost meanwhile, or that no call was free for.
+   * @param {() => void} onStall Is called before one goes back because no call was free.
    */
-  constructor({ size, wait, concurrency }, handle, giveBack) {
+  constructor({ size, wait, concurrency }, handle, giveBack, onStall) {
     this.#size = size;
     this.#wait = wait;
     this.#freeCalls = concurrency;
     this.#handle = handle;
     this.#giveBack = giveBack;
+    this.#onStall = onStall;
   }
 
   /**
-   * Leaves half of the job's time to the handler. If no call is free by then, the job goes back, and counts no attempt.
+   * Leaves half of the job's time to the handler. A job that waits too long for a free call goes back, and counts no attempt.
    * @param {D} delivery
    */
   add(delivery) {
     const now = performance.now();
-    const halftime = now + delivery.holding.timeLeft / 2;
-    this.#collected.push({ delivery, due: Math.min(now + this.#wait, halftime), halftime });
+    const { timeLeft } = delivery.holding;
+    const due = now + Math.min(this.#wait, timeLeft / 2);
+    const overdue = now + Math.min(START_TIME, START_SHARE * timeLeft);
+    this.#collected.push({ delivery, due, overdue });
+    delivery.holding.isCollected = true;
     delivery.holding.onTrouble = () => this.#lookSoon();
     this.#lookSoon();
   }
@@ -47,6 +59,17 @@ export class Collector {
   hurry() {
     for (const entry of this.#collected) entry.due = 0;
     this.#lookSoon();
+  }
+
+  /**
+   * One caller at a time may wait.
+   * @returns {Promise<void>}
+   */
+  untilCallIsFree() {
+    return new Promise((resolve) => {
+      if (this.#freeCalls > 0) resolve();
+      else this.#onFreeCall = resolve;
+    });
   }
 
   /** Looks once for all the notices of a message. */
@@ -69,9 +92,10 @@ export class Collector {
       void this.#call(this.#collected.splice(0, this.#size).map(({ delivery }) => delivery));
     }
     const now = performance.now();
-    this.#giveBackIf(({ halftime }) => halftime <= now);
-    const firstHalftime = this.#collected.reduce((first, { halftime }) => Math.min(first, halftime), Infinity);
-    if (firstHalftime < Infinity) this.#lookAfter(firstHalftime - now);
+    if (this.#collected.some(({ overdue }) => overdue <= now)) this.#onStall();
+    this.#giveBackIf(({ overdue }) => overdue <= now);
+    const firstOverdue = this.#collected.reduce((first, { overdue }) => Math.min(first, overdue), Infinity);
+    if (firstOverdue < Infinity) this.#lookAfter(firstOverdue - now);
   }
 
   /** @param {number} pause */
@@ -79,7 +103,7 @@ export class Collector {
     this.#timer = setTimeout(() => this.#look(), Math.min(pause, TIMER_MAX)).unref();
   }
 
-  /** @param {(entry: {delivery: D, halftime: number}) => boolean} isUnwanted */
+  /** @param {(entry: {delivery: D, overdue: number}) => boolean} isUnwanted */
   #giveBackIf(isUnwanted) {
     for (const entry of this.#collected.splice(0)) {
       if (isUnwanted(entry)) this.#giveBack(entry.delivery);
@@ -96,6 +120,7 @@ export class Collector {
     this.#freeCalls--;
     await this.#handle(deliveries);
     this.#freeCalls++;
+    this.#onFreeCall?.();
     this.#lookSoon();
   }
 }

@@ -11,6 +11,7 @@ import { requestAbout } from "./requests.js";
 
 const RESULT_BYTES_MAX = 1 << 20;
 const PROGRESS_BYTES_MAX = 4096;
+const NO_PROGRESS = "a message has no progress; only a job has one";
 /** Leads from a handler's argument to its Completion, also from a copy or a proxy. */
 const COMPLETION = Symbol("latchkey");
 
@@ -75,21 +76,21 @@ export class Completion {
       repeat: (options) => this.#repeat(options),
       enqueue: (queue, value, options = {}) => this.calls.start(() => this.#enqueue(queue, value, options)),
       fail: (error) => this.#fail(error),
-      setProgress: (value) => this.#checkProgress().set(encodeStored("progress", value, PROGRESS_BYTES_MAX)),
-      progress: async () => this.#checkProgress().get(),
+      setProgress: (value) => this.#setProgress(value),
+      progress: async () => this.#getProgress(),
       [COMPLETION]: find,
     };
   }
 
   /** @param {unknown} value */
   #setResult(value) {
-    this.#check("a message has no result; only a job has one");
+    this.#checkUnlessCollected("a message has no result; only a job has one");
     this.#result = encodeStored("result", value, RESULT_BYTES_MAX);
   }
 
   /** @param {import("../index.js").RepeatOptions} options */
   #repeat({ delay, at, key, ...rest } = {}) {
-    this.#check("a message cannot be repeated; enqueue a job instead");
+    this.#checkUnlessCollected("a message cannot be repeated; enqueue a job instead");
     if (this.#kind === "follow-up") throw new Refused("a follow-up cannot be repeated; enqueue a job instead");
     refuseUnknown(rest);
     if ((delay === undefined) === (at === undefined)) throw new TypeError("repeat needs either { delay } or { at }");
@@ -121,10 +122,25 @@ export class Completion {
     this.failure = { error };
   }
 
-  #checkProgress() {
-    this.#check("a message has no progress; only a job has one");
+  /** @param {unknown} value */
+  #setProgress(value) {
+    this.#checkUnlessCollected(NO_PROGRESS);
     this.#progress ??= new Progress(this.holding);
-    return this.#progress;
+    this.#progress.set(encodeStored("progress", value, PROGRESS_BYTES_MAX));
+  }
+
+  #getProgress() {
+    this.#check(NO_PROGRESS);
+    this.#progress ??= new Progress(this.holding);
+    return this.#progress.get();
+  }
+
+  /**
+   * Accepts a lost job of workMany, because an exception would keep the handler from its other jobs.
+   * @param {string} refusalOfMessage
+   */
+  #checkUnlessCollected(refusalOfMessage) {
+    if (!this.holding.isCollected || !this.holding.isLost) this.#check(refusalOfMessage);
   }
 
   /**
@@ -133,6 +149,6 @@ export class Completion {
    */
   #check(refusalOfMessage) {
     if (this.#kind === "message") throw new Refused(refusalOfMessage);
-    if (this.holding.ended) throw new Lost(this.holding.error.message);
+    if (this.holding.ended) throw this.holding.error;
   }
 }

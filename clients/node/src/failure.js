@@ -20,6 +20,14 @@ export function failure(error) {
 }
 
 /**
+ * Reports whether a handler has chosen its jobs' outcome with this error.
+ * @param {unknown} error
+ */
+export function isChoice(error) {
+  return error instanceof Discard || error instanceof Retry || snoozeTime(error) !== undefined;
+}
+
+/**
  * Returns the text that the agent gets for an error.
  * @param {unknown} error
  */

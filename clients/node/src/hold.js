@@ -30,6 +30,8 @@ export class Holding {
   isLost = false;
   /** Whether it is a job that was canceled, replaced or buried. */
   isCanceled = false;
+  /** Whether it is a job of workMany. */
+  isCollected = false;
   isCallbackRunning = false;
   /** @type {(() => void) | undefined} Is called when it is lost or will end soon. */
   onTrouble;
@@ -45,6 +47,8 @@ export class Holding {
   #stopCause;
   /** @type {Lost | undefined} */
   #error;
+  /** @type {WeakSet<Lost> | undefined} What the agent has responded to requests about it. */
+  #refusals;
   /** @type {AbortController | undefined} */
   #aborter;
   /** @type {AbortController | undefined} */
@@ -130,6 +134,24 @@ export class Holding {
     Object.defineProperty(target, "signal", { enumerable: true, configurable: true, get: () => this.aborter.signal });
     Object.defineProperty(target, "stopping", { enumerable: true, configurable: true, get: () => this.stopping });
     return /** @type {any} */ (Object.assign(target, { check, confirm }));
+  }
+
+  /**
+   * Notes the failure of a request about it. The agent's refusal can precede the notice of the loss.
+   * @param {unknown} error
+   */
+  noteFailure(error) {
+    if (!(error instanceof Lost)) return;
+    this.#refusals ??= new WeakSet();
+    this.#refusals.add(error);
+  }
+
+  /**
+   * Reports whether an error tells of this hold's end, and not of another's.
+   * @param {unknown} error
+   */
+  isOwnLoss(error) {
+    return error instanceof Lost && (error === this.#error || Boolean(this.#refusals?.has(error)));
   }
 
   /** Throws unless it is known to be held. */

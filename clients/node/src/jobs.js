@@ -3,7 +3,7 @@ import { inspect } from "node:util";
 
 import { Dead, LatchkeyError, Pending, checkOptions, refuseUnknown } from "./errors.js";
 import { jobInfo } from "./item.js";
-import { duration, headerParams, scalar, timestamp } from "./order.js";
+import { duration, flag, headerParams, scalar, timestamp } from "./order.js";
 import { poll, read, writeOnce } from "./requests.js";
 
 /** An agent on any machine accepts it, and no job reaches it. */
@@ -31,7 +31,7 @@ export function jobParams(options) {
     priority,
     "key": uniqueKey(key),
     until,
-    "replace": replace ? "true" : undefined,
+    "replace": flag("replace", replace ?? undefined),
     "attempts": attempts && Math.min(attempts, ATTEMPTS_MAX),
     "keep-result": duration("keepResult", keepResult),
     "max-length": maxLength,

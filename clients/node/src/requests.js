@@ -89,6 +89,7 @@ export function requestAbout(holding, members, what, repetition) {
     try {
       return await stream.call(members, Math.max(deadline, performance.now() + GRACE)).done;
     } catch (error) {
+      holding.noteFailure(error);
       throw holding.ended ? holding.error : error;
     }
   };

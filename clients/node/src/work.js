@@ -11,6 +11,8 @@ import { checkSignal, whileListening } from "./transport.js";
 
 /** The slots that the agent allows one order. */
 const COLLECTED_MAX = 4096;
+/** The outcome of an order that was withdrawn because no call was free for its jobs. */
+const STALLED = Symbol("stalled");
 const SOURCE_NOUNS = { "job": "queue", "message": "topic", "follow-up": "batch set" };
 
 /**
@@ -21,6 +23,7 @@ const SOURCE_NOUNS = { "job": "queue", "message": "topic", "follow-up": "batch s
  * @typedef {{source: Source, holding: Holding}} Delivery
  * @typedef {object} Source One work order.
  * @property {import("./stream.js").Stream} stream @property {import("./stream.js").Call} call
+ * @property {() => void} onStall Withdraws the order, and settles it before its deliveries have ended.
  * @property {Set<{verdict: Verdict, order: import("./window.js").Outgoing}>} verdicts Has at least the unacknowledged ones.
  */
 
@@ -73,8 +76,7 @@ export class Worker {
     this.#freeSlots = slots;
     this.#collector = collection && this.#newCollector({ ...collection, concurrency });
     const { transport, what } = this.#owner;
-    const orderOnce = () => this.#order(encodeOrder({ ...order, slots: this.#freeSlots }));
-    const ordering = transport.persist(what, orderOnce, { signal: this.#stopper.signal });
+    const ordering = transport.persist(what, () => this.#orderDespiteStalls(order), { signal: this.#stopper.signal });
     this.#track(whileListening(signal, () => this.#stop(), ordering));
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
     if (this.#errors.length > 0) throw this.#errors[0];
@@ -91,7 +93,7 @@ export class Worker {
     };
     /** @param {Delivery} delivery */
     const giveBack = (delivery) => this.#finish(delivery, { do: "release" });
-    return new Collector(limits, scope.bind(handle), scope.bind(giveBack));
+    return new Collector(limits, scope.bind(handle), scope.bind(giveBack), () => this.#source?.onStall());
   }
 
   #stop() {
@@ -117,6 +119,18 @@ export class Worker {
   }
 
   /**
+   * Has no order from a stall until a call is free, because the jobs that go back would return to the slots that they free.
+   * @param {Order} order
+   */
+  async #orderDespiteStalls(order) {
+    while (!this.#stopper.signal.aborted) {
+      const outcome = await this.#order(encodeOrder({ ...order, slots: this.#freeSlots }));
+      if (outcome !== STALLED) return;
+      await this.#collector?.untilCallIsFree();
+    }
+  }
+
+  /**
    * Settles when the order delivers no more.
    * @param {string} members
    */
@@ -131,8 +145,12 @@ export class Worker {
           this.#owner.scope.runInAsyncScope(this.#onNotice, this, source, notice);
         }
       });
+      const onStall = () => {
+        resolve(STALLED);
+        stream.withdraw(call, Infinity);
+      };
       /** @type {Source} */
-      const source = { stream, call, verdicts: new Set() };
+      const source = { stream, call, onStall, verdicts: new Set() };
       this.#source = source;
       this.#track(call.done.then(resolve, (error) => {
         if (!problemOf(error)) this.#resendUnacknowledged(source);

@@ -1,6 +1,7 @@
 // What a handler can do with its jobs, and the calls that add, list and watch jobs.
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Discard, Duplicate, Lost, NotFound, Refused, Retry, Snooze } from "../src/index.js";
 import {
@@ -165,6 +166,12 @@ await runScenario({
     );
   },
 
+  async replacing() {
+    await expectRefusals([() => agent.enqueue(name, 1, { key: "k", replace: "false" }), TypeError, /replace: 'false' must be/]);
+    await agent.enqueue(name, 1, { key: "k" });
+    for (const replace of [false, undefined, null]) await assert.rejects(agent.enqueue(name, 2, { key: "k", replace }), Duplicate);
+  },
+
   async collectingLostJobs() {
     // A job that is canceled while it is collected is left out, and frees its slot.
     const isRunning = async (id) => (await agent.get(name, id)).state === "running";
@@ -194,6 +201,68 @@ await runScenario({
       kept.check();
     });
     assert.deepEqual(await listed(name), []);
+  },
+
+  async collectingOutcomesOfLostJobs() {
+    await agent.enqueueMany(name, [1, 2], { attempts: 1, keepResult: HOUR });
+    let kept;
+    await takeMany({ size: 2, wait: HOUR }, async (jobs) => {
+      kept = jobs[1];
+      await Promise.all([once(jobs[0].signal, "abort"), agent.cancel(name, jobs[0].id)]);
+      for (const job of jobs) {
+        job.setProgress(1);
+        job.setResult("ok");
+        job.repeat({ delay: HOUR });
+      }
+    });
+    assert.equal(await agent.wait(name, kept.id), "ok");
+    assert.deepEqual(await listed(name, { state: "delayed" }), [kept.value]);
+    assert.throws(() => kept.setResult("late"), Lost);
+  },
+
+  async collectingUntilLost() {
+    const afterLoss = (meetLoss) => async (job) => {
+      await until(() => job.signal.aborted);
+      await meetLoss(job);
+    };
+    const outcomesAfter = async (queue, meetLoss) => {
+      await agent.enqueueMany(queue, range(3), { attempts: 1 });
+      let others;
+      await serve((signal, handler) => agent.workMany(queue, { size: 3, wait: HOUR, signal }, handler), async ([lost, ...rest]) => {
+        others = rest;
+        others[0].fail(new Snooze(HOUR));
+        await agent.cancel(queue, lost.id);
+        await meetLoss(lost);
+      });
+      const infos = await Promise.all(others.map(({ id }) => agent.get(queue, id)));
+      return infos.map(({ state, attempts }) => `${state} ${attempts}`);
+    };
+    for (const [way, meetLoss] of Object.entries({
+      check: afterLoss((job) => job.check()),
+      progress: afterLoss((job) => job.progress()),
+      signal: (job) => sleep(HOUR, undefined, { signal: job.signal }),
+      async enqueue(job) {
+        for (;;) await job.enqueue(next, 1); // the agent's refusal can precede the notice of the loss
+      },
+    })) {
+      assert.deepEqual(await outcomesAfter(`${name}-${way}`, meetLoss), ["delayed 0", "ready 0"], way);
+    }
+    expectReports();
+
+    const checkReleasedLock = async () => (await agent.lock(name, ({ check }) => check))();
+    assert.deepEqual(await outcomesAfter(name, afterLoss(checkReleasedLock)), ["delayed 0", "dead 1"]);
+    expectReports(/failed: Lost: lock/);
+  },
+
+  async collectingBehindAHungCall() {
+    await agent.enqueue(name, 1);
+    await takeMany({ size: 2, wait: 0 }, async () => {
+      const id = await agent.enqueue(name, 2);
+      await until(async () => (await agent.get(name, id)).state === "running");
+      await until(async () => (await agent.get(name, id)).state === "ready");
+      await take(name, (job) => assert.deepEqual([job.value, job.attempt], [2, 1]));
+      await agent.enqueue(name, 3);
+    }, (jobs) => assert.deepEqual(valuesOf(jobs), [3]));
   },
 
   async collectingWhileBusy() {

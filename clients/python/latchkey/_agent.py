@@ -120,7 +120,8 @@ class Agent(BaseAgent):
     ) -> None:
         """Is work for lists of jobs. It calls handler when size jobs have arrived, or wait after the first.
 
-        A return or an exception applies to all of the jobs, except those whose fail was called.
+        A return or an exception applies to all of the jobs, except those whose fail was called. A lost job ignores
+        set_result, set_progress and repeat. If its Lost ends the handler, the others go back without a failed attempt.
         """
         work_many(Collector(self, queue, size, wait, concurrency, stop, ttl, timeout), handler)
 

@@ -45,6 +45,7 @@ class Collector:
             if arrival:
                 handout, item = arrival
                 collected[handout] = item
+                handout.is_collected = True
                 if self.worker.announce(handout):
                     deadline = min(deadline, self._deadline_of(handout))
                     handout.observe(functools.partial(self._note_change, handout))

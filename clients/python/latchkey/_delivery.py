@@ -33,14 +33,14 @@ class BaseDelivery(Item, Holding):
 
     def set_result(self, value: object) -> None:
         """Sets the job's result, as JSON of at most 1 MiB. It is stored with the completion, if the job has keep_result."""
-        self.check()
+        self._check_unless_collected()
         if not self._grant.is_job:
             raise Refused("a message has no result; only a job has one")
         self._grant.result = stored_json("result", value, RESULT_BYTES_MAX)
 
     def set_progress(self, value: object) -> None:
         """Sets what get and watch show as the job's progress, as JSON of at most 4 KiB. It does not wait."""
-        self.check()
+        self._check_unless_collected()
         if not self._grant.is_job:
             raise Refused("a message has no progress; only a job has it")
         self._grant.set_progress(stored_json("progress", value, PROGRESS_BYTES_MAX))
@@ -49,8 +49,7 @@ class BaseDelivery(Item, Holding):
         """Ends this job as if the handler had raised error, once the handler has ended. The other jobs of the call go on."""
         if not isinstance(error, Exception):
             raise TypeError(f"error={error!r} must be an exception, such as Discard('why')")
-        if self._grant.verdict or self._grant.is_inherited():
-            self.check()
+        self._check_handler_runs()
         self._grant.own_error = error
 
     def repeat(self, *, delay: float | None = None, at: datetime.datetime | None = None, key: str | None = None) -> None:
@@ -61,7 +60,7 @@ class BaseDelivery(Item, Holding):
         letter. If another job has the copy's key, that job continues the series instead. The job's data and its result may
         have 1 MiB together.
         """
-        self.check()
+        self._check_unless_collected()
         if not self._grant.is_job:
             raise Refused("a message cannot be repeated; enqueue a job instead")
         if self.batch:
@@ -77,6 +76,17 @@ class BaseDelivery(Item, Holding):
         }
         query(params)  # so that the handler gets any error at its own call
         self._grant.repeat = params
+
+    def _check_unless_collected(self) -> None:
+        """Accepts a lost job of work_many, because an exception would keep the handler from its other jobs."""
+        if self._grant.is_collected:
+            self._check_handler_runs()
+        else:
+            self.check()
+
+    def _check_handler_runs(self) -> None:
+        if self._grant.verdict or self._grant.is_inherited():
+            self.check()
 
 
 def enqueue(

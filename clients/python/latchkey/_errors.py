@@ -28,6 +28,8 @@ class Held(LatchkeyError):
 class Lost(LatchkeyError):
     """The hold has ended, and another caller may have it. Stop working."""
 
+    _what = ""  # the hold, as its grant names it
+
 
 class Broken(Lost):
     """Another party of the barrier has failed or was lost. Stop working."""

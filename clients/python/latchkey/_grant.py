@@ -101,7 +101,9 @@ class Grant(Call):
 
     def loss(self) -> Lost:
         kind = Broken if self.is_broken else Lost
-        return kind(f"{self.what} is no longer held: {self.cause or 'it was released'}")
+        error = kind(f"{self.what} is no longer held: {self.cause or 'it was released'}")
+        error._what = self.what
+        return error
 
     def finish(self, verdict: Verdict) -> None:
         """Gives the verdict without waiting. The first one counts, and a repetition completes an interrupted call."""

@@ -111,6 +111,7 @@ class Handout(Grant):
     """The grant of a job or a group's message. The stream forgets it when an ack covers its verdict."""
 
     is_sent = True
+    is_collected = False  # by work_many
     result = ""  # as JSON
     repeat: Params = {}
     own_error: Exception | None = None  # takes the place of the handler's outcome
@@ -152,7 +153,7 @@ class Handout(Grant):
     def set_progress(self, progress: str) -> None:
         """Queues at most one order, which takes the last value when it is written. The verdict queues behind it."""
         self._progress = progress
-        if not self._is_progress_queued:
+        if not self._is_progress_queued and not self.cause:
             self._is_progress_queued = True
             self.stream.post(lambda: self.stream.window.add(self.n, self._progress_fields), wakes=False)
 

@@ -142,6 +142,8 @@ class Requests:
 
     def _end(self, request: Request, outcome: Any) -> None:
         self._running.discard(request)
+        if isinstance(outcome, Lost):  # the agent's refusal can precede the hold's own notice
+            outcome._what = self._grant.what
         if isinstance(outcome, Exception):
             self._failed.append(request)
         request.end(outcome)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import traceback
-from typing import NamedTuple
+from typing import Iterator, NamedTuple
 
 from ._errors import Discard, Limited, Retry, Snooze
 from ._requests import duration, query, text
@@ -29,17 +29,23 @@ def failure(reason: str) -> Verdict:
     return Verdict("fail", _field("data", reason[:REASON_MAX]))
 
 
-def snooze_by(error: BaseException) -> Verdict | None:
-    """Returns the verdict for an error that is, or was raised from, a Snooze or Limited. The outermost request counts."""
+def causes_of(error: BaseException) -> Iterator[BaseException]:
+    """Yields an error and those that it was raised from, up to a Discard or Retry, which is the handler's own choice."""
     cause: BaseException | None = error
     for _ in range(CAUSES_MAX):
         if cause is None or isinstance(cause, (Discard, Retry)):
-            break
+            return
+        yield cause
+        cause = cause.__cause__
+
+
+def snooze_by(error: BaseException) -> Verdict | None:
+    """Returns the verdict for an error that is, or was raised from, a Snooze or Limited. The outermost request counts."""
+    for cause in causes_of(error):
         if isinstance(cause, Snooze):
             return Verdict("snooze", query({"delay": duration(cause.after)}))
         if isinstance(cause, Limited) and cause._snooze is not None:
             return Verdict("snooze", query({"delay": duration(cause._snooze)}))
-        cause = cause.__cause__
     return None
 
 

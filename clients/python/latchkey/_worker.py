@@ -20,7 +20,7 @@ from ._link import TIMEOUT, Link
 from ._process import current_process
 from ._requests import Params, integer, order, period
 from ._stream import Call
-from ._verdict import RELEASE, Verdict, failure_by, snooze_by
+from ._verdict import RELEASE, Verdict, causes_of, failure_by, snooze_by
 from ._window import Notice
 
 CONCURRENCY_MAX = 4096  # the agent's limit, checked here before that many threads start
@@ -99,11 +99,14 @@ class Worker:
         """Gives the verdicts for a call of the handler that has returned or raised."""
         if self.stop.is_set():
             self.withdraw()  # first, or a free slot would get another delivery
-        sharing = [handout for handout in handouts if handout.own_error is None] if error is not None else []
+        spared = _bystanders(handouts, error) if error is not None else set()
+        sharing = [handout for handout in handouts if error is not None and handout.own_error is None and handout not in spared]
         verdict = _judge(sharing, error) if sharing and error is not None else None
         for handout in handouts:
             if handout.own_error is not None:
                 _finish(handout, _judge([handout], handout.own_error))
+            elif handout in spared:
+                _finish(handout, RELEASE)
             elif verdict is None and handout.has_requests:
                 handout.requests.close(functools.partial(_complete_unless, handout))
             else:
@@ -153,6 +156,14 @@ def new_worker(
 ) -> Worker:
     params = {**params, "timeout": period("timeout", timeout)}
     return Worker(agent._link.with_ttl(ttl), name, params, concurrency, agent._inbox(stop), agent._timeout)
+
+
+def _bystanders(handouts: Sequence[Handout], error: BaseException) -> set[Handout]:
+    """Returns the deliveries that are still held, if the handler has ended with the Lost of another one of the call."""
+    lost = {cause._what for cause in causes_of(error) if isinstance(cause, Lost)}
+    if snooze_by(error) or not any(handout.what in lost for handout in handouts):
+        return set()
+    return {handout for handout in handouts if handout.what not in lost and not handout.cause}
 
 
 def _judge(handouts: Sequence[Handout], error: BaseException) -> Verdict:

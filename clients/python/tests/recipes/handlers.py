@@ -190,6 +190,61 @@ class Many(Case):
         self.assertEqual(await soon(self.agent.wait(self.name, jobs[1].id)), "ok")
         self.assertEqual(self.warnings, [])
 
+    async def test_lost_job_accepts_its_outcome(self):
+        async def handler(jobs):
+            await self.agent.cancel(self.name, jobs[0].id)
+            await until("the loss", jobs[0].lost.is_set)
+            for job in jobs:
+                job.set_progress(1)
+                job.set_result("ok")
+                job.repeat(delay=HOUR)
+
+        await self.agent.enqueue_many(self.name, range(2), attempts=1, keep_result=HOUR)
+        (jobs,) = await self.handle(handler, call=self.work_many(size=2, wait=HOUR))
+        self.assertEqual(await soon(self.agent.wait(self.name, jobs[1].id)), "ok")
+        self.assertEqual(await self.values(self.name, state="delayed"), [jobs[1].value])
+        self.assertEqual(self.warnings, [])
+        self.assertRaises(latchkey.Lost, jobs[1].set_result, "late")
+
+    async def test_lost_of_one_job_gives_the_others_back(self):
+        async def wrapped(job):
+            try:
+                await lose(job)
+            except latchkey.Lost as error:
+                raise RuntimeError("no insert") from error
+
+        async def enqueue(job):
+            while True:  # the agent's refusal can precede the notice of the loss
+                await done(job.enqueue(self.name + "-next", 1))
+
+        async def progress(job):
+            await until("the loss", job.lost.is_set)
+            await done(job.progress())
+
+        for meet_loss in (lose, wrapped, enqueue, progress):
+            async def handler(jobs):
+                jobs[1].fail(latchkey.Snooze(HOUR))
+                await self.agent.cancel(queue, jobs[0].id)
+                await meet_loss(jobs[0])
+
+            queue = f"{self.name}-{meet_loss.__name__}"
+            await self.agent.enqueue_many(queue, range(3), attempts=1)
+            (jobs,) = await self.handle(handler, call=functools.partial(self.agent.work_many, queue, size=3, wait=HOUR))
+            infos = [await self.agent.get(queue, job.id) for job in jobs[1:]]
+            self.assertEqual([(info.state, info.attempts) for info in infos], [("delayed", 0), ("ready", 0)], queue)
+        self.assertEqual([warning for warning in self.warnings if "no insert" not in warning], [])
+
+    async def test_lost_of_another_hold_fails_the_jobs(self):
+        async def handler(jobs):
+            await self.agent.cancel(self.name, jobs[0].id)
+            await until("the loss", jobs[0].lost.is_set)
+            released = await self.enter(self.agent.lock(self.name))
+            released.check()
+
+        await self.agent.enqueue_many(self.name, range(2), attempts=1)
+        (jobs,) = await self.handle(handler, call=self.work_many(size=2, wait=HOUR))
+        self.assertEqual(await self.values(self.name, state="dead"), [jobs[1].value])
+
     async def test_bad_arguments(self):
         await self.refuses(ValueError, "size=0", self.agent.work_many(self.name, ignore, size=0))
         await self.refuses(ValueError, "4096", self.agent.work_many(self.name, ignore, size=100, concurrency=41))
