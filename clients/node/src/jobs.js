@@ -31,7 +31,7 @@ export function jobParams(options) {
     priority,
     "key": uniqueKey(key),
     until,
-    "replace": flag("replace", replace ?? undefined),
+    "replace": flag("replace", replace),
     "attempts": attempts && Math.min(attempts, ATTEMPTS_MAX),
     "keep-result": duration("keepResult", keepResult),
     "max-length": maxLength,

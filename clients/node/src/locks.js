@@ -49,8 +49,8 @@ export function semaphore(transport, name, limit, { permits = 1, owner, info, ..
 /** @param {string | undefined} owner @param {string | undefined} info */
 function holderParams(owner, info) {
   return {
-    owner: owner === undefined ? undefined : checkText("owner", owner),
-    info: info === undefined ? undefined : checkText("info", info),
+    owner: owner === undefined || owner === null ? undefined : checkText("owner", owner),
+    info: info === undefined || info === null ? undefined : checkText("info", info),
   };
 }
 

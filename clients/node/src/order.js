@@ -63,7 +63,8 @@ export function checkCount(name, value) {
  * Returns a switch as a parameter. The text "false" must not turn it on.
  * @param {string} name @param {unknown} value
  */
-export function flag(name, value = false) {
+export function flag(name, value) {
+  if (value === undefined || value === null) return undefined;
   if (typeof value !== "boolean") throw new TypeError(`${name}: ${inspect(value)} must be true or false`);
   return value ? "true" : undefined;
 }

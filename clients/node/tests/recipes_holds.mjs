@@ -16,6 +16,7 @@ await runScenario({
       await assert.rejects(agent.writeLock(name, TRY, never), Held);
       await assert.rejects(agent.semaphore(name, 2, TRY, never), Refused);
     });
+    await agent.lock(name, { owner: null, info: null }, () => {});
     const first = await agent.writeLock(name, { owner: "me" }, async ({ token }) => {
       await assert.rejects(agent.readLock(name, TRY, never), Held);
       await assert.rejects(agent.readLock(name, { signal: AbortSignal.timeout(100) }, never), TIMED_OUT);
