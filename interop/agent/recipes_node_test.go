@@ -28,7 +28,7 @@ func TestNodeRecipes(t *testing.T) {
 		"batches": {"succeeding", "failing", "resuming", "unawaited", "methods", "inHandler", "inCanceledHandler", "mistaken"},
 		"jobs": {
 			"snoozing", "timeouts", "canceled", "chaining", "progress", "watching", "collecting", "collectingLostJobs",
-			"collectingOutcomesOfLostJobs", "collectingUntilLost", "collectingBehindAHungCall", "replacing",
+			"collectingOutcomesOfLostJobs", "collectingUntilLost", "collectingUntilBatchIsLost", "collectingBehindAHungCall", "replacing",
 			"collectingWhileBusy", "collectingConcurrently", "bulk", "listing", "tenants", "cron",
 		},
 	} {

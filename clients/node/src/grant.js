@@ -32,7 +32,7 @@ import { whileListening } from "./transport.js";
  */
 export async function hold(transport, claim, { wait, signal, ttl, ...rest }, callback) {
   refuseUnknown(rest);
-  const owner = { transport: transport.withTTL(ttl), what: claim.what, scope: new AsyncResource("latchkey") };
+  const owner = { transport: transport.withTTL(ttl), what: claim.what, scope: new AsyncResource("latchkey"), parent: claim.parent };
   const grant = await acquire(owner, claim, { wait, signal, ttl });
   const { holding } = grant;
   async function run() {

@@ -20,7 +20,8 @@ const CLOCK_GAP = 100;
  * @typedef {import("./window.js").Notice} Notice
  * @typedef {import("./lease.js").Instant} Instant
  * @typedef {import("./transport.js").Transport} Transport
- * @typedef {{transport: Transport, what: string, scope: import("node:async_hooks").AsyncResource}} Owner The call that has asked for it.
+ * @typedef {{transport: Transport, what: string, scope: import("node:async_hooks").AsyncResource, parent?: Holding}} Owner
+ *   The call that has asked for it, and the delivery that a batch is created for.
  * @typedef {{what: string, receipt: string, members: string, isLost: boolean}} Verdict
  */
 
@@ -47,8 +48,8 @@ export class Holding {
   #stopCause;
   /** @type {Lost | undefined} */
   #error;
-  /** @type {WeakSet<Lost> | undefined} What the agent has responded to requests about it. */
-  #refusals;
+  /** @type {WeakSet<Lost> | undefined} Those of its requests and its batches. */
+  #losses;
   /** @type {AbortController | undefined} */
   #aborter;
   /** @type {AbortController | undefined} */
@@ -95,6 +96,7 @@ export class Holding {
   get error() {
     const Kind = this.#isBroken ? Broken : Lost;
     this.#error ??= new Kind(`${this.what} is no longer held: ${this.#endCause}`);
+    this.#owner.parent?.noteFailure(this.#error);
     return this.#error;
   }
 
@@ -137,13 +139,14 @@ export class Holding {
   }
 
   /**
-   * Notes the failure of a request about it. The agent's refusal can precede the notice of the loss.
+   * Notes the failure of a request about it, or of its batch. The agent's refusal can precede the notice of the loss.
    * @param {unknown} error
    */
   noteFailure(error) {
     if (!(error instanceof Lost)) return;
-    this.#refusals ??= new WeakSet();
-    this.#refusals.add(error);
+    this.#losses ??= new WeakSet();
+    this.#losses.add(error);
+    this.#owner.parent?.noteFailure(error);
   }
 
   /**
@@ -151,7 +154,7 @@ export class Holding {
    * @param {unknown} error
    */
   isOwnLoss(error) {
-    return error instanceof Lost && (error === this.#error || Boolean(this.#refusals?.has(error)));
+    return error instanceof Lost && (error === this.#error || Boolean(this.#losses?.has(error)));
   }
 
   /** Throws unless it is known to be held. */

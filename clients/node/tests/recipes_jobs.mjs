@@ -254,6 +254,17 @@ await runScenario({
     expectReports(/failed: Lost: lock/);
   },
 
+  async collectingUntilBatchIsLost() {
+    await agent.enqueueMany(name, [1, 2], { attempts: 1 });
+    let kept;
+    await takeMany({ size: 2, wait: HOUR }, ([job, other]) => agent.batch(name, "b", { job }, async ({ signal, check }) => {
+      kept = other;
+      await Promise.all([once(signal, "abort"), once(job.signal, "abort"), agent.cancel(name, job.id)]);
+      check();
+    }));
+    assert.deepEqual(await listed(name, { state: "ready" }), [kept.value]);
+  },
+
   async collectingBehindAHungCall() {
     await agent.enqueue(name, 1);
     await takeMany({ size: 2, wait: 0 }, async () => {

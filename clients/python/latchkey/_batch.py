@@ -87,6 +87,7 @@ class _BatchClaim(Claim):
         assert isinstance(grant, _BatchGrant)
         grant.id = str(self._params["id"])
         grant.patience = patience(deadline)
+        grant.origin = self.origin
         if self.origin:
             self.origin.check()
             grant.home = self.origin.stream if self.follows_origin else None

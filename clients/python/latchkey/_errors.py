@@ -28,7 +28,7 @@ class Held(LatchkeyError):
 class Lost(LatchkeyError):
     """The hold has ended, and another caller may have it. Stop working."""
 
-    _what = ""  # the hold, as its grant names it
+    _what = ""  # the hold, or the job of a lost batch, as its grant names it
 
 
 class Broken(Lost):

@@ -51,6 +51,7 @@ class Grant(Call):
     is_running = False  # the holder's code has begun and not ended
     verdict: Verdict | None = None
     on_loss: Action | None = None
+    origin: Grant | None = None  # the job or message that a batch is created for
     _parting = RELEASE  # the verdict of release
     _is_decided = False  # the stream's thread has taken the verdict
     _is_reported_orphan = False
@@ -102,8 +103,12 @@ class Grant(Call):
     def loss(self) -> Lost:
         kind = Broken if self.is_broken else Lost
         error = kind(f"{self.what} is no longer held: {self.cause or 'it was released'}")
-        error._what = self.what
+        self.attribute(error)
         return error
+
+    def attribute(self, error: Lost) -> None:
+        """Notes whose loss an error is, so that it fails no other job of a work_many."""
+        error._what = (self.origin or self).what
 
     def finish(self, verdict: Verdict) -> None:
         """Gives the verdict without waiting. The first one counts, and a repetition completes an interrupted call."""

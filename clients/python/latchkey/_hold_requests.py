@@ -143,7 +143,7 @@ class Requests:
     def _end(self, request: Request, outcome: Any) -> None:
         self._running.discard(request)
         if isinstance(outcome, Lost):  # the agent's refusal can precede the hold's own notice
-            outcome._what = self._grant.what
+            self._grant.attribute(outcome)
         if isinstance(outcome, Exception):
             self._failed.append(request)
         request.end(outcome)

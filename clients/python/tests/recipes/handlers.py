@@ -234,6 +234,16 @@ class Many(Case):
             self.assertEqual([(info.state, info.attempts) for info in infos], [("delayed", 0), ("ready", 0)], queue)
         self.assertEqual([warning for warning in self.warnings if "no insert" not in warning], [])
 
+    async def test_lost_of_a_jobs_batch_gives_the_others_back(self):
+        async def handler(jobs):
+            async with self.agent.batch(self.name, "b", job=jobs[0]) as batch:
+                await self.agent.cancel(self.name, jobs[0].id)
+                await lose(batch)
+
+        await self.agent.enqueue_many(self.name, range(2), attempts=1)
+        (jobs,) = await self.handle(handler, call=self.work_many(size=2, wait=HOUR))
+        self.assertEqual(await self.values(self.name, state="ready"), [jobs[1].value])
+
     async def test_lost_of_another_hold_fails_the_jobs(self):
         async def handler(jobs):
             await self.agent.cancel(self.name, jobs[0].id)
