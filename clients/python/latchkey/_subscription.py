@@ -13,7 +13,7 @@ from ._errors import Gap, Unavailable
 from ._inbox import TRANSIENT, Inbox, Stop, Stopped, persist, run
 from ._item import Message
 from ._link import Link
-from ._process import current_process
+from ._reader import iterate
 from ._requests import duration, order, text
 from ._stream import Call
 from ._subscription_start import Probe, Start
@@ -42,7 +42,7 @@ class Subscription(Generator[Message, None, None]):
 
     def __init__(self, reader: Reader, stop: threading.Event | None) -> None:
         self._reader = reader
-        self._messages = reader.messages(stop)
+        self._messages = iterate(reader, stop)
 
     @property
     def position(self) -> str:
@@ -143,20 +143,6 @@ class Reader:
         outage = Start(self._link, self._name, self._resuming_fields(), Stop(None))
         outage.await_agent()
         self._outage = outage
-
-    def messages(self, stop: threading.Event | None) -> Generator[Message, None, None]:
-        try:
-            inbox = Inbox(stop)
-            process = current_process()
-            while True:
-                if process is not current_process():  # the inbox's lock may be taken
-                    inbox = Inbox(stop)
-                    process = current_process()
-                yield run(self.next(inbox))
-        except Stopped:
-            return
-        finally:
-            self.disconnect()
 
 
 class _Feed(Call):
