@@ -135,12 +135,7 @@ func checkOp(op *pb.RequestOp, opsMax int) error {
 // put the same key, because only one of them runs. It returns what the list
 // puts and deletes, for the level above.
 func checkOverlaps(ops []*pb.RequestOp) (map[string]struct{}, intervals, error) {
-	var deleted intervals
-	for _, op := range ops {
-		if d := op.GetRequestDeleteRange(); d != nil {
-			deleted = deleted.with(rangeOf(d.Key, d.RangeEnd))
-		}
-	}
+	deleted := deletedBy(ops)
 	puts := make(map[string]struct{})
 	for _, op := range ops {
 		nested := op.GetRequestTxn()
@@ -162,6 +157,22 @@ func checkOverlaps(ops []*pb.RequestOp) (map[string]struct{}, intervals, error) 
 		puts[string(p.Key)] = struct{}{}
 	}
 	return puts, deleted, nil
+}
+
+// deletedBy returns what a list deletes, without its nested transactions.
+func deletedBy(ops []*pb.RequestOp) intervals {
+	var ranges []interval
+	for _, op := range ops {
+		if d := op.GetRequestDeleteRange(); d != nil {
+			ranges = append(ranges, rangeOf(d.Key, d.RangeEnd)...)
+		}
+	}
+	slices.SortFunc(ranges, func(a, b interval) int { return strings.Compare(a.from, b.from) })
+	deleted := intervals(ranges[:0])
+	for _, r := range ranges {
+		deleted = deleted.extend(r)
+	}
+	return deleted
 }
 
 // addNested checks a nested transaction against what its level has written so
@@ -218,14 +229,20 @@ func (s intervals) with(other intervals) intervals {
 		if len(s) == 0 || len(other) > 0 && other[0].from < s[0].from {
 			s, other = other, s
 		}
-		if last := len(all) - 1; last >= 0 && s[0].from <= all[last].to {
-			all[last].to = max(all[last].to, s[0].to)
-		} else {
-			all = append(all, s[0])
-		}
+		all = all.extend(s[0])
 		s = s[1:]
 	}
 	return all
+}
+
+// extend adds an interval that does not begin before the last one.
+func (s intervals) extend(next interval) intervals {
+	last := len(s) - 1
+	if last < 0 || s[last].to < next.from {
+		return append(s, next)
+	}
+	s[last].to = max(s[last].to, next.to)
+	return s
 }
 
 func (s intervals) contain(key string) bool {
