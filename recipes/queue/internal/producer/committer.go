@@ -16,7 +16,9 @@ import (
 const exclusiveMax = 8
 
 // committer writes the jobs of concurrent calls. Calls that arrive while a shared transaction is in flight form the next
-// one. A call that is alone commits on its own goroutine, and no goroutine outlives its transaction.
+// one. That one starts when all callers of the last have woken up, so it also gets their next calls. Otherwise callers in
+// a loop would take turns in two groups. A call that is alone commits on its own goroutine, and no goroutine outlives its
+// transaction.
 type committer struct {
 	// exclusive has an element for each transaction of a batch, of a bulk request, or of a job with a unique key, whose
 	// size or refusal must not affect others.
@@ -63,7 +65,8 @@ type result struct {
 
 // batch is a shared transaction. It is canceled when no caller waits for it.
 type batch struct {
-	callers int
+	callers int // that have neither woken up with their result nor given up
+	ended   bool
 	cancel  context.CancelFunc
 }
 
@@ -109,6 +112,7 @@ func (m *committer) submit(ctx context.Context, c *call) result {
 	m.mu.Unlock()
 	select {
 	case <-c.done:
+		m.leave(c)
 		return c.result
 	case <-ctx.Done():
 		return result{err: m.withdraw(c, retry.GaveUp(ctx, c.store.Client))}
@@ -132,44 +136,80 @@ func (m *committer) commitAlone(ctx context.Context, c *call) {
 
 // withdraw ends the wait of a call, and returns its error.
 func (m *committer) withdraw(c *call, why error) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if c.batch == nil {
-		m.waiting = slices.DeleteFunc(m.waiting, func(other *call) bool { return other == c })
-		return why
+	if sent := m.leave(c); sent {
+		return fmt.Errorf("%w: %w", client.ErrUncertain, why)
 	}
-	if c.batch.callers--; c.batch.callers == 0 {
-		c.batch.cancel()
-	}
-	return fmt.Errorf("%w: %w", client.ErrUncertain, why)
+	return why
 }
 
-// startNext starts a transaction for the waiting calls that fit into one, or clears busy.
+// leave ends the wait of a call, and reports whether the call was in a transaction.
+func (m *committer) leave(c *call) (sent bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	b := c.batch
+	if b == nil {
+		m.waiting = slices.DeleteFunc(m.waiting, func(other *call) bool { return other == c })
+		return false
+	}
+	b.callers--
+	if b.callers == 0 {
+		b.cancel()
+	}
+	if b.callers == 0 && b.ended {
+		m.startNextLocked()
+	}
+	return true
+}
+
+// startNext starts a transaction for the waiting calls, or clears busy.
 func (m *committer) startNext() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.busy = len(m.waiting) > 0; !m.busy {
-		return
+	m.startNextLocked()
+}
+
+func (m *committer) startNextLocked() {
+	m.busy = len(m.waiting) > 0
+	if m.busy {
+		go m.commitWaiting()
 	}
-	n, total := 1, m.waiting[0].addTo(load{})
-	for ; n < len(m.waiting); n++ {
-		total = m.waiting[n].addTo(total)
-		if !total.fits() || m.waiting[n].sharesCaller(m.waiting[:n]) {
+}
+
+// commitWaiting writes the waiting calls that fit into one transaction. Its last caller starts the next one.
+func (m *committer) commitWaiting() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	b := &batch{cancel: cancel}
+	calls := m.takeWaiting(b)
+	if len(calls) > 0 { // they may all have given up
+		m.shared.commit(ctx, calls...)
+	}
+
+	m.mu.Lock()
+	b.ended = true
+	if b.callers == 0 {
+		m.startNextLocked()
+	}
+	m.mu.Unlock()
+	for _, c := range calls {
+		close(c.done)
+	}
+}
+
+// takeWaiting moves the waiting calls that fit into one transaction to a batch.
+func (m *committer) takeWaiting(b *batch) []*call {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var total load
+	for i, c := range m.waiting {
+		total = c.addTo(total)
+		if i > 0 && (!total.fits() || c.sharesCaller(m.waiting[:i])) {
 			break
 		}
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	calls, b := slices.Clone(m.waiting[:n]), &batch{callers: n, cancel: cancel}
-	m.waiting = slices.Delete(m.waiting, 0, n)
-	for _, c := range calls {
 		c.batch = b
+		b.callers++
 	}
-	go func() {
-		defer cancel()
-		m.shared.commit(ctx, calls...)
-		for _, c := range calls {
-			close(c.done)
-		}
-		m.startNext()
-	}()
+	calls := slices.Clone(m.waiting[:b.callers])
+	m.waiting = slices.Delete(m.waiting, 0, b.callers)
+	return calls
 }
