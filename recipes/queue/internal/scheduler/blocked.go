@@ -32,7 +32,7 @@ func (x *Scheduler) BlockedGroups(now int64) (blocked []BlockedGroup) {
 		}
 	}
 	for _, s := range x.shards {
-		for _, c := range s.claims.byKey {
+		for _, c := range s.claims.all {
 			add(c.Entry, c.known())
 		}
 		for _, p := range s.backlog.parked {

@@ -13,7 +13,11 @@ func (j Job) TxGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
 	switch {
 	case c.item.Chunk == 0:
 		c.committing = c.committing.With(j.part)
-		return []schema.Compare{s.journal.exists(), c.exists()}, appendCompletion(j.deleteProgress(), c.item), true
+		ops = append(j.deleteProgress(), schema.Delete(c.Key))
+		if holdsUnique(c.item) {
+			ops = append(ops, schema.FreeUnique(c.item))
+		}
+		return []schema.Compare{s.journal.exists(), c.exists()}, ops, true
 	case c.cancelled.Has(j.part):
 		return []schema.Compare{c.exists(), schema.Missing(c.Key)}, nil, true // cannot hold
 	case s.journal.inFlight != nil || s.journal.uncertainTx() != nil || s.owner.taking:

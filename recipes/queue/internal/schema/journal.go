@@ -24,7 +24,10 @@ func (p Parts) Without(part int) Parts { return p &^ (1 << part) }
 func (p Parts) Len() int { return bits.OnesCount64(uint64(p)) }
 
 func (p Parts) encode() string {
-	return strings.TrimRight(string(binary.LittleEndian.AppendUint64(nil, uint64(p))), "\x00")
+	var b [8]byte
+	binary.LittleEndian.PutUint64(b[:], uint64(p))
+	used := (bits.Len64(uint64(p)) + 7) / 8
+	return string(b[:used])
 }
 
 func decodeParts(s string) Parts {
@@ -85,20 +88,35 @@ func decodeNote(s string) Note {
 	}
 }
 
-// EncodeJournal sorts the entries and returns the value of a journal.
+// usualEntryBytes is enough for the entry of a ready item without a group or a note.
+const usualEntryBytes = 64
+
+// EncodeJournal returns the value of a journal, which lists the entries in the order of their items' creation.
 func EncodeJournal(entries []Entry) []byte {
-	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Create, b.Create), strings.Compare(a.Key, b.Key)) })
-	b := []byte{formatVersion}
-	for _, e := range entries {
+	sorted := make([]*Entry, len(entries))
+	for i := range entries {
+		sorted[i] = &entries[i]
+	}
+	slices.SortFunc(sorted, byCreation)
+	b := make([]byte, 0, 1+len(entries)*usualEntryBytes)
+	b = append(b, formatVersion)
+	for _, e := range sorted {
 		b = appendEntry(b, e, e.Done.encode())
 		if e.Note != (Note{}) {
-			b = appendEntry(b, Entry{Key: e.Key + noteSuffix, Create: 1, Parked: true}, e.encode())
+			b = appendEntry(b, &Entry{Key: e.Key + noteSuffix, Create: 1, Parked: true}, e.encode())
 		}
 	}
 	return b
 }
 
-func appendEntry(b []byte, e Entry, last string) []byte {
+func byCreation(a, b *Entry) int {
+	if a.Create != b.Create {
+		return cmp.Compare(a.Create, b.Create)
+	}
+	return strings.Compare(a.Key, b.Key)
+}
+
+func appendEntry(b []byte, e *Entry, last string) []byte {
 	b = appendNumber(appendString(b, e.Key), e.Create)
 	b = appendNumber(appendNumber(b, int64(e.Failures)), withFlag(e.Crashes, e.Parked))
 	return appendString(appendString(b, e.Group), last)
