@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/cmd/internal/headroom"
 	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/server"
 )
@@ -86,7 +87,7 @@ func (a *app) runServer(ctx context.Context, args []string) error {
 func (a *app) runMember(ctx context.Context, log *slog.Logger, o Options) error {
 	limit := containerLimit(os.DirFS("/"))
 	a.limitMemory(limit)
-	stopAdjusting := a.adjustHeadroom()
+	stopAdjusting := headroom.Member.Adjust(a.Getenv)
 	defer stopAdjusting()
 	warnOfMemory(log, o.Config, limit)
 	stopTracing, err := o.tracing.start(ctx, log, &o.Config)

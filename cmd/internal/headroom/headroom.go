@@ -1,4 +1,5 @@
-package daemon
+// Package headroom sets how far a long-running command's heap may grow between two garbage collections.
+package headroom
 
 import (
 	"context"
@@ -9,14 +10,24 @@ import (
 	"sync"
 )
 
-// The headroom is how far the heap may grow between two collections. It follows what a collection costs: a fixed part,
-// and the memory that must be scanned for pointers. Keys and values have none, so large ones need little headroom.
+// The headroom follows what a collection costs: a fixed part, and the memory that must be scanned for pointers. Keys and
+// values have none, so large ones need little headroom.
 const (
-	headroomBaseBytes = 64 << 20
+	baseBytes = 64 << 20
+	// leastBytes keeps a small heap from being collected hundreds of times a second.
+	leastBytes = 16 << 20
+	// leastHeapBytes is the heap that the runtime allows at least, at a GOGC of 100.
+	leastHeapBytes = 4 << 20
+)
 
-	// The limits of the headroom, in percent of the live heap.
-	gcPercentMin = 10
-	gcPercentMax = 50
+// Limits are those of the headroom, in percent of the live heap. A small heap gets more.
+type Limits struct{ Min, Max int }
+
+var (
+	// Member holds the store, so it spends CPU time to save memory.
+	Member = Limits{Min: 10, Max: 50}
+	// Agent keeps Go's default.
+	Agent = Limits{Min: 100, Max: 100}
 )
 
 // heapStats are the runtime's figures that decide the headroom.
@@ -38,21 +49,22 @@ func readHeapStats() heapStats {
 }
 
 // gcPercent returns the headroom as a value of GOGC.
-func (h heapStats) gcPercent() int {
-	headroom := headroomBaseBytes + h.scannable
-	percent := 100 * headroom / max(h.live, 1)
-	return int(min(max(percent, gcPercentMin), gcPercentMax))
+func (l Limits) gcPercent(h heapStats) int {
+	live := max(h.live, leastHeapBytes)
+	byCost := int(100 * (baseBytes + h.scannable) / live)
+	least := int(100 * leastBytes / live)
+	return max(min(byCost, l.Max), l.Min, least)
 }
 
-// adjustHeadroom keeps GOGC at its default until stop is called, unless the environment sets it.
-func (a *app) adjustHeadroom() (stop func()) {
-	if a.Getenv("GOGC") != "" {
+// Adjust sets GOGC after each collection until stop is called, unless the environment sets it.
+func (l Limits) Adjust(getenv func(string) string) (stop func()) {
+	if getenv("GOGC") != "" {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var following sync.WaitGroup
 	following.Go(func() {
-		followHeap(heapReadings(ctx), func(percent int) { debug.SetGCPercent(percent) })
+		l.followHeap(heapReadings(ctx), func(percent int) { debug.SetGCPercent(percent) })
 	})
 	return func() {
 		cancel()
@@ -87,10 +99,10 @@ func nextCollection() <-chan struct{} {
 }
 
 // followHeap calls set with the first value of GOGC and with each change.
-func followHeap(readings iter.Seq[heapStats], set func(percent int)) {
+func (l Limits) followHeap(readings iter.Seq[heapStats], set func(percent int)) {
 	last := 0
 	for reading := range readings {
-		percent := reading.gcPercent()
+		percent := l.gcPercent(reading)
 		if percent != last { // setting it stops all goroutines for a moment
 			set(percent)
 		}

@@ -1,4 +1,4 @@
-package daemon
+package headroom
 
 import (
 	"context"
@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
 func TestHeadroomFollowsTheScannableHeap(t *testing.T) {
@@ -18,27 +16,33 @@ func TestHeadroomFollowsTheScannableHeap(t *testing.T) {
 		liveMiB, scannableMiB uint64
 		want                  int
 	}{
-		"before the first collection": {0, 0, 50},
+		"before the first collection": {0, 0, 400},
+		"an almost empty store":       {8, 2, 200},
 		"a small store":               {100, 5, 50},
 		"a million small keys":        {430, 120, 42},
 		"values of a kilobyte":        {1200, 120, 15},
 		"large values":                {1280, 15, 10},
 	} {
 		h := heapStats{live: c.liveMiB << 20, scannable: c.scannableMiB << 20}
-		require.Equal(t, c.want, h.gcPercent(), name)
+		require.Equal(t, c.want, Member.gcPercent(h), name)
 	}
+}
+
+func TestAgentGetsMoreHeadroomOnlyWhileItsHeapIsSmall(t *testing.T) {
+	require.Equal(t, 400, Agent.gcPercent(heapStats{live: 3 << 20}))
+	require.Equal(t, 100, Agent.gcPercent(heapStats{live: 200 << 20, scannable: 100 << 20}))
 }
 
 func TestHeadroomIsSetOnlyWhenItChanges(t *testing.T) {
 	readings := []heapStats{
-		{},
+		{live: 100 << 20},
 		{live: 1 << 30},
 		{live: 2 << 30},
 		{live: 1 << 20}, // the store was emptied
 	}
 	var settings []int
-	followHeap(slices.Values(readings), func(percent int) { settings = append(settings, percent) })
-	require.Equal(t, []int{50, 10, 50}, settings)
+	Member.followHeap(slices.Values(readings), func(percent int) { settings = append(settings, percent) })
+	require.Equal(t, []int{50, 10, 400}, settings)
 }
 
 func TestHeapIsReadAfterEachCollection(t *testing.T) {
@@ -67,15 +71,14 @@ func TestValuesAreLiveButNotScannable(t *testing.T) {
 }
 
 func TestOperatorsGOGCWins(t *testing.T) {
-	const given = 77
+	const given = 7
 	original := debug.SetGCPercent(given)
 	defer debug.SetGCPercent(original)
 	percentWith := func(variable string) int {
-		a := &app{&cmdutil.App{Environ: []string{variable}}}
-		stop := a.adjustHeadroom()
+		stop := Member.Adjust(func(string) string { return variable })
 		stop()
 		return debug.SetGCPercent(given)
 	}
-	require.Equal(t, given, percentWith("GOGC=77"))
-	require.LessOrEqual(t, percentWith("GOGC="), gcPercentMax)
+	require.Equal(t, given, percentWith("7"))
+	require.NotEqual(t, given, percentWith(""))
 }

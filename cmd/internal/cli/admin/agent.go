@@ -20,6 +20,7 @@ import (
 	"github.com/latchkey-go/latchkey/agent"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/cmd/internal/headroom"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
 	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/quiet"
@@ -131,6 +132,8 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 		socket = tlsListener{Listener: socket, conf: serverTLS}
 		url = "https://" + socket.Addr().String()
 	}
+	stopAdjusting := headroom.Agent.Adjust(a.Getenv)
+	defer stopAdjusting()
 	handler := agent.New(c, flags.conf)
 	requests := &quiet.Tracker{Handler: handler}
 	limitedLog := client.Local[loglimit.Table](c).Limit(c.Logger())
