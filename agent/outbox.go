@@ -3,6 +3,7 @@ package agent
 import (
 	"bytes"
 	"context"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -158,6 +159,7 @@ func (o *outbox) write(ctx context.Context, conn *websocket.Conn, finish <-chan 
 	for {
 		select {
 		case <-o.filled:
+			runtime.Gosched() // lets the deliveries that were woken together add their notices
 			if err := o.writeWaiting(conn); err != nil {
 				return err
 			}

@@ -3,6 +3,7 @@ package callback
 import (
 	"errors"
 	"runtime"
+	"slices"
 )
 
 // A user's "defer d.Ack(ctx)" also runs during a panic, and must not report success then. recover would detect the panic,
@@ -27,16 +28,12 @@ const (
 func Panicking() bool {
 	var callers [framesMax]uintptr
 	n := runtime.Callers(2, callers[:]) // skips Callers and Panicking
-	frames := runtime.CallersFrames(callers[:n])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == panicFunction {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
+	return slices.ContainsFunc(callers[:n], isPanic)
+}
+
+// isPanic reports whether a return address is in panicFunction.
+func isPanic(address uintptr) bool {
+	return runtime.FuncForPC(address-1).Name() == panicFunction
 }
 
 // DeferredInPanic reports whether its caller is itself a deferred call that a panic has started. The result is false if a
@@ -49,6 +46,5 @@ func Panicking() bool {
 func DeferredInPanic() bool {
 	var callers [1]uintptr
 	n := runtime.Callers(3, callers[:]) // skips Callers, DeferredInPanic and its caller
-	frame, _ := runtime.CallersFrames(callers[:n]).Next()
-	return frame.Function == panicFunction
+	return slices.ContainsFunc(callers[:n], isPanic)
 }
