@@ -57,7 +57,9 @@ async def enqueue(
     if key is None and max_length is None and idempotency_key is None:
         job = Job(text("queue", queue), part, self._inbox(), max(self._timeout, GRACE))
         try:
-            return str(await self._link.exchange(job))
+            added = await self._link.exchange(job)
+            job.note_woken()
+            return str(added)
         except Uncertain as error:
             idempotency_key = job.key
             doubt = error

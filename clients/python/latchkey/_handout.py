@@ -141,7 +141,7 @@ class Handout(Grant):
         """Sends the order start without waiting, unless the delivery has gone back."""
         if not self.confirm() or not self._claim():
             return False
-        self.stream.post(self._queue_start)
+        self.stream.write_now(self._queue_start)
         return True
 
     def start(self) -> bool:

@@ -84,7 +84,7 @@ class Inbox:
                 return self._items.popleft()
             if timeout <= 0:
                 return None
-            if self.stop is None and timeout == math.inf and not _runs_signal_handlers():
+            if self.stop is None and timeout == math.inf and not runs_signal_handlers():
                 self._wakeup.acquire()
             elif not self._wakeup.acquire(timeout=min(timeout, STOP_POLL)):
                 timeout -= STOP_POLL
@@ -99,7 +99,7 @@ class Inbox:
         return False
 
 
-def _runs_signal_handlers() -> bool:
+def runs_signal_handlers() -> bool:
     """A signal that another thread receives does not end the main thread's wait. Its handler runs only after that wait."""
     return threading.current_thread() is threading.main_thread()
 

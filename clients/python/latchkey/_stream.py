@@ -1,7 +1,8 @@
 """A stream to the agent, and the calls on it. docs/internals/stream.md has the protocol.
 
 One thread owns the socket and the calls' state. Other threads only post actions to it, which takes no lock. So a signal
-handler may raise or call the client anywhere, and a blocked event loop keeps its holds.
+handler may raise or call the client anywhere, and a blocked event loop keeps its holds. While that thread waits for the
+socket, a thread that runs no signal handlers may take its place for one write; see Stream.write_now.
 
 Timeouts count run time, which leaves out the periods in which the process was paused or another thread kept the GIL.
 """
@@ -23,7 +24,7 @@ from typing import Any, Callable
 
 from ._endpoint import SILENCE, Endpoint
 from ._errors import LatchkeyError, Unavailable, Uncertain, from_problem
-from ._inbox import Inbox, log
+from ._inbox import Inbox, log, runs_signal_handlers
 from ._poller import Poller
 from ._process import current_process
 from ._promise import PAST, Instant, Promise
@@ -139,6 +140,7 @@ class Stream:
         self.brief_thread: threading.Thread | None = None  # its thread, if the last caller waits for the end of that
         self.error: LatchkeyError | None = None  # why it has ended
         self.after_write: list[Action] = []  # run when the socket has taken every message, or never will
+        self.alarms: dict[Action, float] = {}  # each runs at its monotonic time, while the connection lasts
         self.repetitions: list[Call] = []  # resubmitted after a pause
         self.warnings: list[str] = []
         self._endpoint = endpoint
@@ -148,6 +150,9 @@ class Stream:
         self._numbers = itertools.count(1)
         self._actions: collections.deque[Action] = collections.deque()
         self._poller: Poller | None = None
+        self._lent: WebSocket | None = None  # set while the stream's thread waits for the socket
+        self._loan = threading.Lock()  # held by the thread that has borrowed the socket
+        self._loan_failure: Exception | None = None
         self._is_closed = False  # the thread that posts an action runs it
         self._opened = self._ticked = self._used = time.monotonic()
         self._swept = self._heard = 0.0  # run times
@@ -163,6 +168,47 @@ class Stream:
             self._run_actions()
         elif poller and wakes:
             poller.wake()
+
+    def write_now(self, action: Action) -> None:
+        """Is post, but runs the actions and the write here if it can. That saves two switches between threads."""
+        if runs_signal_handlers() or not self._loan.acquire(blocking=False):
+            self.post(action)
+            return
+        is_written = False
+        try:
+            self.post(action, wakes=False)
+            is_written = self._write_on_loan()
+        except Exception as failure:
+            self._loan_failure = failure
+        finally:
+            self._loan.release()
+            if not is_written:
+                self.post(_nothing)
+
+    def _write_on_loan(self) -> bool:
+        """Returns whether nothing is left for the stream's thread to do."""
+        websocket = self._lent
+        if not websocket or self._loan_failure:
+            return False
+        self._run_actions()
+        self._write(websocket)
+        return not (websocket.unsent or self.alarms or self.warnings)
+
+    def _wait_and_lend(self, poller: Poller, websocket: WebSocket) -> bool:
+        """Returns whether the socket is ready."""
+        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if websocket.unsent else 0)
+        due = min([self._ticked + TICK, *self.alarms.values()])
+        self._lent = websocket
+        try:
+            is_ready = poller.wait(websocket.socket, events, due - time.monotonic())
+        finally:
+            self._lent = None
+            if self._process is current_process():  # a forked child does not have the borrower
+                with self._loan:
+                    pass
+        if self._loan_failure:
+            raise self._loan_failure
+        return is_ready
 
     def open(self, call: Call) -> None:
         if self._is_closed:
@@ -211,12 +257,12 @@ class Stream:
         self._read(websocket, READS_MAX)
         while True:
             self._run_actions()
+            self._run_alarms()
             self._write(websocket)
             self._log_warnings()
             if self.calls or self.repetitions or self._actions or websocket.unsent:
                 self._used = math.inf
-                events = selectors.EVENT_READ | (selectors.EVENT_WRITE if websocket.unsent else 0)
-                is_ready = poller.wait(websocket.socket, events, self._ticked + TICK - time.monotonic())
+                is_ready = self._wait_and_lend(poller, websocket)
             else:
                 self._used = min(self._used, time.monotonic())
                 left = self._used + IDLE_MAX - time.monotonic()
@@ -238,6 +284,12 @@ class Stream:
             except IndexError:  # after the close, several threads may be here
                 return
             action()
+
+    def _run_alarms(self) -> None:
+        for action, due in list(self.alarms.items()):
+            if time.monotonic() >= due:
+                del self.alarms[action]
+                action()
 
     def _write(self, websocket: WebSocket) -> None:
         for opcode, payload in self.window.pack():
@@ -340,6 +392,10 @@ class Stream:
             call.end(copy.copy(error))
         else:
             self._resubmit(call)
+
+
+def _nothing() -> None:
+    pass
 
 
 def _log(warnings: list[str]) -> None:

@@ -11,7 +11,7 @@ from unittest import mock
 import latchkey
 from latchkey._grant import Grant
 from latchkey._inbox import STOP_POLL, Inbox, Stopped, run
-from latchkey._lane import BYTES_MAX, JOBS_MAX, Job
+from latchkey._lane import BYTES_MAX, JOBS_MAX, WAKE_TIME, Job
 from latchkey._promise import NEVER, Instant, Promise
 from latchkey._stream import Stream
 from latchkey._verdict import failure_by
@@ -229,6 +229,13 @@ class Lanes(unittest.TestCase):
         return orders
 
     def respond(self, order, status=201):
+        self.respond_to_sleepers(order, status)
+        for lane in self.stream.lanes.values():
+            for job in list(lane.sleepers):
+                job.note_woken()
+        self.stream._run_actions()
+
+    def respond_to_sleepers(self, order, status=201):
         problem = {"type": "", "status": status, "detail": "why"}
         body = problem if status >= 400 else {"ids": [job["data"] for job in order["jobs"]]}
         self.stream.calls[order["n"]].receive({"event": "done", "status": status, "body": body})
@@ -244,6 +251,29 @@ class Lanes(unittest.TestCase):
         self.assertEqual(jobs[3].key, f"latchkey:{first['caller']}:2:3")
         self.respond(second)
         self.assertEqual(run(jobs[3].inbox.get(0)), "3")
+
+    @mock.patch("latchkey._lane.WAKE_TIME", 3600)
+    def test_next_request_waits_until_the_callers_have_woken_up(self):
+        jobs = [self.add() for _ in range(3)]
+        [first] = self.orders()
+        self.respond_to_sleepers(first)
+        for job in jobs[:2]:
+            job.note_woken()
+            self.add()
+        self.assertEqual(self.orders(), [])
+        jobs[2].note_woken()
+        self.stream._run_actions()
+        [second] = self.orders()
+        self.assertEqual(len(second["jobs"]), 2)
+
+    def test_caller_that_never_wakes_up_delays_one_request_briefly(self):
+        self.add()
+        [first] = self.orders()
+        self.respond_to_sleepers(first)
+        self.add()
+        with mock.patch("time.monotonic", return_value=time.monotonic() + WAKE_TIME):
+            self.stream._run_alarms()
+        self.assertEqual(len(self.orders()), 1)
 
     def test_request_has_a_limited_size_but_one_job(self):
         self.add("x" * 2 * BYTES_MAX)
