@@ -32,6 +32,21 @@ func ProcessCPU(pid int) (time.Duration, error) {
 	return time.Duration(used.Nano()), nil
 }
 
+// TreeCPU returns the CPU time of a single-threaded process and its running children.
+func TreeCPU(pid int) (time.Duration, error) {
+	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
+	if err != nil {
+		return 0, err
+	}
+	total, err := ProcessCPU(pid)
+	for field := range bytes.FieldsSeq(children) {
+		child, _ := strconv.Atoi(string(field)) // the kernel writes numbers
+		used, _ := ProcessCPU(child)            // zero if it has just ended
+		total += used
+	}
+	return total, err
+}
+
 // processUsage reads the kernel's account of a running process.
 func processUsage(pid int) (Usage, error) {
 	cpu, err := ProcessCPU(pid)

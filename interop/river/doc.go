@@ -8,6 +8,7 @@
 // commit, and encode the same value as JSON. One client enqueues, and another runs empty handlers.
 //
 // After a warm-up with a tenth of the jobs, a rate counts from the first enqueue to the start of the last handler.
+// The CPU time of a job lasts until its completion is stored. The servers are PostgreSQL and the member.
 // A run fails unless each job was handled once, and the store then shows all of them as finished.
 //
 // docs/internals/benchmarks.md has the settings of both sides.

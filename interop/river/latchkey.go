@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -21,6 +22,7 @@ const latchkeyWorkers = 64
 // latchkeySystem is a queue on one member with default settings.
 type latchkeySystem struct {
 	method   method
+	cluster  *harness.Cluster
 	producer *queue.Queue[job]
 	worker   *queue.Queue[job]
 	outbox   *outbox.Queue[job] // on the producer's client; nil unless the method is inTransaction
@@ -40,6 +42,7 @@ func (l *latchkeySystem) start(ctx context.Context, db *pools) error {
 	if err != nil {
 		return err
 	}
+	l.cluster = cluster
 	relayDB := stdlib.OpenDBFromPool(db.consumer)
 	l.opened = append(l.opened, cluster, relayDB)
 	l.producer, err = l.openQueue(ctx, cluster)
@@ -134,6 +137,11 @@ func (l *latchkeySystem) unfinished(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	return jobs.Ready + jobs.Delayed + jobs.Running + jobs.Dead, nil
+}
+
+func (l *latchkeySystem) memberCPU() (time.Duration, error) {
+	total, _, err := l.cluster.Usage()
+	return total.CPU, err
 }
 
 func (l *latchkeySystem) close() error {

@@ -131,6 +131,6 @@ func measureSide(ctx context.Context, o *options, server *database.Server, s sce
 		return result{}, err
 	}
 	defer func() { err = errors.Join(err, sys.close()) }()
-	t := &trial{scenario: s, system: sys, db: db}
+	t := &trial{scenario: s, system: sys, db: db, postgresPID: server.PID()}
 	return t.measure(ctx, max(1, int(float64(s.jobs)*o.scale)))
 }

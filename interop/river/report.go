@@ -12,6 +12,7 @@ import (
 type result struct {
 	rate     float64 // jobs a second
 	p50, p99 time.Duration
+	cpu      cpuTimes // for each job
 }
 
 func (r result) String() string {
@@ -19,6 +20,8 @@ func (r result) String() string {
 }
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1e3 }
+
+func microseconds(d time.Duration) float64 { return d.Seconds() * 1e6 }
 
 // pair has a result for each side.
 type pair [len(sides)]result
@@ -36,12 +39,20 @@ func writeTable(w io.Writer, rows []row) error {
 	for _, r := range rows {
 		if r.scenario.perSecond == 0 {
 			r.write(t, "jobs/s", func(r result) float64 { return r.rate })
+			r.writeCPU(t)
 			continue
 		}
 		r.write(t, "p50 ms", func(r result) float64 { return milliseconds(r.p50) })
 		r.write(t, "p99 ms", func(r result) float64 { return milliseconds(r.p99) })
 	}
 	return t.Flush()
+}
+
+// writeCPU prints the CPU time of a job, in all and by the kind of process.
+func (r row) writeCPU(w io.Writer) {
+	r.write(w, "CPU us/job", func(r result) float64 { return microseconds(r.cpu.clients + r.cpu.servers) })
+	r.write(w, "  clients", func(r result) float64 { return microseconds(r.cpu.clients) })
+	r.write(w, "  servers", func(r result) float64 { return microseconds(r.cpu.servers) })
 }
 
 func (r row) write(w io.Writer, unit string, figure func(result) float64) {

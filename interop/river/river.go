@@ -98,6 +98,8 @@ func (r *riverSystem) unfinished(ctx context.Context) (int, error) {
 	return n, err
 }
 
+func (*riverSystem) memberCPU() (time.Duration, error) { return 0, nil }
+
 func (*riverSystem) close() error { return nil }
 
 func riverVersion() string {

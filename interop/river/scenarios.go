@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -59,6 +60,8 @@ type system interface {
 	work(ctx context.Context, handle func(job)) error
 	// unfinished counts the stored jobs that have not succeeded.
 	unfinished(ctx context.Context) (int, error)
+	// memberCPU returns the CPU time of the servers besides PostgreSQL.
+	memberCPU() (time.Duration, error)
 	close() error
 }
 

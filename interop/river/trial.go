@@ -20,10 +20,13 @@ const (
 
 // trial is one run of a scenario on one side.
 type trial struct {
-	scenario scenario
-	system   system
-	db       *pools
-	tally    atomic.Pointer[tally.Tally] // of the warm-up, then of the measured jobs
+	scenario    scenario
+	system      system
+	db          *pools
+	postgresPID int
+	began       time.Time // of the measured part
+	cpuBefore   cpuTimes
+	tally       atomic.Pointer[tally.Tally] // of the warm-up, then of the measured jobs
 }
 
 func (t *trial) measure(ctx context.Context, jobs int) (result, error) {
@@ -33,7 +36,10 @@ func (t *trial) measure(ctx context.Context, jobs int) (result, error) {
 	if t.scenario.backlog {
 		run = t.runBacklog
 	}
-	began, err := run(ctx, jobs)
+	if err := run(ctx, jobs); err != nil {
+		return result{}, err
+	}
+	cpu, err := t.readCPU()
 	if err != nil {
 		return result{}, err
 	}
@@ -41,34 +47,45 @@ func (t *trial) measure(ctx context.Context, jobs int) (result, error) {
 	if err != nil {
 		return result{}, err
 	}
-	return result{rate: float64(jobs) / handled.Last.Sub(began).Seconds(), p50: handled.P50, p99: handled.P99}, nil
+	rate := float64(jobs) / handled.Last.Sub(t.began).Seconds()
+	return result{rate: rate, p50: handled.P50, p99: handled.P99, cpu: cpu.perJob(t.cpuBefore, jobs)}, nil
 }
 
-// runFlow enqueues beside the worker, and returns when the measured part began.
-func (t *trial) runFlow(ctx context.Context, jobs int) (began time.Time, err error) {
-	err = t.withWorker(ctx, func(ctx context.Context) error {
+// begin starts the measured part.
+func (t *trial) begin() (err error) {
+	t.cpuBefore, err = t.readCPU()
+	t.began = time.Now()
+	return err
+}
+
+// runFlow enqueues beside the worker, after a warm-up.
+func (t *trial) runFlow(ctx context.Context, jobs int) error {
+	return t.withWorker(ctx, func(ctx context.Context) error {
 		if err := t.produce(ctx, max(1, jobs/10)); err != nil {
 			return err
 		}
 		if err := t.awaitFinished(ctx); err != nil {
 			return err
 		}
-		began = time.Now()
+		if err := t.begin(); err != nil {
+			return err
+		}
 		if err := t.produce(ctx, jobs); err != nil {
 			return err
 		}
 		return t.awaitFinished(ctx)
 	})
-	return began, err
 }
 
-// runBacklog enqueues before the worker starts, and returns when the worker started.
-func (t *trial) runBacklog(ctx context.Context, jobs int) (time.Time, error) {
+// runBacklog enqueues first, and measures only the worker.
+func (t *trial) runBacklog(ctx context.Context, jobs int) error {
 	if err := t.produce(ctx, jobs); err != nil {
-		return time.Time{}, err
+		return err
 	}
-	began := time.Now()
-	return began, t.withWorker(ctx, t.awaitFinished)
+	if err := t.begin(); err != nil {
+		return err
+	}
+	return t.withWorker(ctx, t.awaitFinished)
 }
 
 // withWorker runs the worker for as long as f runs.
