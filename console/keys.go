@@ -46,11 +46,13 @@ func parentOf(key string) string { return key[:strings.LastIndexByte(key, '/')+1
 // crumbs returns the directories that lead to a key or prefix, and its last segment.
 func crumbs(key string) []node {
 	var out []node
-	var path string
+	end := 0
 	for segment := range strings.SplitAfterSeq(key, "/") {
-		if path += segment; segment != "" && len(out) < pageSize {
-			out = append(out, node{Path: path, Name: segment, Dir: strings.HasSuffix(segment, "/")})
+		if segment == "" || len(out) == pageSize {
+			break
 		}
+		end += len(segment)
+		out = append(out, node{Path: key[:end], Name: segment, Dir: strings.HasSuffix(segment, "/")})
 	}
 	return out
 }
