@@ -100,3 +100,14 @@ func TestLineAfterATornOne(t *testing.T) {
 		require.Equal(t, []string{"a", "b", "c"}, methods, "after %q", before)
 	}
 }
+
+// A key cannot reorder a line, or send commands to the terminal of the log's reader.
+func TestControlAndFormatCharactersAreEscaped(t *testing.T) {
+	const text = "a\u202e\u009b\u200b"
+	l := open(t, Config{})
+	l.write(entry{User: text, Keys: []keys{{Key: text}}})
+	require.NoError(t, l.Close())
+	content, err := os.ReadFile(l.file.Name())
+	require.NoError(t, err)
+	require.Equal(t, 2, strings.Count(string(content), `"a\u202e\u009b\u200b"`))
+}

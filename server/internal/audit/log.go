@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/loglimit"
+	"github.com/latchkey-go/latchkey/internal/safejson"
 )
 
 // reportInterval is the time between two lines of the member's log about lines that could not be written here.
@@ -96,11 +97,12 @@ type keys struct {
 // write appends a line by one write, so that lines of several processes do not mix. What a full disk has left of an
 // earlier one stands on a line of its own.
 func (l *Log) write(e entry) {
-	line, err := json.Marshal(e)
+	text, err := json.Marshal(e)
+	line := append(safejson.Append(nil, text), '\n')
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		if line = append(line, '\n'); l.torn {
+		if l.torn {
 			line = append([]byte{'\n'}, line...)
 		}
 		var n int

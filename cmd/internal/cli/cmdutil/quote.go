@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/latchkey-go/latchkey/internal/safejson"
 )
 
 // unsafeRune reports whether r can move the cursor, start an escape sequence, break a line or reorder text.
@@ -23,7 +25,7 @@ func Printable(s string) string {
 	return s
 }
 
-// escapeUnsafe replaces unsafe runes by JSON's escapes, so JSON keeps its meaning.
+// escapeUnsafe replaces unsafe runes by escapes.
 func escapeUnsafe(s string) string {
 	var out strings.Builder
 	for _, r := range s {
@@ -36,12 +38,13 @@ func escapeUnsafe(s string) string {
 	return out.String()
 }
 
-// SafeJSON escapes the unsafe runes that JSON encoders leave. Each write must be one line of JSON.
+// SafeJSON escapes what [safejson.Append] does. Each write must be one line of JSON.
 type SafeJSON struct{ To io.Writer }
 
 // Write implements io.Writer.
 func (w SafeJSON) Write(line []byte) (int, error) {
-	if _, err := io.WriteString(w.To, escapeUnsafe(strings.TrimSuffix(string(line), "\n"))+"\n"); err != nil {
+	safe := safejson.Append(make([]byte, 0, len(line)+1), bytes.TrimSuffix(line, []byte("\n")))
+	if _, err := w.To.Write(append(safe, '\n')); err != nil {
 		return 0, err
 	}
 	return len(line), nil
