@@ -1,8 +1,9 @@
 package cmdutil
 
 import (
-	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -24,20 +25,25 @@ type Answer struct {
 }
 
 // Print writes an answer in the form that the flags ask for, in one write.
-func (a *App) Print(r Answer) error {
+func (a *App) Print(r Answer) error { return a.PrintAll([]Answer{r}) }
+
+// PrintAll is Print for several answers, in one write.
+func (a *App) PrintAll(answers []Answer) error {
 	var out Printer
 	_, out.terminal = TerminalOf(a.Out)
-	switch {
-	case a.Output == "json":
-		encoder := json.NewEncoder(SafeJSON{&out})
-		encoder.SetEscapeHTML(false)
-		if err := encoder.Encode(r.JSON); err != nil {
-			return fmt.Errorf("print result: %w", err)
+	for _, r := range answers {
+		switch {
+		case a.Output == "json":
+			encoder := json.NewEncoder(SafeJSON{&out})
+			encoder.SetEscapeHTML(false)
+			if err := encoder.Encode(r.JSON); err != nil {
+				return fmt.Errorf("print result: %w", err)
+			}
+		case a.Output == "table" && r.Table != nil:
+			r.Table.write(&out, ColorOf(a.Out))
+		default:
+			r.Simple(&out)
 		}
-	case a.Output == "table" && r.Table != nil:
-		r.Table.write(&out, ColorOf(a.Out))
-	default:
-		r.Simple(&out)
 	}
 	if err := a.WriteOut(out.Bytes()); err != nil {
 		return fmt.Errorf("print result: %w", err)
@@ -54,6 +60,9 @@ type Table struct {
 // Add appends a row.
 func (t *Table) Add(cells ...string) { t.Rows = append(t.Rows, cells) }
 
+// columnWidthMax is the widest cell that widens its column. A wider one shifts only the rest of its own row.
+const columnWidthMax = 100
+
 // write aligns the columns with spaces: cells are data and may contain
 // anything, so what would break a line is quoted.
 func (t *Table) write(w *Printer, color bool) {
@@ -62,7 +71,9 @@ func (t *Table) write(w *Printer, color bool) {
 	for _, line := range lines {
 		for i, cell := range line {
 			line[i] = Printable(cell)
-			widths[i] = max(widths[i], utf8.RuneCountInString(line[i]))
+			if width := utf8.RuneCountInString(line[i]); width <= columnWidthMax {
+				widths[i] = max(widths[i], width)
+			}
 		}
 	}
 	for n, line := range lines {
@@ -70,7 +81,7 @@ func (t *Table) write(w *Printer, color bool) {
 		for i, cell := range line {
 			out.WriteString(cell)
 			if i < len(line)-1 {
-				out.WriteString(strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2))
+				out.WriteString(strings.Repeat(" ", max(0, widths[i]-utf8.RuneCountInString(cell))+2))
 			}
 		}
 		fmt.Fprintln(w, Paint(color && n == 0, Bold, strings.TrimRight(out.String(), " ")))
@@ -141,18 +152,12 @@ func (a *App) Notef(format string, args ...any) {
 // object, {"base64": "..."}, so that no byte is lost.
 type Text string
 
-// MarshalJSON implements json.Marshaler.
-func (t Text) MarshalJSON() ([]byte, error) {
-	var out bytes.Buffer
-	encoder := json.NewEncoder(&out)
-	encoder.SetEscapeHTML(false)
-	var err error
+// MarshalJSONTo implements [jsonv2.MarshalerTo].
+func (t Text) MarshalJSONTo(out *jsontext.Encoder) error {
 	if utf8.ValidString(string(t)) {
-		err = encoder.Encode(string(t))
-	} else {
-		err = encoder.Encode(map[string][]byte{"base64": []byte(t)})
+		return out.WriteToken(jsontext.String(string(t)))
 	}
-	return bytes.TrimSpace(out.Bytes()), err
+	return jsonv2.MarshalEncode(out, map[string][]byte{"base64": []byte(t)})
 }
 
 // HexID is an id as every command prints and takes it.
