@@ -22,12 +22,16 @@ const (
 	pendingBytesMax  = 16 << 20
 )
 
+var errStopped = fmt.Errorf("%w: an earlier message has failed", store.ErrClosed)
+
 // PublisherConfig configures a Publisher. Package pubsub documents the fields, as options.
 type PublisherConfig struct {
 	Linger   time.Duration
 	InFlight int
 	Pending  int
 	Timeout  time.Duration
+
+	StopAfterFailure bool
 }
 
 // Publisher publishes in the background. It has a batcher for each commit that may be in flight, and the messages of a
@@ -38,6 +42,7 @@ type Publisher struct {
 	rotation atomic.Uint32 // of batchers, for messages without a key
 	abort    context.CancelCauseFunc
 	losses   batcher.Losses
+	stopped  atomic.Bool // see PublisherConfig.StopAfterFailure
 }
 
 // Pending is a message in a Publisher.
@@ -60,7 +65,7 @@ func (w *Writer) Publisher(conf PublisherConfig) *Publisher {
 			Pending: batcher.Limit{Items: conf.Pending, Bytes: pendingBytesMax},
 			Size:    func(m *Pending) int { return m.draft.StoredBytes() },
 			Cut:     cut,
-			Commit:  func(batch []*Pending) { p.commit(ctx, conf.Timeout, batch) },
+			Commit:  func(batch []*Pending) { p.commit(ctx, conf, batch) },
 			Busy:    w.client.Cleanup, // so that Client.Close lets the accepted messages be written
 			Closing: w.client.Closing(),
 		}))
@@ -138,8 +143,8 @@ func cut(waiting []*Pending) int {
 
 // commit commits a batch and gives each message its outcome. If the store has no room for all of them, it commits the
 // first ones that fit. Otherwise a smaller batch would succeed right after this one has failed.
-func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*Pending) {
-	deadline := time.Now().Add(timeout)
+func (p *Publisher) commit(ctx context.Context, conf PublisherConfig, batch []*Pending) {
+	deadline := time.Now().Add(conf.Timeout)
 	for n := len(batch); len(batch) > 0; n = min(n, len(batch)) {
 		at, err := p.write(ctx, deadline, batch[:n])
 		switch {
@@ -149,6 +154,9 @@ func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*
 		case n > 1 && errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain):
 			n /= 2
 		default:
+			if conf.StopAfterFailure && !errors.Is(err, store.ErrDuplicate) {
+				p.stopped.Store(true)
+			}
 			p.complete(batch, store.Offset{}, err)
 			return
 		}
@@ -159,6 +167,9 @@ func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*
 func (p *Publisher) write(ctx context.Context, deadline time.Time, batch []*Pending) (store.Offset, error) {
 	if err := context.Cause(ctx); err != nil {
 		return store.Offset{}, err
+	}
+	if p.stopped.Load() {
+		return store.Offset{}, errStopped
 	}
 	drafts := make([]*Draft, len(batch))
 	for i, m := range batch {
