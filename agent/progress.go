@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/latchkey-go/latchkey/internal/charset"
+	"github.com/latchkey-go/latchkey/internal/jsondepth"
 )
 
 // progress sets the progress of a held job. It does not wait for the cluster: the job's worker stores the last value.
@@ -23,11 +24,11 @@ func (a *Agent) progress(r *request) error {
 	return r.write(http.StatusNoContent, "", nil)
 }
 
-// decodeJSON returns a body that must be JSON.
+// decodeJSON returns a body that must be JSON. The recipe that stores it enforces the limits.
 func decodeJSON(body []byte) (json.RawMessage, error) {
 	value, err := charset.Decode(body)
 	if err != nil || !json.Valid(value) {
-		return nil, errInvalid.errorf("the body %.200q must be JSON in UTF-8", body)
+		return nil, errInvalid.errorf("the body %.200q must be JSON in UTF-8, with at most %d levels of nesting", body, jsondepth.Max)
 	}
 	return value, nil
 }

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/charset"
 	"github.com/latchkey-go/latchkey/internal/traceback"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -101,9 +101,9 @@ func (r *request) snoozing() (verdict, error) {
 func (r *request) completion() (verdict, error) {
 	v := verdict{event: eventCompleted}
 	if r.query.Has("result") {
-		result, err := charset.Decode(r.body)
-		if err != nil || !json.Valid(result) {
-			return v, errInvalid.errorf("with result=body, the body %.200q must be JSON in UTF-8", r.body)
+		result, err := decodeJSON(r.body)
+		if err != nil {
+			return v, fmt.Errorf("with result=body, %w", err)
 		}
 		v.result = result
 	}

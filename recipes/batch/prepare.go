@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/jsondepth"
 	"github.com/latchkey-go/latchkey/internal/userjson"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/batch/internal/sweep"
@@ -177,6 +178,9 @@ func encodeData[T any](data T) ([]byte, error) {
 	}
 	if len(value) > dataBytesMax {
 		return nil, fmt.Errorf("%w: the data has %d bytes as JSON; the limit is %d", ErrInvalid, len(value), dataBytesMax)
+	}
+	if depth := jsondepth.Of(value); depth > jsondepth.Max {
+		return nil, fmt.Errorf("%w: the data has %d levels of nesting; the limit is %d", ErrInvalid, depth, jsondepth.Max)
 	}
 	if err := userjson.Unmarshal(value, new(T)); err != nil {
 		return nil, fmt.Errorf("%w: the data must decode from its JSON: %w", ErrInvalid, err)

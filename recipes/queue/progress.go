@@ -5,13 +5,13 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/internal/userjson"
-	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
 const progressBytesMax = 4 << 10
 
 // SetProgress sets the value, encoded as JSON, that [Queue.Get], [Queue.Watch] and later attempts see. It sends no
-// request, and is safe for concurrent use. A value above 4 KiB returns [ErrTooLarge].
+// request, and is safe for concurrent use. A value above 4 KiB, or with more than 500 levels of nesting, returns
+// [ErrTooLarge].
 //
 // The worker stores the last value once a second, and when an attempt ends without a success. Above 90 % of a quota it
 // stores none, and logs that. The value is deleted when the job succeeds or is removed, or else seven days after its last
@@ -20,10 +20,7 @@ func (j *RawJob) SetProgress(v any) error {
 	if j == nil {
 		j = &RawJob{}
 	}
-	value, err := userjson.Marshal(v)
-	if err == nil && len(value) > progressBytesMax {
-		err = store.TooLarge("the progress", len(value), progressBytesMax, "bytes")
-	}
+	value, err := encodeWithin("the progress", v, progressBytesMax)
 	if err != nil {
 		return fmt.Errorf("progress of job %s: %w", j.ID, err)
 	}
