@@ -85,7 +85,7 @@ func (f pushFlags) options() (opts []queue.EnqueueOption) {
 
 const queuePushLong = `Put jobs into a queue, each of them durable when its id is printed. With - or without a JOB, the standard input is one
 job, byte for byte; otherwise it is not read. With --lines, each line of it that is not blank is a job, and is enqueued
-as soon as it has been read.
+as soon as it has been read. The command stops at the first line that fails, and says which lines it has stored.
 
 --unique gives one job a key, and the push fails while another job holds that key. With --replace, that job is canceled
 instead, in the same transaction, and the new job gets a new id. A job that runs is stopped too. To let it finish, push
@@ -183,20 +183,21 @@ func (a *app) jobsOf(ctx context.Context, args []string, flags pushFlags) (jobs 
 
 // push enqueues the jobs or, with --lines, the lines of the standard input.
 func (a *app) push(ctx context.Context, q *queue.Queue[[]byte], jobs [][]byte, flags pushFlags) error {
-	enqueue := func(job []byte) error {
+	if flags.streams() {
+		return a.pushLines(ctx, q, flags.options())
+	}
+	for _, job := range jobs {
 		id, err := q.Enqueue(ctx, job, flags.options()...)
 		if err != nil {
 			return flags.explain(err)
 		}
-		return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("%s", id), JSON: map[string]any{"id": id}})
-	}
-	if flags.streams() {
-		return a.EachRecord(ctx, cmdutil.ValueBytesMax, func(line cmdutil.InputLine) error { return enqueue(line.Text) })
-	}
-	for _, job := range jobs {
-		if err := enqueue(job); err != nil {
+		if err := a.Print(jobIDAnswer(id)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func jobIDAnswer(id queue.ID) cmdutil.Answer {
+	return cmdutil.Answer{Simple: cmdutil.Lines("%s", id), JSON: map[string]any{"id": id}}
 }

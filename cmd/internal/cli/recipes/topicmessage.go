@@ -32,6 +32,7 @@ func newTopicPub(a *app) *cobra.Command {
 		Short: "publish messages",
 		Long: `Publish messages, and print their offsets. Without a MESSAGE, each line of the standard input that is not blank is
 one. With a MESSAGE of -, all of the standard input is one, byte for byte; with any other it is not read.
+The command stops at the first line that fails, and says which lines it has stored.
 
 A missing topic is created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unlimited.
 A higher value raises the limit of an existing topic, unless topic trim has changed it. Only topic trim lowers one.`,
@@ -137,44 +138,55 @@ func (p *pubFlags) message(one bool) ([]pubsub.PublishOption, error) {
 	return out, nil
 }
 
-// publishLines publishes each line of the input, and prints the offsets in order.
-// Those that are known are printed when one fails.
-func (a *app) publishLines(ctx context.Context, t *pubsub.Topic[[]byte], opts []pubsub.PublishOption) (err error) {
-	type sent struct {
-		line    cmdutil.InputLine // without its text
-		pending *pubsub.Pending
-	}
-	reading, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	p := t.Publisher()
-	offsets := make(chan sent, 4096)
-	printed := make(chan error, 1)
-	go func() {
-		var failed error
-		for item := range offsets {
-			if failed != nil {
-				continue
-			}
-			at, err := item.pending.Wait(ctx)
+// pendingLinesMax is how many lines are read ahead of their offsets.
+const pendingLinesMax = 4096
+
+// sentLine is a line that a publisher has accepted.
+type sentLine struct {
+	line    cmdutil.InputLine // without its text
+	pending *pubsub.Pending
+}
+
+// publishLines publishes each line of the standard input, until the first that fails, and prints the offsets in order.
+func (a *app) publishLines(ctx context.Context, t *pubsub.Topic[[]byte], opts []pubsub.PublishOption) error {
+	return a.storeLines(ctx, func(writing context.Context, tally *lineTally) error {
+		reading, stop := context.WithCancel(ctx)
+		defer stop()
+		p := t.Publisher(pubsub.StopAfterFailure(), pubsub.WithPending(pendingLinesMax))
+		sent := make(chan sentLine, pendingLinesMax) // so in an outage it is Publish that blocks, which a signal ends
+		printed := make(chan error, 1)
+		go func() { printed <- a.printOffsets(context.WithoutCancel(ctx), sent, tally, stop) }()
+		err := a.EachRecord(reading, pubsub.MessageBytesMax, func(line cmdutil.InputLine) error {
+			pending, err := p.Publish(reading, line.Text, opts...)
 			if err == nil {
-				err = a.Print(offsetAnswer(at))
+				sent <- sentLine{cmdutil.InputLine{Number: line.Number}, pending}
 			}
-			if failed = item.line.Wrap(err); failed != nil {
-				stop(failed) // the input may never end
-			}
-		}
-		printed <- failed
-	}()
-	err = a.EachRecord(reading, pubsub.MessageBytesMax, func(line cmdutil.InputLine) error {
-		pending, err := p.Publish(reading, line.Text, opts...)
-		if err == nil {
-			offsets <- sent{cmdutil.InputLine{Number: line.Number}, pending}
-		}
-		return err
+			return err
+		})
+		closed := p.Close(writing) // which gives each line an outcome
+		close(sent)
+		return cmp.Or(<-printed, err, closed)
 	})
-	closed := p.Close(ctx)
-	close(offsets)
-	return cmp.Or(<-printed, err, closed)
+}
+
+// printOffsets records the outcomes of all lines, and prints their offsets. At the first failure it calls stopReading,
+// because the input may never end.
+func (a *app) printOffsets(ctx context.Context, sent <-chan sentLine, tally *lineTally, stopReading func()) (failed error) {
+	for s := range sent {
+		at, err := s.pending.Wait(ctx)
+		tally.record(s.line.Number, err)
+		if failed != nil {
+			continue
+		}
+		if err == nil {
+			err = a.Print(offsetAnswer(at))
+		}
+		failed = s.line.Wrap(err)
+		if failed != nil {
+			stopReading()
+		}
+	}
+	return failed
 }
 
 func offsetAnswer(at pubsub.Offset) cmdutil.Answer {
