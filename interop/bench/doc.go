@@ -88,6 +88,10 @@
 //	recent  the key was just replaced
 //	moved   the job was rescheduled
 //
+// # Lines
+//
+// "pushlines" runs latchkey queue push --lines on fresh clusters. -scale sets the number of lines.
+//
 // # Tenants
 //
 // Those of "tenants" use this project's client, also on etcd, and have fresh clusters. -scale sets their

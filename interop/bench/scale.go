@@ -72,6 +72,7 @@ var scaleScenarios = []scaleScenario{
 	{tenantsGroup, "tenantslots", "the slots that a tenant without a limit uses", measureTenantSlots},
 	{tenantsGroup, "tenantceiling", "the slots that a tenant with a limit of 1,000 uses", measureTenantCeiling},
 	{tenantsGroup, "tenantforward", "a new limit moves 20,000 jobs to their tenant's home shard", measureForwarding},
+	{"pushlines", "pushlines", "latchkey queue push --lines with 100,000 lines: time and revisions", measurePushLines},
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
