@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -14,6 +15,8 @@ type follower[T any] struct {
 	election *Election[T]
 	// complete says that the caller needs every revision, and the IDs of waiting candidates too.
 	complete bool
+	// leaderOnly says that the caller needs no record but the leader's.
+	leaderOnly bool
 
 	state *electionState // nil before the first read
 	epoch uint64
@@ -103,13 +106,45 @@ func (f *follower[T]) reset(u follow.Update) {
 // readRanking gives the state the records and the named successor at its revision.
 func (f *follower[T]) readRanking(ctx context.Context) error {
 	e := f.election
-	res, err := e.readAt(ctx, f.state.revision, e.keys.records())
+	kvs, err := f.fetchRanking(ctx)
 	switch {
 	case e.client.Epoch() != f.epoch, errors.Is(err, client.ErrFutureRevision):
 		return client.ErrClusterChanged
 	case err != nil:
 		return err
 	}
-	f.state.setRanking(res.KVs)
+	f.state.setRanking(kvs)
 	return nil
+}
+
+// fetchRanking returns the named successor and the records at the state's revision. For a leaderOnly follower, those are
+// the first candidate's and as many of the highest as show whether it leads.
+func (f *follower[T]) fetchRanking(ctx context.Context) ([]client.KV, error) {
+	e := f.election
+	if !f.leaderOnly {
+		res, err := e.readAt(ctx, f.state.revision, e.keys.records())
+		if err != nil {
+			return nil, err
+		}
+		return res.KVs, nil
+	}
+	first, _ := f.state.first()
+	at := client.AtRevision(f.state.revision)
+	for limit := int64(recordsFirst); ; limit *= recordsFactor {
+		res, err := e.client.Txn().Then(
+			client.OpGet(e.keys.records(), append(byRank(limit), at)...),
+			client.OpGet(e.keys.record(first), at),
+			client.OpGet(e.keys.next(), at),
+		).Commit(ctx)
+		if err != nil {
+			return nil, err
+		}
+		highest := res.Results[0].Get
+		kvs := slices.Concat(highest.KVs, res.Results[1].Get.KVs, res.Results[2].Get.KVs)
+		partial := electionState{keys: e.keys, candidates: f.state.candidates, records: make(map[string]record)}
+		partial.setRanking(kvs)
+		if partial.successor(first) != "" || hasAllAbove(highest, partial.records[first].Priority) {
+			return kvs, nil
+		}
+	}
 }

@@ -23,9 +23,10 @@ func (e *Election[T]) predecessors(ctx context.Context, s *client.Session) (foun
 		return nil, nil
 	}
 	prefix := e.keys.records()
+	values := client.Value(prefix, client.Prefix())
 	err = retry.Do(ctx, func() error {
 		res, err := e.client.Txn().
-			If(client.Value(prefix, client.Prefix()).NotEqual(encode(e.record))).
+			If(values.NotEqual(e.record.ranked()), values.NotEqual(encode(e.record))). // the latter is the spelling of 0.8.0
 			Then(client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(recordsSearched))).
 			Else(client.OpGet(prefix, client.Prefix())).
 			Commit(ctx)

@@ -72,7 +72,7 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 // a fencing token.
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 	return retry.Stream(ctx, e.client, func(yield func(Leader[T], error) bool) {
-		f := &follower[T]{election: e}
+		f := &follower[T]{election: e, leaderOnly: true}
 		var last observation
 		err := f.until(ctx, func(s *electionState) bool {
 			now := observation{made: true, epoch: f.epoch, term: s.term, changed: s.candidates[s.leader].ModRevision}

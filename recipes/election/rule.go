@@ -9,9 +9,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 )
 
-// recordsFirst records are read with each look at the queue. Only the first candidate needs them all.
-const recordsFirst = 4
-
 // errPassed ends a candidacy whose turn has come and was passed on.
 var errPassed = errors.New("the turn was passed on")
 
@@ -26,17 +23,17 @@ type candidateRule struct {
 	// Set when it is our turn, and we take it.
 	revision client.Revision // at which we were found to lead
 	named    succession      // what named us, if anything did
-	records  []client.KV     // at that revision
+	records  []client.KV     // at that revision; among them all that can preempt us
 	requests []client.KV     // to us, at that revision
 }
 
-// Reads reads the newest candidates before us, the successor, a few records, and the requests to us. Their size does
+// Reads reads the newest candidates before us, the successor, the highest records, and the requests to us. Their size does
 // not depend on the number of candidates.
 func (r *candidateRule) Reads(token client.Revision) []client.Op {
 	ops := []client.Op{
 		leasedkey.OpOlder(r.keys.candidates(), token),
 		client.OpGet(r.keys.next()),
-		client.OpGet(r.keys.records(), client.Prefix(), client.Limit(recordsFirst)),
+		client.OpGet(r.keys.records(), byRank(recordsFirst)...),
 	}
 	if token != 0 {
 		ops = append(ops, client.OpGet(r.keys.requests(fence.Token(token)), client.Prefix()))
@@ -60,7 +57,7 @@ func (r *candidateRule) Blocker(ctx context.Context, v leasedkey.View) (*leasedk
 
 // take takes the turn, or returns errPassed if it is another's.
 func (r *candidateRule) take(ctx context.Context, v leasedkey.View) error {
-	all, next := v.Results[2].Get, succession{}
+	var next succession
 	for _, kv := range v.Results[1].Get.KVs {
 		next = decodeSuccession(kv.Value)
 	}
@@ -72,30 +69,37 @@ func (r *candidateRule) take(ctx context.Context, v leasedkey.View) error {
 			return errPassed
 		}
 	}
-	if all.More {
-		var err error
-		all, err = r.claim.Get(ctx, r.keys.records(), client.Prefix(), client.AtRevision(v.Revision))
-		if err != nil {
-			return err
+	named := next.To == r.own && next.Term == fence.Token(v.Token)
+	records, err := r.readHigher(ctx, v.Results[2].Get, v.Revision, func(page []client.KV) error {
+		if named {
+			return nil
 		}
+		return r.passIfOutranked(ctx, page, v.Revision)
+	})
+	if err != nil {
+		return err
 	}
 	r.revision = v.Revision
-	r.records = all.KVs
+	r.records = records
 	if len(v.Results) > 3 {
 		r.requests = v.Results[3].Get.KVs
 	}
-	if next.To == r.own && next.Term == fence.Token(v.Token) {
+	if named {
 		r.named = next
-		return nil
 	}
+	return nil
+}
+
+// passIfOutranked returns errPassed if one of the records is that of a candidate with a higher priority.
+func (r *candidateRule) passIfOutranked(ctx context.Context, kvs []client.KV, rev client.Revision) error {
 	records := make(map[string]record)
-	for _, kv := range all.KVs {
+	for _, kv := range kvs {
 		if id, ok := r.keys.recordID(kv.Key); ok {
 			records[id] = decodeRecord(kv.Value)
 		}
 	}
 	for _, id := range rivals(records, r.record.Priority) {
-		switch term, err := r.stands(ctx, id, v.Revision); {
+		switch term, err := r.stands(ctx, id, rev); {
 		case err != nil:
 			return err
 		case term != 0:
