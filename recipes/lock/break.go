@@ -64,12 +64,13 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token, op
 // breakState is the field "broken" of a contender's record. The contender writes its stop time there, and Break adds By.
 // With By and without a stop time, it is stored as a string, and means that the key is being deleted.
 //
-// The stop time and the time of acquisition have no fields of their own, because readers take a record with an unknown
+// The stop time, the time of acquisition and the tally have no fields of their own, because readers take a record with an unknown
 // field for a program's data.
 type breakState struct {
 	By       string        `json:"by,omitempty"`
 	StopTime time.Duration `json:"stop_time"`
 	Since    int64         `json:"since,omitempty"` // in Unix seconds; see sinceKeeper
+	Tally    tally         `json:"tally,omitzero"`  // of a semaphore's holder that has waited, with its own permits
 }
 
 // notice returns the value that Break stores. A contender never stores the string, so it needs no slower json.Marshaler.

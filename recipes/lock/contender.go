@@ -41,16 +41,18 @@ type Request struct {
 
 // record is the value of a key. etcd's clients leave it empty and never read it.
 type record struct {
+	// These two come first, so that the server can compare them; see semtally.go.
+	Permits int64 `json:"permits,omitempty"` // of a semaphore
+	Tries   bool  `json:"tries,omitempty"`   // with Waits: it leaves at once unless it gets the permits
+
 	Owner   string     `json:"owner,omitempty"`
 	OwnerID string     `json:"id,omitempty"`
 	Info    string     `json:"info,omitempty"`
 	Request *Request   `json:"request,omitempty"`
 	Broken  breakState `json:"broken,omitzero"`
-	Mode    string     `json:"mode,omitempty"`    // of a read-write lock
-	Permits int64      `json:"permits,omitempty"` // of a semaphore
-	Limit   int64      `json:"limit,omitempty"`   // that the contender of a semaphore came with
-	Waits   bool       `json:"waits,omitempty"`   // set once the contender finds too few free permits
-	Tries   bool       `json:"tries,omitempty"`   // with Waits: it leaves at once unless it gets the permits
+	Mode    string     `json:"mode,omitempty"`  // of a read-write lock
+	Limit   int64      `json:"limit,omitempty"` // that the contender of a semaphore came with
+	Waits   bool       `json:"waits,omitempty"` // set once the contender finds too few free permits
 }
 
 // encodedRecord is a record with its value.

@@ -22,6 +22,8 @@ const (
 	contendersMax = 100_000
 	// limitGuess stands for a limit that is not known yet in the size of a read.
 	limitGuess = 64
+	// pageMax bounds the first read. With more older keys, a contender uses a tally if it can.
+	pageMax = 12
 	// undecidedTimeout bounds the wait behind a contender that does not fit and has
 	// not said so. If it lost a response, it may get in later without writing its key.
 	undecidedTimeout = 2 * time.Second
@@ -31,7 +33,7 @@ const (
 // and when it has got in, so that the one behind it knows whom to watch: the first
 // that waits watches those that have permits, and each other one the one before it.
 // A contender reads only as many keys as it takes to see that it does not fit, so
-// its cost does not grow with the length of the queue.
+// its cost does not grow with the length of the queue. semtally.go keeps it from growing with the limit.
 type semQueue struct {
 	sem   *Semaphore
 	hold  *hold
@@ -44,6 +46,9 @@ type semQueue struct {
 	dirty   bool            // a write of our key has failed, so waits may be wrong
 	limit   int64           // as it was read last; zero before
 	seen    client.Revision // of the last view of seize
+
+	tally     tally  // of the older keys; only if they were more than a page
+	undecided string // the key of a predecessor that is known not to fit, and may not have said so
 }
 
 // wait queues for the permits.
@@ -79,11 +84,16 @@ func (s *Semaphore) carriedPermits(ctx context.Context, session *client.Session)
 	return n
 }
 
-// page returns how many keys are read at first: enough to fill the limit if all
-// want as many permits as we do, and our own.
-func (q *semQueue) page() int64 {
+// filling returns how many keys fill the limit if all want as many permits as we do, and a few more.
+func (q *semQueue) filling() int64 {
 	return min(cmp.Or(q.limit, q.sem.limit, limitGuess)/q.want+pageFirst, contendersMax)
 }
+
+// isLarge reports whether the holders can be more than a page.
+func (q *semQueue) isLarge() bool { return q.filling() > pageMax }
+
+// page returns how many keys are read at first.
+func (q *semQueue) page() int64 { return min(q.filling(), pageMax) }
 
 // before selects the keys that are older than the token, the newest first; all
 // for a token of zero.
@@ -101,13 +111,16 @@ func oldestFirst() []client.GetOption {
 }
 
 // Reads reads the newest contenders before us, and the limit. Once, it creates the
-// limit.
+// limit, and asks whether a count of the keys is a tally.
 func (q *semQueue) Reads(token client.Revision) []client.Op {
 	older := client.OpGet(q.sem.prefix(), append(before(token), client.Limit(q.page()))...)
-	if token == 0 {
-		return []client.Op{older, q.sem.limitOp()}
+	switch {
+	case token != 0:
+		return []client.Op{older, client.OpGet(q.sem.limitKey())}
+	case q.isLarge():
+		return []client.Op{older, q.sem.limitOp(), q.opAlike()}
 	}
-	return []client.Op{older, client.OpGet(q.sem.limitKey())}
+	return []client.Op{older, q.sem.limitOp()}
 }
 
 // Blocker returns whom to watch while the permits that we want are not free.
@@ -116,34 +129,53 @@ func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wa
 	if err != nil {
 		return nil, err
 	}
+	page := v.Results[0].Get
+	newest, err := q.sem.ticketsOf(page.KVs, v.Token)
+	if err != nil {
+		return nil, err
+	}
+	if page.More && q.isLarge() && len(newest) > 0 {
+		q.tally = cmp.Or(q.countedTally(v), q.tally)
+		if w, ok, err := q.byTally(ctx, v, newest[0], limit); ok {
+			return w, err
+		}
+	}
+	return q.byKeys(ctx, v, limit)
+}
+
+// byKeys is Blocker for a contender that reads the keys that count.
+func (q *semQueue) byKeys(ctx context.Context, v leasedkey.View, limit semLimit) (*leasedkey.Wait, error) {
 	inLine := func(older []ticket) bool { return queued(older, q.want, limit) }
 	older, err := q.tickets(ctx, v, v.Results[0].Get, before(v.Token), inLine)
 	if err != nil {
 		return nil, err
 	}
 	counted := older
-	if !inLine(older) {
+	q.tally = tally{}
+	if !inLine(older) { // then they are all
 		newer, err := q.overtakers(ctx, v, limit)
 		if err != nil {
 			return nil, err
 		}
 		counted = append(newer, older...)
+		if len(older) >= pageMax && limit.changed <= v.Token {
+			q.tally = tallyOf(older, v.Revision)
+		}
 	}
 	switch {
 	case fits(counted, q.want, limit.permits):
-		return nil, q.say(ctx, false, client.ModRevision(q.sem.limitKey()).Equal(limit.changed))
+		return nil, q.admit(ctx, limit)
 	case !q.waits || q.dirty:
-		q.warnIfNested()
-		if err := q.say(ctx, true); err != nil {
-			return nil, err
-		}
-		return nil, leasedkey.ErrStale // a contender may have left in between
+		return nil, q.beginWaiting(ctx)
 	}
 	if p, head := ahead(older); !head {
-		return &leasedkey.Wait{Key: p.key, Obstacle: contenderObstacle(p.stored)}, nil
+		return q.behind(p, v), nil
 	}
 	if inLine(older) {
-		return &leasedkey.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
+		return q.behindUndecided(older[0], v), nil
+	}
+	if q.tally.At != 0 {
+		return q.untilRoom(v, older[0], limit), nil
 	}
 	w := q.change(func(ev client.Event) bool {
 		return slices.ContainsFunc(counted, func(t ticket) bool { return t.key == ev.KV.Key })
@@ -152,6 +184,17 @@ func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wa
 		w.Obstacle = contenderObstacle(counted[len(counted)-1].stored)
 	}
 	return w, nil
+}
+
+// admit takes the permits, which fit under the limit.
+func (q *semQueue) admit(ctx context.Context, limit semLimit) error {
+	return q.say(ctx, false, client.ModRevision(q.sem.limitKey()).Equal(limit.changed))
+}
+
+// beginWaiting says that we wait. It then returns leasedkey.ErrStale, because a contender may have left in between.
+func (q *semQueue) beginWaiting(ctx context.Context) error {
+	q.warnIfNested()
+	return cmp.Or(q.say(ctx, true), leasedkey.ErrStale)
 }
 
 // overtakers returns the newer contenders that may have got in under another limit.
@@ -169,7 +212,11 @@ func (q *semQueue) say(ctx context.Context, waits bool, only ...client.Compare) 
 	if q.waits == waits && !q.dirty {
 		return nil
 	}
-	err := q.claim.Rewrite(ctx, 0, q.sem.record(q.hold, waits).encode(), only...)
+	r := q.sem.record(q.hold, waits)
+	if !waits {
+		r.Broken.Tally = q.tally.with(q.want)
+	}
+	err := q.claim.Rewrite(ctx, 0, r.encode(), only...)
 	if err == nil {
 		q.waits, q.dirty = waits, false
 	} else if errors.Is(err, client.ErrUncertain) {
@@ -197,7 +244,7 @@ func (q *semQueue) tickets(
 ) ([]ticket, error) {
 	size := int64(contendersMax)
 	if enough != nil {
-		size = q.page()
+		size = q.filling()
 	}
 	for ; ; page = nil {
 		if page == nil {
@@ -207,15 +254,9 @@ func (q *semQueue) tickets(
 				return nil, err
 			}
 		}
-		var out []ticket
-		for _, kv := range page.KVs {
-			t, ok, err := q.sem.ticketOf(kv)
-			if err != nil {
-				return nil, err
-			}
-			if ok && t.created != v.Token {
-				out = append(out, t)
-			}
+		out, err := q.sem.ticketsOf(page.KVs, v.Token)
+		if err != nil {
+			return nil, err
 		}
 		switch {
 		case !page.More || enough != nil && enough(out):
@@ -223,8 +264,24 @@ func (q *semQueue) tickets(
 		case len(page.KVs) >= contendersMax:
 			return nil, fmt.Errorf("%w: more than %d keys below the name", client.ErrLimit, contendersMax)
 		}
-		size = min(int64(len(page.KVs))*pageFactor, contendersMax)
+		if read := int64(len(page.KVs)); read >= size {
+			size = min(read*pageFactor, contendersMax)
+		}
 	}
+}
+
+// ticketsOf returns the contenders among the keys, except the one with the token.
+func (s *Semaphore) ticketsOf(kvs []client.KV, token client.Revision) (out []ticket, err error) {
+	for _, kv := range kvs {
+		t, ok, err := s.ticketOf(kv)
+		if err != nil {
+			return nil, err
+		}
+		if ok && t.created != token {
+			out = append(out, t)
+		}
+	}
+	return out, nil
 }
 
 // ticketOf judges a key below the name. It is a contender's, one of a nested

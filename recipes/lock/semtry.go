@@ -14,6 +14,9 @@ import (
 // before the caller waits, or it would be in the queue.
 var errRaceLost = errors.New("another caller took the permits")
 
+// errUndecided means that there is room only if provisional keys leave.
+var errUndecided = errors.New("other tries are undecided")
+
 // seize gets the permits without waiting for a holder, or returns a HeldError if they are held or waited for.
 //
 // It reads the keys, and creates its own on condition that no contender has come and the limit has not changed since:
@@ -30,25 +33,25 @@ func (q *semQueue) seize(ctx context.Context) error {
 	}
 	for range 2 {
 		looks := []client.Op{client.OpGet(keys, append(oldestFirst(), client.Limit(q.page()))...), client.OpGet(limitKey)}
+		if q.isLarge() {
+			looks = append(looks, q.opAlike(), q.opAlikeAndDecided())
+		}
 		v, created, err := q.claim.Create(ctx, leasedkey.Entry{If: free, Then: []client.Op{q.sem.limitOp()}, Else: looks})
 		if err != nil || created || v.Token != 0 { // now, or by an earlier attempt
 			return err
 		}
 		q.seen = v.Revision
 		limit, err := q.readLimit(ctx, v)
-		var all []ticket
 		if err == nil {
-			all, err = q.tickets(ctx, v, v.Results[0].Get, oldestFirst(), q.noRoom(limit))
+			err = q.checkRoom(ctx, v, limit)
 		}
 		switch {
 		case errors.Is(err, leasedkey.ErrStale), errors.Is(err, client.ErrCompacted):
 			continue
+		case errors.Is(err, errUndecided):
+			return q.race(ctx)
 		case err != nil:
 			return err
-		case taken(all, q.want, limit.permits):
-			return q.held(all, limit)
-		case !fits(all, q.want, limit.permits):
-			return q.race(ctx)
 		}
 		free = []client.Compare{
 			client.CreateRevision(keys, client.Prefix()).Less(v.Revision + 1),
@@ -56,6 +59,30 @@ func (q *semQueue) seize(ctx context.Context) error {
 		}
 	}
 	return q.race(ctx)
+}
+
+// checkRoom returns nil if our permits fit beside those of all keys in a view of seize, and otherwise a HeldError or errUndecided.
+func (q *semQueue) checkRoom(ctx context.Context, v leasedkey.View, limit semLimit) error {
+	page := v.Results[0].Get
+	counted := q.countedTally(v)
+	isCounted := page.More && counted.At != 0
+	if isCounted && counted.leavesRoom(q.want, limit.permits) {
+		return nil
+	}
+	if isCounted && v.Results[3].Txn.Succeeded {
+		oldest, err := q.sem.ticketsOf(page.KVs, v.Token)
+		return cmp.Or(err, q.held(oldest, limit))
+	}
+	all, err := q.tickets(ctx, v, page, oldestFirst(), q.noRoom(limit))
+	switch {
+	case err != nil:
+		return err
+	case taken(all, q.want, limit.permits):
+		return q.held(all, limit)
+	case !fits(all, q.want, limit.permits):
+		return errUndecided
+	}
+	return nil
 }
 
 // noRoom returns a function that reports whether our permits do not fit beside those of some contenders.
@@ -114,6 +141,9 @@ func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wai
 	if err != nil {
 		return nil, err
 	}
+	if q.countedTally(v).leavesRoom(q.want, limit.permits) { // at the creation, no key is newer than ours
+		return nil, r.admit(ctx, limit)
+	}
 	counted, err := q.tickets(ctx, v, v.Results[0].Get, oldestBefore(v.Token), q.noRoom(limit))
 	if err == nil && fits(counted, q.want, limit.permits) {
 		var newer []ticket
@@ -124,11 +154,7 @@ func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wai
 		return nil, err
 	}
 	if fits(counted, q.want, limit.permits) {
-		err := q.say(ctx, false, client.ModRevision(q.sem.limitKey()).Equal(limit.changed))
-		if errors.Is(err, client.ErrNoSpace) { // Await would wait for space
-			r.refusal, err = err, nil
-		}
-		return nil, err
+		return nil, r.admit(ctx, limit)
 	}
 	next := lastTry(counted, q.want, limit.permits).key
 	// A key that stays provisional belongs to a process that is paused or dead, and counts as a holder's.
@@ -141,6 +167,16 @@ func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*leasedkey.Wai
 		r.decided = ev.KV.ModRevision
 		return true
 	}}, nil
+}
+
+// admit takes the permits, or records the refusal of a full store, for which Await would wait.
+func (r *semRace) admit(ctx context.Context, limit semLimit) error {
+	err := r.q.admit(ctx, limit)
+	if errors.Is(err, client.ErrNoSpace) {
+		r.refusal = err
+		return nil
+	}
+	return err
 }
 
 // wereTaken reports whether the permits were taken when the awaited key was decided. Without that, a try would wait for

@@ -56,7 +56,7 @@
 //  9. A new key is never older than an existing one, so a claim that has no older key keeps that position.
 //  10. Each view is read at one revision, in the transaction that creates or confirms the claim's keys. A claim whose keys
 //     are gone is therefore never granted.
-//  11. The watch of a wait starts at the revision after its view, so no event is missed.
+//  11. The watch of a wait starts at the revision after its view, or earlier, so no event is missed.
 //  12. An event grants a claim without another read only if the server has sent the claim's token with it, as that of the
 //     oldest key left, and the session is active. A predecessor that gave up only makes the claim read again.
 //

@@ -1,6 +1,7 @@
 package leasedkey
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -17,6 +18,10 @@ type Wait struct {
 	Options []client.WatchOption
 	// Ends reports whether an event ends the wait. If it is nil, every event does.
 	Ends func(client.Event) bool
+	// EndsBatch, if set, replaces Ends. It gets all events that arrive together, which are those of whole revisions.
+	EndsBatch func([]client.Event) bool
+	// After, if not zero, is an earlier revision than the view's, after which the events of Key begin.
+	After client.Revision
 	// OrKey, if set, is another key, of which every event ends the wait.
 	OrKey string
 	// First says that the claim has one key, in the same queue as Key, and only needs that key to be the oldest. A
@@ -164,7 +169,7 @@ func watchKey(ctx context.Context, c *Claim, w *Wait, rev client.Revision) (seen
 		watching, cancel = context.WithTimeout(ctx, w.Timeout)
 		defer cancel()
 	}
-	opts := append([]client.WatchOption{client.FromRevision(rev + 1)}, w.Options...)
+	opts := append([]client.WatchOption{client.FromRevision(cmp.Or(w.After, rev) + 1)}, w.Options...)
 	for b, err := range c.Client().WatchBatches(watching, w.Key, opts...) {
 		switch {
 		case err != nil && watching.Err() != nil && ctx.Err() == nil:
@@ -172,11 +177,25 @@ func watchKey(ctx context.Context, c *Claim, w *Wait, rev client.Revision) (seen
 		case err != nil:
 			return 0, 0, err
 		}
-		for _, ev := range b.Events {
-			if w.Ends == nil || w.Ends(ev) {
-				return ev.KV.ModRevision, b.Successor, nil
-			}
+		if at := w.endIn(b.Events); at != 0 {
+			return max(at, rev), b.Successor, nil
 		}
 	}
 	return 0, 0, nil
+}
+
+// endIn returns the revision at which the events end the wait, or zero.
+func (w *Wait) endIn(events []client.Event) client.Revision {
+	if w.EndsBatch != nil {
+		if len(events) > 0 && w.EndsBatch(events) {
+			return events[len(events)-1].KV.ModRevision
+		}
+		return 0
+	}
+	for _, ev := range events {
+		if w.Ends == nil || w.Ends(ev) {
+			return ev.KV.ModRevision
+		}
+	}
+	return 0
 }
