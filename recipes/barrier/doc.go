@@ -144,7 +144,8 @@
 // A round of a double barrier costs each party two requests to enter and one to leave. In addition, the round costs about ten
 // requests in total, not for each party. Each process has two watches for a barrier. However many parties there are, those
 // watches get up to four events for each round of a double barrier (three for entering, one for leaving), and one event for
-// each round of the other kinds. A barrier has at most 4,096 parties.
+// each round of the other kinds. Except in a phaser, one of those events has the names of all parties. Each process also gets
+// an event for each party that leaves. So the traffic of a barrier grows with the parties times the processes. A barrier has at most 4,096 parties.
 //
 // # Runs that overlap
 //

@@ -52,10 +52,12 @@ type store struct {
 
 	// onRecord runs on the caller's goroutine, so its calls can be concurrent and out of order.
 	onRecord func(view)
+	// known returns a record that this process has, which read need not fetch again; see tracker.current.
+	known func() (view, <-chan struct{})
 }
 
-func newStore(c *client.Client, name string, t terms, onRecord func(view)) *store {
-	return &store{client: c, name: name, keys: keysOf(name), terms: t, epoch: c.Epoch(), onRecord: onRecord}
+func newStore(c *client.Client, name string, t terms, records *tracker) *store {
+	return &store{client: c, name: name, keys: keysOf(name), terms: t, epoch: c.Epoch(), onRecord: records.learn, known: records.current}
 }
 
 // keys are the names of a barrier's keys. A counter's value is its version: each write adds one.
@@ -102,10 +104,12 @@ const (
 	withFinished               // view.finishedGone
 )
 
-// read reads the barrier in one transaction, and so at one revision.
+// read reads the barrier in one transaction, and so at one revision. The record lists the members of the last trip, and each
+// departure causes a read, so it is fetched only if its mod revision is not that of the known one.
 func (s *store) read(ctx context.Context, d detail) (view, error) {
-	ops := append([]client.Op{client.OpGet(s.keys.record)}, s.counts()...)
-	details := len(ops)
+	known, _ := s.known()
+	ops := s.counts()
+	details := 1 + len(ops) // the record comes first
 	switch d {
 	case withRoster:
 		ops = append(ops, client.OpGet(s.gathering(), client.Prefix(),
@@ -116,14 +120,20 @@ func (s *store) read(ctx context.Context, d detail) (view, error) {
 	}
 	var res *client.TxnResult
 	err := retry.Do(ctx, func() (err error) {
-		res, err = s.txn().Then(ops...).Commit(ctx)
+		res, err = s.txn().
+			If(client.ModRevision(s.keys.record).Equal(known.rev)).
+			Then(client.OpGet(s.keys.record, client.CountOnly())).Then(ops...).
+			Else(client.OpGet(s.keys.record)).Else(ops...).
+			Commit(ctx)
 		return err
 	})
 	if err != nil {
 		return view{}, err
 	}
 	v := view{at: res.Revision}
-	if kvs := res.Results[0].Get.KVs; len(kvs) > 0 {
+	if res.Succeeded {
+		v.rec, v.rev = known.rec, known.rev
+	} else if kvs := res.Results[0].Get.KVs; len(kvs) > 0 {
 		v.rec, err = recordOf(s.name, kvs[0])
 		if err != nil {
 			return view{}, err

@@ -71,7 +71,7 @@ func newWatch(c *client.Client, id watchID, name string) *sharedWatch {
 		unsettled: wakeup.New(),
 	}
 	sw.ctx, sw.end = context.WithCancelCause(context.Background())
-	sw.store = newStore(c, name, id.terms, sw.tracker.learn)
+	sw.store = newStore(c, name, id.terms, sw.tracker)
 	sw.gate = newJoinGate(sw.ctx, sw.store, sw.tracker.current)
 	return sw
 }
