@@ -98,6 +98,11 @@
 // backlogs and starts, and -duration the window in which they count slots. The workers get half of
 // -duration before that window. docs/internals/benchmarks.md has the method.
 //
+// # Large groups
+//
+// Those of "groups" run elections, semaphores, read-write locks and barriers with a number of callers, which -scale
+// multiplies, and with ten times as many. They report bytes, requests and CPU time. docs/internals/benchmarks.md has the method.
+//
 // # Python and Node
 //
 // Those of "clients" run the programs in the directory scripts, each time on fresh servers:

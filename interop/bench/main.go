@@ -121,7 +121,7 @@ func scenarioNames() []string {
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}
-	names = append(names, clientsGroup)
+	names = append(names, groupsGroup, clientsGroup)
 	for _, s := range clientScenarios {
 		names = append(names, s.name)
 	}

@@ -19,6 +19,7 @@ const (
 	scaleGroup       = "scale"
 	stressGroup      = "stress"
 	batchGroup       = "batch"
+	groupsGroup      = "groups"
 	rateKeysGroup    = "ratekeys"
 	outboxGroup      = "outbox"
 	replaceLoadGroup = "replaceload"
@@ -73,6 +74,8 @@ var scaleScenarios = []scaleScenario{
 	{tenantsGroup, "tenantceiling", "the slots that a tenant with a limit of 1,000 uses", measureTenantCeiling},
 	{tenantsGroup, "tenantforward", "a new limit moves 20,000 jobs to their tenant's home shard", measureForwarding},
 	{"pushlines", "pushlines", "latchkey queue push --lines with 100,000 lines: time and revisions", measurePushLines},
+	{groupsGroup, "groupshared", "elections, locks and barriers at a size and ten times it: bytes, requests and CPU time", measureGroups(false)},
+	{groupsGroup, "groupapart", "the same with a client for each caller", measureGroups(true)},
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
