@@ -72,9 +72,9 @@ func (c *Client) Disarm(ctx context.Context, a Alarm) error {
 	return c.core.callRepeatable(ctx, methodAlarm, req, &resp, nil)
 }
 
-// Defragment asks the member at endpoint (see [Client.Status]) to defragment its database file. A Latchkey member keeps
-// serving, and responds once its checkpoint holds everything it has applied. An etcd member serves no requests until it
-// has finished. It is a request, and a long one: see Config.RequestTimeout.
+// Defragment asks the member at endpoint (see [Client.Status]) to return the free space of its database file to the file
+// system. A Latchkey member keeps serving, and an etcd member serves no requests until it has finished. Both go on if ctx
+// ends meanwhile. It is a request, and a long one: see Config.RequestTimeout.
 func (c *Client) Defragment(ctx context.Context, endpoint string) error {
 	var resp pb.DefragmentResponse
 	_, err := c.core.ask(ctx, endpoint, methodDefragment.long(ctx), &pb.DefragmentRequest{}, &resp)

@@ -53,6 +53,7 @@ type server struct {
 	alarms       maintenance.Alarms
 	quota        *maintenance.Quota
 	checkpointer *maintenance.Checkpointer
+	defragmenter *maintenance.Defragmenter
 	checker      *maintenance.Checker
 	quarantine   *maintenance.Quarantine
 	backups      *backup.Scheduler // nil if none are configured
@@ -212,6 +213,11 @@ func (s *server) assembleMaintenance() error {
 		OnInterval: func() { s.hub.Age() },
 		SaveTook:   s.metrics.CheckpointCommit.Observe, Fail: s.fail, Stopped: s.stopped.Done(),
 	})
+	s.defragmenter = maintenance.NewDefragmenter(maintenance.DefragmenterConfig{
+		File: s.dir.Checkpoint, Store: s.store, Confirm: s.node.Confirm,
+		WaitCompacted: func(ctx context.Context, revision int64) error { return s.backend.WaitCompacted(ctx, revision) },
+		Took:          s.metrics.Defragment.Observe, Stopped: s.stopped, Logger: s.log,
+	})
 	s.checker = maintenance.NewChecker(maintenance.CheckerConfig{
 		MemberID: s.identity.MemberID, Interval: checks.every, HashInterval: checks.CorruptInterval, Initial: checks.InitialCorrupt,
 		RequestTimeout: s.requestTimeout, Node: s.node, Propose: s.propose, Call: s.peers.Call,
@@ -295,6 +301,7 @@ func (s *server) attachMonitoring() {
 		Hub:            s.hub,
 		WAL:            s.dir.WAL,
 		Checkpoint:     s.dir.Checkpoint,
+		Defragmenter:   s.defragmenter,
 		Alarms:         &s.alarms,
 		Quota:          s.quota,
 		QuotaBytes:     s.cfg.QuotaBytes,

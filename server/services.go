@@ -50,6 +50,7 @@ func (s *server) registerServices() {
 	maintenance := rpc.NewMaintenance(s.backend, s.member, s.checkpointer, s.cluster, s.log)
 	maintenance.Accounts = s.api.largestAccounts
 	maintenance.ConfirmCurrent = s.confirmCurrent
+	maintenance.Shrink = s.defragmenter.Defragment
 	pb.RegisterKVServer(r, kv)
 	pb.RegisterLeaseServer(r, s.api.lease)
 	pb.RegisterWatchServer(r, s.api.watches)

@@ -19,7 +19,7 @@ func (s *Store) CheckFile() error {
 	return err
 }
 
-// setReplacing records whether the present file loses its name to an Install. writing is held.
+// setReplacing records whether the present file loses its name to another. writing is held.
 func (s *Store) setReplacing(replacing bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

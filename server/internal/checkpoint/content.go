@@ -39,10 +39,23 @@ type table struct {
 	bucket  *bolt.Bucket
 	name    []byte
 	content *content
+	copying *rowCopy // of the key bucket during a Defragment; nil otherwise
 }
 
 // insert puts a row that is known not to exist.
 func (t table) insert(k, v []byte) error {
 	t.content.add(t.name, k, v)
+	t.copying.note(k, v)
 	return t.bucket.Put(k, v)
+}
+
+// delete removes a row if it is there.
+func (t table) delete(k []byte) error {
+	old := t.bucket.Get(k)
+	if old == nil {
+		return nil
+	}
+	t.content.remove(t.name, k, old)
+	t.copying.note(k, nil)
+	return t.bucket.Delete(k)
 }

@@ -10,6 +10,10 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
+// growBytes is how far a file is extended beyond its last page. With bbolt's 16 MiB, an empty store would exceed the size
+// that a Defragment promises.
+const growBytes = 8 << 20
+
 // database is a bbolt database whose lock ends with Close. Its transactions are in transaction.go.
 type database struct {
 	*bolt.DB
@@ -31,6 +35,7 @@ func openDB(path string, o *bolt.Options, prepare func(*database) error) (*datab
 		if db.DB, err = bolt.Open(path, fileMode, &withFile); err != nil {
 			return openError(err)
 		}
+		db.AllocSize = growBytes
 		db.pageBytes = db.Info().PageSize
 		allowReadAhead(db.DB, db.mapped)
 		return prepare(db)

@@ -43,9 +43,9 @@
 //
 // bbolt has checksums on its two meta pages only; most flipped bits elsewhere would change data without anyone
 // noticing. So the row `state` carries the number of all rows of etcd's buckets and the sum, modulo 2^64, of a 64-bit
-// hash of each (bucket, key, value); the rows of our own bucket end in a hash of themselves. Save keeps it up to date at the cost of hashing what it writes; Open, Install and
-// Snapshot count again. A changed, missing or additional row is refused, as is a file that another program wrote to. While the
-// server runs, state checks each version that it reads back against a checksum of its own.
+// hash of each (bucket, key, value); the rows of our own bucket end in a hash of themselves. Save keeps it up to date at the cost of hashing what it writes; Open, Install,
+// Defragment and Snapshot count again. A changed, missing or additional row is refused, as is a file that another program wrote
+// to. While the server runs, state checks each version that it reads back against a checksum of its own.
 //
 // # Reading a whole file
 //
@@ -63,7 +63,8 @@
 // file at one transaction or the next. As data, applied index, term, ConfState and revision are one transaction, what
 // is loaded is always the state at exactly the index that it says (R27), and replaying the log from there is right.
 // What a compaction has made unreadable may be removed by later Saves, which changes no state (remove.go).
-// See [Create] for a new file, and [Store.Install] for the arrival of another member's checkpoint.
+// See [Create] for a new file, [Store.Install] for the arrival of another member's checkpoint, and [Store.Defragment] for
+// the copy that returns free pages to the file system.
 //
 // # Import
 //

@@ -3,7 +3,6 @@ package checkpoint
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	bolt "go.etcd.io/bbolt"
@@ -33,7 +32,7 @@ func (s *Store) Install(temp string) error {
 		return s.failed
 	}
 	doing := func(err error) error { return fmt.Errorf("install checkpoint %s as %s: %w", temp, s.path, err) }
-	if err := syncFile(temp); err != nil {
+	if err := syncFile(s.files, temp); err != nil {
 		return doing(err)
 	}
 	s.at("received")
@@ -51,26 +50,38 @@ func (s *Store) Install(temp string) error {
 		return doing(err)
 	}
 	s.at("adopted")
-	s.setReplacing(true)
-	if err := os.Rename(temp, s.path); err != nil {
-		s.setReplacing(false)
+	replaced, err := s.replaceFile(temp, db, v.meta, v.position)
+	if err != nil {
 		return doing(errors.Join(err, db.Close()))
 	}
-	s.at("renamed")
-	if err := disk.OS().SyncDir(filepath.Dir(s.path)); err != nil {
-		// Which file a restart finds is not known any more, so this member cannot continue with either.
-		s.failed = doing(errors.Join(err, db.Close()))
-		return s.failed
-	}
-	s.at("synced")
 	clear(s.runs) // a snapshot has none
 	s.removals = nil
-	s.mu.Lock()
-	replaced := s.file
-	s.file, s.meta, s.pos = &file{db: db, refs: 1}, v.meta, v.position
-	s.mu.Unlock()
 	_ = s.release(replaced) // nothing depends on the old file any more
 	return nil
+}
+
+// replaceFile durably gives the store's path to temp, which is synced and open as db, and makes db the store's file. It
+// returns the old file, which the caller releases. After an error the caller closes db. writing is held.
+func (s *Store) replaceFile(temp string, db *database, meta Meta, pos position) (*file, error) {
+	s.setReplacing(true)
+	if err := s.files.Rename(temp, s.path); err != nil {
+		s.setReplacing(false)
+		return nil, err
+	}
+	s.at("renamed")
+	if err := s.files.SyncDir(filepath.Dir(s.path)); err != nil {
+		// Which file a restart finds is not known any more, so this member cannot continue with either.
+		s.failed = fmt.Errorf("sync the directory of %s: %w", s.path, err)
+		return nil, s.failed
+	}
+	s.at("synced")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	replaced := s.file
+	s.file = &file{db: db, refs: 1}
+	s.meta = meta
+	s.pos = pos
+	return replaced, nil
 }
 
 // adoptReceived gives a received file the identity of the checkpoint that it replaces.
@@ -108,8 +119,8 @@ func (s *Store) at(step string) {
 	}
 }
 
-func syncFile(path string) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
+func syncFile(files disk.FS, path string) error {
+	f, err := files.Open(path)
 	if err != nil {
 		return err
 	}

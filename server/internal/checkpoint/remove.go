@@ -101,6 +101,7 @@ func (w *writer) removeFirst(keys table, cursor *bolt.Cursor, revisions []state.
 // deleteRow deletes the row of the key bucket that the cursor is at, and leaves the cursor anywhere.
 func (w *writer) deleteRow(cursor *bolt.Cursor, k, row []byte) {
 	w.pos.content.remove(keyBucket, k, row)
+	w.copying.note(k, nil)
 	nodes := w.tx.Stats().NodeCount
 	w.fail(cursor.Delete())
 	w.removed.bytes += len(row)

@@ -59,7 +59,7 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	db, p := s.file.db, s.pos
 	var size int64
 	err := db.update(func(tx *bolt.Tx) error {
-		w := writer{tx: tx, pos: &p, arena: &s.arena, runs: s.runs, noRuns: s.unpacking > 0}
+		w := writer{tx: tx, pos: &p, arena: &s.arena, runs: s.runs, noRuns: s.unpacking > 0, copying: s.copying}
 		write(&w)
 		if conf != nil {
 			w.conf(conf)
@@ -98,8 +98,9 @@ type writer struct {
 	run   run
 	err   error
 
-	runs   runSet // of the file
-	noRuns bool   // the file is being unpacked
+	runs    runSet   // of the file
+	noRuns  bool     // the file is being unpacked
+	copying *rowCopy // unless nil, the file is being defragmented
 
 	removed amount // from the key bucket
 	touched int    // estimated bytes of the pages from which rows were deleted
@@ -112,6 +113,7 @@ func (w *writer) table(name []byte) table {
 func (w *writer) keys() table {
 	keys := w.table(keyBucket)
 	keys.bucket.FillPercent = keyFill
+	keys.copying = w.copying
 	return keys
 }
 
@@ -131,13 +133,7 @@ func (w *writer) set(bucket, k, v []byte) {
 }
 
 // delete removes a row if it is there.
-func (w *writer) delete(bucket, k []byte) {
-	t := w.table(bucket)
-	if old := t.bucket.Get(k); old != nil {
-		t.content.remove(bucket, k, old)
-		w.fail(t.bucket.Delete(k))
-	}
-}
+func (w *writer) delete(bucket, k []byte) { w.fail(w.table(bucket).delete(k)) }
 
 func (w *writer) own(k, v []byte) { w.fail(w.tx.Bucket(ownBucket).Put(k, v)) }
 

@@ -3,7 +3,6 @@ package checkpoint
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -83,13 +82,5 @@ func (s *Snapshot) spill() {
 		_ = s.release()
 	case err != nil:
 		s.err = fmt.Errorf("the reader is slow, and the snapshot cannot be moved to a temporary file: %w", errors.Join(err, s.release()))
-	}
-}
-
-// removeSpills removes the temporary files that a crash has left in dir.
-func removeSpills(dir string) {
-	names, _ := fs.Glob(os.DirFS(dir), spillPattern) // the pattern is valid
-	for _, name := range names {
-		_ = os.Remove(filepath.Join(dir, name)) // the next start tries again
 	}
 }

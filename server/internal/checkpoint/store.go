@@ -53,15 +53,22 @@ type Store struct {
 	log     *slog.Logger
 	damaged wakeup.Signal // a read has found corruption
 
+	// Only tests replace these.
+	files disk.FS                                            // syncs and renames a file that takes this one's place
+	room  func(dir string, size int64, dataDir string) error // disk.CheckRoom
+
+	defragmenting sync.Mutex // held by Defragment, and taken before writing
+
 	writing sync.Mutex   // held by Save, Install and Close
 	failed  error        // of the Save that failed, or ErrClosed; protected by writing
 	arena   arena        // of the Save under way, protected by writing
-	step    func(string) // tests look at the directory between the steps of an Install, Unpack or spill; nil otherwise
+	step    func(string) // tests look at the directory between the steps of an Install, Defragment, Unpack or spill; nil otherwise
 
 	// Protected by writing.
 	unpacking int // calls that need a file without runs, so that Save makes none
 	runs      runSet
 	removals  removalQueue
+	copying   *rowCopy // of the Defragment under way, or nil
 
 	mu   sync.Mutex // protects what follows, and is never held over I/O; a change needs writing too, so either allows a read
 	file *file      // nil when closed
@@ -69,7 +76,7 @@ type Store struct {
 	pos  position
 }
 
-// file is an open database. Readers hold it open when an Install or Close has taken it out of the store.
+// file is an open database. Readers hold it open when an Install, a Defragment or Close has taken it out of the store.
 type file struct {
 	db *database
 
@@ -77,7 +84,7 @@ type file struct {
 	refs      int         // the store's own is one
 	snapshots []*Snapshot // those that have a transaction, oldest first
 	damage    error       // the first corruption that a read has found
-	replacing bool        // an Install gives, or has given, the file's name to another
+	replacing bool        // an Install or a Defragment gives, or has given, the file's name to another
 }
 
 // Create makes a checkpoint of an empty store at path, which must not exist, with the directories above it. It is durable
@@ -108,7 +115,7 @@ func build(path string, fill func(*database) error) error {
 	o.NoSync = true // until the end
 	db, err := openDB(path, o, fill)
 	if err == nil {
-		err = errors.Join(db.Close(), syncFile(path))
+		err = errors.Join(db.Close(), syncFile(disk.OS(), path))
 	}
 	if err != nil {
 		_ = os.Remove(path) // it may not have been created
@@ -127,9 +134,19 @@ func OpenForQuota(path string, quotaBytes int64, log *slog.Logger) (*Store, erro
 	o.InitialMmapSize = mapBytes(quotaBytes)
 	s, err := openWith(path, o, log)
 	if err == nil {
-		removeSpills(filepath.Dir(path))
+		removeTemporary(filepath.Dir(path))
 	}
 	return s, err
+}
+
+// removeTemporary removes the temporary files that a crash has left in dir.
+func removeTemporary(dir string) {
+	for _, pattern := range []string{spillPattern, defragPattern} {
+		names, _ := fs.Glob(os.DirFS(dir), pattern) // the pattern is valid
+		for _, name := range names {
+			_ = os.Remove(filepath.Join(dir, name)) // the next start tries again
+		}
+	}
 }
 
 func openWith(path string, o *bolt.Options, log *slog.Logger) (*Store, error) {
@@ -152,7 +169,7 @@ func openWith(path string, o *bolt.Options, log *slog.Logger) (*Store, error) {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
 	return &Store{
-		path: path, options: o, log: log, damaged: wakeup.New(),
+		path: path, options: o, log: log, damaged: wakeup.New(), files: disk.OS(), room: disk.CheckRoom,
 		meta: v.meta, pos: v.position, runs: v.runs, file: &file{db: db, refs: 1},
 	}, nil
 }
@@ -178,8 +195,9 @@ func (s *Store) Size() (total, inUse int64) {
 	return total, inUse
 }
 
-// Close closes the file when the last Snapshot of it is closed. Closing twice is fine.
+// Close closes the file when the last Snapshot of it is closed. It ends a Defragment. Closing twice is fine.
 func (s *Store) Close() error {
+	defer s.awaitDefragment()
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	s.mu.Lock()

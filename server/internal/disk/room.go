@@ -1,6 +1,12 @@
 package disk
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
+
+// ErrNoRoom is what the error of CheckRoom wraps.
+var ErrNoRoom = errors.New("no space left")
 
 // reserveBytes is what a copy leaves free on a member's own file system, where a failed write ends the member.
 const reserveBytes = 64 << 20
@@ -13,7 +19,7 @@ func CheckRoom(dir string, size int64, dataDir string) error {
 		need += reserveBytes
 	}
 	if free, err := FreeBytes(dir); err == nil && free < need {
-		return fmt.Errorf("no space left in %s: %d bytes are free, and %d are needed", dir, free, need)
+		return fmt.Errorf("%w in %s: %d bytes are free, and %d are needed", ErrNoRoom, dir, free, need)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@
 //
 //   - [Checkpointer] writes what changed to the checkpoint, which lets the WAL be cut, and hashes and copies it.
 //   - [Compactor] proposes, on the leader, to drop old history.
+//   - [Defragmenter] shrinks the checkpoint when a client asks for it.
 //   - [Quota] admits writes, and raises and clears the NOSPACE alarm.
 //   - [Checker] compares the members' data, and ends a member whose data differs.
 //   - [Quarantine] raises the alarm about a member whose checkpoint is corrupt, and keeps it from leading.

@@ -39,6 +39,7 @@ type Metrics struct {
 	Web              *web.Metrics
 	WALSync          web.Histogram
 	CheckpointCommit web.Histogram
+	Defragment       web.Histogram
 	Latencies        Latencies
 	CallTook         func(kind, service, method string, took time.Duration) // nil without Config.Extensive
 	cfg              Config
@@ -61,6 +62,8 @@ func New(cfg Config) *Metrics {
 		diskBuckets)()
 	m.CheckpointCommit = m.Web.Histograms("etcd_disk_backend_commit_duration_seconds", "Duration of checkpoint commits.",
 		diskBuckets)()
+	m.Defragment = m.Web.Histograms("etcd_disk_backend_defrag_duration_seconds", "Duration of defragmentations that succeeded.",
+		web.Doubling(0.1, 13))()
 	m.apply = m.Web.Histograms("latchkey_apply_duration_seconds", "Duration of applying a batch of entries.",
 		web.Doubling(0.00001, 20))()
 	m.roundTrip = m.Web.Histograms("etcd_network_peer_round_trip_time_seconds", "Round-trip time to other members.",

@@ -44,6 +44,7 @@ type Parts struct {
 	WAL        interface{ Stats() wal.Stats }
 	Checkpoint *checkpoint.Store
 
+	Defragmenter   *maintenance.Defragmenter
 	Alarms         *maintenance.Alarms
 	Quota          *maintenance.Quota
 	QuotaBytes     int64
@@ -108,6 +109,7 @@ func (p *Parts) collectStore(e web.Emitter) {
 	total, used := p.Checkpoint.Size()
 	e.Gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint.", float64(total))
 	e.Gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of what the checkpoint holds.", float64(used))
+	e.Gauge("etcd_disk_defrag_inflight", "Whether the checkpoint is being defragmented.", flag(p.Defragmenter.Running()))
 	e.Gauge("etcd_server_quota_backend_bytes", "Quota of live keys and values.", float64(max(0, p.QuotaBytes)))
 	e.Counter("etcd_mvcc_put_total", "Puts that were applied.", float64(counts.Puts))
 	e.Counter("etcd_mvcc_delete_total", "Keys that were deleted.", float64(counts.Deletes))

@@ -23,9 +23,6 @@ type Custodian interface {
 	// Hash hashes everything that members have in common, and tells the
 	// revision.
 	Hash(ctx context.Context) (sum uint32, rev int64, err error)
-	// Save returns when all that was applied before the call is in the
-	// checkpoint.
-	Save(ctx context.Context) error
 	// Snapshot begins a copy of the checkpoint, with all that was applied
 	// before the call. The caller closes it.
 	Snapshot(ctx context.Context) (rpcresult.Snapshot, error)
@@ -38,6 +35,8 @@ type Maintenance struct {
 	Accounts func(context.Context) []admission.AccountUsage
 	// ConfirmCurrent returns nil once the member has every write that was acknowledged before the call. Snapshot needs it.
 	ConfirmCurrent func(context.Context) error
+	// Shrink returns the checkpoint's free space to the file system. Defragment needs it.
+	Shrink func(context.Context) error
 
 	store     Store
 	node      Node
@@ -130,11 +129,9 @@ func (s *Maintenance) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmR
 	return resp, nil
 }
 
-// Defragment answers when the checkpoint holds everything applied. There is
-// nothing else to do: the file is not what requests are served from, its free
-// pages are used again and do not count for the quota.
+// Defragment shrinks this member's checkpoint. The member keeps serving meanwhile.
 func (s *Maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	if err := s.custodian.Save(ctx); err != nil {
+	if err := s.Shrink(ctx); err != nil {
 		return nil, wireError(err)
 	}
 	return &pb.DefragmentResponse{}, nil
