@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
@@ -106,7 +107,7 @@ type slowLink struct {
 
 func (l slowLink) Read(p []byte) (int, error) {
 	n, err := l.Conn.Read(p)
-	<-time.NewTimer(time.Millisecond).C
+	bubble.Sleep(time.Millisecond)
 	if l.losses.Add(-1) >= 0 {
 		_ = l.Close()
 		return 0, syscall.ECONNRESET
@@ -260,7 +261,7 @@ func TestUncertainLinesAreNamed(t *testing.T) {
 		s := r.stream()
 		s.losses.Store(1 << 30)
 		s.feed("2")
-		time.Sleep(time.Second)
+		bubble.Sleep(time.Second)
 		s.feed("3")
 		code, printed := s.end()
 		require.Equal(t, []int{3, 1}, []int{code, printed}, s.errOut.String())
