@@ -53,6 +53,9 @@ var scaleScenarios = []scaleScenario{
 	{"jobs400k", "jobs400k", "400,000 waiting jobs of 256 bytes: resident memory", fillJobs},
 	{batchGroup, "batch20k", "a batch of 20,000 empty jobs beside as many plain ones: time and memory", measureBatch(20_000)},
 	{batchGroup, "batch200k", "the same with 200,000", measureBatch(200_000)},
+	{batchGroup, "batchpair20k", "a batch of 20,000 empty jobs, beside one of the last release: time and CPU time", compareBatchWithRelease(20_000, false)},
+	{batchGroup, "batchpair200k", "the same with 200,000", compareBatchWithRelease(200_000, false)},
+	{batchGroup, "batchbacklog200k", "the same with a worker that starts when the batch is filled", compareBatchWithRelease(200_000, true)},
 	{rateKeysGroup, "ratekeys10k", "a permit of each of 10,000 keys: memory", fillRateKeys(10_000)},
 	{rateKeysGroup, "ratekeys100k", "the same with 100,000", fillRateKeys(100_000)},
 	{outboxGroup, "outbox10k", "one relay moves 10,000 rows of PostgreSQL: time and memory", withOutbox(relayBacklog(10_000))},
@@ -107,6 +110,8 @@ type scaleRun struct {
 	config harness.Config // of the cluster
 	result *Scale
 	factor float64 // of the scenario's own number
+	// release is the last release's program; "" to build it.
+	release string
 	// profiles is the directory for what the memory is made of; "" for none.
 	profiles string
 	idle     int64         // resident bytes of a member before
@@ -195,6 +200,7 @@ func measureScale(ctx context.Context, o *options, s scaleScenario, kind harness
 	}
 	defer func() { err = errors.Join(err, e.Close()) }()
 	run := &scaleRun{env: e, config: config, factor: o.scale, profiles: o.profiles, result: &Scale{Scenario: s.name, Kind: kind, Pair: pair}}
+	run.release = o.agent.release
 	if run.idle, _, _, err = run.resident(); err != nil {
 		return nil, err
 	}
