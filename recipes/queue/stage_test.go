@@ -181,6 +181,20 @@ func TestTimesOfAStagedJobCountFromTheCommit(t *testing.T) {
 	})
 }
 
+func TestStagedJobsShareTheirConditions(t *testing.T) {
+	t.Parallel()
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open().next(queue.WithShards(4))
+		tx := p.client.Begin(t.Context())
+		for i := range 115 {
+			tx.If(client.Missing(fmt.Sprint("order/", i)))
+			require.NoError(t, errorOf(p.EnqueueTx(tx, "ship")))
+		}
+		require.NoError(t, errorOf(tx.Commit(t.Context())))
+		require.Equal(t, 115, p.stats().Ready)
+	})
+}
+
 func TestStagedJobOutlivesTheLeaseOfItsWindow(t *testing.T) {
 	t.Parallel()
 	withRig(t, func(t *testing.T, r *rig) {
