@@ -37,7 +37,7 @@ func movesByResult(jobs []store.Job) []store.Move {
 
 func isAlive(info queue.Info) bool { return info.State != "" && info.State != queue.Dead }
 
-func outcomeOfResult(r queue.Result) store.Outcome {
+func outcomeOfResult(r store.Result) store.Outcome {
 	switch {
 	case r.Expired:
 		return failure(store.Expired, r.Error)

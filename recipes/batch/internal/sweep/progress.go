@@ -28,6 +28,7 @@ type progress struct {
 	changed     time.Time
 	alive       position
 	deadChecked time.Time
+	sample      sample
 }
 
 func (p *progress) observe(h store.Header, now time.Time) {
@@ -41,11 +42,15 @@ func (p *progress) observe(h store.Header, now time.Time) {
 	}
 }
 
-// pause returns the time until the next sweep.
-func (p *progress) pause(now time.Time) time.Duration {
+// tick returns the time between two sweeps of a small batch, and between two reads of a large batch's sample.
+func (p *progress) tick(now time.Time) time.Duration {
 	idle := min(pauseIdle, now.Sub(p.changed)/idleDivisor)
-	size := time.Duration(p.last.Pending) * pausePerJob
-	return max(pauseMin, idle, size)
+	return max(pauseMin, idle)
+}
+
+// pause returns the longest time until the next sweep.
+func (p *progress) pause(now time.Time) time.Duration {
+	return max(p.tick(now), time.Duration(p.last.Pending)*pausePerJob)
 }
 
 func (p *progress) deadCheckDue(failed int, now time.Time) bool {

@@ -11,12 +11,13 @@ import (
 //
 // Looking for a job in its queue takes several requests. So jobs without a result are looked for only until the batch
 // shows that it is active: by a job that is alive, or one that has just ended. A later sweep finds the removed ones.
-func (s *Sweeper) settlePending(ctx context.Context, b store.Batch, queues *finder) (changed bool, _ error) {
+func (s *Sweeper) settlePending(ctx context.Context, b store.Batch, queues *finder, left *sample) (changed bool, _ error) {
 	active := false
 	for jobs, err := range s.conf.Store.Unsettled(ctx, b.Ref(), store.Pending) {
 		if err != nil {
 			return false, err
 		}
+		left.offer(jobs)
 		moves := movesByResult(jobs)
 		if !active && len(moves) == 0 {
 			moves, err = movesUntilAlive(ctx, queues, jobs)

@@ -71,6 +71,15 @@ func (t *tracker) update(ctx context.Context, open map[store.Ref]client.Revision
 
 func (t *tracker) follow(ctx context.Context, ref store.Ref, wake <-chan struct{}) {
 	defer t.forget(ref)
+	sleep := func(d time.Duration) bool {
+		select {
+		case <-time.After(d):
+			return true
+		case <-wake:
+		case <-ctx.Done():
+		}
+		return false
+	}
 	p := progress{changed: time.Now()}
 	for t.slots.Acquire(ctx, 1) == nil {
 		err := t.sweeper.step(ctx, ref, &p)
@@ -82,11 +91,7 @@ func (t *tracker) follow(ctx context.Context, ref store.Ref, wake <-chan struct{
 			t.sweeper.trouble(ref, &p, err)
 		}
 		t.note(ref, p.idOr(ref), err)
-		select {
-		case <-time.After(p.pause(time.Now())):
-		case <-wake:
-		case <-ctx.Done():
-		}
+		t.sweeper.rest(ctx, ref, &p, sleep)
 	}
 }
 

@@ -57,22 +57,24 @@ func (s *Sweeper) poll(ctx context.Context, ref store.Ref, p *progress, done fun
 			if err != nil || finished {
 				return err
 			}
-			if !s.pause(ctx, p.pause(time.Now())) {
+			s.rest(ctx, ref, p, func(d time.Duration) bool { return s.sleep(ctx, d) })
+			if ctx.Err() != nil {
 				return retry.Why(ctx)
 			}
 		}
 	})
 }
 
-// pause waits for d, or until the client begins to close. It returns false if ctx ends first.
-func (s *Sweeper) pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx ends first, or the client begins to close.
+func (s *Sweeper) sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
+		return true
 	case <-ctx.Done():
 	case <-s.conf.Client.Closing().Done():
 		backoff.Sleep(ctx, pauseMin) // requests work until the client has closed
 	}
-	return ctx.Err() == nil
+	return false
 }
 
 // FollowUpJob returns the follow-up of a batch, or queue.ErrNotFound if it is not in its queue.
