@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,12 +26,11 @@ func puts(txn *pb.TxnRequest, prefix string) bool {
 	})
 }
 
-// clientBeforePut returns another client, which calls before ahead of its first transaction that puts a key with a prefix.
-func (r *rig) clientBeforePut(prefix string, before func()) *client.Client {
-	before = sync.OnceFunc(before)
+// clientBefore returns another client, which calls before ahead of each of its transactions.
+func (r *rig) clientBefore(before func(*pb.TxnRequest)) *client.Client {
 	intercept := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if txn, ok := req.(*pb.TxnRequest); ok && puts(txn, prefix) {
-			before()
+		if txn, ok := req.(*pb.TxnRequest); ok {
+			before(txn)
 		}
 		return invoke(ctx, method, req, reply, cc, opts...)
 	}
@@ -38,19 +38,37 @@ func (r *rig) clientBeforePut(prefix string, before func()) *client.Client {
 	return c
 }
 
+// clientBeforePut is clientBefore for the first transaction that puts a key with a prefix.
+func (r *rig) clientBeforePut(prefix string, before func()) *client.Client {
+	before = sync.OnceFunc(before)
+	return r.clientBefore(func(txn *pb.TxnRequest) {
+		if puts(txn, prefix) {
+			before()
+		}
+	})
+}
+
 func TestJobsShareTheirRequests(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.q = must(queue.Open[int](r.ctx, r.c, "wide", queue.WithShards(64)))
-		r.traffic.Requests.Store(0)
+		var large, moves atomic.Int64
+		c := r.clientBefore(func(txn *pb.TxnRequest) {
+			if len(txn.GetSuccess()) > 54 {
+				large.Add(1)
+			}
+			if puts(txn, "batch/albums/j/a/d/") {
+				moves.Add(1)
+			}
+		})
+		r.set = must(batch.Open[string](r.ctx, c, "albums"))
+		r.q = must(queue.Open[int](r.ctx, c, "resize"))
 		r.start("a", items(20*54)...)
-		require.LessOrEqual(t, r.traffic.Requests.Load(), int64(20+10), "one for 54 jobs")
+		require.EqualValues(t, 1+20, large.Load(), "one read of keys, and one write for 54 jobs")
 
 		stop := r.work(succeed)
 		time.Sleep(10 * time.Second)
 		stop()
-		before := r.revision()
 		require.Equal(t, counts{succeeded: 20 * 54}, countsOf(must(r.set.Wait(r.ctx, "a"))))
-		require.LessOrEqual(t, r.revision()-before, client.Revision(3+3), "one for 384 successes")
+		require.EqualValues(t, 7, moves.Load(), "one write for up to 384 successes of a page")
 	})
 }
 
