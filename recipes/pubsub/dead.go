@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
+	"github.com/latchkey-go/latchkey/recipes/internal/bulk"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -29,6 +30,7 @@ type DeadLetter[T any] struct {
 
 	key     string
 	created client.Revision
+	size    int // of the stored value
 }
 
 // Dead yields the dead letters of the group, the oldest message first. Redrive them in that order to keep the order of
@@ -134,7 +136,7 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 	if m.Key != "" { // a stored letter may lack its partition
 		m.Partition = g.topic.handle.Last().PartitionOf(m.Key)
 	}
-	out := &DeadLetter[T]{Error: l.Error, At: time.UnixMilli(l.At), key: kv.Key, created: kv.CreateRevision}
+	out := &DeadLetter[T]{Error: l.Error, At: time.UnixMilli(l.At), key: kv.Key, created: kv.CreateRevision, size: len(kv.Value)}
 	out.Msg, out.Err = g.topic.msg(m)
 	out.Msg.Attempt = l.Attempts
 	return out
@@ -165,15 +167,77 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // [client.ErrNoSpace].
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("redrive message "+l.Msg.Offset.String()+" of ", func() error {
-		letter := client.KV{Key: l.key, CreateRevision: l.created}
-		return group.Redrive{Topic: g.topic.handle, Group: g.name, Letter: letter, Publish: g.topic.republish}.Do(ctx)
+		_, err := g.redrive(ctx, []client.KV{l.stored()})
+		return err
 	})
+}
+
+// RedriveAll is [Group.Redrive] for many dead letters, in their order and about 50 in a transaction. It skips those that are
+// gone, and returns how many it has redriven, also with an error. It stops at the first error of letters. It is a request.
+//
+// To redrive all of the group's letters, pass [Group.Dead]. Without a deadline, the call lasts as long as it needs, and fails
+// only if no copy has fit for the client's RequestTimeout.
+func (g *Group[T]) RedriveAll(ctx context.Context, letters iter.Seq2[*DeadLetter[T], error]) (int, error) {
+	cost := func(l *DeadLetter[T]) bulk.Cost { return bulk.Cost{Ops: 2, Bytes: l.size} }
+	return g.changeAll(ctx, "redrive dead letters of ", letters, g.redrive, cost)
+}
+
+func (g *Group[T]) redrive(ctx context.Context, letters []client.KV) (int, error) {
+	return group.Redrive{Topic: g.topic.handle, Group: g.name, Publish: g.topic.republish}.Write(ctx, letters)
 }
 
 // Purge deletes a dead letter. It is not an error if it is already gone. It is a request.
 func (g *Group[T]) Purge(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("purge message "+l.Msg.Offset.String()+" of ", func() error {
-		_, err := g.topic.handle.Client.Txn().If(client.CreateRevision(l.key).Equal(l.created)).Then(client.OpDelete(l.key)).Commit(ctx)
+		_, err := g.purge(ctx, []client.KV{l.stored()})
 		return err
 	})
 }
+
+// PurgeAll is [Group.Purge] for many dead letters, about 100 in a transaction. It returns how many it has deleted, also with
+// an error. It stops at the first error of letters. To delete all of the group's letters, pass [Group.Dead]. It is a request.
+func (g *Group[T]) PurgeAll(ctx context.Context, letters iter.Seq2[*DeadLetter[T], error]) (int, error) {
+	cost := func(*DeadLetter[T]) bulk.Cost { return bulk.Cost{Ops: 1} }
+	return g.changeAll(ctx, "purge dead letters of ", letters, g.purge, cost)
+}
+
+// purge deletes the letters that still exist, in one transaction, and returns how many.
+func (g *Group[T]) purge(ctx context.Context, letters []client.KV) (deleted int, _ error) {
+	txn := g.topic.handle.Client.Txn()
+	for _, l := range letters {
+		exists := client.CreateRevision(l.Key).Equal(l.CreateRevision)
+		txn.Then(client.OpTxn([]client.Compare{exists}, []client.Op{client.OpDelete(l.Key)}, nil))
+	}
+	res, err := txn.Commit(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, r := range res.Results {
+		if r.Txn.Succeeded {
+			deleted += int(r.Txn.Results[0].Delete.Deleted)
+		}
+	}
+	return deleted, nil
+}
+
+// changeAll passes the letters to write in batches, and returns how many that has changed.
+func (g *Group[T]) changeAll(ctx context.Context, operation string, letters iter.Seq2[*DeadLetter[T], error],
+	write bulk.WriteFunc[client.KV], cost func(*DeadLetter[T]) bulk.Cost,
+) (int, error) {
+	w := bulk.NewWriter(write)
+	err := g.do(operation, func() error {
+		for l, err := range letters {
+			if err == nil {
+				err = w.Add(ctx, l.stored(), cost(l))
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return w.Flush(ctx)
+	})
+	return w.Done(), err
+}
+
+// stored returns what identifies the letter in the store.
+func (l *DeadLetter[T]) stored() client.KV { return client.KV{Key: l.key, CreateRevision: l.created} }

@@ -261,11 +261,16 @@ func TestRacesForTheLettersOfAKey(t *testing.T) {
 	race := func(t *testing.T, r *rig, overtaken, overtaker call) {
 		other := r.open()
 		p, wire := r.wired()
-		atFirstPut(wire, func(*clienttest.Call) clienttest.Fate {
-			assert.NoError(t, overtaker(t.Context(), other))
+		raced := false
+		wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+			if !raced && c.Adds() {
+				raced = true
+				assert.NoError(t, overtaker(t.Context(), other))
+			}
 			return clienttest.Arrives
 		})
 		require.NoError(t, overtaken(t.Context(), p))
+		require.True(t, raced)
 		require.Zero(t, p.redriveLetters())
 		require.Zero(t, p.stats().Ready)
 		p.requireNoLetters()

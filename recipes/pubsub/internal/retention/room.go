@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 	"strconv"
 	"time"
 
@@ -13,56 +14,87 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// Redrives leave at most 1/marginShare of each size limit to other publishers.
-const marginShare = 8
+const (
+	// Redrives leave at most 1/marginShare of each size limit to other publishers.
+	marginShare = 8
+	// The copies of one commit take at most 1/commitShare of each size limit, because a pass cuts only whole commits.
+	commitShare = 8
+)
 
 // ErrNoRoom means that a redriven copy would let a pass cut a message that a consumer needs.
 var ErrNoRoom = errors.New("topic has no room for the copy, so the dead letter is kept")
 
-// RequireRoom lets a transaction that publishes a copy for a group commit only if the copy fits, and returns ErrNoRoom if it
-// does not. Without a size limit it sends no request. See "Room for a redrive" in the package comment.
-func RequireRoom(tx *client.Tx, h *store.Handle, group string, m *store.Message) error {
+// RequireRoom returns how many of some copies for a group a transaction may publish, from the first on, and lets it commit only
+// if those fit. It returns ErrNoRoom if not even one does. Without a size limit it sends no request. See "Room for a redrive" in
+// the package comment.
+func RequireRoom(tx *client.Tx, h *store.Handle, group string, copies []*store.Message) (int, error) {
 	retention, unchanged := h.RetentionIf()
 	tx.If(unchanged)
 	r := limits(retention)
 	if !r.sized() {
-		return nil
+		return len(copies), nil
 	}
-	record := store.EncodeRecord([]*store.Message{m}, time.Now().UnixMilli())
-	size := int64(len(record) + h.RecordOverhead())
-	fits := func(backlog measurement) bool { return backlog.empty || !r.reached(r.needed(backlog, size)) }
+	sizes := r.commitSizes(copies, h.RecordOverhead())
 	keys := h.Keys.Group(group)
-	backlog, err := measure(tx.Context(), h, keys, fits)
+	backlog, err := measure(tx.Context(), h, keys, func(backlog measurement) bool { return r.fits(backlog, sizes) })
 	switch {
 	case errors.Is(err, store.ErrNoTopic):
-		return nil // the commit conflicts: the topic's settings were deleted too
+		return len(copies), nil // the commit conflicts: the topic's settings were deleted too
 	case errors.Is(err, client.ErrPermissionDenied):
-		return fmt.Errorf("the dead letter is kept, because a redrive must read all groups and durable subscriptions of a topic "+
+		return 0, fmt.Errorf("the dead letter is kept, because a redrive must read all groups and durable subscriptions of a topic "+
 			"with a size limit; grant read and write access to the prefix %q: %w", h.Client.Prefix()+h.Keys.Prefix, err)
 	case errors.Is(err, context.DeadlineExceeded) && h.Client.Trouble() == nil:
-		return fmt.Errorf("the topic's backlog was not measured in time, so the dead letter is kept; redrive with a longer timeout: %w", err)
+		return 0, fmt.Errorf("the topic's backlog was not measured in time, so the dead letter is kept; redrive with a longer timeout: %w", err)
 	case err != nil:
-		return err
+		return 0, err
 	}
-	with := r.needed(backlog, size)
-	if !fits(backlog) {
-		return r.noRoom(with, group, backlog.laggard)
+	for !r.fits(backlog, sizes) {
+		if len(sizes) == 1 {
+			return 0, r.noRoom(r.needed(backlog, sizes), group, backlog.laggard)
+		}
+		sizes = sizes[:len(sizes)-1]
 	}
+	with := r.needed(backlog, sizes)
 	read := backlog.redrives
 	tx.If(h.Keys.NonePlacedAfter(read.Revision)...)
-	if r.reached(store.Segment{Messages: 1, Bytes: size}) { // the copy alone would push out a new message
+	if r.reached(store.Segment{Messages: 1, Bytes: sizes[0]}) { // the copy alone would push out a new message
 		tx.If(client.CreateRevision(h.Keys.Log, client.Prefix()).Less(read.Revision + 1))
 	}
-	r.limitOtherCopies(tx, h.Keys.Redriven, read.Topic, with, size)
-	r.limitOtherCopies(tx, keys.Redriven, read.Group, with, size) // another writer may use only this key
-	return nil
+	r.limitOtherCopies(tx, h.Keys.Redriven, read.Topic, with, sizes)
+	r.limitOtherCopies(tx, keys.Redriven, read.Group, with, sizes) // another writer may use only this key
+	return len(sizes), nil
 }
 
-// needed returns what a backlog takes of the limits with a copy of size bytes, and with the margin for other publishers.
-func (r limits) needed(backlog measurement, size int64) store.Segment {
-	with := store.Segment{Messages: backlog.behind.Messages + 1, Bytes: backlog.behind.Bytes + size}
+// commitSizes returns the bytes of the first copy, and of as many more as stay within 1/commitShare of each limit with it.
+func (r limits) commitSizes(copies []*store.Message, overhead int) (sizes []int64) {
+	var scaled store.Segment
+	for _, m := range copies {
+		record := store.EncodeRecord([]*store.Message{m}, time.Now().UnixMilli())
+		size := int64(len(record) + overhead)
+		scaled.Messages += commitShare
+		scaled.Bytes += commitShare * size
+		if len(sizes) > 0 && r.reached(scaled) {
+			break
+		}
+		sizes = append(sizes, size)
+	}
+	return sizes
+}
+
+// fits reports whether copies of some sizes can follow a backlog.
+func (r limits) fits(backlog measurement, sizes []int64) bool {
+	return backlog.empty || !r.reached(r.needed(backlog, sizes))
+}
+
+// needed returns what a backlog takes of the limits with copies of some sizes, and with the margin for other publishers.
+func (r limits) needed(backlog measurement, sizes []int64) store.Segment {
+	with := backlog.behind
+	for _, size := range sizes {
+		with.Messages++
+		with.Bytes += size
+	}
 	with.Messages += min(backlog.margin, r.Messages/marginShare)
-	with.Bytes += min(backlog.margin*size, r.Bytes/marginShare)
+	with.Bytes += min(backlog.margin*slices.Max(sizes), r.Bytes/marginShare)
 	return with
 }
 
@@ -85,8 +117,9 @@ func (r limits) noRoom(size store.Segment, group string, behind store.Laggard) e
 }
 
 // limitOtherCopies makes a commit conflict if more copies have been committed since the key was read than fit beside used.
-// It also counts the commit's own copy, of size bytes, in that key.
-func (r limits) limitOtherCopies(tx *client.Tx, key string, read client.KV, used store.Segment, size int64) {
+// It also counts the commit in that key. Other writers take each version for one copy, so a commit of several copies changes
+// the value, and they measure again.
+func (r limits) limitOtherCopies(tx *client.Tx, key string, read client.KV, used store.Segment, sizes []int64) {
 	largest, _ := strconv.ParseInt(string(read.Value), 10, 64)
 	var others int64
 	if largest > 0 { // otherwise the key is missing
@@ -94,8 +127,12 @@ func (r limits) limitOtherCopies(tx *client.Tx, key string, read client.KV, used
 		tx.If(client.Value(key).Equal(read.Value))
 	}
 	tx.If(client.Version(key).Less(read.Version + others + 1))
-	rounded := int64(1) << bits.Len64(uint64(size)) // so that the value rarely changes
-	tx.Put(key, strconv.AppendInt(nil, max(largest, rounded), 10))
+	rounded := int64(1) << bits.Len64(uint64(slices.Max(sizes))) // so that the value rarely changes
+	bound := max(largest, rounded)
+	if len(sizes) > 1 {
+		bound++
+	}
+	tx.Put(key, strconv.AppendInt(nil, bound, 10))
 }
 
 // copiesLeft returns how many records of one message and size bytes can be added to used before it reaches a limit.

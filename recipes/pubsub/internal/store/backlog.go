@@ -49,13 +49,17 @@ type others struct {
 }
 
 func (o *others) update(s *news) {
-	var published int64
+	var published, marked int64
 	for _, e := range s.added {
-		if e.Revision > o.revision {
-			published++
+		if e.Revision <= o.revision {
+			continue
+		}
+		published++
+		if NoteOf(e).Only != "" {
+			marked++
 		}
 	}
-	copies := max(s.Topic.Version-o.copies, 0)
+	copies := max(s.Topic.Version-o.copies, marked) // the version counts commits, which can have several copies
 	if o.seen {
 		o.copiesSince += copies
 	}

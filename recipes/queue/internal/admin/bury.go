@@ -84,8 +84,8 @@ func takeOut(j Job, journals client.Revision, lease client.LeaseID) schema.Txn {
 	case j.chunk == nil:
 		signal := cancelSignal(j.Job, lease)
 		return schema.Txn{If: []schema.Compare{schema.CreateIs(j.Key, j.Create)}, Then: []schema.Op{schema.Delete(j.Key), signal}}
-	case j.claim == nil || schema.IsParked(j.claim.journal):
-		return leaveChunk(j, journals)
+	case !j.isHeld():
+		return leaveChunk([]Job{j}, journals)
 	}
 	t := splitChunk(j, lease)
 	if j.chunk.Chunk-j.ended().Len() == 1 {

@@ -43,8 +43,8 @@ func (c *cancellation) try(ctx context.Context, q *store.Queue, j Job, journals 
 	switch {
 	case j.chunk == nil:
 		return c.removeItem(ctx, q, j)
-	case j.claim == nil || schema.IsParked(j.claim.journal):
-		return q.Try(ctx, withOps(leaveChunk(j, journals), c.partRemains(ctx, j)))
+	case !j.isHeld():
+		return q.Try(ctx, withOps(leaveChunk([]Job{j}, journals), c.partRemains(ctx, j)))
 	}
 	return c.removeClaimedPart(ctx, q, j)
 }

@@ -8,9 +8,14 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/progress"
+	"github.com/latchkey-go/latchkey/recipes/internal/bulk"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
+
+// lookupsMax is up to how many IDs a call looks up one by one, instead of listing the queue.
+const lookupsMax = 60
 
 // CancelAll removes the jobs and dead letters that have the IDs, and returns how many. It looks up a few one by one.
 //
@@ -21,7 +26,7 @@ func (a *Admin) CancelAll(ctx context.Context, ids []string) (int, error) {
 	for _, id := range ids {
 		c.wanted[id] = segmentsOf(id)
 	}
-	if len(c.wanted) > itemsPerTxn {
+	if len(c.wanted) > lookupsMax {
 		if err := c.cancelInRounds(ctx); err != nil {
 			return c.removed, err
 		}
@@ -54,11 +59,18 @@ func segmentsOf(id string) segments {
 	return s
 }
 
+func (s segments) addTo(endings map[string]bool) {
+	endings[s.letter] = true
+	endings[s.item] = true
+	endings[s.chunk] = true
+}
+
 func (c *canceler) cancelEach(ctx context.Context, ids []string) error {
 	for _, id := range ids {
 		err := c.admin.Cancel(ctx, id)
 		if err == nil {
 			c.removed++
+			progress.Add(ctx, 1)
 		} else if !errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrNoQueue) {
 			return err
 		}
@@ -70,19 +82,19 @@ func (c *canceler) cancelEach(ctx context.Context, ids []string) error {
 // cancelInRounds ends when no job is wanted, or a round has made no progress.
 func (c *canceler) cancelInRounds(ctx context.Context) error {
 	for len(c.wanted) > 0 {
-		before := c.progress()
+		before := c.advance()
 		if err := c.round(ctx); err != nil {
 			return err
 		}
-		if c.progress() == before {
+		if c.advance() == before {
 			break
 		}
 	}
 	return nil
 }
 
-// progress grows with each job that is removed, unpacked or no longer wanted.
-func (c *canceler) progress() int { return c.removed + c.unpacked - len(c.wanted) }
+// advance grows with each job that is removed, unpacked or no longer wanted.
+func (c *canceler) advance() int { return c.removed + c.unpacked - len(c.wanted) }
 
 // round removes the running jobs last. Otherwise their workers would start others, which it can fail to stop.
 func (c *canceler) round(ctx context.Context) error {
@@ -103,47 +115,34 @@ func (c *canceler) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.cancelEach(ctx, rest.shared); err != nil {
+	if err := c.removeShared(ctx, q, rest); err != nil {
 		return err
 	}
-	for items := range slices.Chunk(rest.running, itemsPerTxn) {
-		if err := c.remove(ctx, q, items); err != nil {
+	r := c.newRemover(q)
+	for _, item := range rest.running {
+		if err := r.add(ctx, item); err != nil {
 			return err
 		}
 	}
-	return nil
+	return r.Flush(ctx)
 }
 
-// list returns the keys that can hold a wanted job. It reads at one revision, so that it misses no job that moves,
-// unless that revision is compacted meanwhile.
+// list returns the keys that can hold a wanted job.
 func (c *canceler) list(ctx context.Context) ([]client.KV, error) {
 	endings := make(map[string]bool)
 	for _, s := range c.wanted {
-		endings[s.letter] = true
-		endings[s.item] = true
-		endings[s.chunk] = true
+		s.addTo(endings)
 	}
-	keys, err := keysEndingIn(ctx, c.admin.store.Snapshot(), endings)
-	if errors.Is(err, client.ErrCompacted) {
-		return keysEndingIn(ctx, c.admin.store.Latest(), endings)
-	}
-	return keys, err
+	return c.admin.keysEndingIn(ctx, endings, schema.ItemPrefix, schema.DeadPrefix)
 }
 
-// keysEndingIn returns the keys of the items and dead letters that have one of the last segments.
-func keysEndingIn(ctx context.Context, r *store.Reader, endings map[string]bool) ([]client.KV, error) {
-	var keys []client.KV
-	for _, prefix := range []string{schema.ItemPrefix, schema.DeadPrefix} {
-		for kv, err := range r.Keys(ctx, store.Below(prefix)) {
-			if err != nil {
-				return nil, err
-			}
-			if endings[schema.Record(kv.Key)] {
-				keys = append(keys, kv)
-			}
-		}
+// keysEndingIn returns the keys below some prefixes that have one of the last segments.
+func (a *Admin) keysEndingIn(ctx context.Context, endings map[string]bool, prefixes ...string) ([]client.KV, error) {
+	var ranges []store.Range
+	for _, prefix := range prefixes {
+		ranges = append(ranges, store.Below(prefix))
 	}
-	return keys, nil
+	return a.listKeys(ctx, ranges, func(key string) bool { return endings[schema.Record(key)] })
 }
 
 // forgetUnlisted stops wanting the jobs that none of the keys can hold.
@@ -161,8 +160,9 @@ func (c *canceler) forgetUnlisted(keys []client.KV) {
 
 // remainder is what removeWaiting leaves.
 type remainder struct {
-	running []Job    // items that hold only wanted jobs
-	shared  []string // wanted jobs whose chunks have others
+	running []Job       // items that hold only wanted jobs
+	shared  []string    // wanted jobs whose chunks have others
+	chunks  []client.KV // the keys of those chunks
 }
 
 // removeWaiting deletes the items at some keys that hold only wanted jobs and are not running.
@@ -173,7 +173,7 @@ func (c *canceler) removeWaiting(ctx context.Context, q *store.Queue, keys []cli
 	}
 	now := time.Now().UnixMilli()
 	var rest remainder
-	var waiting []Job
+	r := c.newRemover(q)
 	for kv, err := range c.admin.withValues(ctx, keys) {
 		if err != nil {
 			return remainder{}, err
@@ -185,21 +185,55 @@ func (c *canceler) removeWaiting(ctx context.Context, q *store.Queue, keys []cli
 		parts := c.wantedParts(item)
 		isWhole := c.isWanted(item.Job) || len(parts) > 0 && len(parts) == item.left()
 		switch {
-		case !isWhole:
+		case !isWhole && len(parts) > 0:
 			rest.shared = append(rest.shared, parts...)
+			rest.chunks = append(rest.chunks, client.KV{Key: kv.Key, CreateRevision: kv.CreateRevision})
+		case !isWhole:
 		case item.State == Running:
 			rest.running = append(rest.running, item)
 		default:
-			waiting = append(waiting, item)
-		}
-		if len(waiting) == itemsPerTxn {
-			if err := c.remove(ctx, q, waiting); err != nil {
+			if err := r.add(ctx, item); err != nil {
 				return remainder{}, err
 			}
-			waiting = nil
 		}
 	}
-	return rest, c.remove(ctx, q, waiting)
+	return rest, r.Flush(ctx)
+}
+
+// removeShared takes the wanted jobs out of chunks that have others. Those that a worker holds go one by one.
+func (c *canceler) removeShared(ctx context.Context, q *store.Queue, rest remainder) error {
+	e := editor{admin: c.admin, queue: q, wanted: make(map[string]bool), plan: partRemoval}
+	for _, id := range rest.shared {
+		e.wanted[id] = true
+	}
+	removed, err := e.run(ctx, rest.chunks)
+	c.removed += removed
+	if err != nil {
+		return err
+	}
+	for _, id := range rest.shared {
+		if !e.wanted[id] {
+			delete(c.wanted, id)
+		}
+	}
+	return c.cancelEach(ctx, slices.Sorted(maps.Keys(e.wanted)))
+}
+
+// partRemoval returns the edit that removes jobs of one chunk, with their progress.
+func partRemoval(jobs []Job, journals client.Revision) (edit, error) {
+	if jobs[0].isHeld() {
+		return edit{}, ErrClaimed
+	}
+	t := leaveChunk(jobs, journals)
+	for _, j := range jobs {
+		t.Then = append(t.Then, progressRemoval(j)...)
+	}
+	return edit{txn: t}, nil
+}
+
+func (c *canceler) newRemover(q *store.Queue) remover {
+	write := func(ctx context.Context, items []Job) (int, error) { return c.remove(ctx, q, items) }
+	return remover{Writer: bulk.NewWriter(write), admin: c.admin}
 }
 
 func (c *canceler) isWanted(id string) bool {
@@ -234,7 +268,7 @@ func (c *canceler) wantedParts(chunk Job) []string {
 
 // remove deletes items in one transaction. If one of them has moved, all stay wanted for the next round. So do the jobs
 // of a chunk, each of which may have got a key of its own since the claims were read.
-func (c *canceler) remove(ctx context.Context, q *store.Queue, items []Job) error {
+func (c *canceler) remove(ctx context.Context, q *store.Queue, items []Job) (int, error) {
 	removed, err := c.admin.remove(ctx, q, items, false)
 	c.removed += removed
 	jobs := 0
@@ -246,5 +280,5 @@ func (c *canceler) remove(ctx context.Context, q *store.Queue, items []Job) erro
 			delete(c.wanted, item.Job)
 		}
 	}
-	return err
+	return removed, err
 }

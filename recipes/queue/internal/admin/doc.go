@@ -7,6 +7,8 @@
 // An item is the key of one job, or of a chunk of several jobs. A journal is a key that lists one worker's claims in a
 // shard. A parked journal has no worker, and keeps a claim that was given back.
 //
+// Changes of many jobs are written in the batches of package bulk: remove.go deletes items, and edit.go changes them.
+//
 // A tenant's items are in lines; see package schema. lines.go counts them, and linesample.go estimates them.
 //
 // The invariants:

@@ -2,8 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -54,13 +52,9 @@ func (w *awayJobs) isAway(key string) bool {
 	return w.queue.IsLimited(tenant) && w.queue.Home(tenant) != schema.ShardOf(key)
 }
 
-// list returns the wanted keys in some ranges, and makes them the jobs to follow. It reads at one revision, so that it
-// misses no job that moves, unless that revision is compacted meanwhile.
+// list returns the wanted keys in some ranges, and makes them the jobs to follow.
 func (w *awayJobs) list(ctx context.Context, ranges []store.Range, wanted func(key string) bool) ([]client.KV, error) {
-	keys, err := keysIn(ctx, w.admin.store.Snapshot(), ranges, wanted)
-	if errors.Is(err, client.ErrCompacted) {
-		keys, err = keysIn(ctx, w.admin.store.Latest(), ranges, wanted)
-	}
+	keys, err := w.admin.listKeys(ctx, ranges, wanted)
 	w.records = make(map[string]bool, len(keys))
 	for _, kv := range keys {
 		w.records[schema.Record(kv.Key)] = true
@@ -68,78 +62,55 @@ func (w *awayJobs) list(ctx context.Context, ranges []store.Range, wanted func(k
 	return keys, err
 }
 
-func keysIn(ctx context.Context, r *store.Reader, ranges []store.Range, wanted func(key string) bool) (keys []client.KV, _ error) {
-	for _, part := range ranges {
-		for kv, err := range r.Keys(ctx, part) {
-			if err != nil {
-				return nil, err
-			}
-			if wanted(kv.Key) {
-				keys = append(keys, kv)
-			}
-		}
-	}
-	return keys, nil
-}
-
-// purge deletes those of the jobs that are left and match. It returns the sum of purged and their number.
-func (w *awayJobs) purge(ctx context.Context, purged int) (int, error) {
+// purge deletes those of the jobs that are left and match.
+func (w *awayJobs) purge(ctx context.Context, r remover) error {
 	lastProgress := time.Now()
-	for len(w.records) > 0 && !w.filter.isReached(purged) {
-		before := len(w.records)
-		removed, err := w.round(ctx, purged)
-		purged += removed
+	for len(w.records) > 0 && !w.filter.isReached(r.Done()) {
+		followed, purged := len(w.records), r.Done()
+		err := w.round(ctx, r)
 		switch {
 		case err != nil:
-			return purged, err
-		case removed > 0 || len(w.records) < before:
+			return err
+		case r.Done() > purged || len(w.records) < followed:
 			lastProgress = time.Now()
 		case time.Since(lastProgress) >= forwardWait:
-			return purged, nil
+			return nil
 		case !backoff.Sleep(ctx, forwardPause):
-			return purged, retry.Why(ctx)
+			return retry.Why(ctx)
 		}
 	}
-	return purged, nil
+	return nil
 }
 
 // round deletes the jobs that are not claimed, and stops following those that do not match or have started at home.
-func (w *awayJobs) round(ctx context.Context, purged int) (removed int, _ error) {
+func (w *awayJobs) round(ctx context.Context, r remover) error {
 	var ranges []store.Range
 	for _, shard := range w.queue.All() {
 		ranges = append(ranges, lineRanges(shard, w.filter)...)
 	}
 	keys, err := w.list(ctx, ranges, func(key string) bool { return w.records[schema.Record(key)] })
 	if err != nil || len(keys) == 0 {
-		return 0, err
+		return err
 	}
 	claims, err := readClaims(ctx, w.admin.store.Latest(), schema.ClaimPrefix)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	now := time.Now().UnixMilli()
-	var doomed []Job
 	for kv, err := range w.admin.withValues(ctx, keys) {
 		if err != nil {
-			return 0, err
+			return err
 		}
 		j := jobOf(kv, claims, now)
-		j.Payload = nil
-		j.value = nil
 		switch {
 		case j.State == Running && w.isAway(j.Key): // the next round looks again
 		case j.State == Running || !w.filter.matches(j):
 			delete(w.records, schema.Record(j.Key))
-		case !w.filter.isReached(purged + len(doomed)):
-			doomed = append(doomed, j)
+		case !w.filter.isReached(r.selected()):
+			if err := r.add(ctx, j); err != nil {
+				return err
+			}
 		}
 	}
-	for jobs := range slices.Chunk(doomed, itemsPerTxn) {
-		n, err := w.admin.remove(ctx, w.queue, jobs, false)
-		removed += n
-		if err != nil {
-			return removed, err
-		}
-	}
-	return removed, nil
+	return r.Flush(ctx)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/bulk"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -143,12 +144,12 @@ func ageOf(page client.KV) time.Duration {
 }
 
 // purgeFinished deletes the pages with a job that matches, the newest first, and returns how many jobs they had.
-func (a *Admin) purgeFinished(ctx context.Context, q *store.Queue, f Filter) (purged int, _ error) {
-	var batch []client.KV
+func (a *Admin) purgeFinished(ctx context.Context, q *store.Queue, f Filter) (int, error) {
+	w := bulk.NewWriter(func(ctx context.Context, pages []client.KV) (int, error) { return deletePages(ctx, q, pages) })
 	selected := 0 // jobs
 	for page, err := range a.newest(ctx, schema.FinishedPrefix, f) {
 		if err != nil {
-			return purged, err
+			return w.Done(), err
 		}
 		jobs := schema.DecodePage(page.Value)
 		matches := slices.ContainsFunc(jobs, func(j schema.Finished) bool { return f.matches(finishedJob(j)) })
@@ -156,23 +157,16 @@ func (a *Admin) purgeFinished(ctx context.Context, q *store.Queue, f Filter) (pu
 		if !matches || hasCursor {
 			continue
 		}
-		batch = append(batch, page)
+		if err := w.Add(ctx, page, bulk.Cost{Ops: 1, Bytes: len(page.Value)}); err != nil {
+			return w.Done(), err
+		}
 		selected += len(jobs)
-		if f.Limit > 0 && selected >= f.Limit {
+		if f.isReached(selected) {
 			break
 		}
-		if len(batch) < itemsPerTxn {
-			continue
-		}
-		deleted, err := deletePages(ctx, q, batch)
-		purged += deleted
-		if err != nil {
-			return purged, err
-		}
-		batch = nil
 	}
-	deleted, err := deletePages(ctx, q, batch)
-	return purged + deleted, err
+	err := w.Flush(ctx)
+	return w.Done(), err
 }
 
 // deletePages deletes pages in one transaction, and returns how many jobs those had that still existed.

@@ -2,13 +2,14 @@ package admin
 
 import (
 	"context"
+	"iter"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// This file selects dead letters for a redrive. They come in the order of their deaths, which is that of their groups.
+// This file selects dead letters for a redrive or a deletion. They come in the order of their deaths, which is that of their groups.
 
 // Letters are the keys of dead letters, without their values.
 type Letters []client.KV
@@ -57,18 +58,33 @@ func (a *Admin) LettersMatching(ctx context.Context, f Filter) (Letters, error) 
 	return letters, err
 }
 
-// EachDead calls f once with each letter and its value, in the order of their deaths. It skips letters that are gone,
-// also if their jobs have died again.
-func (a *Admin) EachDead(ctx context.Context, letters Letters, f func(client.KV) error) error {
+// ReadLetters yields each letter once with its value, in the order of their deaths. It skips letters that are gone, also if their
+// jobs have died again.
+func (a *Admin) ReadLetters(ctx context.Context, letters Letters) iter.Seq2[client.KV, error] {
 	letters = slices.SortedFunc(slices.Values(letters), byBurial)
 	letters = slices.CompactFunc(letters, func(a, b client.KV) bool { return a.Key == b.Key })
-	for kv, err := range a.withValues(ctx, letters) {
+	return a.withValues(ctx, letters)
+}
+
+// DeleteLetters deletes the dead letters of some jobs, and returns how many. It skips the other IDs.
+func (a *Admin) DeleteLetters(ctx context.Context, ids []string) (int, error) {
+	q, err := a.store.Load(ctx)
+	if err != nil {
+		return 0, err
+	}
+	letters, err := a.LettersNamed(ctx, ids)
+	if err != nil {
+		return 0, err
+	}
+	r := a.newRemover(q)
+	for kv, err := range a.ReadLetters(ctx, letters) {
 		if err == nil {
-			err = f(kv)
+			err = r.add(ctx, jobOf(kv, nil, 0))
 		}
 		if err != nil {
-			return err
+			return r.Done(), err
 		}
 	}
-	return nil
+	err = r.Flush(ctx)
+	return r.Done(), err
 }

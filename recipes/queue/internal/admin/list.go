@@ -45,12 +45,12 @@ func (a *Admin) storedJobs(ctx context.Context, f Filter) iter.Seq2[Job, error] 
 			return yield(j, err) && err == nil
 		}
 		err := a.eachItem(ctx, f, true, func(item Job) bool {
-			for part := range item.Chunk {
-				if !item.ended().Has(part) && !emit(item.unpack(part)) {
+			for _, j := range item.jobs() {
+				if !emit(j) {
 					return false
 				}
 			}
-			return item.Chunk > 0 || emit(item)
+			return true
 		})
 		if err != nil {
 			yield(Job{}, err)
@@ -107,6 +107,30 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 		}
 	}
 	return nil
+}
+
+// listKeys returns the wanted keys in some ranges, without their values. It reads at one revision, so that it misses no job
+// that moves, unless that revision is compacted meanwhile.
+func (a *Admin) listKeys(ctx context.Context, ranges []store.Range, wanted func(key string) bool) ([]client.KV, error) {
+	keys, err := keysIn(ctx, a.store.Snapshot(), ranges, wanted)
+	if errors.Is(err, client.ErrCompacted) {
+		return keysIn(ctx, a.store.Latest(), ranges, wanted)
+	}
+	return keys, err
+}
+
+func keysIn(ctx context.Context, r *store.Reader, ranges []store.Range, wanted func(key string) bool) (keys []client.KV, _ error) {
+	for _, part := range ranges {
+		for kv, err := range r.Keys(ctx, part) {
+			if err != nil {
+				return nil, err
+			}
+			if wanted(kv.Key) {
+				keys = append(keys, kv)
+			}
+		}
+	}
+	return keys, nil
 }
 
 // futureOf is the range of a shard's items that are due after now.

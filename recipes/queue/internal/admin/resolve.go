@@ -11,30 +11,53 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
-// Resolve returns the ID of the job that has a short ID. It reads the keys of all items, dead letters, results and pages of
-// the record, at one revision.
-func (a *Admin) Resolve(ctx context.Context, short string) (string, error) {
+// Matches has the IDs of the jobs that have some short IDs.
+type Matches map[string]map[string]bool
+
+// Resolve finds the jobs that have some short IDs. It reads the keys of all items, dead letters, results and pages of
+// the record once, at one revision.
+func (a *Admin) Resolve(ctx context.Context, shorts []string) (Matches, error) {
+	found := make(Matches)
+	byChunk := make(map[string][]string) // a job that was not packed counts as its own chunk
+	for _, short := range shorts {
+		found[short] = make(map[string]bool)
+		byChunk[chunkOf(short)] = append(byChunk[chunkOf(short)], short)
+	}
 	r := a.store.Snapshot()
-	found := make(map[string]bool)
 	for _, prefix := range []string{schema.ItemPrefix, schema.DeadPrefix, schema.ResultKey("")} { // the last has the record too
 		for kv, err := range r.Keys(ctx, store.Below(prefix)) {
+			if err == nil {
+				err = found.note(ctx, r, kv.Key, byChunk[chunkOf(schema.ShortID(kv.Key))])
+			}
 			if err != nil {
-				return "", err
+				return nil, err
 			}
-			if !mayHold(kv.Key, short) {
-				continue
-			}
-			id, err := idInKey(ctx, r, kv.Key)
-			if err != nil {
-				return "", err
-			}
-			if _, part, packed := schema.ParsePartID(short); packed {
-				id = schema.PartID(chunkOf(id), part)
-			}
-			found[id] = true
 		}
 	}
-	ids := slices.Sorted(maps.Keys(found))
+	return found, nil
+}
+
+// note adds the jobs with any of the short IDs that a key holds.
+func (m Matches) note(ctx context.Context, r *store.Reader, key string, shorts []string) error {
+	for _, short := range shorts {
+		if !mayHold(key, short) {
+			continue
+		}
+		id, err := idInKey(ctx, r, key)
+		if err != nil {
+			return err
+		}
+		if _, part, packed := schema.ParsePartID(short); packed {
+			id = schema.PartID(chunkOf(id), part)
+		}
+		m[short][id] = true
+	}
+	return nil
+}
+
+// One returns the ID of the only job that has a short ID.
+func (m Matches) One(short string) (string, error) {
+	ids := slices.Sorted(maps.Keys(m[short]))
 	switch len(ids) {
 	case 0:
 		return "", store.ErrNotFound
@@ -47,10 +70,6 @@ func (a *Admin) Resolve(ctx context.Context, short string) (string, error) {
 
 // mayHold reports whether a key is that of the job with a short ID, of its chunk, or of a page with jobs of its chunk.
 func mayHold(key, short string) bool {
-	tag, _, _ := strings.Cut(short, "-")
-	if !strings.Contains(key, tag) { // cheaper than what follows, and decides for the keys of other writers
-		return false
-	}
 	name := schema.ShortID(key)
 	chunk, _, packed := schema.ParsePartID(short)
 	if packed && strings.HasPrefix(key, schema.FinishedPrefix) {

@@ -22,8 +22,8 @@ import (
 // chunk, so a few slow jobs in one chunk would reach the other workers only one after another.
 const bulkItems = combined.BulkJobsMax / PackMax
 
-// bulk is a bulk request in progress.
-type bulk struct {
+// bulkRequest is a bulk request in progress.
+type bulkRequest struct {
 	combined.Bulk
 	enqueuer *Enqueuer
 	jobs     []*Job
@@ -39,7 +39,7 @@ func (e *Enqueuer) enqueueBulk(ctx context.Context, request combined.Bulk, jobs 
 	if err := e.checkBulk(ctx, jobs); err != nil {
 		return nil, err
 	}
-	b := &bulk{Bulk: request, enqueuer: e, jobs: jobs, trace: trace, ids: make([]string, 0, len(jobs))}
+	b := &bulkRequest{Bulk: request, enqueuer: e, jobs: jobs, trace: trace, ids: make([]string, 0, len(jobs))}
 	if b.Key != "" {
 		b.sum = sumOf(jobs)
 	}
@@ -90,7 +90,7 @@ func sumOf(jobs []*Job) string {
 
 // advance writes the next transaction, or takes the IDs of an earlier one that began with the same job. That one may have
 // had more or fewer jobs.
-func (b *bulk) advance(ctx context.Context) error {
+func (b *bulkRequest) advance(ctx context.Context) error {
 	ctx, cancel := retry.Bounded(ctx, b.enqueuer.store.Client)
 	defer cancel()
 	items, err := b.write(ctx)
@@ -110,7 +110,7 @@ func mayHaveOutcome(err error) bool {
 }
 
 // write writes as many of the remaining jobs as fit into a transaction, and returns the IDs of their items.
-func (b *bulk) write(ctx context.Context) ([]string, error) {
+func (b *bulkRequest) write(ctx context.Context) ([]string, error) {
 	e := b.enqueuer
 	c := &call{store: e.store, jobs: b.nextItems(), isBulk: true}
 	if b.Key != "" {
@@ -130,7 +130,7 @@ func (b *bulk) write(ctx context.Context) ([]string, error) {
 
 // earlier returns the IDs of the items that an earlier request has written in place of a refused transaction. If the key has
 // expired since it refused that transaction, earlier returns neither IDs nor an error.
-func (b *bulk) earlier(ctx context.Context, refusal error) ([]string, error) {
+func (b *bulkRequest) earlier(ctx context.Context, refusal error) ([]string, error) {
 	key := callerKey(b.RequestAt(len(b.ids)))
 	kv, err := b.enqueuer.store.Latest().Get(ctx, key)
 	switch {
@@ -152,7 +152,7 @@ func (b *bulk) earlier(ctx context.Context, refusal error) ([]string, error) {
 }
 
 // nextItems returns the items of the next transaction.
-func (b *bulk) nextItems() (items []*Job) {
+func (b *bulkRequest) nextItems() (items []*Job) {
 	var total load
 	for left := b.jobs[len(b.ids):]; len(left) > 0; {
 		n := b.packable(left)
@@ -168,7 +168,7 @@ func (b *bulk) nextItems() (items []*Job) {
 }
 
 // packable returns how many of the leading jobs share an item.
-func (b *bulk) packable(jobs []*Job) int {
+func (b *bulkRequest) packable(jobs []*Job) int {
 	pack := min(PackMax, (len(b.jobs)+bulkItems-1)/bulkItems)
 	traceBytes := headerBytes(b.trace)
 	n, bytes := 0, 0

@@ -54,7 +54,7 @@ func noLetterSince(hash string, rev int64) Compare {
 }
 
 // Redrive moves a dead letter back into the queue, due now, with its attempts reset and its unique key held again. The
-// job keeps its ID. If the transaction is refused, [RefusalOfRedrive] interprets the response.
+// job keeps its ID.
 func Redrive(dead KV, conf *Config, now int64) (Txn, error) {
 	it, err := DecodeItem(dead)
 	n, _, record, ok := ParseJobID(it.Job)
@@ -75,35 +75,20 @@ func Redrive(dead KV, conf *Config, now int64) (Txn, error) {
 	t := Txn{
 		If:   append(free, CreateIs(dead.Key, dead.Create), ModIs(ConfigKey, conf.Mod)),
 		Then: append(ops, Delete(dead.Key), Delete(ResultKey(it.Job))),
-		Else: []Op{Get(dead.Key), Get(ConfigKey)},
 	}
 	if it.Unique != "" { // also a letter that needs no pointer can have that of the job's previous letter
 		t.Then = append(t.Then, Delete(PointerKey(it)))
-		t.Else = append(t.Else, Get(UniqueKey(it.Unique)))
 	}
 	if needsPointer {
 		t.If = append(t.If, Compare{Key: PointerKey(it), Field: FieldValue}) // false only if it is missing
-		t.Else = append(t.Else, Get(PointerKey(it)))
 	}
 	return t, nil
 }
 
-// RedriveRefusal is what a refused [Redrive] has read.
-type RedriveRefusal struct {
-	Letter KV
-	Config KV
-	Key    KV   // zero if the letter has no unique key, or that is free
-	Void   bool // the letter needs a pointer, and has none
-}
-
-// RefusalOfRedrive interprets the response to a [Redrive] that was refused.
-func RefusalOfRedrive(res *Response) RedriveRefusal {
-	r := RedriveRefusal{Letter: res.Results[0].First(), Config: res.Results[1].First()}
-	if len(res.Results) > 2 {
-		r.Key = res.Results[2].First()
+// DeleteVoid deletes a void letter with its progress.
+func DeleteVoid(dead KV) Txn {
+	return Txn{
+		If:   []Compare{CreateIs(dead.Key, dead.Create)},
+		Then: []Op{Delete(dead.Key), Delete(ProgressKey(Record(dead.Key)))},
 	}
-	if len(res.Results) > 3 {
-		r.Void = len(res.Results[3].KVs) == 0
-	}
-	return r
 }
