@@ -2,11 +2,9 @@ package console
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/url"
-	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -101,7 +99,7 @@ func deleteJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 	switch s.list {
 	case "dead":
 		c.noun, c.effect = "dead letter", "This cannot be undone."
-		c.apply = func(ctx context.Context, ids []queue.ID) (int, error) { return deleteLetters(ctx, s.queue, ids...) }
+		c.apply = func(ctx context.Context, ids []queue.ID) (int, error) { return s.queue.Dead().Delete(ctx, ids...) }
 	case "waiting":
 		c.effect = "These are the ready and delayed ones; running jobs and dead letters stay. " + c.effect
 	case "running":
@@ -110,21 +108,6 @@ func deleteJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 		c.noun, c.effect = "job", "This includes dead letters, and stops those that are running. It cannot be undone."
 	}
 	return c, everyJob
-}
-
-// deleteLetters deletes those of the jobs that are still dead letters, and returns how many.
-func deleteLetters(ctx context.Context, q *rawQueue, ids ...queue.ID) (int, error) {
-	var dead []queue.ID
-	for _, id := range ids {
-		job, err := q.Get(ctx, id)
-		if err != nil && !errors.Is(err, queue.ErrNotFound) {
-			return 0, err
-		}
-		if job.State == queue.Dead {
-			dead = append(dead, id)
-		}
-	}
-	return q.CancelAll(ctx, dead...)
 }
 
 func redriveJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
@@ -139,18 +122,8 @@ func redriveChange(apply func(context.Context, []queue.ID) (int, error)) change[
 }
 
 func runJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
-	apply := func(ctx context.Context, ids []queue.ID) (n int, _ error) {
-		for _, id := range ids {
-			err := s.queue.Reschedule(ctx, id, time.Now())
-			movedOn := slices.ContainsFunc([]error{queue.ErrNotFound, queue.ErrClaimed, queue.ErrDead, queue.ErrOption},
-				func(target error) bool { return errors.Is(err, target) })
-			if err == nil {
-				n++
-			} else if !movedOn {
-				return n, err
-			}
-		}
-		return n, nil
+	apply := func(ctx context.Context, ids []queue.ID) (int, error) {
+		return s.queue.RescheduleAll(ctx, time.Now(), ids...)
 	}
 	return change[queue.ID]{
 		verb: "Run", noun: "delayed job", done: "made ready", apply: apply,
@@ -201,7 +174,7 @@ func redriveJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) 
 }
 
 func deleteJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
-	return "Dead letter deleted.", found(deleteLetters(ctx, q, queue.ID(p.Get("id"))))
+	return "Dead letter deleted.", found(q.Dead().Delete(ctx, queue.ID(p.Get("id"))))
 }
 
 func found(n int, err error) error {

@@ -1,16 +1,14 @@
 package console
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"math"
 	"net/url"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -18,7 +16,7 @@ import (
 )
 
 const (
-	// letterBatch dead letters of a selection are read and changed at once.
+	// letterBatch dead letters of a selection are read at once.
 	letterBatch = 64
 	// previewTimeout limits the counting before a seek, so that a huge lag can still be skipped.
 	previewTimeout = 15 * time.Second
@@ -31,8 +29,8 @@ var topicActions = map[string]action{
 	"message-bury":    {label: "Bury", page: "group", target: groupTarget, run: buryMessage, question: buryQuestion},
 	"letter-redrive":  {label: "Redrive", page: "group", target: letterTarget, leaves: true, run: redriveLetter},
 	"letter-purge":    {label: "Delete", page: "group", target: letterTarget, leaves: true, plan: planPurgeLetter},
-	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: planRedriveLetters},
-	"letters-purge":   {label: "Delete selected", page: "group", target: groupTarget, plan: onLetters(purging, (*rawGroup).Purge)},
+	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: onLetters(redriving, redriveLetters)},
+	"letters-purge":   {label: "Delete selected", page: "group", target: groupTarget, plan: onLetters(purging, (*rawGroup).PurgeAll)},
 }
 
 var (
@@ -129,34 +127,18 @@ func redriveLetter(ctx context.Context, v *visitor, p url.Values) (string, error
 	if err != nil {
 		return "", err
 	}
-	return "The message was published again for this group.", redriveOperation(v.client.RequestTimeout())(g, ctx, l)
+	return "The message was published again for this group.", g.Redrive(hiddenDeadline{ctx}, l)
 }
 
-func planRedriveLetters(ctx context.Context, v *visitor, p url.Values) (plan, error) {
-	return onLetters(redriving, redriveOperation(v.client.RequestTimeout()))(ctx, v, p)
+func redriveLetters(g *rawGroup, ctx context.Context, letters iter.Seq2[*rawLetter, error]) (int, error) {
+	return g.RedriveAll(hiddenDeadline{ctx}, letters)
 }
 
-// redriveOperation returns a Redrive that waits for room until none of its calls has succeeded within a timeout. With the
-// action's deadline, the page of a stopped group would wait for minutes.
-func redriveOperation(timeout time.Duration) letterOperation {
-	var redriven atomic.Int64
-	return func(g *rawGroup, ctx context.Context, l *rawLetter) error {
-		for {
-			before := redriven.Load()
-			waiting, cancel := context.WithTimeout(ctx, timeout)
-			err := g.Redrive(waiting, l)
-			cancel()
-			if err == nil {
-				redriven.Add(1)
-				return nil
-			}
-			timedOut := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrUncertain)
-			if !timedOut || ctx.Err() != nil || redriven.Load() == before {
-				return err
-			}
-		}
-	}
-}
+// hiddenDeadline ends with its context, but reports no deadline. A redrive then waits for room only until no copy has fit for
+// the client's request timeout. With the action's deadline, the page of a stopped group would wait for minutes.
+type hiddenDeadline struct{ context.Context }
+
+func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 func planPurgeLetter(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 	g, l, err := v.openLetter(ctx, p)
@@ -167,7 +149,7 @@ func planPurgeLetter(ctx context.Context, v *visitor, p url.Values) (plan, error
 	return plan{
 		question: fmt.Sprintf("Delete dead letter %s of %s? This cannot be undone.", id.offset, groupName(p)),
 		run: func(ctx context.Context) (string, error) {
-			n, err := changeLetters(ctx, g, []letterID{id}, (*rawGroup).Purge)
+			n, err := g.PurgeAll(ctx, lettersWith(ctx, g, []letterID{id}))
 			if n == 0 && err == nil {
 				err = fmt.Errorf("%w: the dead letter is gone", errChanged)
 			}
@@ -184,8 +166,8 @@ type letterID struct {
 
 func idOfLetter(l *rawLetter) letterID { return letterID{l.Msg.Offset, l.At.UnixMilli()} }
 
-// letterOperation is Redrive or Purge.
-type letterOperation func(*rawGroup, context.Context, *rawLetter) error
+// letterOperation is RedriveAll or PurgeAll.
+type letterOperation func(*rawGroup, context.Context, iter.Seq2[*rawLetter, error]) (int, error)
 
 // onLetters makes an action on a selection of dead letters.
 func onLetters(words change[letterID], operation letterOperation) planner {
@@ -200,61 +182,35 @@ func onLetters(words change[letterID], operation letterOperation) planner {
 		}, idOfLetter)
 		ch := words
 		ch.noun, ch.of = "dead letter", groupName(p)
-		ch.apply = func(ctx context.Context, ids []letterID) (int, error) { return changeLetters(ctx, g, ids, operation) }
+		ch.apply = func(ctx context.Context, ids []letterID) (int, error) {
+			return operation(g, ctx, lettersWith(ctx, g, ids))
+		}
 		return selected.plan(ch), err
 	}
 }
 
-// changeLetters applies an operation to those of some dead letters that still exist, and counts them.
-func changeLetters(ctx context.Context, g *rawGroup, ids []letterID, operation letterOperation) (changed int, _ error) {
-	slices.SortFunc(ids, func(a, b letterID) int { return a.offset.Compare(b.offset) })
-	for len(ids) > 0 {
-		page, err := g.DeadPage(ctx, ids[0].offset, min(len(ids), letterBatch))
-		if err != nil || len(page) == 0 {
-			return changed, err
-		}
-		var letters []*rawLetter
-		passed := 0
-		for _, l := range page {
-			for ; passed < len(ids) && ids[passed].offset.Compare(l.Msg.Offset) <= 0; passed++ {
-				if ids[passed] == idOfLetter(l) {
-					letters = append(letters, l)
+// lettersWith yields those of some dead letters that still exist, the oldest message first.
+func lettersWith(ctx context.Context, g *rawGroup, ids []letterID) iter.Seq2[*rawLetter, error] {
+	return func(yield func(*rawLetter, error) bool) {
+		left := slices.SortedFunc(slices.Values(ids), func(a, b letterID) int { return a.offset.Compare(b.offset) })
+		for len(left) > 0 {
+			page, err := g.DeadPage(ctx, left[0].offset, min(len(left), letterBatch))
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			if len(page) == 0 {
+				return
+			}
+			passed := 0
+			for _, l := range page {
+				for ; passed < len(left) && left[passed].offset.Compare(l.Msg.Offset) <= 0; passed++ {
+					if left[passed] == idOfLetter(l) && !yield(l, nil) {
+						return
+					}
 				}
 			}
-		}
-		ids = ids[max(passed, 1):]
-		n, err := inKeyOrder(letters, func(l *rawLetter) error { return operation(g, ctx, l) })
-		if changed += n; err != nil {
-			return changed, err
+			left = left[max(passed, 1):]
 		}
 	}
-	return changed, nil
-}
-
-// inKeyOrder calls f for the letters of different keys at once, and for those of one key in turn until it fails.
-func inKeyOrder(letters []*rawLetter, f func(*rawLetter) error) (succeeded int, failure error) {
-	byKey := make(map[string][]*rawLetter)
-	for _, l := range letters {
-		key := cmp.Or(l.Msg.Key, l.Msg.Offset.String())
-		byKey[key] = append(byKey[key], l)
-	}
-	var mu sync.Mutex // protects the results
-	var wg sync.WaitGroup
-	for _, letters := range byKey {
-		wg.Go(func() {
-			for _, l := range letters {
-				err := f(l)
-				mu.Lock()
-				if failure = cmp.Or(failure, err); err == nil {
-					succeeded++
-				}
-				mu.Unlock()
-				if err != nil {
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return succeeded, failure
 }

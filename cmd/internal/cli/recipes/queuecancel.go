@@ -31,7 +31,7 @@ if a job is not in the queue.
 				if unique != "" {
 					return a.cancelUnique(c.Context(), q, unique)
 				}
-				return a.changeJobs(c.Context(), q, args[1:], "cancelled", q.Cancel)
+				return a.cancelJobs(c.Context(), q, args[1:])
 			})
 		},
 	}
@@ -49,6 +49,21 @@ func idsOrKey(c *cobra.Command, args []string) error {
 		return cmdutil.UsageErrorf("--unique names the job by its key, and contradicts an ID argument")
 	}
 	return nil
+}
+
+// cancelJobs cancels the named jobs, and prints their number. It changes nothing if an id is wrong.
+func (a *app) cancelJobs(ctx context.Context, q *queue.Queue[[]byte], ids []string) error {
+	jobs, err := unfinishedJobs(ctx, q, ids)
+	if err != nil {
+		return err
+	}
+	return a.runBulk(ctx, bulkChange{noun: "jobs", done: "cancelled", total: len(jobs)}, func(ctx context.Context) (int, error) {
+		n, err := q.CancelAll(ctx, idsOf(jobs)...)
+		if err == nil && n < len(jobs) {
+			err = fmt.Errorf("%w: it has left the queue meanwhile", queue.ErrNotFound)
+		}
+		return n, err
+	})
 }
 
 // cancelUnique cancels the job that holds a key. A free key is an error, like an ID that is not in the queue.

@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"context"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,10 +36,9 @@ func newQueuePurgeCommand(a *app) *cobra.Command {
 					isPurged := func(job queue.Info) bool { return job.State != queue.Running || filter.State == queue.Running }
 					return a.printMatches(countJobs(ctx, q, filter, isPurged))
 				}
-				stop := a.ShowProgress(ctx, jobsLeft(q))
-				n, err := q.Purge(ctx, filter)
-				stop()
-				return a.printCount("purged", n, err)
+				return a.runBulk(ctx, bulkChange{noun: "jobs", done: "purged"}, func(ctx context.Context) (int, error) {
+					return q.Purge(ctx, filter)
+				})
 			})
 		},
 	}

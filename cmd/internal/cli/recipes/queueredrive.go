@@ -51,17 +51,17 @@ func newQueueRedriveCommand(a *app) *cobra.Command {
 }
 
 // redrive redrives the letters, and prints their number. It changes nothing if an id is wrong.
-func (a *app) redrive(ctx context.Context, cl *client.Client, q *queue.Queue[[]byte], selection letterSelection) (err error) {
-	var n int
+func (a *app) redrive(ctx context.Context, cl *client.Client, q *queue.Queue[[]byte], selection letterSelection) error {
 	var letters []queue.Info
-	stop := a.ShowProgress(ctx, jobsLeft(q))
-	if len(selection.ids) > 0 {
-		n, letters, err = redriveNamed(ctx, q, selection.ids)
-	} else {
-		n, letters, err = a.redriveMatching(ctx, q, selection.filter)
-	}
-	stop()
-	if err := a.printCount("redriven", n, err); err != nil {
+	err := a.runBulk(ctx, bulkChange{noun: "dead letters", done: "redriven"}, func(ctx context.Context) (n int, err error) {
+		if len(selection.ids) > 0 {
+			n, letters, err = redriveNamed(ctx, q, selection.ids)
+		} else {
+			n, letters, err = a.redriveMatching(ctx, q, selection.filter)
+		}
+		return n, err
+	})
+	if err != nil {
 		return err
 	}
 	a.noteBatchesOf(ctx, cl, letters)
@@ -74,11 +74,7 @@ func redriveNamed(ctx context.Context, q *queue.Queue[[]byte], names []string) (
 	if err != nil {
 		return 0, nil, err
 	}
-	var ids []queue.ID
-	for _, letter := range letters {
-		ids = append(ids, letter.ID)
-	}
-	n, err := q.Dead().Redrive(ctx, ids...)
+	n, err := q.Dead().Redrive(ctx, idsOf(letters)...)
 	return n, letters, err
 }
 

@@ -25,7 +25,7 @@ var jobStates = []string{
 	string(queue.Finished), string(queue.Succeeded), string(queue.Canceled), string(queue.Replaced), string(queue.Expired),
 }
 
-// selectors are the flags with which list, dead, redrive and purge select jobs.
+// selectors are the flags with which list, dead, redrive, reschedule and purge select jobs.
 type selectors struct {
 	state, group, tenant, errorText, since, until string
 	count                                         bool

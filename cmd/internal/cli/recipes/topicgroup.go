@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -228,7 +229,7 @@ func newTopicDead(a *app) *cobra.Command {
 			}
 			return a.withGroup(ctx, args[0], args[1], func(g *pubsub.Group[[]byte]) error {
 				if purge {
-					return a.changeLetters(ctx, g, args[2:], "purged", g.Purge)
+					return a.changeLetters(ctx, g, args[2:], "purged", g.PurgeAll)
 				}
 				letters, err := deadLetters(ctx, g, args[2:], limit)
 				if err != nil {
@@ -261,7 +262,7 @@ with a longer --timeout if it is slow. Or raise the limit, or delete an unused c
 				return err
 			}
 			return a.withGroup(c.Context(), args[0], args[1], func(g *pubsub.Group[[]byte]) error {
-				return a.changeLetters(c.Context(), g, args[2:], "redriven", g.Redrive)
+				return a.changeLetters(c.Context(), g, args[2:], "redriven", g.RedriveAll)
 			})
 		},
 	}
@@ -291,23 +292,50 @@ func deadLetters(ctx context.Context, g *pubsub.Group[[]byte], offsets []string,
 	return letters, nil
 }
 
-// changeLetters applies change to the dead letters that exist now, and prints their number.
+// changeLetters applies change to the dead letters at the offsets, or without offsets to all, and prints their number.
 func (a *app) changeLetters(ctx context.Context, g *pubsub.Group[[]byte], offsets []string, done string,
-	change func(context.Context, *deadLetter) error,
+	change func(context.Context, iter.Seq2[*deadLetter, error]) (int, error),
 ) error {
-	var changed atomic.Int64
-	stop := a.ShowProgress(ctx, func(context.Context) string { return fmt.Sprintf("%d dead letters %s", changed.Load(), done) })
-	letters, err := deadLetters(ctx, g, offsets, 0)
-	for i := 0; err == nil && i < len(letters); i++ {
-		err = change(ctx, letters[i])
-		if err == nil {
-			changed.Add(1)
-		} else if len(letters) > 1 {
-			err = fmt.Errorf("%d of %d dead letters %s, then: %w", i, len(letters), done, err)
-		}
+	letters, total, err := selectLetters(ctx, g, offsets)
+	if err != nil {
+		return err
 	}
-	stop()
-	return a.printCount(done, len(letters), err)
+	return a.runBulk(ctx, bulkChange{noun: "dead letters", done: done, total: total}, func(ctx context.Context) (int, error) {
+		return change(ctx, letters)
+	})
+}
+
+// selectLetters returns the letters at the offsets, or without offsets all, and their number.
+func selectLetters(ctx context.Context, g *pubsub.Group[[]byte], offsets []string) (iter.Seq2[*deadLetter, error], int, error) {
+	if len(offsets) == 0 {
+		return allLetters(ctx, g)
+	}
+	named, err := deadLetters(ctx, g, offsets, 0)
+	return func(yield func(*deadLetter, error) bool) {
+		for _, l := range named {
+			if !yield(l, nil) {
+				return
+			}
+		}
+	}, len(named), err
+}
+
+// allLetters returns the letters up to the one that is the newest now, and their number. So the sequence ends even if the
+// group keeps failing.
+func allLetters(ctx context.Context, g *pubsub.Group[[]byte]) (iter.Seq2[*deadLetter, error], int, error) {
+	newest, err := g.DeadBefore(ctx, pubsub.Offset{}, 1)
+	if err != nil {
+		return nil, 0, err
+	}
+	total, err := g.DeadCount(ctx)
+	return func(yield func(*deadLetter, error) bool) {
+		for l, err := range g.Dead(ctx) {
+			isNew := err == nil && (len(newest) == 0 || l.Msg.Offset.Compare(newest[0].Msg.Offset) > 0)
+			if isNew || !yield(l, err) {
+				return
+			}
+		}
+	}, int(total), err
 }
 
 func lettersAnswer(letters []*deadLetter) cmdutil.Answer {
