@@ -92,6 +92,11 @@
 //
 // "pushlines" runs latchkey queue push --lines on fresh clusters. -scale sets the number of lines.
 //
+// # Bulk operations
+//
+// Those of "bulkops" make one call of each kind that changes all items: jobs with unique keys, and the dead letters of a
+// topic with a size limit. No worker runs during a call. The bytes are those of the caller's requests and responses.
+//
 // # Tenants
 //
 // Those of "tenants" use this project's client, also on etcd, and have fresh clusters. -scale sets their

@@ -117,6 +117,7 @@ func scenarioNames() []string {
 		names = append(names, f.name)
 	}
 	names = append(names, scaleGroup, stressGroup, batchGroup, rateKeysGroup, outboxGroup, largeName, floorName)
+	names = append(names, bulkOpsGroup)
 	names = append(names, replaceLoadGroup, replaceFullGroup, replaceTimeGroup, tenantsGroup)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)

@@ -20,6 +20,7 @@ const (
 	stressGroup      = "stress"
 	batchGroup       = "batch"
 	groupsGroup      = "groups"
+	bulkOpsGroup     = "bulkops"
 	rateKeysGroup    = "ratekeys"
 	outboxGroup      = "outbox"
 	replaceLoadGroup = "replaceload"
@@ -56,6 +57,8 @@ var scaleScenarios = []scaleScenario{
 	{batchGroup, "batchpair20k", "a batch of 20,000 empty jobs, beside one of the last release: time and CPU time", compareBatchWithRelease(20_000, false)},
 	{batchGroup, "batchpair200k", "the same with 200,000", compareBatchWithRelease(200_000, false)},
 	{batchGroup, "batchbacklog200k", "the same with a worker that starts when the batch is filled", compareBatchWithRelease(200_000, true)},
+	{bulkOpsGroup, "bulkops10k", "reschedule, redrive, cancel and purge 10,000 jobs or letters: revisions, requests, bytes", measureBulkOps(10_000)},
+	{bulkOpsGroup, "bulkops100k", "the same with 100,000", measureBulkOps(100_000)},
 	{rateKeysGroup, "ratekeys10k", "a permit of each of 10,000 keys: memory", fillRateKeys(10_000)},
 	{rateKeysGroup, "ratekeys100k", "the same with 100,000", fillRateKeys(100_000)},
 	{outboxGroup, "outbox10k", "one relay moves 10,000 rows of PostgreSQL: time and memory", withOutbox(relayBacklog(10_000))},
