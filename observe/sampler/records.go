@@ -25,7 +25,7 @@ var registrationStarts = []string{layout.InstanceStart, `{"Addr"`, `{"meta"`, `{
 // values. The cluster checks each key's lease or the start of its value before it sends
 // the value, so other data stays there.
 func readRecords(ctx context.Context, c *client.Client, kvs []client.KV) ([]client.KV, error) {
-	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool {
+	kvs = slices.DeleteFunc(withoutShardKeys(kvs), func(kv client.KV) bool {
 		return layout.BacklogOf(kv.Key) != "" && !layout.IsBatchJob(kv.Key) // only its lease tells what that is
 	})
 	kvs, err := withoutBuckets(ctx, c, kvs)
@@ -59,6 +59,24 @@ func readRecords(ctx context.Context, c *client.Client, kvs []client.KV) ([]clie
 		}
 	}
 	return records, nil
+}
+
+// withoutShardKeys returns some sorted keys without those that follow a queue's settings in its sections for workers and
+// progress. A queue has such keys for each shard, and some have leases, so they would be examined one by one.
+func withoutShardKeys(kvs []client.KV) (kept []client.KV) {
+	var manage, progress string // the sections of the last queue
+	for _, kv := range kvs {
+		if manage != "" && (strings.HasPrefix(kv.Key, manage) || strings.HasPrefix(kv.Key, progress)) {
+			continue
+		}
+		kept = append(kept, kv)
+		queue, ok := strings.CutSuffix(kv.Key, layout.QueueConfig)
+		if ok && len(queueForm.Addresses(kv.Key)) > 0 {
+			manage = queue + layout.QueueManage
+			progress = queue + layout.QueueProgress
+		}
+	}
+	return kept
 }
 
 // locateTopic corrects the namespace and name of e if the key of its settings is ambiguous.

@@ -119,15 +119,16 @@ func (x *scanner) refresh(ctx context.Context, seg segment, now client.Revision,
 			delete(next.entries, kv.Key)
 		}
 		x.size -= len(seg.entries) - len(next.entries)
-		if err := x.add(ctx, &next, probe.KVs); err != nil {
-			next.revision = 0
-			return []segment{next}, err
-		}
 	}
-	return []segment{next}, nil
+	parts := []segment{next}
+	err := x.add(ctx, parts, probe.KVs)
+	if err != nil {
+		parts[0].revision = 0
+	}
+	return parts, err
 }
 
-// list reads the names of all keys of a segment, and returns a segment for each page.
+// list reads the names of all keys of a segment, and returns the segments of each page.
 func (x *scanner) list(ctx context.Context, old segment) (parts []segment, _ error) {
 	x.size -= len(old.entries)
 	for rest := old.Span; ; {
@@ -135,31 +136,51 @@ func (x *scanner) list(ctx context.Context, old segment) (parts []segment, _ err
 		if err != nil {
 			return append(parts, segment{Span: rest}), err
 		}
-		kvs, seg := page.KVs, segment{Span: rest, revision: page.Revision}
+		found, changed := x.divide(rest, page, old)
+		if err := x.add(ctx, found, changed); err != nil {
+			for _, seg := range found {
+				x.size -= len(seg.entries)
+			}
+			return append(parts, segment{Span: rest}), err
+		}
+		parts = append(parts, found...)
+		end := found[len(found)-1].End
+		if end == rest.End {
+			return parts, nil
+		}
+		rest.From = end
+	}
+}
+
+// divide returns the segments that the first page of a span covers: its backlogs, and what lies around them. changed are
+// the keys outside the backlogs that old does not account for.
+func (x *scanner) divide(rest readable.Span, page *client.GetResult, old segment) (found []segment, changed []client.KV) {
+	for kvs := page.KVs; len(kvs) > 0 || !page.More; {
+		seg, own := segment{Span: rest, revision: page.Revision}, kvs
 		i, prefix := findBacklog(kvs)
 		if prefix != "" {
-			kvs, seg.End = kvs[:i], kvs[i].Key
+			own, seg.End = kvs[:i], kvs[i].Key
 		} else if page.More {
 			seg.End = kvs[len(kvs)-1].Key + "\x00"
 		}
-		seg.keys = int64(len(kvs))
-		if err := x.add(ctx, &seg, x.inherit(&seg, old, kvs)); err != nil {
-			x.size -= len(seg.entries)
-			return append(parts, segment{Span: rest}), err
-		}
+		seg.keys = int64(len(own))
+		changed = append(changed, x.inherit(&seg, old, own)...)
 		if !seg.Empty() {
-			parts = append(parts, seg)
+			found = append(found, seg)
 		}
-		if prefix != "" {
-			rest.From = seg.End
-			seg = segment{Span: readable.Within([]readable.Span{rest}, readable.Prefix(prefix))[0], revision: page.Revision, backlog: true}
-			parts = append(parts, seg)
-		}
-		if seg.End == rest.End {
-			return parts, nil
+		if prefix == "" {
+			break
 		}
 		rest.From = seg.End
+		backlog := readable.Within([]readable.Span{rest}, readable.Prefix(prefix))[0]
+		found = append(found, segment{Span: backlog, revision: page.Revision, backlog: true})
+		if backlog.End == rest.End {
+			break
+		}
+		rest.From = backlog.End
+		kvs = kvs[search(kvs, backlog.End):]
 	}
+	return found, changed
 }
 
 // findBacklog returns the index and the prefix of the first long run of jobs or messages.
@@ -190,9 +211,9 @@ func (x *scanner) inherit(seg *segment, old segment, kvs []client.KV) (changed [
 	return changed
 }
 
-// add gives seg the entries of some keys. If the index has no room for all of them, the
+// add gives some adjacent segments the entries of some of their keys. If the index has no room for a key, its
 // segment is listed again by the next update.
-func (x *scanner) add(ctx context.Context, seg *segment, kvs []client.KV) error {
+func (x *scanner) add(ctx context.Context, segments []segment, kvs []client.KV) error {
 	kvs = slices.DeleteFunc(kvs, func(kv client.KV) bool {
 		if x.size < indexMax {
 			return false
@@ -201,7 +222,8 @@ func (x *scanner) add(ctx context.Context, seg *segment, kvs []client.KV) error 
 		if listed && x.size < 2*indexMax {
 			return false
 		}
-		seg.revision, x.full, x.overfull = 0, true, x.overfull || listed
+		segmentOf(segments, kv.Key).revision = 0
+		x.full, x.overfull = true, x.overfull || listed
 		return true
 	})
 	records, err := readRecords(ctx, x.client, kvs)
@@ -216,9 +238,15 @@ func (x *scanner) add(ctx context.Context, seg *segment, kvs []client.KV) error 
 			}
 		}
 		e.modified = kv.ModRevision
-		x.put(seg, kv.Key, e)
+		x.put(segmentOf(segments, kv.Key), kv.Key, e)
 	}
 	return err
+}
+
+// segmentOf returns the one of some adjacent segments that has a key.
+func segmentOf(segments []segment, key string) *segment {
+	i := slices.IndexFunc(segments, func(seg segment) bool { return seg.End == "" || key < seg.End })
+	return &segments[i]
 }
 
 func (x *scanner) put(seg *segment, key string, e *entry) {
