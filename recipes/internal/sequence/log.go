@@ -13,7 +13,7 @@ var ErrMissing = errors.New("log does not exist")
 // Log says where the keys of a log stand. It is immutable.
 type Log struct {
 	// Lanes are the prefixes of its entries: a key is a lane and an id. Readers
-	// read all lanes as one log.
+	// read all lanes as one log. A lane ends with the last slash of its keys.
 	Lanes []string
 	// Floor is the key of the floor. Its value is an id, or a Bound. Empty for a
 	// log that is only read, such as several in one: then a position's From never

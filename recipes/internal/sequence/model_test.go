@@ -58,6 +58,11 @@ func newModel(r *rand.Rand, lanes int, m mutation) *model {
 	return s
 }
 
+// lane returns the lane of a key, or -1.
+func (l Log) lane(key string) int {
+	return slices.IndexFunc(l.Lanes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+}
+
 // put writes a key at the revision under way.
 func (s *model) put(key, value string) {
 	kv, ok := s.live[key]

@@ -98,7 +98,7 @@ func (r *Reader) Scan(ctx context.Context, from Position) iter.Seq2[Batch, error
 // read repeats attempt, from the position reached, after the transient errors that again accepts.
 func (r *Reader) read(ctx context.Context, from Position, attempt func(*reading) error, again func(error) bool) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
-		run := &reading{Reader: r, ctx: ctx, at: from, yield: yield, lanes: r.log}
+		run := &reading{Reader: r, ctx: ctx, at: from, yield: yield, lanes: laneIndex{Log: r.log}}
 		var final error
 		err := retry.Loop(ctx, nil, func() error {
 			switch err := attempt(run); {
@@ -127,7 +127,7 @@ type reading struct {
 	ctx   context.Context
 	at    Position
 	yield func(Batch, error) bool
-	lanes Log // the log, with the lanes that were found
+	lanes laneIndex
 	// raised is a floor that counts once the reader is at the revision at which it
 	// was written: what commits later stands above it.
 	raised floor

@@ -20,6 +20,9 @@ const (
 	// wide; an empty one is followed by one of twice the width, and a full one by
 	// one as wide as what it had.
 	windowFirst = 1024
+	// A lane that had nothing is read beyond the window, each time this many times as far, until a page of it is full.
+	// So idle lanes take few reads, however narrow a busy lane makes the windows.
+	reachGrowth = 4
 )
 
 // settledEnd is when there is nothing more to come.
@@ -37,16 +40,18 @@ type window struct {
 // all lanes are through before the next one begins. It does not read by itself: it
 // says what to read and is told what there was. It is pure.
 type scan struct {
-	last  client.Revision // the revision that is read: all seeds are below it
-	next  []string        // by lane: the first id that was not seen
-	end   client.Revision // of the window, exclusive; seeds
-	span  client.Revision // width of the next window
-	found int             // entries in the window so far
-	bytes int             // estimated size of an entry
+	last  client.Revision   // the revision that is read: all seeds are below it
+	next  []string          // by lane: the first id that was not seen
+	reach []client.Revision // by lane: how far beyond the window it is read
+	end   client.Revision   // of the window, exclusive; seeds
+	span  client.Revision   // width of the next window
+	found int               // entries in the window so far
+	full  int64             // the limit of the last page
+	bytes int               // estimated size of an entry
 }
 
 func newScan(lanes int, from string, revision client.Revision) *scan {
-	s := &scan{last: revision, next: make([]string, lanes), span: windowFirst, bytes: entryBytesFirst}
+	s := &scan{last: revision, next: make([]string, lanes), reach: make([]client.Revision, lanes), span: windowFirst, bytes: entryBytesFirst}
 	for i := range s.next {
 		s.next[i] = from
 	}
@@ -64,15 +69,22 @@ func (s *scan) windows() []window {
 	var out []window
 	for lane, first := range s.next {
 		if first < end {
-			out = append(out, window{lane: lane, first: first, end: end, limit: s.limit()})
+			out = append(out, window{lane: lane, first: first, end: end})
+		}
+	}
+	for i, w := range out {
+		out[i].limit = s.limit(len(out))
+		if reach := s.reach[w.lane]; reach > 0 {
+			out[i].end = Bound(s.end + reach)
+			out[i].limit = s.limit(len(s.next)) // the reader may hold such a page of every lane
 		}
 	}
 	return out
 }
 
-// limit returns how many entries of a lane make a page.
-func (s *scan) limit() int64 {
-	n := min(pageBytes/max(s.bytes, 1), pageEntriesMax) / len(s.next)
+// limit returns how many entries of a lane make a page, if that many lanes share it.
+func (s *scan) limit(lanes int) int64 {
+	n := min(pageBytes/max(s.bytes, 1), pageEntriesMax) / lanes
 	return int64(max(n, 2))
 }
 
@@ -85,7 +97,15 @@ type page struct {
 // read notes what a window had.
 func (s *scan) read(w window, p page) {
 	s.next[w.lane] = cmp.Or(p.next, w.end)
+	s.full = w.limit
 	n := len(p.entries)
+	isAhead := s.reach[w.lane] > 0
+	switch {
+	case p.next != "":
+		s.reach[w.lane] = 0
+	case n == 0:
+		s.reach[w.lane] = min(reachGrowth*max(s.reach[w.lane], windowFirst), s.last)
+	}
 	if n == 0 {
 		return // also where there is more: others may have put keys there
 	}
@@ -95,7 +115,7 @@ func (s *scan) read(w window, p page) {
 		bytes += len(e.Value)
 	}
 	s.bytes = max(s.bytes/4, bytes/n) // pages grow gradually and shrink at once
-	if p.next != "" {
+	if p.next != "" && !isAhead {
 		// The rest of the window is far too wide.
 		first, last := p.entries[0].ID.Seed, p.entries[n-1].ID.Seed
 		s.span = max(2*(last-first), 1)
@@ -108,8 +128,8 @@ func (s *scan) advance() {
 	if len(s.windows()) > 0 || s.done() {
 		return
 	}
-	if int64(s.found) < s.limit()/2 {
-		s.span *= 2
+	if int64(s.found) < s.full/2 {
+		s.span = min(2*s.span, s.last+1)
 	}
 	s.found = 0
 	s.end += min(s.span, s.last+1)

@@ -138,20 +138,32 @@ func splitKey(key string) (id ID, note string, ok bool) {
 	return id, note, err == nil
 }
 
+// laneIndex finds the lane of a watched key, at a cost that does not depend on the number of lanes.
+type laneIndex struct {
+	Log                    // with the lanes that were found
+	numbers map[string]int // by prefix; nil before the first key
+}
+
 // lane returns the lane of a key; -1 when it stands in none.
-func (l *Log) lane(key string) int {
-	for i, prefix := range l.Lanes {
-		if strings.HasPrefix(key, prefix) {
-			return i
+func (x *laneIndex) lane(key string) int {
+	if x.numbers == nil {
+		x.Lanes = slices.Clip(x.Lanes)
+		x.numbers = make(map[string]int, len(x.Lanes))
+		for i, prefix := range x.Lanes {
+			x.numbers[prefix] = i
 		}
 	}
-	if l.Found == nil {
+	if i, ok := x.numbers[key[:strings.LastIndexByte(key, '/')+1]]; ok {
+		return i
+	}
+	if x.Found == nil {
 		return -1
 	}
-	lane := l.Found(key)
-	if lane == "" {
+	prefix := x.Found(key)
+	if prefix == "" {
 		return -1
 	}
-	l.Lanes = append(slices.Clip(l.Lanes), lane)
-	return len(l.Lanes) - 1
+	x.numbers[prefix] = len(x.Lanes)
+	x.Lanes = append(x.Lanes, prefix)
+	return x.numbers[prefix]
 }
