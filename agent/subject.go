@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -108,33 +110,19 @@ type patternSubject struct {
 func (s *patternSubject) open(_ context.Context, f func() error) error { return f() }
 
 func (s *patternSubject) extent(ctx context.Context) (*span, error) {
+	extents, err := pubsub.Extents(ctx, s.client, s.pattern)
+	if err != nil {
+		return nil, err
+	}
 	var trimmed []trim
-	for info, err := range pubsub.List(ctx, s.client, s.pattern) {
-		if err != nil {
-			return nil, err
-		}
-		extent, err := s.extentOf(ctx, info.Name)
-		if errors.Is(err, pubsub.ErrNoTopic) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		trimmed = append(trimmed, trim{topic: info.Name, until: extent.Trimmed})
+	for _, topic := range slices.Sorted(maps.Keys(extents)) {
+		trimmed = append(trimmed, trim{topic: topic, until: extents[topic].Trimmed})
 	}
 	now, err := s.client.Get(ctx, layout.TopicRegistry, client.CountOnly())
 	if err != nil {
 		return nil, err
 	}
 	return &span{origin: "match " + s.pattern, trims: newTrims(trimmed), last: endOf(now.Revision)}, nil
-}
-
-func (s *patternSubject) extentOf(ctx context.Context, name string) (pubsub.Extent, error) {
-	t, _, err := pubsub.Inspect(ctx, s.client, name)
-	if err != nil {
-		return pubsub.Extent{}, err
-	}
-	return t.Extent(ctx)
 }
 
 func (s *patternSubject) hasIncarnations() bool { return false }

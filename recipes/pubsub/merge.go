@@ -1,6 +1,7 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,18 +73,9 @@ func distinct[T any](topics []*Topic[T]) (out []*Topic[T], _ error) {
 func Match[T any](ctx context.Context, c *client.Client, pattern string, from Start, opts ...Option) iter.Seq2[*Msg[T], error] {
 	typed, _, invalid := configure[T](opts)
 	conf := subscribe.Merge{Client: c, Prefix: literal(pattern + ":"), Includes: func(name string) bool { return matches(pattern, name) }}
-	conf.List = func(ctx context.Context) (all []*store.Topic, _ error) {
-		for info, err := range List(ctx, c, pattern) {
-			if err != nil {
-				return nil, err
-			}
-			if in, err := store.NewHandle(c, info.Name).Refresh(ctx); err == nil {
-				all = append(all, in)
-			} else if !errors.Is(err, ErrNoTopic) {
-				return nil, err
-			}
-		}
-		return all, invalid
+	conf.List = func(ctx context.Context) ([]*store.Topic, error) {
+		all, err := matching(ctx, c, pattern)
+		return all, cmp.Or(err, invalid)
 	}
 	return merge(ctx, fmt.Sprintf("match topics %q", pattern), from, conf, func(string) client.Codec[T] { return typed.codec })
 }
@@ -93,7 +85,7 @@ func merge[T any](ctx context.Context, what string, from Start, conf subscribe.M
 	start := from.pinOnce(ctx, conf.Client, layout.TopicRegistry)
 	return retry.Stream(ctx, conf.Client, func(yield func(*Msg[T], error) bool) {
 		run := conf
-		run.Expire = retention.Expire
+		run.Expire = retention.ExpireIn
 		if accepted, ok := gapless.Requested(ctx); ok {
 			run.Accepted = accepted
 			run.Progress = func(o store.Offset) bool { return yield(&Msg[T]{Offset: Offset(o)}, nil) }

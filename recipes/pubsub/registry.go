@@ -1,6 +1,7 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -29,31 +30,56 @@ type Info struct {
 // Errors: [ErrName] for a pattern that can match nothing, and those of the client.
 func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
-		if err := checkPattern(pattern); err != nil {
-			yield(Info{}, fmt.Errorf("list topics %q: %w", pattern, err))
-			return
-		}
-		prefix := layout.TopicRegistry + literal(pattern)
-		end := prefix + "\xff"
-		if literal(pattern) == pattern { // the user may have permission for this name alone
-			end = prefix + "\x00"
-		}
-		scan := paging.Scan{From: prefix, End: end, Read: paging.Get(c, client.Limit(listPage))}
-		for kv, err := range scan.KVs(ctx) {
-			if err != nil {
-				yield(Info{}, fmt.Errorf("list topics: %w", err))
-				return
-			}
-			name := strings.TrimPrefix(kv.Key, layout.TopicRegistry)
-			s, err := store.ParseSettings(kv.Value)
-			if err != nil || !matches(pattern, name) {
-				continue
-			}
-			if !yield(Info{Name: name, Partitions: s.Partitions, Retention: Retention(s.Retention)}, nil) {
-				return
-			}
+		err := eachTopic(ctx, c, pattern, func(kv client.KV, s store.Settings) bool {
+			return yield(Info{Name: topicNameOf(kv), Partitions: s.Partitions, Retention: Retention(s.Retention)}, nil)
+		})
+		if err != nil {
+			yield(Info{}, err)
 		}
 	}
+}
+
+// matching returns the topics that List yields.
+func matching(ctx context.Context, c *client.Client, pattern string) (topics []*store.Topic, _ error) {
+	epoch := c.Epoch()
+	var changed error
+	err := eachTopic(ctx, c, pattern, func(kv client.KV, _ store.Settings) bool {
+		var t *store.Topic
+		t, changed = store.Listed(c, epoch, kv)
+		topics = append(topics, t)
+		return changed == nil
+	})
+	if err = cmp.Or(err, changed); err != nil {
+		return nil, err
+	}
+	return topics, nil
+}
+
+// eachTopic calls visit with the settings of each topic that matches, until it returns false.
+func eachTopic(ctx context.Context, c *client.Client, pattern string, visit func(client.KV, store.Settings) bool) error {
+	if err := checkPattern(pattern); err != nil {
+		return fmt.Errorf("list topics %q: %w", pattern, err)
+	}
+	prefix := layout.TopicRegistry + literal(pattern)
+	end := prefix + "\xff"
+	if literal(pattern) == pattern { // the user may have permission for this name alone
+		end = prefix + "\x00"
+	}
+	scan := paging.Scan{From: prefix, End: end, Read: paging.Get(c, client.Limit(listPage))}
+	for kv, err := range scan.KVs(ctx) {
+		if err != nil {
+			return fmt.Errorf("list topics: %w", err)
+		}
+		s, err := store.ParseSettings(kv.Value)
+		if err == nil && matches(pattern, topicNameOf(kv)) && !visit(kv, s) {
+			break
+		}
+	}
+	return nil
+}
+
+func topicNameOf(settings client.KV) string {
+	return strings.TrimPrefix(settings.Key, layout.TopicRegistry)
 }
 
 // checkPattern checks that the pattern can match the name of a topic.

@@ -43,7 +43,7 @@ var noRow = []string{
 	"queue.Queue.EstimateCounts", "queue.Queue.GetUnique", "queue.Queue.Watch", "queue.RawJob.Progress", "client.Tx.CheckReads",
 	"pubsub.Inspect", "pubsub.List", "pubsub.Match", "pubsub.Merge", "pubsub.Pending.Wait", "pubsub.Topic.Extent", "pubsub.Topic.Groups", "pubsub.Topic.Durables",
 	"pubsub.Topic.DurableLag", "pubsub.Group.Lag", "pubsub.Group.EstimateLag", "pubsub.Group.Dead", "pubsub.Group.DeadCount", "pubsub.Group.DeadPage",
-	"pubsub.Group.DeadBefore", "pubsub.Group.PreviewSeek", "pubsub.Topic.EstimateDurableLag", "pubsub.Topic.Retained",
+	"pubsub.Extents", "pubsub.Group.DeadBefore", "pubsub.Group.PreviewSeek", "pubsub.Topic.EstimateDurableLag", "pubsub.Topic.Retained",
 
 	// They only change the process.
 	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Admit", "fence.Gate.Do", "fence.Gate.DoContext",

@@ -23,6 +23,15 @@ func Expire(ctx context.Context, t *store.Topic) {
 	}
 }
 
+// ExpireIn is Expire for a caller that has read the topic's state. It reports whether that state may be outdated now.
+func ExpireIn(ctx context.Context, t *store.Topic, s *store.State) bool {
+	if s.Retention.Age <= 0 || !overdue(s, time.Now()) {
+		return false
+	}
+	Expire(ctx, t)
+	return true
+}
+
 // trimIf makes an idle pass if the topic's state needs one. It leaves Interest to the topic's publishers and consumers,
 // because a consumer may be about to be created.
 func trimIf(ctx context.Context, t *store.Topic, needed func(*store.State, time.Time) bool) {

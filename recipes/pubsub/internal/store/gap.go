@@ -44,8 +44,16 @@ func (t *Topic) CheckIdle(ctx context.Context, s Start) Start {
 	if err != nil {
 		return s
 	}
+	return t.CheckIdleIn(ctx, &state, s)
+}
+
+// CheckIdleIn is CheckIdle in a state that the caller has read.
+func (t *Topic) CheckIdleIn(ctx context.Context, state *State, s Start) Start {
+	ctx, cancel := context.WithTimeout(ctx, t.Client.RequestTimeout())
+	defer cancel()
 	trimmed := state.History.Trimmed.Until
 	switch {
+	case s.Offset.Revision == 0:
 	case s.mayMissUntil(trimmed):
 		s.idleUntil = t.idleUntil(ctx, s.Offset, trimmed, (*sequence.Reader).Read)
 	case state.hasExpired(time.Now()):

@@ -95,27 +95,39 @@ type State struct {
 
 // State reads the topic's state, and updates the retention of its handle.
 func (t *Topic) State(ctx context.Context) (State, error) {
-	k := &t.Keys
-	res, err := t.Commit(ctx, client.OpGet(k.Settings), client.OpGet(k.Floor), client.OpGet(k.History), client.OpGet(k.Counted))
+	res, err := t.Commit(ctx, t.getState()...)
 	if err != nil {
 		return State{}, err
 	}
-	settings, floor := res.Results[0].Get.KVs, res.Results[1].Get.KVs
-	if len(floor) == 0 {
+	return t.parseState(res.Revision, res.Results)
+}
+
+// stateReads is the length of getState.
+const stateReads = 4
+
+func (t *Topic) getState() []client.Op {
+	k := &t.Keys
+	return []client.Op{client.OpGet(k.Settings), client.OpGet(k.Floor), client.OpGet(k.History), client.OpGet(k.Counted)}
+}
+
+// parseState parses the results of getState. It returns ErrNoTopic unless they are those of this incarnation.
+func (t *Topic) parseState(revision client.Revision, results []client.OpResult) (_ State, err error) {
+	settings, floor := results[0].Get.KVs, results[1].Get.KVs
+	if len(settings) == 0 || settings[0].CreateRevision != t.Created || len(floor) == 0 {
 		return State{}, ErrNoTopic
 	}
-	if _, err := t.handle.observe(t.Epoch, res.Revision, settings); err != nil {
+	if _, err := t.handle.observe(t.Epoch, revision, settings); err != nil {
 		return State{}, err
 	}
 	s := State{
-		Revision: res.Revision, Retention: t.handle.Retention(), Overhead: int64(t.handle.RecordOverhead()),
+		Revision: revision, Retention: t.handle.Retention(), Overhead: int64(t.handle.RecordOverhead()),
 		Floor: string(floor[0].Value), FloorMod: floor[0].ModRevision,
 	}
-	for _, kv := range res.Results[2].Get.KVs {
+	for _, kv := range results[2].Get.KVs {
 		s.HistoryMod, err = kv.ModRevision, json.Unmarshal(kv.Value, &s.History)
 	}
 	var counted Counted
-	for _, kv := range res.Results[3].Get.KVs {
+	for _, kv := range results[3].Get.KVs {
 		err = errors.Join(err, json.Unmarshal(kv.Value, &counted))
 	}
 	if s.Uncounted = counted.Uncounted; s.History.Trimmed.Until > counted.Until {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"iter"
 	"math"
 	"slices"
 
@@ -15,12 +16,29 @@ const (
 	sampleKeysMin = 16
 )
 
-// Count returns, for each partition, the stored messages that a consumer has not handled.
+// headKeys is how many keys of each partition Count reads in its first request.
+const headKeys = 128
+
+// Count returns, for each partition, the stored messages that a consumer has not handled. One request reads the first keys
+// of all partitions, and only those that have more are scanned.
 func (t *Topic) Count(ctx context.Context, progress *Progress) ([]int64, error) {
+	var gets []client.Op
+	for p, lane := range t.Log.Lanes {
+		rest := client.Range(lane + sequence.Bound(math.MaxInt64))
+		gets = append(gets, client.OpGet(lane+progress.Cursor(p).From, rest, client.KeysOnly(), client.Limit(headKeys)))
+	}
+	res, err := t.Commit(ctx, gets...)
+	if err != nil {
+		return nil, err
+	}
 	counts := make([]int64, t.Partitions)
 	for p := range counts {
 		cur := progress.Cursor(p)
-		for e, err := range t.Records(ctx, p, cur.Position(), progress.Revision) {
+		records := t.Records(ctx, p, cur.Position(), progress.Revision)
+		if head := res.Results[p].Get; !head.More {
+			records = t.recordsAmong(head.KVs, p, cur.Revision, progress.Revision)
+		}
+		for e, err := range records {
 			if err != nil {
 				return nil, err
 			}
@@ -32,6 +50,18 @@ func (t *Topic) Count(ctx context.Context, progress *Progress) ([]int64, error) 
 		}
 	}
 	return counts, nil
+}
+
+// recordsAmong yields those keys of partition p that are records, created after one revision and up to another.
+func (t *Topic) recordsAmong(keys []client.KV, p int, after, until client.Revision) iter.Seq2[sequence.Entry, error] {
+	return func(yield func(sequence.Entry, error) bool) {
+		for _, kv := range keys {
+			e, ok := t.Log.Entry(p, kv)
+			if ok && e.Revision > after && e.Revision <= until && !yield(e, nil) {
+				return
+			}
+		}
+	}
 }
 
 // CountMove returns by how many messages a consumer's partitions would move forward and back to reach a start.
@@ -72,25 +102,9 @@ func (t *Topic) Unhandled(ctx context.Context, cur *Cursor, p int, e sequence.En
 
 // Estimate is Count from a bounded number of keys. It reports whether it has extrapolated.
 func (t *Topic) Estimate(ctx context.Context, progress *Progress) (counts []int64, estimated bool, err error) {
-	limit := client.Limit(int64(max(sampleKeys/t.Partitions, sampleKeysMin)))
-	heads, late := make([]*client.GetResult, t.Partitions), make(map[int]*client.GetResult)
-	for p := range t.Partitions {
-		cur := progress.Cursor(p)
-		// Records with a seed from handled on were created after it. Of those with a lower seed,
-		// only the few whose publishers had not seen the latest commits were.
-		handled := max(cur.Revision, cur.After.Revision-1)
-		lane, split := t.Log.Lanes[p], max(cur.From, sequence.Bound(handled))
-		gets := []client.Op{client.OpGet(lane+split, client.Range(lane+sequence.Bound(math.MaxInt64)), client.KeysOnly(), limit)}
-		if cur.From < split {
-			gets = append(gets, client.OpGet(lane+cur.From, client.Range(lane+split), client.MinCreateRevision(handled+1), client.KeysOnly(), limit))
-		}
-		res, err := t.Commit(ctx, gets...)
-		if err != nil {
-			return nil, false, err
-		}
-		if heads[p] = res.Results[0].Get; len(gets) > 1 {
-			late[p] = res.Results[1].Get
-		}
+	heads, late, err := t.sample(ctx, progress)
+	if err != nil {
+		return nil, false, err
 	}
 	weight := func(p int, kv client.KV) int64 {
 		if e, ok := t.Log.Entry(p, kv); ok {
@@ -109,4 +123,36 @@ func (t *Topic) Estimate(ctx context.Context, progress *Progress) (counts []int6
 		exact = exact && !res.More
 	}
 	return counts, !exact, nil
+}
+
+// sample reads the first unhandled keys of all partitions in one request. With PartitionsMax, that makes 120 operations.
+//
+// Records with a seed from the cursor's revision on were created after it: those are the heads. Of the records with a lower
+// seed, only the few whose publishers had not seen the latest commits were: those are late.
+func (t *Topic) sample(ctx context.Context, progress *Progress) (heads []*client.GetResult, late map[int]*client.GetResult, _ error) {
+	limit := client.Limit(int64(max(sampleKeys/t.Partitions, sampleKeysMin)))
+	var headGets, lateGets []client.Op
+	var latePartitions []int
+	for p, lane := range t.Log.Lanes {
+		cur := progress.Cursor(p)
+		handled := max(cur.Revision, cur.After.Revision-1)
+		split := max(cur.From, sequence.Bound(handled))
+		headGets = append(headGets, client.OpGet(lane+split, client.Range(lane+sequence.Bound(math.MaxInt64)), client.KeysOnly(), limit))
+		if cur.From < split {
+			lateGets = append(lateGets, client.OpGet(lane+cur.From, client.Range(lane+split), client.MinCreateRevision(handled+1), client.KeysOnly(), limit))
+			latePartitions = append(latePartitions, p)
+		}
+	}
+	res, err := t.Commit(ctx, slices.Concat(headGets, lateGets)...)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, head := range res.Results[:t.Partitions] {
+		heads = append(heads, head.Get)
+	}
+	late = make(map[int]*client.GetResult)
+	for i, p := range latePartitions {
+		late[p] = res.Results[t.Partitions+i].Get
+	}
+	return heads, late, nil
 }

@@ -106,10 +106,15 @@ func (t *Topic) Resolve(ctx context.Context, s Start) (Place, error) {
 	if err != nil {
 		return Place{}, err
 	}
+	return t.ResolveIn(ctx, &state, s)
+}
+
+// ResolveIn is Resolve in a state that the caller has read. Only Since takes requests.
+func (t *Topic) ResolveIn(ctx context.Context, state *State, s Start) (Place, error) {
 	t.warnIfTrimmed(s, state.History.Trimmed)
-	place, err := t.locate(ctx, &state, s)
+	place, err := t.locate(ctx, state, s)
 	place.Trimmed = state.History.Trimmed.Until
-	place.Gap = t.hasGap(s, &state)
+	place.Gap = t.hasGap(s, state)
 	return place, err
 }
 
@@ -120,7 +125,12 @@ func (t *Topic) Resume(ctx context.Context, after Offset) (Place, error) {
 	if err != nil {
 		return Place{}, err
 	}
-	place, err := t.locate(ctx, &state, Start{Kind: After, Offset: after})
+	return t.ResumeIn(ctx, &state, after)
+}
+
+// ResumeIn is Resume in a state that the caller has read.
+func (t *Topic) ResumeIn(ctx context.Context, state *State, after Offset) (Place, error) {
+	place, err := t.locate(ctx, state, Start{Kind: After, Offset: after})
 	place.Position.Revision = min(place.Position.Revision, max(after.Complete(), t.Created))
 	return place, err
 }

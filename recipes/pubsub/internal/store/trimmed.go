@@ -39,12 +39,20 @@ func (t *Topic) TrimmedBeyond(ctx context.Context, after client.Revision) (clien
 	if errors.Is(err, ErrNoTopic) { // the reader finds that out by itself
 		return 0, nil
 	}
-	trimmed := state.History.Trimmed
-	if err != nil || trimmed.Until <= after {
+	if err != nil {
 		return 0, err
 	}
+	return t.TrimmedBeyondIn(&state, after), nil
+}
+
+// TrimmedBeyondIn is TrimmedBeyond in a state that the caller has read.
+func (t *Topic) TrimmedBeyondIn(state *State, after client.Revision) client.Revision {
+	trimmed := state.History.Trimmed
+	if trimmed.Until <= after {
+		return 0
+	}
 	t.warnIfTrimmed(Start{Kind: After, Offset: EndOf(after)}, trimmed)
-	return trimmed.Until, nil
+	return trimmed.Until
 }
 
 // checked returns the log of a partition for a reader of messages, and where that reader keeps Batch.Skipped. Only groups

@@ -25,8 +25,8 @@ type Merge struct {
 	// List returns the topics that exist now. Includes reports whether a topic that appears later is read too.
 	List     func(context.Context) ([]*store.Topic, error)
 	Includes func(name string) bool
-	// Expire is that of Config.
-	Expire func(context.Context, *store.Topic)
+	// Expire is retention.ExpireIn.
+	Expire func(context.Context, *store.Topic, *store.State) bool
 	// Yield is the body of the loop.
 	Yield func(topic string, m *store.Message, gap bool) bool
 	// Progress is that of Options, and makes the merge gapless. Accepted is then that of package gapless.
@@ -84,21 +84,22 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.Revision, from store.Start) error {
 	m.at = store.Place{Position: sequence.Position{Revision: listed}}
 	m.known = make(map[string]client.Revision)
-	if m.Progress != nil && from.Kind == store.After {
-		return m.resume(ctx, topics, listed, from.Offset)
+	states, err := store.States(ctx, topics)
+	if err != nil {
+		return err
 	}
-	starts := checkIdle(ctx, topics, from)
-	for i, t := range topics {
-		if from.Kind != store.Latest {
-			m.Expire(ctx, t)
-		}
-		p, err := t.Resolve(ctx, starts[i])
-		if errors.Is(err, store.ErrNoTopic) { // it was deleted after it was listed
+	if m.Progress != nil && from.Kind == store.After {
+		return m.resume(ctx, states, listed, from.Offset)
+	}
+	places, err := m.resolveAll(ctx, states, from)
+	if err != nil {
+		return err
+	}
+	for i, t := range states {
+		if places[i] == nil {
 			continue
 		}
-		if err != nil {
-			return err
-		}
+		p := *places[i]
 		m.known[t.Name] = p.Trimmed
 		isNewTopic := from.Offset.Revision < t.Created && p.Trimmed == 0 // which is no gap in a merge
 		if p.Gap && !isNewTopic {
@@ -121,14 +122,11 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 
 // resume begins a gapless merge after an offset. It skips nothing that is trimmed, and nothing of a topic that was deleted:
 // the read finds that in the store's history, or calls checkComplete.
-func (m *Merge) resume(ctx context.Context, topics []*store.Topic, listed client.Revision, after store.Offset) error {
+func (m *Merge) resume(ctx context.Context, topics []store.TopicState, listed client.Revision, after store.Offset) error {
 	m.at.After = after
 	m.at.Position.Revision = min(after.Complete(), listed)
 	for i, t := range topics {
-		p, err := t.Resume(ctx, after)
-		if errors.Is(err, store.ErrNoTopic) { // it was deleted after it was listed
-			continue
-		}
+		p, err := t.ResumeIn(ctx, &t.State, after)
 		if err != nil {
 			return err
 		}
@@ -142,46 +140,74 @@ func (m *Merge) resume(ctx context.Context, topics []*store.Topic, listed client
 // checkComplete returns store.ErrSlow if a scan after a revision may miss messages whose trimming was not accepted
 // (invariant 4).
 func (m *Merge) checkComplete(ctx context.Context, topics []*store.Topic, after client.Revision) error {
-	for _, t := range topics {
-		state, err := t.State(ctx)
-		if errors.Is(err, store.ErrNoTopic) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		if state.History.Trimmed.Until > max(after, client.Revision(m.Accepted[t.Name])) {
+	states, err := store.States(ctx, topics)
+	if err != nil {
+		return err
+	}
+	for _, t := range states {
+		if t.State.History.Trimmed.Until > max(after, client.Revision(m.Accepted[t.Name])) {
 			return store.ErrSlow
 		}
 	}
 	return nil
 }
 
-// idleChecksMax limits the concurrent calls of CheckIdle, each of which can take 100 ms on etcd.
-const idleChecksMax = 64
+// noteTrimmed adds a gap for each topic that has been trimmed beyond a revision.
+func (m *Merge) noteTrimmed(ctx context.Context, topics []*store.Topic, after client.Revision) error {
+	states, err := store.States(ctx, topics)
+	if err != nil {
+		return err
+	}
+	for _, t := range states {
+		if until := t.TrimmedBeyondIn(&t.State, after); until > m.known[t.Name] {
+			m.known[t.Name] = until
+			m.gaps.add(until)
+		}
+	}
+	return nil
+}
 
-// checkIdle returns the result of CheckIdle for each topic. A panic in Config.Token or an interceptor reaches the caller, as
-// it does from the loop's other requests.
-func checkIdle(ctx context.Context, topics []*store.Topic, from store.Start) []store.Start {
-	starts := slices.Repeat([]store.Start{from}, len(topics))
+// resolvesMax limits the concurrent calls of resolve. One that checks for idleness can take 100 ms on etcd.
+const resolvesMax = 64
+
+// resolveAll returns the place of a start in each topic, or nil if the topic was deleted. A panic in Config.Token or an
+// interceptor reaches the caller, as it does from the loop's other requests.
+func (m *Merge) resolveAll(ctx context.Context, topics []store.TopicState, from store.Start) ([]*store.Place, error) {
+	places := make([]*store.Place, len(topics))
 	failures := make([]error, len(topics))
-	slots := make(chan struct{}, idleChecksMax)
-	var checks sync.WaitGroup
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	slots := make(chan struct{}, resolvesMax)
+	var resolves sync.WaitGroup
 	for i, t := range topics {
 		slots <- struct{}{}
-		checks.Go(func() {
+		resolves.Go(func() {
 			failures[i] = callback.Run(func() error {
-				starts[i] = t.CheckIdle(ctx, from)
+				p, err := m.resolve(ctx, t, from)
+				if err == nil {
+					places[i] = &p
+				} else if !errors.Is(err, store.ErrNoTopic) {
+					fail(err)
+				}
 				return nil
 			})
 			<-slots
 		})
 	}
-	checks.Wait()
+	resolves.Wait()
 	if panicked, ok := errors.AsType[*callback.PanicError](errors.Join(failures...)); ok {
 		panic(panicked.Value)
 	}
-	return starts
+	return places, context.Cause(ctx)
+}
+
+// resolve takes requests only for Since, for an offset that is trimmed, and for a topic with expired messages.
+func (m *Merge) resolve(ctx context.Context, t store.TopicState, from store.Start) (store.Place, error) {
+	from = t.CheckIdleIn(ctx, &t.State, from)
+	if from.Kind != store.Latest && m.Expire(ctx, t.Topic, &t.State) {
+		return t.Resolve(ctx, from)
+	}
+	return t.ResolveIn(ctx, &t.State, from)
 }
 
 // read continues from where the loop is.
@@ -191,17 +217,7 @@ func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.R
 		if m.Progress != nil {
 			return m.checkComplete(ctx, topics, after)
 		}
-		for _, t := range topics {
-			until, err := t.TrimmedBeyond(ctx, after)
-			if err != nil {
-				return err
-			}
-			if until > m.known[t.Name] {
-				m.known[t.Name] = until
-				m.gaps.add(until)
-			}
-		}
-		return nil
+		return m.noteTrimmed(ctx, topics, after)
 	}
 	if m.Progress != nil && m.at.Position.Revision == 0 { // a scan from the beginning does not call BeforeScan
 		if err := m.checkComplete(ctx, topics, 0); err != nil {
