@@ -110,13 +110,12 @@ func newUserGet(a *app) *cobra.Command {
 				if !detail {
 					return a.Print(userAnswer(args[0], roles))
 				}
-				var all []rolePermissions
-				for _, role := range roles {
-					permissions, err := cl.Permissions(c.Context(), role)
-					if err != nil {
-						return err
-					}
-					all = append(all, rolePermissions{role, permissions})
+				all, err := cmdutil.ReadEach(c.Context(), roles, func(ctx context.Context, role string) (rolePermissions, error) {
+					permissions, err := cl.Permissions(ctx, role)
+					return rolePermissions{role, permissions}, err
+				})
+				if err != nil {
+					return err
 				}
 				return a.Print(permissionsAnswer(all))
 			})

@@ -141,12 +141,15 @@ their messages. In JSON they are "blocked_keys", and "blocked" counts all.`,
 				if err != nil {
 					return err
 				}
+				lags, err := cmdutil.ReadEach(c.Context(), names, func(ctx context.Context, name string) (pubsub.Lag, error) {
+					return t.Group(name).Lag(ctx)
+				})
+				if err != nil {
+					return err
+				}
 				var groups []groupJSON
-				for _, name := range names {
-					lag, err := t.Group(name).Lag(c.Context())
-					if err != nil {
-						return err
-					}
+				for i, name := range names {
+					lag := lags[i]
 					a.noteTrouble(name, lag)
 					group := groupOf(name, lag)
 					group.BlockedKeys = blockedKeysOf(lag, a.Suggester(), t.Name(), name)
