@@ -85,25 +85,15 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 		from += "\x00"
 	}
 	sift := sifter{source: source{client: a.store.Client, reader: r}, filter: f, now: now, claims: claims, pageKeys: store.PageSize}
-	for _, keys := range ranges {
-		read := r.Items
-		if sift.suits(keys) {
-			read = sift.items
+	for kv, err := range sift.itemsIn(ctx, rangesFrom(ranges, from)) {
+		if err != nil {
+			return err
 		}
-		keys.From = max(keys.From, from)
-		if keys.From >= keys.End {
-			continue
-		}
-		for kv, err := range read(ctx, keys) {
-			if err != nil {
-				return err
-			}
-			j := jobOf(kv, claims, now)
-			if kv.CreateRevision > began || !f.matches(j) {
-				position.Cursor = j.Cursor()
-			} else if !visit(j) {
-				return nil
-			}
+		j := jobOf(kv, claims, now)
+		if kv.CreateRevision > began || !f.matches(j) {
+			position.Cursor = j.Cursor()
+		} else if !visit(j) {
+			return nil
 		}
 	}
 	return nil
@@ -131,6 +121,52 @@ func keysIn(ctx context.Context, r *store.Reader, ranges []store.Range, wanted f
 		}
 	}
 	return keys, nil
+}
+
+// rangesFrom returns the parts of ranges that are at or after a key.
+func rangesFrom(ranges []store.Range, from string) (rest []store.Range) {
+	for _, keys := range ranges {
+		keys.From = max(keys.From, from)
+		if keys.From < keys.End {
+			rest = append(rest, keys)
+		}
+	}
+	return rest
+}
+
+// itemsIn yields the items of ranges. Consecutive ranges of one key, such as those of running jobs, are read together.
+func (s *sifter) itemsIn(ctx context.Context, ranges []store.Range) iter.Seq2[client.KV, error] {
+	return func(yield func(client.KV, error) bool) {
+		for left := ranges; len(left) > 0; {
+			var items iter.Seq2[client.KV, error]
+			single := leadingKeys(left)
+			switch {
+			case len(single) > 0:
+				items = s.reloaded(ctx, single, func(_, now client.KV) bool { return now.CreateRevision != 0 })
+			case s.suits(left[0]):
+				items = s.items(ctx, left[0])
+			default:
+				items = s.reader.Items(ctx, left[0])
+			}
+			for kv, err := range items {
+				if !yield(kv, err) || err != nil {
+					return
+				}
+			}
+			left = left[max(len(single), 1):]
+		}
+	}
+}
+
+// leadingKeys returns the keys of the first ranges that have only one.
+func leadingKeys(ranges []store.Range) (keys []client.KV) {
+	for _, r := range ranges {
+		if r != store.Only(r.From) {
+			break
+		}
+		keys = append(keys, client.KV{Key: r.From})
+	}
+	return keys
 }
 
 // futureOf is the range of a shard's items that are due after now.

@@ -110,6 +110,11 @@ func (a *Admin) withValues(ctx context.Context, keys []client.KV) iter.Seq2[clie
 
 // withValues is [Admin.withValues] at the source's revision.
 func (s source) withValues(ctx context.Context, keys []client.KV) iter.Seq2[client.KV, error] {
+	return s.reloaded(ctx, keys, func(given, now client.KV) bool { return now.CreateRevision == given.CreateRevision })
+}
+
+// reloaded yields the keys that keep accepts, with their values. A key that is gone is passed to keep as the zero KV.
+func (s source) reloaded(ctx context.Context, keys []client.KV, keep func(given, now client.KV) bool) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
 		for pager, left := paging.NewPager(itemsPerTxn), keys; len(left) > 0; {
 			found, err := pager.Read(ctx, func(limit int) ([]client.KV, error) { return s.reread(ctx, left[:min(limit, len(left))]) })
@@ -118,7 +123,7 @@ func (s source) withValues(ctx context.Context, keys []client.KV) iter.Seq2[clie
 				return
 			}
 			for i, kv := range found {
-				if kv.CreateRevision == left[i].CreateRevision && !yield(kv, nil) {
+				if keep(left[i], kv) && !yield(kv, nil) {
 					return
 				}
 			}
