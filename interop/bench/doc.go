@@ -108,6 +108,12 @@
 // Those of "groups" run elections, semaphores, read-write locks and barriers with a number of callers, which -scale
 // multiplies, and with ten times as many. They report bytes, requests and CPU time. docs/internals/benchmarks.md has the method.
 //
+// # Sizes
+//
+// Those of "sizes" run commands, console pages, routes of the agent and orders of its stream once at a usual
+// size, and once at ten times it. Each is named after what is large, as in sizes-topics, and heeds -scale.
+// sizetable.go has the rows. Only latchkey has figures, and the report shows the first pair.
+//
 // # Python and Node
 //
 // Those of "clients" run the programs in the directory scripts, each time on fresh servers:

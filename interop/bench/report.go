@@ -95,7 +95,7 @@ func (r *Report) write(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])
 	}
-	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeDistances(w), r.writeScales(w), r.writeClients(w), r.writeFailovers(w)); err != nil {
+	if err := errors.Join(r.writeRates(w), r.writeIdle(w), r.writeDistances(w), r.writeScales(w), r.writeGrowth(w), r.writeClients(w), r.writeFailovers(w)); err != nil {
 		return err
 	}
 	r.writeLarge(w)

@@ -42,7 +42,7 @@ type scaleScenario struct {
 	fill  func(ctx context.Context, s *scaleRun) error
 }
 
-var scaleScenarios = []scaleScenario{
+var scaleScenarios = append([]scaleScenario{
 	{scaleGroup, "keys1m", "1,000,000 keys of 256 bytes: resident memory, and restarts of a member", fillKeys},
 	{scaleGroup, "leases1m", "1,000,000 idle leases: resident memory", fillLeases},
 	{scaleGroup, "streams100k", "100,000 watch streams of one watch each: resident memory", fillStreams},
@@ -85,7 +85,7 @@ var scaleScenarios = []scaleScenario{
 	{"sessions10k", "sessions10k", "10,000 idle sessions of 100 clients: CPU time", renewSessions},
 	{"h2load", "h2load", "puts by a client in C", putByH2load},
 	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
-}
+}, sizeScenarios()...)
 
 // findScale returns one scenario of scale by its name, or those of a group.
 func findScale(name string) []scaleScenario {
@@ -105,6 +105,7 @@ type Scale struct {
 	Kind     harness.Kind `json:"kind"`
 	Pair     int          `json:"pair"`
 	Figures  []figure     `json:"figures"`
+	Growth   []Growth     `json:"growth,omitempty"` // of the scenarios "sizes"
 }
 
 // scaleRun is a scenario on one cluster.
