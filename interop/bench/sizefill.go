@@ -55,7 +55,13 @@ func (s *sizeRun) await(ctx context.Context, isDone func() (bool, error)) error 
 
 // runUntil calls run, and ends it once isDone reports true.
 func (s *sizeRun) runUntil(ctx context.Context, run func(context.Context) error, isDone func() (bool, error)) error {
-	return beside(ctx, run, func(ctx context.Context) error { return s.await(ctx, isDone) })
+	untilEnded := func(ctx context.Context) error {
+		if err := run(ctx); ctx.Err() == nil {
+			return err
+		}
+		return nil
+	}
+	return beside(ctx, untilEnded, func(ctx context.Context) error { return s.await(ctx, isDone) })
 }
 
 // awaitKeys waits until a prefix has a key for each of the run's names.
