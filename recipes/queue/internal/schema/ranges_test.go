@@ -15,12 +15,12 @@ func TestOnlyConsecutiveItemsShareADeletion(t *testing.T) {
 		next   string
 		shares bool
 	}{
-		"the next count":        {lane + "0000000000000007-0000abcd-000000000010", true},
-		"a gap":                 {lane + "0000000000000007-0000abcd-000000000011", false},
-		"another writer":        {lane + "0000000000000007-0000abce-000000000010", false},
-		"another seed":          {lane + "0000000000000008-0000abcd-000000000010", false},
-		"another lane":          {"i/0001/01/0000000000000007-0000abcd-000000000010", false},
-		"a job out of a chunk":  {lane + "0000000000000007-0000abcd-000000000010.1", false},
+		"the next count":       {lane + "0000000000000007-0000abcd-000000000010", true},
+		"a gap":                {lane + "0000000000000007-0000abcd-000000000011", false},
+		"another writer":       {lane + "0000000000000007-0000abce-000000000010", false},
+		"another seed":         {lane + "0000000000000008-0000abcd-000000000010", false},
+		"another lane":         {"i/0001/01/0000000000000007-0000abcd-000000000010", false},
+		"a job out of a chunk": {lane + "0000000000000007-0000abcd-000000000010.1", false},
 	} {
 		want := []Op{Delete(first), Delete(c.next)}
 		if c.shares {
