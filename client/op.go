@@ -1,6 +1,8 @@
 package client
 
 import (
+	"fmt"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
@@ -10,7 +12,11 @@ type Op struct {
 	put    *putRequest
 	delete *deleteRequest
 	txn    *Txn
+	depth  int // the levels of OpTxn in it
 }
+
+// nestingMax limits Op.depth. A server cannot decode 5,000 levels, and its error would not say that nothing was written.
+const nestingMax = 4096
 
 // OpGet reads a key or a range inside a transaction, after the operations before it.
 func OpGet(key string, opts ...GetOption) Op {
@@ -40,9 +46,18 @@ func OpDelete(key string, opts ...DeleteOption) Op {
 }
 
 // OpTxn nests a transaction in another. All conditions, outer and inner, are evaluated against the state before the
-// outer transaction. A false inner condition selects elseOps and does not undo the other operations.
+// outer transaction. A false inner condition selects elseOps and does not undo the other operations. More than 4,096 levels
+// give [ErrTooManyOps], whatever the server allows.
 func OpTxn(compares []Compare, thenOps, elseOps []Op) Op {
-	return Op{txn: &Txn{compares: compares, thenOps: thenOps, elseOps: elseOps}}
+	txn := &Txn{compares: compares, thenOps: thenOps, elseOps: elseOps}
+	return Op{txn: txn, depth: 1 + max(deepest(thenOps), deepest(elseOps))}
+}
+
+func deepest(ops []Op) (depth int) {
+	for _, op := range ops {
+		depth = max(depth, op.depth)
+	}
+	return depth
 }
 
 // writes says whether the operation may change something.
@@ -59,6 +74,8 @@ func (op Op) writes() bool {
 // wire returns the operation as the server must see it for a client with namespace ns.
 func (op Op) wire(ns string) (*pb.RequestOp, error) {
 	switch {
+	case op.depth > nestingMax:
+		return nil, fmt.Errorf("%w: it has %d levels of nesting; the limit is %d", ErrTooManyOps, op.depth, nestingMax)
 	case op.get != nil:
 		r, err := op.get.wire(ns)
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}, err
