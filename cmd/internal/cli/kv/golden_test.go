@@ -23,6 +23,9 @@ func TestOutput(t *testing.T) {
 	event := func(e client.Event) func(string) cmdutil.Answer {
 		return func(output string) cmdutil.Answer { return eventAnswer(e, output, false) }
 	}
+	keys := func(res *client.GetResult, flags getFlags) func(string) cmdutil.Answer {
+		return func(output string) cmdutil.Answer { return getAnswer(res, flags, output) }
+	}
 	always := func(r cmdutil.Answer) func(string) cmdutil.Answer { return func(string) cmdutil.Answer { return r } }
 	txn := &txnRequest{success: make([]txnOp, 3), failure: []txnOp{{get: getFlags{keysOnly: true}}}}
 	lease := client.LeaseInfo{ID: 0x12ab, TTL: 41500 * time.Millisecond, Granted: time.Minute, Keys: []string{"a", "b"}}
@@ -30,10 +33,10 @@ func TestOutput(t *testing.T) {
 		name string
 		make func(output string) cmdutil.Answer
 	}{
-		{"get", always(getAnswer(get, getFlags{}))},
-		{"get-keys-only", always(getAnswer(get, getFlags{keysOnly: true}))},
-		{"get-value-only", always(getAnswer(get, getFlags{valueOnly: true}))},
-		{"get-nothing", always(getAnswer(&client.GetResult{Revision: 12}, getFlags{}))},
+		{"get", keys(get, getFlags{})},
+		{"get-keys-only", keys(get, getFlags{keysOnly: true})},
+		{"get-value-only", keys(get, getFlags{valueOnly: true})},
+		{"get-nothing", keys(&client.GetResult{Revision: 12}, getFlags{})},
 		{"put", always(putAnswer(&client.PutResult{Revision: 13}))},
 		{"del", always(deleteAnswer(&client.DeleteResult{Revision: 14, Deleted: 3}))},
 		{"txn-success", always(txn.answer(&client.TxnResult{Succeeded: true, Revision: 15, Results: []client.OpResult{

@@ -167,7 +167,7 @@ Keys are names as they are: /a and a are two keys. A directory is the keys that 
 				if _, terminal := cmdutil.TerminalOf(a.ErrOut); terminal && res.More { // scripts rely on a silent --limit
 					defer a.Notef("showing %d of %d keys; --limit=0 shows all", len(res.KVs), res.Count)
 				}
-				return a.Print(getAnswer(res, flags))
+				return a.Print(getAnswer(res, flags, a.Output))
 			})
 		},
 	}
@@ -199,27 +199,41 @@ func newDelCommand(a *app) *cobra.Command {
 	return a.AddGlobals(c)
 }
 
-func getAnswer(res *client.GetResult, flags getFlags) cmdutil.Answer {
-	object := struct {
+// getAnswer builds only the form for output, because there may be many keys.
+func getAnswer(res *client.GetResult, flags getFlags, output string) cmdutil.Answer {
+	answer := cmdutil.Answer{Simple: func(w *cmdutil.Printer) { writeKeys(w, res.KVs, flags) }}
+	switch output {
+	case "json":
+		answer.JSON = keysJSON(res, flags.keysOnly)
+	case "table":
+		answer.Table = keysTable(res.KVs)
+	}
+	return answer
+}
+
+func keysJSON(res *client.GetResult, keysOnly bool) any {
+	keys := make([]keyJSON, len(res.KVs))
+	for i, kv := range res.KVs {
+		keys[i] = toJSON(kv, keysOnly)
+	}
+	return struct {
 		Revision client.Revision `json:"revision"`
 		Count    int64           `json:"count"`
 		More     bool            `json:"more,omitempty"`
 		Keys     []keyJSON       `json:"keys"`
-	}{res.Revision, res.Count, res.More, []keyJSON{}}
+	}{res.Revision, res.Count, res.More, keys}
+}
+
+func keysTable(kvs []client.KV) *cmdutil.Table {
 	t := &cmdutil.Table{Header: []string{"KEY", "VALUE", "CREATED", "MODIFIED", "VERSION", "LEASE"}}
-	for _, kv := range res.KVs {
-		object.Keys = append(object.Keys, toJSON(kv, flags.keysOnly))
+	for _, kv := range kvs {
 		lease := ""
 		if kv.Lease != 0 {
 			lease = cmdutil.HexID(kv.Lease).String()
 		}
 		t.Add(kv.Key, string(kv.Value), cmdutil.Decimal(kv.CreateRevision), cmdutil.Decimal(kv.ModRevision), cmdutil.Decimal(kv.Version), lease)
 	}
-	return cmdutil.Answer{
-		Simple: func(w *cmdutil.Printer) { writeKeys(w, res.KVs, flags) },
-		Table:  t,
-		JSON:   object,
-	}
+	return t
 }
 
 // writeKeys writes a line for each key and one for each value.

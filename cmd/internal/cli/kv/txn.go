@@ -192,7 +192,7 @@ func (t *txnRequest) answer(res *client.TxnResult) cmdutil.Answer {
 	for i, r := range res.Results {
 		switch {
 		case r.Get != nil:
-			answers = append(answers, getAnswer(r.Get, done[i].get))
+			answers = append(answers, getAnswer(r.Get, done[i].get, "json")) // a transaction has no table
 		case r.Put != nil:
 			answers = append(answers, putAnswer(r.Put))
 		case r.Delete != nil:
