@@ -46,7 +46,7 @@ func testOurCommands(t *testing.T, kind string) {
 		{args: "alarm disarm -w=json", want: "{\"alarms\":[]}\n"},
 		{args: "compact 3", want: "compacted revision 3\n"},
 		{args: "compact 3", want: "latchkey: compact at ", code: 1},
-		{args: "defrag", want: "Finished defragmenting member[" + endpoint + "]\n"},
+		{args: "defrag", want: "Finished defragmenting member[" + endpoint + "]: "},
 
 		{args: "auth status", want: "Authentication Status: false\nAuthRevision: 1\n"},
 		{args: "auth enable", want: "latchkey: enable authentication at ", code: 1},

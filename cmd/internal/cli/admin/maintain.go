@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -107,51 +106,4 @@ func newCompactCommand(a *app) *cobra.Command {
 	}
 	c.Flags().BoolVar(&physical, "physical", false, "wait until the member has removed the history from its disk")
 	return a.AddGlobals(c)
-}
-
-func newDefragCommand(a *app) *cobra.Command {
-	var all bool
-	c := &cobra.Command{
-		Use:   "defrag",
-		Short: "shrink etcd's data file; Latchkey does not need this",
-		Long: `Defragment each endpoint in turn. A Latchkey member writes a checkpoint and keeps serving: it reuses free space anyway,
-and its file never shrinks. An etcd member returns free space to the file system, and serves no client until it is done.`,
-		Example: "  latchkey defrag\n  latchkey defrag --cluster",
-		Args:    cmdutil.Exactly(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			if all {
-				if err := a.useMembers(c.Context()); err != nil {
-					return err
-				}
-			}
-			return a.WithClient(func(cl *client.Client) error { return a.defrag(c.Context(), cl) })
-		},
-	}
-	c.Flags().BoolVar(&all, "cluster", false, "all members, not only the endpoints given")
-	return a.AddGlobals(c)
-}
-
-func (a *app) defrag(ctx context.Context, cl *client.Client) error {
-	failed := 0
-	for i, endpoint := range a.Endpoints {
-		stop := a.ShowStep(ctx, fmt.Sprintf("defragmenting member %d of %d", i+1, len(a.Endpoints)))
-		err := cl.Defragment(ctx, endpoint)
-		stop()
-		if err != nil {
-			a.NoteEndpoint(endpoint, err)
-			failed++
-			continue
-		}
-		err = a.Print(cmdutil.Answer{
-			Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, "Finished defragmenting member[%s]\n", endpoint) },
-			JSON:   map[string]string{"endpoint": endpoint},
-		})
-		if err != nil {
-			return err
-		}
-	}
-	if failed > 0 {
-		return fmt.Errorf("%d of %d members were not defragmented", failed, len(a.Endpoints))
-	}
-	return nil
 }
