@@ -114,6 +114,11 @@
 // size, and once at ten times it. Each is named after what is large, as in sizes-topics, and heeds -scale.
 // sizetable.go has the rows. Only latchkey has figures, and the report shows the first pair.
 //
+// # Defragmentation
+//
+// "defrag", "defragsmall" and "defraglive" delete and compact 1 GiB, and defragment the leader beside
+// a writer. -scale sets their sizes. docs/internals/benchmarks.md has the method.
+//
 // # Python and Node
 //
 // Those of "clients" run the programs in the directory scripts, each time on fresh servers:

@@ -243,20 +243,28 @@ func currentRevision(ctx context.Context, client *clientv3.Client) (int64, error
 // of the step because Latchkey starts to compact that much history by itself.
 func (s *largeStore) compact(ctx context.Context) error {
 	return s.onLeader(ctx, func(client *clientv3.Client) error {
-		n := s.keys / deletedShare
-		for first := 0; first < n; first += deleteBatch {
-			end := largeKey(min(first+deleteBatch, n))
-			if _, err := client.Delete(ctx, largeKey(first), clientv3.WithRange(end)); err != nil {
-				return err
-			}
-		}
-		last, err := client.Put(ctx, writeKey(), payload) // a revision after the last deletion
+		after, err := deleteFirst(ctx, client, s.keys/deletedShare)
 		if err != nil {
 			return err
 		}
-		_, err = client.Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical())
+		_, err = client.Compact(ctx, after, clientv3.WithCompactPhysical())
 		return err
 	})
+}
+
+// deleteFirst deletes the first n keys, and returns a revision after the last deletion.
+func deleteFirst(ctx context.Context, client *clientv3.Client, n int) (after int64, err error) {
+	for first := 0; first < n; first += deleteBatch {
+		end := largeKey(min(first+deleteBatch, n))
+		if _, err := client.Delete(ctx, largeKey(first), clientv3.WithRange(end)); err != nil {
+			return 0, err
+		}
+	}
+	last, err := client.Put(ctx, writeKey(), payload)
+	if err != nil {
+		return 0, err
+	}
+	return last.Header.Revision, nil
 }
 
 // replace kills a follower, and puts a member with an empty directory in its place.
