@@ -119,6 +119,11 @@
 // "defrag", "defragsmall" and "defraglive" delete and compact 1 GiB, and defragment the leader beside
 // a writer. -scale sets their sizes. docs/internals/benchmarks.md has the method.
 //
+// # Idle queues
+//
+// Those of "idlequeues" have fresh clusters and heed -scale. They count the requests, bytes and CPU time of a
+// console without a visitor for -duration, and of two scrapes.
+//
 // # Python and Node
 //
 // Those of "clients" run the programs in the directory scripts, each time on fresh servers:

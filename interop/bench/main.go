@@ -119,7 +119,7 @@ func scenarioNames() []string {
 	names = append(names, scaleGroup, stressGroup, batchGroup, rateKeysGroup, outboxGroup, largeName, floorName)
 	names = append(names, bulkOpsGroup)
 	names = append(names, replaceLoadGroup, replaceFullGroup, replaceTimeGroup, tenantsGroup)
-	names = append(names, sizesGroup)
+	names = append(names, sizesGroup, idleQueuesGroup)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}

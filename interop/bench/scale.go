@@ -21,6 +21,7 @@ const (
 	batchGroup       = "batch"
 	groupsGroup      = "groups"
 	bulkOpsGroup     = "bulkops"
+	idleQueuesGroup  = "idlequeues"
 	rateKeysGroup    = "ratekeys"
 	outboxGroup      = "outbox"
 	replaceLoadGroup = "replaceload"
@@ -59,6 +60,9 @@ var scaleScenarios = append([]scaleScenario{
 	{batchGroup, "batchbacklog200k", "the same with a worker that starts when the batch is filled", compareBatchWithRelease(200_000, true)},
 	{bulkOpsGroup, "bulkops10k", "reschedule, redrive, cancel and purge 10,000 jobs or letters: revisions, requests, bytes", measureBulkOps(10_000)},
 	{bulkOpsGroup, "bulkops100k", "the same with 100,000", measureBulkOps(100_000)},
+	{idleQueuesGroup, "idlequeues200", "a console beside 200 idle queues, unwatched and scraped: requests, bytes and CPU time", measureIdleQueues(200)},
+	{idleQueuesGroup, "idlequeues1k", "the same with 1,000", measureIdleQueues(1000)},
+	{idleQueuesGroup, "idlequeues2k", "the same with 2,000", measureIdleQueues(2000)},
 	{rateKeysGroup, "ratekeys10k", "a permit of each of 10,000 keys: memory", fillRateKeys(10_000)},
 	{rateKeysGroup, "ratekeys100k", "the same with 100,000", fillRateKeys(100_000)},
 	{outboxGroup, "outbox10k", "one relay moves 10,000 rows of PostgreSQL: time and memory", withOutbox(relayBacklog(10_000))},
