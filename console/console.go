@@ -111,7 +111,7 @@
 //
 // The console samples at most:
 //
-//   - 1,000 queues, 1,000 topics and 1,000 batch sets of a namespace, and 10,000 of each in all;
+//   - 5,000 queues, 5,000 topics and 5,000 batch sets of a namespace, and 10,000 of each in all;
 //   - 1,000 open batches of a set;
 //   - 500 consumer groups of a topic;
 //   - 200,000 keys of locks and services.

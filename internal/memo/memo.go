@@ -3,6 +3,7 @@
 package memo
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -41,6 +42,19 @@ type result[T any] struct {
 // While one caller loads, the others get the previous result, or wait if there is none.
 // ctx limits only that wait: load serves all callers, so it needs a context of its own.
 func (v *Value[T]) Get(ctx context.Context, maxAge time.Duration, load func() (T, error)) (T, error) {
+	return v.get(ctx, maxAge, timed(load))
+}
+
+// timed returns a load that reports its duration.
+func timed[T any](load func() (T, error)) func() (T, time.Duration, error) {
+	return func() (T, time.Duration, error) {
+		start := time.Now()
+		value, err := load()
+		return value, time.Since(start), err
+	}
+}
+
+func (v *Value[T]) get(ctx context.Context, maxAge time.Duration, load func() (T, time.Duration, error)) (T, error) {
 	v.mu.Lock()
 	last, r := v.last, v.loading
 	switch {
@@ -65,9 +79,9 @@ func (v *Value[T]) Get(ctx context.Context, maxAge time.Duration, load func() (T
 	v.mu.Unlock()
 
 	defer v.finish(r)
-	start := time.Now()
-	if r.value, r.err = load(); r.err == nil {
-		took := time.Since(start)
+	var took time.Duration
+	r.value, took, r.err = load()
+	if r.err == nil {
 		maxAge, r.took = max(maxAge, min(restFactor*min(took, r.took), restMax)), took
 		if v.Items != nil {
 			maxAge = max(maxAge, time.Duration(v.Items(r.value))*restPerItem)
@@ -93,12 +107,13 @@ func (v *Value[T]) Forget() {
 	v.last, v.loading = nil, nil
 }
 
-// mapMax limits the entries of a Map.
+// mapMax is the default of Map.Max.
 const mapMax = 1024
 
 // Map is a [Value] for each key. The zero Map is empty and ready to use.
 type Map[T any] struct {
 	Items func(T) int // as in Value
+	Max   int         // limits the entries; 0 for 1,024
 
 	mu     sync.Mutex
 	values map[string]*Value[T]
@@ -106,17 +121,22 @@ type Map[T any] struct {
 
 // Get is [Value.Get] for one key.
 func (m *Map[T]) Get(ctx context.Context, key string, maxAge time.Duration, load func() (T, error)) (T, error) {
+	return m.GetTimed(ctx, key, maxAge, timed(load))
+}
+
+// GetTimed is Get for a load that reports how long its read took, because it also waits for other things.
+func (m *Map[T]) GetTimed(ctx context.Context, key string, maxAge time.Duration, load func() (T, time.Duration, error)) (T, error) {
 	m.mu.Lock()
 	v := m.values[key]
 	if v == nil {
-		if m.values == nil || len(m.values) >= mapMax {
+		if m.values == nil || len(m.values) >= cmp.Or(m.Max, mapMax) {
 			m.values = make(map[string]*Value[T])
 		}
 		v = &Value[T]{Items: m.Items}
 		m.values[key] = v
 	}
 	m.mu.Unlock()
-	return v.Get(ctx, maxAge, load)
+	return v.get(ctx, maxAge, load)
 }
 
 // Prune frees the results that expired more than a minute ago.

@@ -41,14 +41,14 @@ type Group struct {
 
 // Queue returns one queue. Its Err is [queue.ErrNoQueue] if it does not exist.
 func (s *Sampler) Queue(ctx context.Context, name string) Queue {
-	out, err := s.queues.Get(ctx, name, s.conf.Interval, func() (Queue, error) { return s.readQueue(name, readFigures) })
+	out, err := readShared(ctx, s, &s.queues, name, func(ctx context.Context) (Queue, error) { return s.readQueue(ctx, name, readFigures) })
 	out.Name, out.Err = name, err
 	return out
 }
 
 // countQueue is Queue without Oldest and StalledSince, for which jobs have to be read, and without MissedCrons.
 func (s *Sampler) countQueue(ctx context.Context, name string) Queue {
-	out, err := s.counts.Get(ctx, name, s.conf.Interval, func() (Queue, error) { return s.readQueue(name, readCounts) })
+	out, err := readShared(ctx, s, &s.counts, name, func(ctx context.Context) (Queue, error) { return s.readQueue(ctx, name, readCounts) })
 	out.Name, out.Err = name, err
 	return out
 }
@@ -68,9 +68,7 @@ func readFigures(ctx context.Context, q *queue.Queue[[]byte]) (Queue, error) {
 }
 
 // readQueue adds the history to the figures that read returns.
-func (s *Sampler) readQueue(name string, read func(context.Context, *queue.Queue[[]byte]) (Queue, error)) (Queue, error) {
-	ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
-	defer cancel()
+func (s *Sampler) readQueue(ctx context.Context, name string, read func(context.Context, *queue.Queue[[]byte]) (Queue, error)) (Queue, error) {
 	q, err := queue.Open[[]byte](ctx, s.client, name, queue.MustExist())
 	if err != nil {
 		return Queue{}, err
@@ -87,14 +85,12 @@ func (s *Sampler) readQueue(name string, read func(context.Context, *queue.Queue
 
 // Topic returns one topic. Its Err is [pubsub.ErrNoTopic] if it does not exist.
 func (s *Sampler) Topic(ctx context.Context, name string) Topic {
-	out, err := s.topics.Get(ctx, name, s.conf.Interval, func() (Topic, error) { return s.readTopic(name) })
+	out, err := readShared(ctx, s, &s.topics, name, func(ctx context.Context) (Topic, error) { return s.readTopic(ctx, name) })
 	out.Name, out.Err = name, err
 	return out
 }
 
-func (s *Sampler) readTopic(name string) (Topic, error) {
-	ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
-	defer cancel()
+func (s *Sampler) readTopic(ctx context.Context, name string) (Topic, error) {
 	t, info, err := pubsub.Inspect(ctx, s.client, name)
 	if err != nil {
 		return Topic{}, err

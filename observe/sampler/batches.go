@@ -11,14 +11,18 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// deadFollowUpsMax limits the dead letters that are read for one set.
-const deadFollowUpsMax = 8
+const (
+	// openBatchesMax limits the open batches that are read for one set.
+	openBatchesMax = 1000
+	// deadFollowUpsMax limits the dead letters that are read for one set.
+	deadFollowUpsMax = 8
+)
 
 // BatchSet is the figures of one set of batches.
 type BatchSet struct {
 	Name string
 	batch.Stats
-	// Omitted counts the open batches beyond the first [ListMax], which the fields below do not cover.
+	// Omitted counts the open batches beyond the first 1,000, which the fields below do not cover.
 	Omitted int
 	// Pending, Succeeded and Failed count the jobs of the open batches, as of their last sweep.
 	Pending, Succeeded, Failed int
@@ -59,7 +63,7 @@ func (s *Sampler) readBatchSet(name string) (BatchSet, error) {
 			return BatchSet{}, err
 		}
 	}
-	out := BatchSet{Name: name, Stats: stats, Omitted: max(0, stats.Open-ListMax)}
+	out := BatchSet{Name: name, Stats: stats, Omitted: max(0, stats.Open-openBatchesMax)}
 	for _, b := range open {
 		out.Pending += b.Pending
 		out.Succeeded += b.Succeeded
@@ -74,14 +78,14 @@ func (s *Sampler) readBatchSet(name string) (BatchSet, error) {
 	return out, nil
 }
 
-// readOpenBatches returns the first ListMax open batches, sorted by their start.
+// readOpenBatches returns the first openBatchesMax open batches, sorted by their start.
 func readOpenBatches(ctx context.Context, set *batch.Set[json.RawMessage]) ([]batch.Status, error) {
 	var open []batch.Status
 	for b, err := range set.List(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		if !b.Ended.IsZero() || len(open) == ListMax {
+		if !b.Ended.IsZero() || len(open) == openBatchesMax {
 			break
 		}
 		open = append(open, b)
@@ -109,7 +113,7 @@ type DeadFollowUp struct {
 // DeadFollowUps returns up to 8 dead follow-ups of a batch set. They are read with their payloads, so a survey only
 // counts them, and the result is shared for five intervals.
 func (s *Sampler) DeadFollowUps(ctx context.Context, set string) ([]DeadFollowUp, error) {
-	results, err := each(ctx, s.root.tasks, []string{set}, func(set string) (r deadFollowUpsResult) {
+	results, err := each(ctx, s.root.tasks, parallel, []string{set}, func(set string) (r deadFollowUpsResult) {
 		read := func() ([]DeadFollowUp, error) { return s.readDeadFollowUps(set) }
 		r.dead, r.err = s.deadFollowUps.Get(ctx, set, idleIntervals*s.conf.Interval, read)
 		return r

@@ -71,7 +71,7 @@ func (p setProgress) next(stats batch.Stats, open []batch.Status) setProgress {
 		sweepsStopped: p.sweepsStopped,
 		filling:       make(map[string]fillProgress),
 		open:          make(map[string]opening),
-		complete:      stats.Open <= ListMax,
+		complete:      stats.Open <= openBatchesMax,
 	}
 	if p.swept && !next.swept {
 		next.sweepsStopped = next.sampled

@@ -5,21 +5,23 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/memo"
 	"github.com/latchkey-go/latchkey/recipes/batch"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// ListMax is how many queues, how many topics and how many batch sets of one namespace are sampled, and how many open
-// batches of one set.
-const ListMax = 1000
+// ListMax is how many queues, how many topics and how many batch sets of one namespace are sampled.
+const ListMax = 5000
 
 // backlogs is what differs between listing and reading queues, topics and batch sets.
 type backlogs[T any] struct {
 	source Source
 	form   form
+	atOnce int                                                     // how many are read at once
 	list   func(context.Context, *client.Client) ([]string, error) // nil if only the scan finds the names
 	read   func(*Sampler, context.Context, string) T
 	err    func(T) error
@@ -27,11 +29,34 @@ type backlogs[T any] struct {
 }
 
 var (
-	allQueues = backlogs[Queue]{SourceQueues, queueForm, queue.List, (*Sampler).Queue, func(q Queue) error { return q.Err }, queue.ErrNoQueue}
-	allTopics = backlogs[Topic]{SourceTopics, topicForm, listTopics, (*Sampler).Topic, func(t Topic) error { return t.Err }, pubsub.ErrNoTopic}
+	allQueues = backlogs[Queue]{
+		source: SourceQueues, form: queueForm, atOnce: queuesAtOnce, list: queue.List,
+		read: (*Sampler).Queue, err: func(q Queue) error { return q.Err }, gone: queue.ErrNoQueue,
+	}
+	allTopics = backlogs[Topic]{
+		source: SourceTopics, form: topicForm, atOnce: topicsAtOnce, list: listTopics,
+		read: (*Sampler).Topic, err: func(t Topic) error { return t.Err }, gone: pubsub.ErrNoTopic,
+	}
 	// Batch sets are not listed, because programs may have any number of their own keys below "batch/".
-	allBatchSets = backlogs[BatchSet]{SourceBatches, batchForm, nil, (*Sampler).batchSet, func(b BatchSet) error { return b.err }, batch.ErrNotFound}
+	allBatchSets = backlogs[BatchSet]{
+		source: SourceBatches, form: batchForm, atOnce: parallel,
+		read: (*Sampler).batchSet, err: func(b BatchSet) error { return b.err }, gone: batch.ErrNotFound,
+	}
 )
+
+// readShared returns a recent result for a queue or topic. A new read shares its requests with the others
+// that are in progress. The time that it waits for those does not make it a slow read, which would be repeated less often.
+func readShared[T any](ctx context.Context, s *Sampler, results *memo.Map[T], name string, read func(context.Context) (T, error)) (T, error) {
+	return results.GetTimed(ctx, name, s.conf.Interval, func() (T, time.Duration, error) {
+		ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
+		defer cancel()
+		ctx, member := s.root.reads.Join(ctx)
+		defer member.Leave()
+		began := time.Now()
+		figures, err := read(ctx)
+		return figures, time.Since(began) - member.TimeForOthers(), err
+	})
+}
 
 // Queues returns the first [ListMax] queues of the sampler's own namespace, by name.
 // [Sampler.Survey] covers all namespaces, and says what it leaves out.
@@ -59,7 +84,7 @@ func listTopics(ctx context.Context, c *client.Client) (names []string, _ error)
 
 func (b backlogs[T]) own(ctx context.Context, s *Sampler) ([]T, error) {
 	names, listErr := b.names(ctx, s, func() *catalog { return s.root.index.get(ctx) })
-	out, err := each(ctx, s.root.tasks, names[:min(len(names), ListMax)], func(name string) T { return b.read(s, ctx, name) })
+	out, err := each(ctx, s.root.tasks, b.atOnce, names[:min(len(names), ListMax)], func(name string) T { return b.read(s, ctx, name) })
 	return slices.DeleteFunc(out, func(t T) bool { return errors.Is(b.err(t), b.gone) }), errors.Join(listErr, err)
 }
 

@@ -65,8 +65,10 @@ func (n *namespaces) get(root *Sampler, prefix string) *Sampler {
 	defer n.mu.Unlock()
 	s := n.open[prefix].sampler
 	if s == nil {
-		s = &Sampler{client: root.client.Namespace(prefix), conf: root.conf, ctx: root.ctx, root: root, prefix: prefix}
-		s.size.Items = Size.cost
+		s = newSampler(root.client.Namespace(prefix), root.conf)
+		s.ctx = root.ctx
+		s.root = root
+		s.prefix = prefix
 		if len(n.open) >= namespacesMax {
 			return s
 		}

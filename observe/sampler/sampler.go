@@ -24,6 +24,9 @@
 // own records only, such as a lock's owner. etcd before 3.7 loads the other values without sending them, and any etcd
 // counts keys in time proportional to their number.
 //
+// Up to 64 queues and 16 topics are read at once, and their reads share read-only transactions. Each is read anew
+// every time, whether or not it has changed.
+//
 // A call also reads:
 //
 //   - the oldest job of a queue, for its age, and up to 8 jobs whose worker has died, for their crashes;
@@ -54,6 +57,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/clientutil/readable"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/internal/memo"
 )
 
@@ -67,10 +71,16 @@ const (
 	namesMax = 500
 	// surveyMax limits the queues, and the topics, of all namespaces together.
 	surveyMax = 10_000
+	// resultsMax limits the results of one kind that a namespace keeps. It has room for names that come and go.
+	resultsMax = 2 * ListMax
 	// namespacesMax limits the samplers of namespaces that are kept.
 	namespacesMax = 3 * surveyMax
-	// parallel is how many queues or topics are read at once.
+	// parallel is how many things are read at once if each sends its own requests.
 	parallel = 4
+	// queuesAtOnce and topicsAtOnce are how many of them are read at once. They share their requests, except that a
+	// stalled consumer group sends one for each partition.
+	queuesAtOnce = 64
+	topicsAtOnce = 16
 )
 
 // Config configures a [Sampler]. The zero value is ready to use.
@@ -105,6 +115,7 @@ type Sampler struct {
 	// The remaining fields are used only in the root.
 	tasks      *tasks
 	index      *index
+	reads      *sharedread.Group
 	namespaces namespaces
 	spans      memo.Value[[]readable.Span]
 	cluster    memo.Value[Cluster]
@@ -114,12 +125,24 @@ type Sampler struct {
 // New starts a sampler. The caller must close it before closing c.
 func New(c *client.Client, conf Config) *Sampler {
 	conf.Interval = cmp.Or(max(conf.Interval, 0), defaultInterval)
-	s := &Sampler{client: c, conf: conf}
+	s := newSampler(c, conf)
 	s.root, s.tasks = s, newTasks()
+	s.reads = sharedread.NewGroup(c)
 	s.index = newIndex(c, s.tasks, conf.Interval, s.readable)
-	s.ctx, s.size.Items = s.tasks.ctx, Size.cost
+	s.ctx = s.tasks.ctx
 	s.tasks.start(func() { s.index.run(s.ctx) })
 	s.tasks.start(s.record)
+	return s
+}
+
+// newSampler sets what the root and the samplers of namespaces have in common.
+func newSampler(c *client.Client, conf Config) *Sampler {
+	s := &Sampler{client: c, conf: conf}
+	s.size.Items = Size.cost
+	s.queues.Max = resultsMax
+	s.counts.Max = resultsMax
+	s.topics.Max = resultsMax
+	s.batchSets.Max = resultsMax
 	return s
 }
 

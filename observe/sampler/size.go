@@ -51,7 +51,7 @@ func (s Size) cost() int { return s.received / sizeRate }
 // then uses the result for a second for each 20 kB. An estimate assumes that keys whose
 // names differ only in numbers have values of similar size.
 func (s *Sampler) Sizes(ctx context.Context, prefixes ...string) ([]Size, error) {
-	return each(ctx, s.root.tasks, prefixes, func(prefix string) Size {
+	return each(ctx, s.root.tasks, parallel, prefixes, func(prefix string) Size {
 		in := s.In(prefix)
 		out, err := in.size.Get(ctx, s.conf.Interval, in.measure)
 		out.Prefix, out.Err = prefix, err

@@ -135,7 +135,7 @@ func (b backlogs[T]) listWithin(ctx context.Context, s *Sampler, found *catalog)
 		names []string
 		err   error
 	}
-	own, err := each(ctx, s.root.tasks, []*Sampler{s}, func(s *Sampler) (l listed) {
+	own, err := each(ctx, s.root.tasks, parallel, []*Sampler{s}, func(s *Sampler) (l listed) {
 		l.names, l.err = b.names(ctx, s, func() *catalog { return found })
 		return l
 	})
@@ -171,7 +171,7 @@ func (b backlogs[T]) survey(ctx context.Context, s *Sampler, found *catalog) sur
 		address
 		figures T
 	}
-	results, err := each(ctx, s.root.tasks, wanted, func(at address) result { return result{at, b.read(s.In(at.namespace), ctx, at.name)} })
+	results, err := each(ctx, s.root.tasks, b.atOnce, wanted, func(at address) result { return result{at, b.read(s.In(at.namespace), ctx, at.name)} })
 	if len(results) < len(wanted) {
 		miss(address{}, fmt.Errorf("%d of %d were not read: %w", len(wanted)-len(results), len(wanted), err))
 	}

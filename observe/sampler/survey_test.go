@@ -172,7 +172,7 @@ func TestSurveyNamesWhatItLeavesOut(t *testing.T) {
 		require.Len(t, survey.Namespaces[1].Topics, ListMax)
 		require.Equal(t, `no queues "shop/" "broken0"; no topics "many/" ""; `, describe(Survey{Gaps: survey.Gaps}))
 		require.ErrorIs(t, survey.Gaps[1].Err, ErrLimit)
-		require.ErrorContains(t, survey.Gaps[1].Err, "2 of 1002")
+		require.ErrorContains(t, survey.Gaps[1].Err, "2 of 5002")
 	})
 }
 

@@ -37,14 +37,14 @@ func (t *tasks) stop() {
 	t.wg.Wait()
 }
 
-// each calls read for all items, a few at a time, and returns the results in order. When
+// each calls read for all items, atOnce at a time, and returns the results in order. When
 // ctx ends, it returns those that it has and an error. Reads in progress go on then,
 // since other callers may share them.
-func each[In, Out any](ctx context.Context, t *tasks, items []In, read func(In) Out) (out []Out, err error) {
+func each[In, Out any](ctx context.Context, t *tasks, atOnce int, items []In, read func(In) Out) (out []Out, err error) {
 	results := make([]atomic.Pointer[Out], len(items))
 	done := make(chan struct{}, len(items))
 	var taken atomic.Int64
-	for range min(parallel, len(items)) {
+	for range min(atOnce, len(items)) {
 		t.start(func() {
 			for i := int(taken.Add(1)) - 1; i < len(items) && ctx.Err() == nil && t.ctx.Err() == nil; i = int(taken.Add(1)) - 1 {
 				result := read(items[i])

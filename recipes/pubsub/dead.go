@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/bulk"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -122,7 +123,7 @@ func (g *Group[T]) letters(ctx context.Context, from, end string, descending boo
 // readDead reads the keys of dead letters from one up to another, or up to the last if end is empty.
 func (g *Group[T]) readDead(ctx context.Context, from, end string, opts ...client.GetOption) (res *client.GetResult, err error) {
 	err = g.do("dead letters of ", func() (err error) {
-		res, err = g.topic.handle.Client.Get(ctx, from, append(opts, client.Range(cmp.Or(end, g.keys().DeadLetters+"~")))...)
+		res, err = sharedread.Get(ctx, g.topic.handle.Client, sharedread.Range(from, cmp.Or(end, g.keys().DeadLetters+"~"), opts...))
 		return err
 	})
 	return res, err

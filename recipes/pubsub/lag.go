@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -161,7 +162,7 @@ func (t *topic) lag(ctx context.Context, c store.Consumer, estimate bool) (lag L
 // addGroup adds what only a group has: the members, the owners, blocked partitions and keys, and a stall.
 func (l *Lag) addGroup(ctx context.Context, t *store.Topic, state *store.State, progress *store.Progress, counts []int64) error {
 	keys := t.Keys.Group(progress.Name)
-	res, err := t.Client.Get(ctx, keys.Members, client.Range(keys.MembershipEnd))
+	res, err := sharedread.Get(ctx, t.Client, sharedread.Range(keys.Members, keys.MembershipEnd))
 	if err != nil {
 		return err
 	}

@@ -200,7 +200,8 @@ func TestEstimatesSendNoMoreRequestsForManyTenants(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			manyStats, manyCounts := c.requests(t, testrun.Size(1200, 10_000, 10_000), 1)
-			for _, jobs := range []int{1, testrun.Size(60, 500, 500)} {
+			const tooManyToList = 5 // a queue with fewer jobs is listed, which takes a request less
+			for _, jobs := range []int{tooManyToList, testrun.Size(60, 500, 500)} {
 				fewStats, fewCounts := c.requests(t, 20, jobs)
 				t.Logf("%d and %d requests; with 20 tenants of %d jobs, %d and %d", manyStats, manyCounts, jobs, fewStats, fewCounts)
 				require.LessOrEqual(t, manyStats, fewStats)

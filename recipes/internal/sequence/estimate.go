@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 )
 
 // Estimate splits the rest of a lane into estimateWindows, and reads estimateKeys of each.
@@ -27,7 +28,7 @@ func Estimate(ctx context.Context, c *client.Client, heads []*client.GetResult, 
 		}
 		return n
 	}
-	var gets []client.Op
+	var gets []sharedread.Read
 	var headOf []int // by get
 	for i, head := range heads {
 		if totals[i] = sum(i, head.KVs); !head.More {
@@ -42,17 +43,17 @@ func Estimate(ctx context.Context, c *client.Client, heads []*client.GetResult, 
 				seed = math.MaxInt64
 			}
 			end := lane + Bound(seed)
-			gets = append(gets, client.OpGet(from, client.Range(end), client.KeysOnly(), client.Limit(estimateKeys)))
+			gets = append(gets, sharedread.Range(from, end, client.KeysOnly(), client.Limit(estimateKeys)))
 			headOf, from = append(headOf, i), end
 		}
 	}
-	results, err := store{client: c}.read(ctx, gets)
+	results, err := sharedread.All(ctx, c, gets...)
 	if err != nil {
 		return nil, false, err
 	}
 	exact = true
-	for i, res := range results {
-		if window := res.Get; len(window.KVs) > 0 {
+	for i, window := range results {
+		if len(window.KVs) > 0 {
 			totals[headOf[i]] += sum(headOf[i], window.KVs) * window.Count / int64(len(window.KVs))
 			exact = exact && !window.More
 		}

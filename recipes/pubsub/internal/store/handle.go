@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
@@ -88,17 +89,30 @@ func (h *Handle) Create(ctx context.Context, s Settings) (*Topic, error) {
 
 // load reads the settings, after executing create if there are none.
 func (h *Handle) load(ctx context.Context, create []client.Op) (t *Topic, err error) {
-	key := h.Keys.Settings
 	changed := func(err error) bool { return errors.Is(err, client.ErrClusterChanged) }
 	err = retry.While(ctx, changed, func() error {
-		epoch, get := h.Client.Epoch(), client.OpGet(key)
-		res, err := h.Client.Txn().InEpoch(epoch).If(client.Missing(key)).Then(append(create, get)...).Else(get).Commit(ctx)
+		epoch := h.Client.Epoch()
+		res, err := h.readSettings(ctx, epoch, create)
 		if err == nil {
-			t, err = h.observe(epoch, res.Revision, res.Results[len(res.Results)-1].Get.KVs)
+			t, err = h.observe(epoch, res.Revision, res.KVs)
 		}
 		return err
 	})
 	return t, err
+}
+
+// readSettings reads the settings. If they are missing, it first executes create, which may be empty.
+func (h *Handle) readSettings(ctx context.Context, epoch uint64, create []client.Op) (*client.GetResult, error) {
+	read := sharedread.Key(h.Keys.Settings)
+	if len(create) == 0 {
+		return sharedread.Get(ctx, h.Client, read)
+	}
+	get := read.Op()
+	res, err := h.Client.Txn().InEpoch(epoch).If(client.Missing(h.Keys.Settings)).Then(append(create, get)...).Else(get).Commit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &client.GetResult{Revision: res.Revision, KVs: res.Results[len(res.Results)-1].Get.KVs}, nil
 }
 
 // observe records the settings that were read at a revision, unless later ones are known.

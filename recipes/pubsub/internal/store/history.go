@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -95,24 +96,25 @@ type State struct {
 
 // State reads the topic's state, and updates the retention of its handle.
 func (t *Topic) State(ctx context.Context) (State, error) {
-	res, err := t.Commit(ctx, t.getState()...)
+	results, err := t.readInEpoch(ctx, t.getState()...)
 	if err != nil {
 		return State{}, err
 	}
-	return t.parseState(res.Revision, res.Results)
+	return t.parseState(results)
 }
 
 // stateReads is the length of getState.
 const stateReads = 4
 
-func (t *Topic) getState() []client.Op {
+func (t *Topic) getState() []sharedread.Read {
 	k := &t.Keys
-	return []client.Op{client.OpGet(k.Settings), client.OpGet(k.Floor), client.OpGet(k.History), client.OpGet(k.Counted)}
+	return []sharedread.Read{sharedread.Key(k.Settings), sharedread.Key(k.Floor), sharedread.Key(k.History), sharedread.Key(k.Counted)}
 }
 
 // parseState parses the results of getState. It returns ErrNoTopic unless they are those of this incarnation.
-func (t *Topic) parseState(revision client.Revision, results []client.OpResult) (_ State, err error) {
-	settings, floor := results[0].Get.KVs, results[1].Get.KVs
+func (t *Topic) parseState(results []*client.GetResult) (_ State, err error) {
+	revision := results[0].Revision
+	settings, floor := results[0].KVs, results[1].KVs
 	if len(settings) == 0 || settings[0].CreateRevision != t.Created || len(floor) == 0 {
 		return State{}, ErrNoTopic
 	}
@@ -123,11 +125,11 @@ func (t *Topic) parseState(revision client.Revision, results []client.OpResult) 
 		Revision: revision, Retention: t.handle.Retention(), Overhead: int64(t.handle.RecordOverhead()),
 		Floor: string(floor[0].Value), FloorMod: floor[0].ModRevision,
 	}
-	for _, kv := range results[2].Get.KVs {
+	for _, kv := range results[2].KVs {
 		s.HistoryMod, err = kv.ModRevision, json.Unmarshal(kv.Value, &s.History)
 	}
 	var counted Counted
-	for _, kv := range results[3].Get.KVs {
+	for _, kv := range results[3].KVs {
 		err = errors.Join(err, json.Unmarshal(kv.Value, &counted))
 	}
 	if s.Uncounted = counted.Uncounted; s.History.Trimmed.Until > counted.Until {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -131,28 +132,25 @@ func (t *Topic) Estimate(ctx context.Context, progress *Progress) (counts []int6
 // seed, only the few whose publishers had not seen the latest commits were: those are late.
 func (t *Topic) sample(ctx context.Context, progress *Progress) (heads []*client.GetResult, late map[int]*client.GetResult, _ error) {
 	limit := client.Limit(int64(max(sampleKeys/t.Partitions, sampleKeysMin)))
-	var headGets, lateGets []client.Op
+	var headGets, lateGets []sharedread.Read
 	var latePartitions []int
 	for p, lane := range t.Log.Lanes {
 		cur := progress.Cursor(p)
 		handled := max(cur.Revision, cur.After.Revision-1)
 		split := max(cur.From, sequence.Bound(handled))
-		headGets = append(headGets, client.OpGet(lane+split, client.Range(lane+sequence.Bound(math.MaxInt64)), client.KeysOnly(), limit))
+		headGets = append(headGets, sharedread.Range(lane+split, lane+sequence.Bound(math.MaxInt64), client.KeysOnly(), limit))
 		if cur.From < split {
-			lateGets = append(lateGets, client.OpGet(lane+cur.From, client.Range(lane+split), client.MinCreateRevision(handled+1), client.KeysOnly(), limit))
+			lateGets = append(lateGets, sharedread.Range(lane+cur.From, lane+split, client.MinCreateRevision(handled+1), client.KeysOnly(), limit))
 			latePartitions = append(latePartitions, p)
 		}
 	}
-	res, err := t.Commit(ctx, slices.Concat(headGets, lateGets)...)
+	results, err := t.read(ctx, slices.Concat(headGets, lateGets)...)
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, head := range res.Results[:t.Partitions] {
-		heads = append(heads, head.Get)
-	}
 	late = make(map[int]*client.GetResult)
 	for i, p := range latePartitions {
-		late[p] = res.Results[t.Partitions+i].Get
+		late[p] = results[t.Partitions+i]
 	}
-	return heads, late, nil
+	return results[:t.Partitions], late, nil
 }

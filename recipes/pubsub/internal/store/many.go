@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/internal/layout"
 )
 
@@ -31,16 +32,16 @@ func States(ctx context.Context, topics []*Topic) (states []TopicState, _ error)
 	for len(topics) > 0 {
 		together := readTogether(topics)
 		topics = topics[len(together):]
-		var gets []client.Op
+		var gets []sharedread.Read
 		for _, t := range together {
 			gets = append(gets, t.getState()...)
 		}
-		res, err := together[0].Client.Txn().InEpoch(together[0].Epoch).Then(gets...).Commit(ctx)
+		results, err := together[0].readInEpoch(ctx, gets...)
 		if err != nil {
 			return nil, err
 		}
 		for i, t := range together {
-			state, err := t.parseState(res.Revision, res.Results[i*stateReads:])
+			state, err := t.parseState(results[i*stateReads:])
 			if errors.Is(err, ErrNoTopic) {
 				continue
 			}

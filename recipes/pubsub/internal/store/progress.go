@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -58,11 +59,11 @@ func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
 	if c.Durable {
 		p.lossKey = t.Keys.DurableLosses + c.Name
 	}
-	res, err := t.Commit(ctx, append(t.getCursors([]Consumer{c}), client.OpGet(p.lossKey))...)
+	results, err := t.read(ctx, t.cursorsOf(c), sharedread.Key(p.lossKey))
 	if err != nil {
 		return nil, err
 	}
-	kvs := res.Results[0].Get.KVs
+	kvs := results[0].KVs
 	p.Cursors, err = t.parseCursors(c, kvs)
 	if err != nil {
 		return nil, err
@@ -70,10 +71,10 @@ func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
 	if p.Cursors == nil {
 		return nil, ErrNoGroup
 	}
-	p.Revision = res.Revision
+	p.Revision = results[0].Revision
 	p.Created = kvs[0].CreateRevision
 	var mod client.Revision
-	for _, kv := range res.Results[1].Get.KVs {
+	for _, kv := range results[1].KVs {
 		// A loss may be left from a deleted durable name, and is then older than the cursor.
 		if mod = kv.ModRevision; mod > kvs[0].CreateRevision && json.Unmarshal(kv.Value, &p.Loss) != nil {
 			p.Loss = Loss{Unknown: true}
@@ -86,13 +87,17 @@ func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
 // getCursors returns one read for each consumer.
 func (t *Topic) getCursors(consumers []Consumer) (gets []client.Op) {
 	for _, c := range consumers {
-		if c.Durable {
-			gets = append(gets, client.OpGet(t.Keys.Durables+c.Name))
-		} else {
-			gets = append(gets, client.OpGet(t.Keys.Group(c.Name).Cursors, client.Prefix()))
-		}
+		gets = append(gets, t.cursorsOf(c).Op())
 	}
 	return gets
+}
+
+// cursorsOf returns the read of a consumer's cursors.
+func (t *Topic) cursorsOf(c Consumer) sharedread.Read {
+	if c.Durable {
+		return sharedread.Key(t.Keys.Durables + c.Name)
+	}
+	return sharedread.Prefix(t.Keys.Group(c.Name).Cursors)
 }
 
 // parseCursors parses a result of getCursors. It returns nil if the consumer does not exist.
@@ -134,7 +139,7 @@ func (t *Topic) Consumers(ctx context.Context, durable bool) (names []string, _ 
 	if durable {
 		prefix = t.Keys.Durables
 	}
-	res, err := t.Client.Get(ctx, prefix, client.Prefix(), client.KeysOnly())
+	res, err := sharedread.Get(ctx, t.Client, sharedread.Prefix(prefix, client.KeysOnly()))
 	if err != nil {
 		return nil, err
 	}

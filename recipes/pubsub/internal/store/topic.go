@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -65,6 +66,28 @@ func (t *Topic) Commit(ctx context.Context, ops ...client.Op) (*client.TxnResult
 		return nil, ErrNoTopic
 	}
 	return res, err
+}
+
+// read is Commit for reads, which may share their request with those of other topics.
+func (t *Topic) read(ctx context.Context, reads ...sharedread.Read) ([]*client.GetResult, error) {
+	results, err := t.readInEpoch(ctx, append(reads, sharedread.Key(t.Keys.Settings, client.KeysOnly()))...)
+	if err != nil {
+		return nil, err
+	}
+	settings := results[len(reads)].KVs
+	if len(settings) == 0 || settings[0].CreateRevision != t.Created {
+		return nil, ErrNoTopic
+	}
+	return results[:len(reads)], nil
+}
+
+// readInEpoch is read for a caller that checks the topic's incarnation itself.
+func (t *Topic) readInEpoch(ctx context.Context, reads ...sharedread.Read) ([]*client.GetResult, error) {
+	results, err := sharedread.All(ctx, t.Client, reads...)
+	if t.Client.Epoch() != t.Epoch {
+		return nil, client.ErrClusterChanged
+	}
+	return results, err
 }
 
 // Persist repeats an idempotent request after every transient error. It returns client.ErrClusterChanged once the

@@ -2,25 +2,24 @@ package admin
 
 import (
 	"context"
-	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 )
 
-// readsPerBatch limits the reads that a batch sends in one request. A server's default limit is 128.
+// readsPerBatch is how many reads a batch plans for one request. A server's default limit is 128.
 const readsPerBatch = 120
 
 // batch collects reads of different kinds, so that they share requests. The zero value is empty.
-type batch struct{ reads []batchedRead }
-
-type batchedRead struct {
-	op   client.Op
-	done func(*client.GetResult)
+type batch struct {
+	reads []sharedread.Read
+	done  []func(*client.GetResult) // by read
 }
 
 // add adds a read. send calls done with its result.
-func (b *batch) add(op client.Op, done func(*client.GetResult)) {
-	b.reads = append(b.reads, batchedRead{op: op, done: done})
+func (b *batch) add(read sharedread.Read, done func(*client.GetResult)) {
+	b.reads = append(b.reads, read)
+	b.done = append(b.done, done)
 }
 
 // room returns how many more reads fit into the batch's first request.
@@ -28,18 +27,9 @@ func (b *batch) room() int { return max(0, readsPerBatch-len(b.reads)) }
 
 // send executes the reads. An empty batch sends no request.
 func (b *batch) send(ctx context.Context, c *client.Client) error {
-	for reads := range slices.Chunk(b.reads, readsPerBatch) {
-		txn := c.Txn()
-		for _, read := range reads {
-			txn.Then(read.op)
-		}
-		res, err := txn.Commit(ctx)
-		if err != nil {
-			return err
-		}
-		for i, read := range reads {
-			read.done(res.Results[i].Get)
-		}
+	results, err := sharedread.All(ctx, c, b.reads...)
+	for i, res := range results {
+		b.done[i](res)
 	}
-	return nil
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -14,10 +15,11 @@ import (
 
 // dropEndedClaims checks the claims of some keys, and deletes those whose items no longer exist.
 func dropEndedClaims(ctx context.Context, from source, claims map[string]*claim, keys []string) error {
-	at := from.atRevision()
-	items, err := getAll(ctx, from.client, len(keys), func(i int) client.Op {
-		return client.OpGet(keys[i], client.KeysOnly(), at)
-	})
+	reads := make([]sharedread.Read, len(keys))
+	for i, key := range keys {
+		reads[i] = sharedread.Key(key, client.KeysOnly(), from.atRevision())
+	}
+	items, err := sharedread.All(ctx, from.client, reads...)
 	if err != nil {
 		return err
 	}

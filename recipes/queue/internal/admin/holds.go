@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -91,7 +92,7 @@ func (h *holds) addBucket(b *batch, tenant string, at client.GetOption) {
 	}
 	h.buckets[tenant] = 0
 	key := schema.BucketKey(h.fleet.config.Home(tenant), tenant)
-	b.add(client.OpGet(key, at), func(res *client.GetResult) {
+	b.add(sharedread.Key(key, at), func(res *client.GetResult) {
 		h.buckets[tenant] = schema.ParseBucket(firstOf(res).Value)
 	})
 }

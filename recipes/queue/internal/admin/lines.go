@@ -61,8 +61,14 @@ func linesOf(keys []client.KV, now int64) (lines []*line) {
 // readViewWithLines is readView, and also counts all lines.
 func readViewWithLines(ctx context.Context, from source) (*view, error) {
 	v, err := readView(ctx, from)
-	if err != nil || !v.fleet.config.HasTenants() {
-		return v, err
+	if err != nil {
+		return nil, err
+	}
+	if err := v.listFewItems(ctx); err != nil {
+		return nil, err
+	}
+	if !v.fleet.config.HasTenants() {
+		return v, nil
 	}
 	lines, cut, err := searchLines(ctx, v)
 	if err != nil {
@@ -92,6 +98,9 @@ func readViewWithLines(ctx context.Context, from source) (*view, error) {
 // searchLines returns the lines of all shards. cut are those of them in which a page has ended, and which must still be
 // counted. The more lines a page has, the longer are the next pages, so that short lines take few reads.
 func searchLines(ctx context.Context, v *view) (lines, cut []*line, _ error) {
+	if v.listing != nil {
+		return linesOf(v.listing.keys, v.now), nil, nil
+	}
 	var search []schema.Op
 	for _, shard := range v.fleet.config.All() {
 		search = append(search, schema.SearchLines(shard)...)

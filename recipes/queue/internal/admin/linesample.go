@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -134,7 +135,7 @@ func (s *lineSampler) readPages(ctx context.Context, claims []*claim, rev client
 		}
 		checked := min(len(claims), reads.room())
 		for _, c := range claims[:checked] {
-			reads.add(client.OpGet(c.Key, client.KeysOnly(), client.AtRevision(rev)), func(item *client.GetResult) {
+			reads.add(sharedread.Key(c.Key, client.KeysOnly(), client.AtRevision(rev)), func(item *client.GetResult) {
 				if !c.isOf(item) {
 					ended = append(ended, c)
 				}
@@ -162,7 +163,7 @@ func (s *lineSampler) note(page *client.GetResult) {
 func (s *lineSampler) readChosenLines(ctx context.Context) error {
 	v := s.view
 	var reads batch
-	reads.add(client.OpGet(schema.DeadPrefix, client.Prefix(), client.CountOnly()), func(res *client.GetResult) {
+	reads.add(sharedread.Prefix(schema.DeadPrefix, client.CountOnly()), func(res *client.GetResult) {
 		v.dead = new(int(res.Count))
 	})
 	for _, keys := range chooseProbes(v.holds, s.pages, probesMax) {

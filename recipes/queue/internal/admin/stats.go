@@ -35,7 +35,7 @@ type Stats struct {
 
 // Stats counts the jobs exactly, at one revision if possible.
 func (a *Admin) Stats(ctx context.Context) (Stats, error) {
-	return a.readExactly(ctx, readStats)
+	return a.readExactly(ctx, snapshotOf(a.store), readStats)
 }
 
 // EstimateStats is like Stats, but its cost does not grow with the backlog. estimated reports that Ready was extrapolated.
@@ -64,10 +64,10 @@ var (
 	sampled = precision{headKeys: 16, readView: readViewWithSample, countReady: estimateReady}
 )
 
-// readExactly calls read at one revision. If that revision is compacted meanwhile, readExactly starts again, and each
+// readExactly calls read on a snapshot. If its revision is compacted meanwhile, readExactly starts again, and each
 // request then reads the latest revision.
-func (a *Admin) readExactly(ctx context.Context, read readFunc) (Stats, error) {
-	stats, _, err := read(ctx, snapshotOf(a.store), exact)
+func (a *Admin) readExactly(ctx context.Context, snapshot source, read readFunc) (Stats, error) {
+	stats, _, err := read(ctx, snapshot, exact)
 	if errors.Is(err, client.ErrCompacted) {
 		stats, _, err = read(ctx, latestOf(a.store), exact)
 	}
@@ -76,15 +76,16 @@ func (a *Admin) readExactly(ctx context.Context, read readFunc) (Stats, error) {
 
 // readWithBoundedCost reads a small queue exactly, and samples a large queue.
 func (a *Admin) readWithBoundedCost(ctx context.Context, read readFunc) (_ Stats, estimated bool, _ error) {
-	latest := latestOf(a.store)
-	keys, err := latest.reader.Count(ctx, store.Below(schema.ItemPrefix))
+	snapshot := snapshotOf(a.store)
+	keys, err := snapshot.reader.Count(ctx, store.Below(schema.ItemPrefix))
 	if err != nil {
 		return Stats{}, false, err
 	}
 	if keys > smallQueueKeys {
-		return read(ctx, latest, sampled)
+		return read(ctx, latestOf(a.store), sampled)
 	}
-	stats, err := a.readExactly(ctx, read)
+	snapshot.items = &keys
+	stats, err := a.readExactly(ctx, snapshot, read)
 	return stats, false, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -29,13 +30,13 @@ func readOldestOfTenants(ctx context.Context, v *view) (jobs []Job, success clie
 		}
 	}
 	var reads batch
-	reads.add(client.OpGet(schema.SuccessKey, v.atRevision()), func(res *client.GetResult) { success = firstOf(res) })
+	reads.add(sharedread.Key(schema.SuccessKey, v.atRevision()), func(res *client.GetResult) { success = firstOf(res) })
 	for _, item := range oldest.list() {
 		// Without a fixed revision the item may have ended. The next one of its line then takes its place.
-		rest := client.Range(store.Below(schema.LineOf(item.Key)).End)
-		reads.add(client.OpGet(item.Key, rest, client.Limit(1), v.atRevision()), func(res *client.GetResult) {
+		first := sharedread.Range(item.Key, store.Below(schema.LineOf(item.Key)).End, client.Limit(1), v.atRevision())
+		reads.add(first.OfPayload(), func(res *client.GetResult) {
 			if len(res.KVs) > 0 && schema.DueTime(res.KVs[0].Key) <= v.now {
-				jobs = append(jobs, jobOf(res.KVs[0], v.claims, v.now))
+				jobs = append(jobs, v.jobWithoutPayload(res.KVs[0]))
 			}
 		})
 	}

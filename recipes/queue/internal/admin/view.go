@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -15,6 +16,7 @@ import (
 type source struct {
 	client *client.Client
 	reader *store.Reader
+	items  *int // the number of item keys at the revision of a snapshot, if they were counted
 }
 
 // snapshotOf returns a source whose reads are all at the revision of its reader's first read.
@@ -27,8 +29,8 @@ func latestOf(s *store.Store) source { return source{client: s.Client, reader: s
 func (s source) atRevision() client.GetOption { return client.AtRevision(s.reader.Revision) }
 
 // firstKeys returns the read of the first keys of a range, without their values, and of the number of all its keys.
-func (s source) firstKeys(keys store.Range, limit int) client.Op {
-	return client.OpGet(keys.From, client.Range(keys.End), client.KeysOnly(), client.Limit(int64(limit)), s.atRevision())
+func (s source) firstKeys(keys store.Range, limit int) sharedread.Read {
+	return sharedread.Range(keys.From, keys.End, client.KeysOnly(), client.Limit(int64(limit)), s.atRevision())
 }
 
 // view is the common input of the steps that compute Stats: the time, the workers, the items that the workers have
@@ -42,6 +44,7 @@ type view struct {
 	holds       *holds
 	tenants     tenantItems // zero unless the view is from readViewWithLines or readViewWithSample
 	dead        *int        // the number of dead letters, if it was read with the lines
+	listing     *keyList    // nil unless listFewItems has read the keys of all items
 }
 
 // readView reads the fleet and the claims.
@@ -81,13 +84,24 @@ func (v *view) setClaims(claims map[string]*claim) {
 	v.holds = newHolds(v.fleet, v.claimsByAge, v.now)
 }
 
-// readJob reads an item, and combines it with its claim. The error is store.ErrNotFound if the item no longer exists.
+// readJob reads an item, and returns it as jobWithoutPayload does. The error is store.ErrNotFound if the item no longer exists.
 func (v *view) readJob(ctx context.Context, key string) (Job, error) {
-	kv, err := v.reader.Get(ctx, key)
+	res, err := sharedread.Get(ctx, v.client, sharedread.Key(key, v.atRevision()).OfPayload())
 	if err != nil {
 		return Job{}, err
 	}
-	return jobOf(kv, v.claims, v.now), nil
+	if len(res.KVs) == 0 {
+		return Job{}, store.ErrNotFound
+	}
+	return v.jobWithoutPayload(res.KVs[0]), nil
+}
+
+// jobWithoutPayload combines an item with its claim. It frees the payload, because many queues may be read at once.
+func (v *view) jobWithoutPayload(kv client.KV) Job {
+	j := jobOf(kv, v.claims, v.now)
+	j.Payload = nil
+	j.value = nil
+	return j
 }
 
 // dueOf returns when an item may run, in ms since 1970; 0 if the item never had to wait.

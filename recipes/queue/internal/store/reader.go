@@ -3,10 +3,12 @@ package store
 import (
 	"context"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/clientutil/paging"
+	"github.com/latchkey-go/latchkey/internal/clientutil/sharedread"
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -51,8 +53,8 @@ func (s *Store) SnapshotAt(rev client.Revision) *Reader {
 func (s *Store) Latest() *Reader { return &Reader{client: s.Client} }
 
 func (r *Reader) read(ctx context.Context, keys Range, opts ...client.GetOption) (*client.GetResult, error) {
-	req := paging.Request{From: keys.From, End: keys.End, Revision: r.Revision}
-	res, err := req.Get(ctx, r.client, opts...)
+	opts = append(slices.Clip(opts), client.AtRevision(r.Revision))
+	res, err := sharedread.Get(ctx, r.client, sharedread.Range(keys.From, keys.End, opts...))
 	if err != nil {
 		return nil, err
 	}
