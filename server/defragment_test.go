@@ -26,7 +26,7 @@ func writeAndCompact(t *testing.T, ctx context.Context, m api) {
 		_, err := m.Put(ctx, put(fmt.Sprint("gone/", i), strings.Repeat("v", 1<<20)))
 		require.NoError(t, err)
 	}
-	time.Sleep(2 * time.Second)
+	bubble.Sleep(2 * time.Second)
 	deleted, err := m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("gone/"), RangeEnd: []byte("gone0")})
 	require.NoError(t, err)
 	_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: deleted.Header.Revision})
