@@ -36,8 +36,8 @@ class _Lane:
         self._woken_by = time.monotonic() + WAKE_TIME
 
     def send(self) -> None:
-        """Opens a request for the waiting jobs, now or soon."""
-        if self.is_busy or not self.waiting:
+        """Opens a request for the waiting jobs, now or soon. A stream that has ended has passed them on."""
+        if self.is_busy or not self.waiting or self._stream.error:
             return
         if self.sleepers and len(self.waiting) < JOBS_MAX and time.monotonic() < self._woken_by:
             self._stream.alarms[self._stop_waiting] = self._woken_by

@@ -15,6 +15,7 @@ class Poller:
     """It does not wait while actions has an item. Its sockets close with its last reference, so wake never meets a closed one."""
 
     def __init__(self, actions: Sized) -> None:
+        self.has_timed_out = False  # the last wait has lasted for its whole timeout
         self._actions = actions
         self._process = current_process()
         self._reader, self._writer = self._process.new_socket_pair()
@@ -42,6 +43,7 @@ class Poller:
         self._needs_wake = True
         ready = [key.fileobj for key, _ in self._selector.select(0 if self._actions else timeout)]
         self._needs_wake = False
+        self.has_timed_out = not ready and not self._actions
         if self._process is not current_process():
             raise ConnectionError("the stream belongs to the parent")  # under gevent, a forked child has this thread too
         if self._reader in ready:

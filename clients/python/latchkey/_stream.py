@@ -140,7 +140,7 @@ class Stream:
         self.brief_thread: threading.Thread | None = None  # its thread, if the last caller waits for the end of that
         self.error: LatchkeyError | None = None  # why it has ended
         self.after_write: list[Action] = []  # run when the socket has taken every message, or never will
-        self.alarms: dict[Action, float] = {}  # each runs at its monotonic time, while the connection lasts
+        self.alarms: dict[Action, float] = {}  # each runs by its monotonic time, while the connection lasts
         self.repetitions: list[Call] = []  # resubmitted after a pause
         self.warnings: list[str] = []
         self._endpoint = endpoint
@@ -180,6 +180,9 @@ class Stream:
             is_written = self._write_on_loan()
         except Exception as failure:
             self._loan_failure = failure
+        except BaseException:  # orders may be lost, or half written
+            self._loan_failure = ConnectionError("a write was interrupted")
+            raise
         finally:
             self._loan.release()
             if not is_written:
@@ -188,7 +191,7 @@ class Stream:
     def _write_on_loan(self) -> bool:
         """Returns whether nothing is left for the stream's thread to do."""
         websocket = self._lent
-        if not websocket or self._loan_failure:
+        if not websocket or self._loan_failure or self._is_tick_due():
             return False
         self._run_actions()
         self._write(websocket)
@@ -257,7 +260,7 @@ class Stream:
         self._read(websocket, READS_MAX)
         while True:
             self._run_actions()
-            self._run_alarms()
+            self._run_alarms(has_timed_out=poller.has_timed_out)
             self._write(websocket)
             self._log_warnings()
             if self.calls or self.repetitions or self._actions or websocket.unsent:
@@ -269,7 +272,7 @@ class Stream:
                 if self.is_retired or left <= 0:
                     break
                 is_ready = poller.rest(websocket.socket, left)
-            if not 0 <= time.monotonic() - self._ticked < TICK:
+            if self._is_tick_due():
                 self._read(websocket, READS_MAX)  # after a pause, what has arrived comes before any timeout or order
                 self._tick()
             elif is_ready:
@@ -285,9 +288,10 @@ class Stream:
                 return
             action()
 
-    def _run_alarms(self) -> None:
+    def _run_alarms(self, *, has_timed_out: bool) -> None:
+        """A wait that has timed out makes all of them due, because a test may have frozen the clock or set it back."""
         for action, due in list(self.alarms.items()):
-            if time.monotonic() >= due:
+            if has_timed_out or time.monotonic() >= due:
                 del self.alarms[action]
                 action()
 
@@ -322,6 +326,9 @@ class Stream:
                 call.receive(notice)
             elif event == "held":  # its call has timed out
                 self.window.add(notice["n"], lambda: '"do":"release"')
+
+    def _is_tick_due(self) -> bool:
+        return not 0 <= time.monotonic() - self._ticked < TICK
 
     def _tick(self) -> None:
         self._advance_run_time()

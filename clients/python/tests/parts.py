@@ -1,6 +1,7 @@
 """The parts of the client that need no agent. The scenario "parts" of caller.py runs these tests."""
 
 import json
+import math
 import signal
 import socket
 import threading
@@ -13,7 +14,7 @@ from latchkey._grant import Grant
 from latchkey._inbox import STOP_POLL, Inbox, Stopped, run
 from latchkey._lane import BYTES_MAX, JOBS_MAX, WAKE_TIME, Job
 from latchkey._promise import NEVER, Instant, Promise
-from latchkey._stream import Stream
+from latchkey._stream import Call, Stream
 from latchkey._verdict import failure_by
 from latchkey._websocket import BINARY, CLOSE, CONTINUATION, FINAL, PING, PONG, TEXT, WebSocket
 from latchkey._window import PIECE_BYTES, WINDOW_BYTES, Window
@@ -272,8 +273,21 @@ class Lanes(unittest.TestCase):
         self.respond_to_sleepers(first)
         self.add()
         with mock.patch("time.monotonic", return_value=time.monotonic() + WAKE_TIME):
-            self.stream._run_alarms()
+            self.stream._run_alarms(has_timed_out=False)
         self.assertEqual(len(self.orders()), 1)
+
+    @mock.patch("latchkey._lane.WAKE_TIME", 3600)
+    def test_waiting_job_moves_once_when_the_connection_breaks(self):
+        moved = []
+        self.stream = Stream(None, moved.append, lambda _: None)
+        self.stream.promise.answered = Instant.now()
+        sleeper = self.add()
+        [first] = self.orders()
+        self.respond_to_sleepers(first)
+        waiting = self.add()
+        self.stream._close(latchkey.Unavailable("broken"))
+        sleeper.note_woken()
+        self.assertEqual(moved, [waiting])
 
     def test_request_has_a_limited_size_but_one_job(self):
         self.add("x" * 2 * BYTES_MAX)
@@ -307,6 +321,106 @@ class Lanes(unittest.TestCase):
         self.assertEqual(self.orders(), [])
         self.assertIsInstance(run(job.inbox.get(0)), latchkey.Unavailable)
         self.assertEqual(self.stream.calls, {})
+
+
+@mock.patch("latchkey._stream.TICK", 3600)
+class RunningStreams(unittest.TestCase):
+    """The stream has its thread, and the test is the agent."""
+
+    def start(self):
+        ours, self.peer = socket.socketpair()
+        self.addCleanup(self.peer.close)
+        ours.setblocking(False)
+        self.peer.settimeout(60)
+        self.websocket = WebSocket(ours, (BlockingIOError,))
+        self.stream = Stream(mock.Mock(open=lambda _: self.websocket), self.fail, lambda _: None)
+        self.call = Call('"do":"first"', Inbox())
+        self.stream.submit(self.call)
+        self.thread = threading.Thread(target=self.stream.run)
+        self.thread.start()
+        self.addCleanup(self.thread.join)
+        self.addCleanup(self.peer.shutdown, socket.SHUT_RDWR)
+        self.receive()
+
+    def receive(self):
+        """Takes a short write of the stream."""
+        self.assertTrue(self.peer.recv(1 << 16))
+
+    def in_handler(self, act):
+        """Runs act in a thread without signal handlers, while the stream's thread waits. It returns that thread."""
+        while not (self.stream._poller._needs_wake and self.stream._lent):
+            self.thread.join(0.001)
+        thread = threading.Thread(target=act)
+        thread.start()
+        thread.join()
+        return thread
+
+    def write(self, size=0):
+        """Returns the inbox that gets the thread which completes the write."""
+        writers = Inbox()
+
+        def queue():
+            self.stream.window.urgent.append("x" * size)
+            self.stream.after_write.append(lambda: writers.put(threading.current_thread()))
+
+        self.stream.write_now(queue)
+        return writers
+
+    def write_in_handler(self, size=0):
+        inboxes = []
+        handler = self.in_handler(lambda: inboxes.append(self.write(size)))
+        return handler, inboxes[0]
+
+    def test_handler_writes_by_itself(self):
+        self.start()
+        handler, writers = self.write_in_handler()
+        self.assertIs(run(writers.get(60)), handler)
+        self.receive()
+
+    def test_main_thread_leaves_the_write_to_the_stream(self):
+        self.start()
+        self.in_handler(lambda: None)
+        self.assertIs(run(self.write().get(60)), self.thread)
+
+    @mock.patch("latchkey._stream.SILENCE", math.inf)
+    def test_handler_leaves_the_write_to_the_stream_after_a_pause(self):
+        self.start()
+        inboxes = []
+
+        def write_after_pause():
+            self.stream._ticked -= 3600
+            inboxes.append(self.write())
+
+        self.in_handler(write_after_pause)
+        self.assertIs(run(inboxes[0].get(60)), self.thread)
+
+    def test_stream_writes_what_a_full_socket_has_left(self):
+        self.start()
+        left = 8 << 20
+        _, writers = self.write_in_handler(left)
+        while left > 0:
+            left -= len(self.peer.recv(1 << 20))
+        self.assertIs(run(writers.get(60)), self.thread)
+
+    def test_failed_write_of_a_handler_ends_the_stream(self):
+        self.start()
+        self.websocket.socket.shutdown(socket.SHUT_WR)
+        _, writers = self.write_in_handler()
+        self.assertIsInstance(run(self.call.inbox.get(60)), latchkey.Uncertain)
+        self.assertIs(run(writers.get(60)), self.thread)
+
+    def test_interrupted_write_of_a_handler_ends_the_stream(self):
+        self.start()
+        with mock.patch.object(self.websocket, "send", side_effect=[SystemExit]):
+            self.in_handler(self.write)
+        self.assertIsInstance(run(self.call.inbox.get(60)), latchkey.Uncertain)
+
+    @mock.patch("time.monotonic", lambda: 1000.0)
+    def test_alarm_runs_under_a_frozen_clock(self):
+        self.start()
+        rung = threading.Event()
+        self.stream.post(lambda: self.stream.alarms.update({rung.set: time.monotonic() + WAKE_TIME}))
+        self.assertTrue(rung.wait(60))
 
 
 class Releases(unittest.TestCase):
