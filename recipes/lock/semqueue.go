@@ -49,6 +49,8 @@ type semQueue struct {
 
 	tally     tally  // of the older keys; only if they were more than a page
 	undecided string // the key of a predecessor that is known not to fit, and may not have said so
+	// predecessorLeft says that the last wait behind a predecessor has ended with the deletion of its key.
+	predecessorLeft bool
 }
 
 // wait queues for the permits.

@@ -106,6 +106,9 @@ func (q *semQueue) byTally(
 		}
 		return nil, true, q.beginWaiting(ctx)
 	case previous.waits && !previous.tries:
+		if q.predecessorLeft { // the new one may be dead, and then never says that we fit
+			return nil, false, nil
+		}
 		return q.behind(previous, v), true, nil
 	case previous.key == q.undecided && previous.stored.ModRevision == previous.created:
 		return q.behindUndecided(previous, v), true, nil
@@ -122,6 +125,7 @@ func (q *semQueue) behind(previous ticket, v leasedkey.View) *leasedkey.Wait {
 		q.tally = tally{}
 	}
 	return &leasedkey.Wait{Key: previous.key, Obstacle: contenderObstacle(previous.stored), Ends: func(ev client.Event) bool {
+		q.predecessorLeft = ev.Type == client.EventDelete
 		if t := recordOf(ev.KV).Broken.Tally; t.Permits > 0 && t.At >= v.Revision && t.At < ev.KV.ModRevision {
 			q.tally = t
 		}

@@ -140,6 +140,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Semaphore/Large/Overtaker", Run: testLargeOvertaker},
 		{Name: "Semaphore/Large/Provisional", Run: testLargeProvisional},
 		{Name: "Semaphore/Large/Undecided", Run: testLargeUndecided},
+		{Name: "Semaphore/Large/DeadWaiter", Run: testLargeDeadWaiter},
 		{Name: "Semaphore/Large/Random", Run: testLargeRandom},
 		{Name: "Semaphore/LongQueue", Run: testSemaphoreLongQueue},
 		{Name: "Semaphore/LimitLowered", Run: testLimitLowered},

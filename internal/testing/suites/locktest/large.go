@@ -111,6 +111,20 @@ func testLargeUndecided(_ *testing.T, h *harness) {
 	w.MustSucceed()
 }
 
+// A waiter is dead. When the one behind it gives up, the next one gets in if both it and the dead one fit.
+func testLargeDeadWaiter(_ *testing.T, h *harness) {
+	held := h.fill(h.sem(largeLimit), largeLimit)
+	h.addContender(`{"permits":1,"owner":"dead","waits":true}`)
+	between := h.addContender(`{"permits":1,"owner":"a","waits":true}`)
+	look := newLookout()
+	last := h.want(lock.NewSemaphore(h.NewClient(look.config(client.Config{})), "job", largeLimit), 1, 3)
+	<-h.whenWatched(look, between)
+	gone(h, held[:2]...)
+	h.remove(between)
+	last.MustSucceed()
+	h.permitsOut(largeLimit - 1)
+}
+
 // modelCaller is a holder or waiter in testLargeRandom.
 type modelCaller struct {
 	permits int64
