@@ -10,30 +10,44 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// recordsSearched is how many of the oldest records are always searched for an identity.
+// recordsSearched is how many of the oldest records are searched for an identity with another priority.
 const recordsSearched = 32
 
 // predecessors returns the records of other sessions that have our identity. It looks only until they have been
 // replaced once, so that two processes that share an identity by mistake do not replace each other forever.
 //
 // The server compares our record with all others, and returns them all only if one is equal. A predecessor with another
-// priority has another record, and is found if it is among the oldest, as the leader is.
+// priority has another record, and is found if it is among the oldest, as the leader is. They are not read if all
+// records have our priority.
 func (e *Election[T]) predecessors(ctx context.Context, s *client.Session) (found []client.KV, err error) {
 	if e.replaced.Load() {
 		return nil, nil
 	}
 	prefix := e.keys.records()
 	values := client.Value(prefix, client.Prefix())
+	otherPreempt := e.record
+	otherPreempt.Preempts = !e.record.Preempts
+	noneEqual := []client.Compare{
+		values.NotEqual(e.record.ranked()),
+		values.NotEqual(otherPreempt.ranked()),
+		values.NotEqual(encode(e.record)), // the spelling of 0.8.0
+	}
+	oldest := client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(recordsSearched))
 	err = retry.Do(ctx, func() error {
 		res, err := e.client.Txn().
-			If(values.NotEqual(e.record.ranked()), values.NotEqual(encode(e.record))). // the latter is the spelling of 0.8.0
-			Then(client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(recordsSearched))).
+			If(noneEqual...).
+			Then(client.OpTxn(allHavePriority(prefix, e.record.Priority), nil, []client.Op{oldest})).
 			Else(client.OpGet(prefix, client.Prefix())).
 			Commit(ctx)
-		if err == nil {
+		switch {
+		case err != nil:
+			return err
+		case !res.Succeeded:
 			found = res.Results[0].Get.KVs
+		case !res.Results[0].Txn.Succeeded:
+			found = res.Results[0].Txn.Results[0].Get.KVs
 		}
-		return err
+		return nil
 	})
 	return slices.DeleteFunc(found, func(kv client.KV) bool {
 		_, ok := e.keys.recordID(kv.Key)

@@ -48,6 +48,16 @@ func (r record) ranked() []byte {
 	return append(append(value, ','), otherFields...)
 }
 
+// allHavePriority returns conditions that hold only if all records below the prefix are ranked and have the priority.
+func allHavePriority(prefix string, priority int) []client.Compare {
+	values := client.Value(prefix, client.Prefix())
+	end := byte(0xff)
+	if priority < 0 { // the spaces do not tell -1 from -10, so another field must follow
+		end = ',' + 1
+	}
+	return []client.Compare{values.Greater(rankPrefix(priority)), values.Less(append(rankPrefix(priority), end))}
+}
+
 // byRank selects the first records in the order of the invariants.
 func byRank(limit int64) []client.GetOption {
 	return []client.GetOption{client.Prefix(), client.Descending(client.ByValue), client.Limit(limit)}

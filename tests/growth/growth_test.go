@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 func TestBytesGrowWithTheCallers(t *testing.T) {
 	for _, w := range crowd.Workloads {
 		for _, apart := range testrun.Size([]bool{false}, []bool{false, true}, []bool{false, true}) { // clients take CPU time
-			if w.Limited || apart && w.LimitedApart || w.Uneven {
+			if w.Limited || apart && w.LimitedApart {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/apart=%t", w.Name, apart), func(t *testing.T) {

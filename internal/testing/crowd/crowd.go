@@ -22,8 +22,6 @@ type Workload struct {
 	Size int // the usual number of callers
 	// Limited and LimitedApart say that its bytes are known to grow faster than the callers: always, or if each has its own client.
 	Limited, LimitedApart bool
-	// Uneven says that a caller's bytes have a bound, but depend on the timing too much for small sizes to be compared.
-	Uneven bool
 
 	run func(ctx context.Context, c *crowd) error
 }
@@ -31,7 +29,7 @@ type Workload struct {
 // Workloads lists all.
 var Workloads = []Workload{
 	{Name: "election", Size: 200, run: elect(plainCandidate, 0)},
-	{Name: "election, identities", Size: 200, run: elect(namedCandidate, 0), Uneven: true}, // each reads up to 32 records
+	{Name: "election, identities", Size: 200, run: elect(namedCandidate, 0)},
 	{Name: "election, agent", Size: 200, run: elect(agentCandidate, 0)},
 	{Name: "election, some priorities", Size: 200, run: elect(someWithPriority, 0)},
 	{Name: "election, all priorities", Size: 200, run: elect(allWithPriority, 0)},

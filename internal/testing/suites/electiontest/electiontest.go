@@ -95,6 +95,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Priority/AmongMany", Run: testPriorityAmongMany},
 		{Name: "Priority/PreemptsAmongMany", Run: testPreemptAmongMany},
 		{Name: "Identity/OtherSpelling", Run: testRestartAfterOtherSpelling},
+		{Name: "Identity/OtherOptions", Run: testRestartWithOtherOptions},
 		{Name: "Line/CostOfJoining", Run: testCostOfJoining},
 		{Name: "Health/Gate", Run: testHealth},
 		{Name: "Identity/Long", Run: testLongIdentities},

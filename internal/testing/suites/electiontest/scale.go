@@ -16,7 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
-// Joining reads a few dozen keys, however many candidates wait, and no call reads data that is stored beside the name. A
+// Joining reads a few keys, however many candidates wait, and no call reads data that is stored beside the name. A
 // restart finds its predecessor anywhere in the queue, and a priority holds.
 func testCostOfJoining(t *testing.T, h *harness) {
 	var read atomic.Int64
@@ -45,7 +45,7 @@ func testCostOfJoining(t *testing.T, h *harness) {
 	}
 	h.AwaitKeys("job/", n)
 	each := read.Load() / int64(n)
-	require.Less(t, each, int64(50*(100+len(h.Namespace))), "bytes that each candidate has read")
+	require.Less(t, each, int64(20*(100+len(h.Namespace))), "bytes that each candidate has read")
 	before := read.Load()
 	_, err := election.New[string](c, "job").Leader(h.Ctx)
 	require.NoError(t, err)
@@ -141,4 +141,17 @@ func testRestartAfterOtherSpelling(_ *testing.T, h *harness) {
 	e := h.node(election.WithIdentity("a"))
 	conformance.Start(h.Env, func() (*leadership, error) { return e.Campaign(h.Ctx, "restarted") })
 	h.AwaitKeys("job/"+former.String(), 0)
+}
+
+// A restart finds a predecessor that had other options, also if the text of one priority begins with that of the other.
+func testRestartWithOtherOptions(_ *testing.T, h *harness) {
+	for _, c := range []struct{ former, restarted election.Option }{
+		{election.WithPreempt(), election.WithPriority(0)},
+		{election.WithPriority(0), election.WithPreempt()},
+		{election.WithPriority(10), election.WithPriority(1)},
+		{election.WithPriority(-10), election.WithPriority(-1)},
+	} {
+		h.campaign(h.node(election.WithIdentity("a"), c.former), "former")
+		h.resign(h.campaign(h.node(election.WithIdentity("a"), c.restarted), "restarted"))
+	}
 }
