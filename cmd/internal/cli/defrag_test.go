@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -25,5 +26,27 @@ func TestDefragPrintsTheSizes(t *testing.T) {
 		require.Greater(t, sizes.Before, int64(1<<20))
 		require.Less(t, sizes.After, int64(1<<18))
 		require.Regexp(t, `^Finished defragmenting member\[.+\]: [\d.]+ KB before, [\d.]+ KB after\n$`, sh.must("", "defrag", "--cluster"))
+	})
+}
+
+// A compaction keeps the deletions of its own revision. The command says how to get their space back.
+func TestDefragExplainsAFileThatStaysLarge(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		const keys = 17
+		for i := range keys {
+			sh.must("", "put", fmt.Sprint("k/", i, strings.Repeat("k", 1<<20)), "v")
+		}
+		const deletion = keys + 2
+		sh.must("", "del", "k/", "--prefix")
+		sh.must("", "compact", fmt.Sprint(deletion))
+		code, _, errOut := sh.run("", "defrag")
+		require.Zero(t, code)
+		require.Contains(t, errOut, "a revision after the last deletion")
+
+		sh.must("", "put", "other", "v")
+		sh.must("", "compact", fmt.Sprint(deletion+1))
+		require.Contains(t, sh.must("", "defrag"), "KB after")
 	})
 }

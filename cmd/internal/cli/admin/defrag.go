@@ -10,6 +10,9 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
+// defragSlackBytes is what a defragmented file may have beyond twice its data.
+const defragSlackBytes = 16 << 20
+
 func newDefragCommand(a *app) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
@@ -50,6 +53,10 @@ func (a *app) defrag(ctx context.Context, cl *client.Client) error {
 		if err != nil {
 			return err
 		}
+		if result.hasMuchHistory {
+			a.Notef(`%s: most of the file is history: run "latchkey compact" with a revision after the last deletion `+
+				`(on an idle store, write a key first), and defragment again`, endpoint)
+		}
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of %d members were not defragmented", failed, len(a.Endpoints))
@@ -62,6 +69,10 @@ type defragmented struct {
 	Endpoint   string `json:"endpoint"`
 	SizeBefore int64  `json:"size_before_bytes"`
 	Size       int64  `json:"size_bytes,omitempty"`
+
+	// hasMuchHistory says that the file is larger than the current keys explain. A compaction keeps the deletions of its
+	// own revision, so that also happens right after one.
+	hasMuchHistory bool
 }
 
 func defragMember(ctx context.Context, cl *client.Client, endpoint string) (defragmented, error) {
@@ -75,6 +86,7 @@ func defragMember(ctx context.Context, cl *client.Client, endpoint string) (defr
 	result := defragmented{Endpoint: endpoint, SizeBefore: before.Size}
 	if after, err := cl.Status(ctx, endpoint); err == nil { // the work is done either way
 		result.Size = after.Size
+		result.hasMuchHistory = after.Size > 2*after.SizeInUse+defragSlackBytes
 	}
 	return result, nil
 }
