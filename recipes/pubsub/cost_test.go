@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
@@ -63,6 +64,18 @@ func TestAPatternTakesNoRequestForEachTopic(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want.Created, extents[topics[n-1].Name()].Created)
 		require.GreaterOrEqual(t, extents[topics[n-1].Name()].Revision, last.Revision)
+	})
+}
+
+func TestAPatternStartsOnAServerWithALowerLimitOfOperations(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const n = 40
+		member := fixture.Start(t, func(conf *server.Config) { conf.MaxTxnOps = 64 })
+		topics, _ := openMany(t, member.Client(), n, 1)
+		_, err := topics[0].Publish(t.Context(), "last")
+		require.NoError(t, err)
+		messages, _ := matchUntilLast(t, member, pubsub.Earliest())
+		require.Equal(t, n+1, messages)
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/keyrange"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
@@ -78,6 +79,28 @@ func TestFewPayloadsShareARequest(t *testing.T) {
 			assert.NoError(t, err)
 		})
 		require.Equal(t, int64(4), traffic.Requests.Load())
+	})
+}
+
+func TestReadsAdaptToALowerLimitOfOperations(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t, func(conf *server.Config) { conf.MaxTxnOps = 20 }).Client()
+		reads := make([]sharedread.Read, 150)
+		for i := range reads {
+			_, err := c.Put(t.Context(), namespace(i), nil)
+			require.NoError(t, err)
+			reads[i] = sharedread.Key(namespace(i))
+		}
+		read := func(ctx context.Context, _ int) {
+			results, err := sharedread.All(ctx, c, reads...)
+			assert.NoError(t, err)
+			assert.Len(t, results, len(reads))
+			for i, res := range results {
+				assert.Equal(t, namespace(i), res.KVs[0].Key)
+			}
+		}
+		read(t.Context(), 0)
+		together(t, sharedread.NewGroup(c), 3, read)
 	})
 }
 

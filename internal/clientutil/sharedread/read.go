@@ -7,12 +7,13 @@
 // The invariants:
 //
 //  1. Nothing is cached. A read is sent after its call has begun, and is as linearizable as it would be alone.
-//  2. Reads of one call that fit into a transaction are at one revision.
+//  2. Reads of one call that fit into a transaction are at one revision. A call is divided only at a multiple of 16 reads.
 //  3. A caller gets only its own errors. If a shared request fails, each of its callers sends its reads alone.
 package sharedread
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -22,6 +23,8 @@ import (
 const (
 	// opsMax is a server's default limit for the operations of a transaction.
 	opsMax = 128
+	// opsMin is the lowest limit to which a call adapts.
+	opsMin = 16
 	// payloadOps is how many operations the read of a payload counts as, which bounds the size of a shared response.
 	payloadOps = 8
 )
@@ -86,18 +89,23 @@ func Get(ctx context.Context, c *client.Client, read Read) (*client.GetResult, e
 }
 
 // All executes reads in the namespace of c, in transactions of up to 128, and returns their results in order.
-// Without reads it sends no request.
+// It halves that length while the server refuses it. Without reads it sends no request.
 func All(ctx context.Context, c *client.Client, reads ...Read) (out []*client.GetResult, _ error) {
 	send := commit
 	if m := memberOf(ctx); m != nil {
 		send = m.read
 	}
-	for chunk := range slices.Chunk(reads, opsMax) {
+	for length := opsMax; len(out) < len(reads); {
+		chunk := reads[len(out):min(len(out)+length, len(reads))]
 		results, err := send(ctx, c, chunk)
-		if err != nil {
+		switch {
+		case errors.Is(err, client.ErrTooManyOps) && len(chunk) > opsMin:
+			length /= 2
+		case err != nil:
 			return nil, err
+		default:
+			out = append(out, results...)
 		}
-		out = append(out, results...)
 	}
 	return out, nil
 }

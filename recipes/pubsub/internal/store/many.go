@@ -12,7 +12,8 @@ import (
 
 // This file reads many topics without a request for each.
 
-// statesPerRead keeps a transaction within 128 operations.
+// statesPerRead keeps a transaction within 128 operations. On a server with a lower limit, sharedread divides it at a
+// multiple of stateReads, so each state is still of one revision.
 const statesPerRead = 128 / stateReads
 
 // Listed returns the incarnation that a key of the registry describes. epoch is the client's from before the key was read.
