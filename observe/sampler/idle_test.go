@@ -33,7 +33,7 @@ var idleKinds = map[string]idleKind{
 	"ready":    {jobs: 3, requestsMax: 1},
 	"backlog":  {jobs: 120, requestsMax: 2},
 	"delayed":  {jobs: 3, opts: []queue.EnqueueOption{queue.Delay(time.Hour)}, requestsMax: 1},
-	"schedule": {jobs: 120, opts: []queue.EnqueueOption{queue.Delay(time.Hour)}, requestsMax: 4},
+	"schedule": {jobs: 120, opts: []queue.EnqueueOption{queue.Delay(time.Hour)}, requestsMax: 2},
 	"tenant":   {jobs: 3, opts: []queue.EnqueueOption{queue.Tenant("acme")}, requestsMax: 1},
 	"dead":     {jobs: 1, dead: true, requestsMax: 1},
 	"worker":   {worker: true, requestsMax: 1},

@@ -65,26 +65,28 @@ func (v *view) readItemKeys(ctx context.Context, wanted []keysRead) ([]*client.G
 	return sharedread.All(ctx, v.client, reads...)
 }
 
-// readLikelyFirst is readItemKeys for two lists of disjoint ranges. It does not read the others if the likely ones have
-// all items.
-func (v *view) readLikelyFirst(ctx context.Context, likely, others []keysRead) ([]*client.GetResult, error) {
+// readLikelyFirst is readItemKeys for several lists of disjoint ranges, the most likely to have items first. Once it has
+// found all items, the pages of the remaining lists are empty without a read.
+func (v *view) readLikelyFirst(ctx context.Context, lists ...[]keysRead) (pages []*client.GetResult, _ error) {
 	if v.items == nil || v.fleet.config.HasTenants() {
-		return v.readItemKeys(ctx, slices.Concat(likely, others))
-	}
-	pages, err := v.readItemKeys(ctx, likely)
-	if err != nil {
-		return nil, err
+		return v.readItemKeys(ctx, slices.Concat(lists...))
 	}
 	found := 0
-	for _, page := range pages {
-		found += int(page.Count)
-	}
-	if found < *v.items {
-		rest, err := v.readItemKeys(ctx, others)
-		return append(pages, rest...), err
-	}
-	for range others {
-		pages = append(pages, &client.GetResult{})
+	for _, wanted := range lists {
+		if found >= *v.items {
+			for range wanted {
+				pages = append(pages, &client.GetResult{})
+			}
+			continue
+		}
+		more, err := v.readItemKeys(ctx, wanted)
+		if err != nil {
+			return nil, err
+		}
+		for _, page := range more {
+			found += int(page.Count)
+		}
+		pages = append(pages, more...)
 	}
 	return pages, nil
 }
