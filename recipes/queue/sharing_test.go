@@ -35,18 +35,18 @@ func TestCallersInALoopShareOneTransaction(t *testing.T) {
 	})
 }
 
-func TestStagedJobsShareShardsInEights(t *testing.T) {
+// Slow jobs in one shard start one after the other, because the shard must move to each idle worker.
+func TestStagedJobsTakeEightShardsInTurn(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
-		p := r.open(queue.WithShards(1024))
+		p := r.open()
 		tx := p.client.Begin(t.Context())
 		shards := make(map[queue.ID]bool)
-		for range 40 {
+		for i := range 40 {
 			id, err := p.EnqueueTx(tx, "staged")
 			require.NoError(t, err)
 			shards[id[:len("0000")]] = true
+			require.Len(t, shards, min(i+1, 8))
 		}
-		require.LessOrEqual(t, len(shards), 5)
-		require.Greater(t, len(shards), 1)
 	})
 }
 

@@ -13,9 +13,28 @@ const (
 	itemsPerShard = 8
 	// spreadPeriod is for how long all producers choose the same shard, see spreadAt.
 	spreadPeriod = 4 * time.Millisecond
+	// stagedShards is how many shards the staged jobs of a transaction have at most.
+	stagedShards = 8
 )
 
-// spreader chooses the shards for the items of one transaction. The zero value is for single jobs.
+// dealer chooses the shards for the staged jobs of one transaction, whose number is not known in advance. They go to a few
+// shards in turn. So many jobs share claims and acknowledgements, and a few slow ones start at once on as many workers.
+type dealer struct {
+	first int
+	jobs  int
+}
+
+// next is like [spreader.next].
+func (d *dealer) next() int {
+	if d.jobs == 0 {
+		d.first = rand.IntN(store.ShardsMax)
+	}
+	spread := d.first + d.jobs%stagedShards
+	d.jobs++
+	return spread
+}
+
+// spreader chooses the shards for the items of a writer's transaction. The zero value is for single jobs.
 type spreader struct {
 	isApart    bool // the first items need not share a shard with those of other transactions
 	isOneShard bool
