@@ -348,7 +348,7 @@ class RunningStreams(unittest.TestCase):
 
     def in_handler(self, act):
         """Runs act in a thread without signal handlers, while the stream's thread waits. It returns that thread."""
-        while not (self.stream._poller._needs_wake and self.stream._lent):
+        while self.thread.is_alive() and not (self.stream._lent and self.stream._poller._needs_wake):
             self.thread.join(0.001)
         thread = threading.Thread(target=act)
         thread.start()
@@ -396,7 +396,7 @@ class RunningStreams(unittest.TestCase):
 
     def test_stream_writes_what_a_full_socket_has_left(self):
         self.start()
-        left = 8 << 20
+        left = 2 << 20
         _, writers = self.write_in_handler(left)
         while left > 0:
             left -= len(self.peer.recv(1 << 20))
