@@ -182,3 +182,27 @@ func testBulkPacked(t *testing.T, h *harness) {
 	o.changed(2 * bulkJobs / 3)(o.Purge(h.Ctx, queue.Filter{State: queue.Delayed}))
 	h.AwaitKeys("q/jobs/i/", 0)
 }
+
+// testBulkRecord: a cancellation of many jobs records them, whether they are single, a whole chunk, or a part of one.
+func testBulkRecord(t *testing.T, h *harness) {
+	q, o := h.openRecorded(), h.operator()
+	values := slices.Repeat([]string{"packed"}, 64)
+	ids := slices.Concat(h.enqueueBulk(q, func(int) []queue.EnqueueOption { return nil }), h.chunk(q, values...), h.chunk(q, values...)[1:])
+	o.changed(len(ids))(o.CancelAll(h.Ctx, ids...))
+	require.Equal(t, inState(queue.Canceled, ids...), h.finishedStates(q))
+	for id, payload := range map[queue.ID]string{ids[0]: `"0"`, ids[len(ids)-1]: `"packed"`} {
+		job, err := q.Get(h.Ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, payload, string(job.Payload))
+	}
+}
+
+// testBulkSmallRecord: a cancellation does not write many more pages than the record keeps.
+func testBulkSmallRecord(t *testing.T, h *harness) {
+	const kept = 16
+	q, o := h.open(), h.operator()
+	require.NoError(t, q.KeepFinished(h.Ctx, time.Hour, kept))
+	ids := h.enqueueBulk(q, func(int) []queue.EnqueueOption { return nil })
+	o.changed(bulkJobs)(o.CancelAll(h.Ctx, ids...))
+	h.AwaitKeys("q/jobs/r/r/", kept)
+}

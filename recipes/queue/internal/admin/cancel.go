@@ -35,13 +35,14 @@ type cancellation struct {
 // try removes the job if that is still as it was read. Otherwise it returns client.ErrConflict.
 func (c *cancellation) try(ctx context.Context, q *store.Queue, j Job, journals client.Revision) error {
 	if j.State == Dead || j.Chunk > 0 { // a letter was its own record, and a whole chunk goes as in Purge
-		return c.removeUnrecorded(ctx, q, j)
+		return c.removeItem(ctx, q, j)
 	}
 	if err := c.readKeep(ctx); err != nil {
 		return err
 	}
 	switch {
 	case j.chunk == nil:
+		j.page = c.page(ctx, j)
 		return c.removeItem(ctx, q, j)
 	case !j.isHeld():
 		return q.Try(ctx, withOps(leaveChunk([]Job{j}, journals), c.partRemains(ctx, j)))
@@ -53,12 +54,11 @@ func (c *cancellation) readKeep(ctx context.Context) error {
 	if c.keep != nil {
 		return nil
 	}
-	kv, err := c.admin.store.Latest().Get(ctx, schema.KeepKey)
-	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		return err
+	keep, err := c.admin.readKeep(ctx)
+	if err == nil {
+		c.keep = &keep
 	}
-	c.keep = new(schema.ParseKeep(kv.Value))
-	return nil
+	return err
 }
 
 // page returns the put that records the job, or none.
@@ -67,22 +67,8 @@ func (c *cancellation) page(ctx context.Context, j Job) []schema.Op {
 	return c.admin.store.RecordRemoval(ctx, *c.keep, j.Item, schema.Canceled)
 }
 
-// removeItem removes a job that has a key of its own, and notifies its worker.
+// removeItem removes an item or a dead letter, and notifies its worker.
 func (c *cancellation) removeItem(ctx context.Context, q *store.Queue, j Job) error {
-	page := c.page(ctx, j)
-	if len(page) == 0 {
-		return c.removeUnrecorded(ctx, q, j)
-	}
-	err := c.admin.withCancelLease(ctx, func(lease client.LeaseID) error {
-		return q.Try(ctx, withOps(itemRemoval(j, cancelSignal(j.Job, lease)), page))
-	})
-	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) { // also the signal has no room
-		return c.removeUnrecorded(ctx, q, j)
-	}
-	return err
-}
-
-func (c *cancellation) removeUnrecorded(ctx context.Context, q *store.Queue, j Job) error {
 	n, err := c.admin.remove(ctx, q, []Job{j}, true)
 	if err == nil && n == 0 {
 		return client.ErrConflict

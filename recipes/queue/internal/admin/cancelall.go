@@ -115,7 +115,7 @@ func (c *canceler) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.removeShared(ctx, q, rest); err != nil {
+	if err := c.removeParts(ctx, q, rest); err != nil {
 		return err
 	}
 	r := c.newRemover(q)
@@ -160,50 +160,79 @@ func (c *canceler) forgetUnlisted(keys []client.KV) {
 
 // remainder is what removeWaiting leaves.
 type remainder struct {
-	running []Job       // items that hold only wanted jobs
-	shared  []string    // wanted jobs whose chunks have others
-	chunks  []client.KV // the keys of those chunks
+	running []Job                  // items that hold only wanted jobs
+	parts   map[string][]schema.Op // the wanted jobs that have to be taken out of their chunks, with their pages of the record
+	chunks  []client.KV            // the keys of those chunks
 }
 
-// removeWaiting deletes the items at some keys that hold only wanted jobs and are not running.
+// recorder makes the pages of a round. It stops at the record's limit, because further pages would only push out these.
+type recorder struct {
+	store *store.Store
+	keep  schema.Keep
+	pages int
+}
+
+func (r *recorder) hasRoom() bool { return r.pages < r.keep.Jobs }
+
+// page returns the put that records a job, or none. As in Cancel, dead letters and whole chunks get none.
+func (r *recorder) page(ctx context.Context, j Job) []schema.Op {
+	if !r.hasRoom() || j.State == Dead || j.Chunk > 0 {
+		return nil
+	}
+	r.pages++
+	return r.store.RecordRemoval(ctx, r.keep, j.Item, schema.Canceled)
+}
+
+// removeWaiting deletes the items at some keys that hold only wanted jobs and are not running. It leaves a chunk whose jobs
+// are to be recorded, because only a comparison of the journals shows that none of them has ended meanwhile.
 func (c *canceler) removeWaiting(ctx context.Context, q *store.Queue, keys []client.KV) (remainder, error) {
+	keep, err := c.admin.readKeep(ctx)
+	if err != nil {
+		return remainder{}, err
+	}
 	claims, err := readClaims(ctx, c.admin.store.Latest(), schema.ClaimPrefix)
 	if err != nil {
 		return remainder{}, err
 	}
 	now := time.Now().UnixMilli()
-	var rest remainder
+	rest := remainder{parts: make(map[string][]schema.Op)}
+	record := recorder{store: c.admin.store, keep: keep}
 	r := c.newRemover(q)
 	for kv, err := range c.admin.withValues(ctx, keys) {
 		if err != nil {
 			return remainder{}, err
 		}
 		item := jobOf(kv, claims, now)
-		item.Payload = nil
-		item.value = nil
 		c.noteUnpacked(item)
 		parts := c.wantedParts(item)
 		isWhole := c.isWanted(item.Job) || len(parts) > 0 && len(parts) == item.left()
-		switch {
-		case !isWhole && len(parts) > 0:
-			rest.shared = append(rest.shared, parts...)
-			rest.chunks = append(rest.chunks, client.KV{Key: kv.Key, CreateRevision: kv.CreateRevision})
-		case !isWhole:
-		case item.State == Running:
-			rest.running = append(rest.running, item)
-		default:
-			if err := r.add(ctx, item); err != nil {
-				return remainder{}, err
+		recordsParts := record.hasRoom() && !item.isHeld() && len(parts) == item.left()
+		if len(parts) > 0 && (!isWhole || recordsParts) {
+			for _, part := range parts {
+				rest.parts[part.Job] = record.page(ctx, part)
 			}
+			rest.chunks = append(rest.chunks, client.KV{Key: kv.Key, CreateRevision: kv.CreateRevision})
+			continue
+		}
+		if !isWhole {
+			continue
+		}
+		item.page = record.page(ctx, item)
+		item.Payload = nil
+		item.value = nil
+		if item.State == Running {
+			rest.running = append(rest.running, item)
+		} else if err := r.add(ctx, item); err != nil {
+			return remainder{}, err
 		}
 	}
 	return rest, r.Flush(ctx)
 }
 
-// removeShared takes the wanted jobs out of chunks that have others. Those that a worker holds go one by one.
-func (c *canceler) removeShared(ctx context.Context, q *store.Queue, rest remainder) error {
-	e := editor{admin: c.admin, queue: q, wanted: make(map[string]bool), plan: partRemoval}
-	for _, id := range rest.shared {
+// removeParts takes jobs out of their chunks. Those that a worker holds go one by one.
+func (c *canceler) removeParts(ctx context.Context, q *store.Queue, rest remainder) error {
+	e := editor{admin: c.admin, queue: q, wanted: make(map[string]bool), plan: rest.partRemoval}
+	for id := range rest.parts {
 		e.wanted[id] = true
 	}
 	removed, err := e.run(ctx, rest.chunks)
@@ -211,7 +240,7 @@ func (c *canceler) removeShared(ctx context.Context, q *store.Queue, rest remain
 	if err != nil {
 		return err
 	}
-	for _, id := range rest.shared {
+	for id := range rest.parts {
 		if !e.wanted[id] {
 			delete(c.wanted, id)
 		}
@@ -219,14 +248,17 @@ func (c *canceler) removeShared(ctx context.Context, q *store.Queue, rest remain
 	return c.cancelEach(ctx, slices.Sorted(maps.Keys(e.wanted)))
 }
 
-// partRemoval returns the edit that removes jobs of one chunk, with their progress.
-func partRemoval(jobs []Job, journals client.Revision) (edit, error) {
+// partRemoval returns the edit that removes jobs of one chunk, with their progress, and records them. Each job's writes are
+// nested, so that they count as one operation.
+func (r remainder) partRemoval(jobs []Job, journals client.Revision) (edit, error) {
 	if jobs[0].isHeld() {
 		return edit{}, ErrClaimed
 	}
 	t := leaveChunk(jobs, journals)
 	for _, j := range jobs {
-		t.Then = append(t.Then, progressRemoval(j)...)
+		remains := schema.Nest(schema.Txn{Then: slices.Concat(progressRemoval(j), r.parts[j.Job])})
+		remains.Key = j.Job // so that combine tells it from those of other jobs
+		t.Then = append(t.Then, remains)
 	}
 	return edit{txn: t}, nil
 }
@@ -255,15 +287,13 @@ func (c *canceler) noteUnpacked(chunk Job) {
 }
 
 // wantedParts returns the wanted jobs that are still in a chunk.
-func (c *canceler) wantedParts(chunk Job) []string {
-	var ids []string
+func (c *canceler) wantedParts(chunk Job) (parts []Job) {
 	for part := range chunk.Chunk {
-		id := schema.PartID(chunk.Job, part)
-		if c.isWanted(id) && !chunk.ended().Has(part) {
-			ids = append(ids, id)
+		if c.isWanted(schema.PartID(chunk.Job, part)) && !chunk.ended().Has(part) {
+			parts = append(parts, chunk.unpack(part))
 		}
 	}
-	return ids
+	return parts
 }
 
 // remove deletes items in one transaction. If one of them has moved, all stay wanted for the next round. So do the jobs

@@ -30,11 +30,10 @@ func (a *Admin) Keep(ctx context.Context, keep schema.Keep) error {
 		_, err = q.Write(ctx, client.OpDelete(schema.KeepKey), client.OpDelete(schema.FinishedPrefix, client.Prefix()))
 		return err
 	}
-	stored, err := a.store.Latest().Get(ctx, schema.KeepKey)
-	if err != nil && !errors.Is(err, store.ErrNotFound) {
+	old, err := a.readKeep(ctx)
+	if err != nil {
 		return err
 	}
-	old := schema.ParseKeep(stored.Value)
 	if old == keep {
 		return nil
 	}
@@ -46,6 +45,15 @@ func (a *Admin) Keep(ctx context.Context, keep schema.Keep) error {
 		return fmt.Errorf("%w: %w", client.ErrUncertain, err) // some of its writes may have been made
 	}
 	return err
+}
+
+// readKeep returns the limits of the record, or the zero value if the queue keeps none.
+func (a *Admin) readKeep(ctx context.Context) (schema.Keep, error) {
+	kv, err := a.store.Latest().Get(ctx, schema.KeepKey)
+	if err != nil && !errors.Is(err, store.ErrNotFound) {
+		return schema.Keep{}, err
+	}
+	return schema.ParseKeep(kv.Value), nil
 }
 
 func storeKeep(ctx context.Context, q *store.Queue, keep schema.Keep) error {

@@ -23,6 +23,15 @@ func (q *Queue) doOrOmit(ctx context.Context, t schema.Txn) (*schema.Response, e
 	return res, err
 }
 
+// WriteOrOmit is [Queue.Write] for operations with optional puts, which it leaves out if the store refuses them.
+func (q *Queue) WriteOrOmit(ctx context.Context, ops []schema.Op) (*schema.Response, error) {
+	res, err := q.doOrOmit(ctx, schema.Txn{If: []schema.Compare{schema.CreateIs(schema.ConfigKey, q.Created)}, Then: ops})
+	if err == nil && !res.Succeeded {
+		return nil, ErrNoQueue
+	}
+	return res, err
+}
+
 // ReportOmitted logs that a write was refused with err, and is made without its optional puts; see schema.Op.Optional.
 func (s *Store) ReportOmitted(err error) {
 	s.Subject().Warn("the store has refused a job's record or progress; continuing without it", err)
