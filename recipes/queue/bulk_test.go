@@ -99,3 +99,36 @@ func TestShortIDsAreResolvedInOneListing(t *testing.T) {
 		require.Less(t, traffic.Keys.Load(), int64(2*manyJobs))
 	})
 }
+
+func TestGetAllAgreesWithGetInOneListing(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.keeping(time.Hour, 10)
+		ids := []queue.ID{p.enqueue("dead")}
+		p.bury()
+		ids = append(ids, p.enqueue("running"))
+		p.work(func(ctx context.Context, j *queue.Job[string]) error {
+			if err := j.SetProgress(7); err != nil {
+				return err
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		}, queue.WithConcurrency(1))
+		r.Elapse(10 * time.Second)
+		require.NoError(t, p.Pause(t.Context()))
+		ids = slices.Concat(ids, p.cancelSome(1), p.pack("a", "b", "c")[1:], p.enqueueMany("delayed", queue.Delay(time.Hour)), ids)
+
+		var traffic fixture.Traffic
+		q := r.openWith(traffic.Config().DialOptions...)
+		infos, err := q.GetAll(t.Context(), ids...)
+		require.NoError(t, err)
+		require.Less(t, traffic.Requests.Load(), int64(manyJobs/3))
+		require.Len(t, infos, len(ids))
+		require.Equal(t, "7", string(infos[1].Progress))
+		for i, id := range ids {
+			require.Equal(t, p.get(id), infos[i])
+		}
+		_, err = q.GetAll(t.Context(), append(ids, "0000-00-gone")...)
+		require.ErrorIs(t, err, queue.ErrNotFound)
+		require.ErrorContains(t, err, "0000-00-gone")
+	})
+}

@@ -38,7 +38,7 @@ var noRow = []string{
 	"lock.Held.Check", "lock.HeldSet.Check", "lock.Permit.Check",
 	"lock.WriteHeld.Check",
 	"queue.List", "queue.Queue.Departures", "queue.Queue.EstimateStats", "queue.Queue.Get", "queue.Queue.Items",
-	"queue.Queue.Tenants", "queue.Queue.WhyWaiting", "queue.Queue.ResolveAll",
+	"queue.Queue.Tenants", "queue.Queue.WhyWaiting", "queue.Queue.ResolveAll", "queue.Queue.GetAll",
 	"queue.Queue.Stats", "queue.Queue.Wait", "queue.DeadLetters.Newest", "queue.Queue.CronEntries", "queue.Queue.Resolve",
 	"queue.Queue.EstimateCounts", "queue.Queue.GetUnique", "queue.Queue.Watch", "queue.RawJob.Progress", "client.Tx.CheckReads",
 	"pubsub.Inspect", "pubsub.List", "pubsub.Match", "pubsub.Merge", "pubsub.Pending.Wait", "pubsub.Topic.Extent", "pubsub.Topic.Groups", "pubsub.Topic.Durables",

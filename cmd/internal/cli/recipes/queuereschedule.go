@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,9 @@ It is an error if a named job cannot be moved. A selection skips such jobs: thos
 first, and those of a group unless they wait for a retry. --count includes the last two kinds.
 
 ` + selectorsLong
+
+// namedOneByOneMax is up to how many named jobs are moved one by one, so that an error has the job's own reason.
+const namedOneByOneMax = 60
 
 func newQueueRescheduleCommand(a *app) *cobra.Command {
 	var flags selectors
@@ -39,6 +43,8 @@ func newQueueRescheduleCommand(a *app) *cobra.Command {
 			}
 			return a.withQueue(ctx, args[0], func(q *queue.Queue[[]byte]) error {
 				switch {
+				case len(ids) > namedOneByOneMax:
+					return a.rescheduleMany(ctx, q, ids, delay)
 				case len(ids) > 0:
 					return a.changeJobs(ctx, q, ids, "rescheduled", func(ctx context.Context, id queue.ID) error {
 						return q.Reschedule(ctx, id, time.Now().Add(delay))
@@ -57,6 +63,21 @@ func newQueueRescheduleCommand(a *app) *cobra.Command {
 	c.Flags().StringVar(&flags.state, "state", "", "ready or delayed")
 	flags.bind(c)
 	return a.AddGlobals(c)
+}
+
+// rescheduleMany moves the named jobs in batches, and prints their number. It changes nothing if an id is wrong.
+func (a *app) rescheduleMany(ctx context.Context, q *queue.Queue[[]byte], ids []string, delay time.Duration) error {
+	jobs, err := unfinishedJobs(ctx, q, ids)
+	if err != nil {
+		return err
+	}
+	return a.runBulk(ctx, bulkChange{noun: "jobs", done: "rescheduled", total: len(jobs)}, func(ctx context.Context) (int, error) {
+		n, err := q.RescheduleAll(ctx, time.Now().Add(delay), idsOf(jobs)...)
+		if err == nil && n < len(jobs) {
+			err = errors.New("the others cannot be moved: they run, are dead or gone, are in a group, or their TTL would end first")
+		}
+		return n, err
+	})
 }
 
 // waiting returns the filter of a command that takes either so many IDs or selectors for waiting jobs.
