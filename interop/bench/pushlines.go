@@ -27,7 +27,7 @@ func measurePushLines(ctx context.Context, s *scaleRun) error {
 	push.Stdout = &ids
 	push.Stderr = &messages
 
-	before, err := s.client(0).Get(ctx, "any")
+	before, err := s.conns[0].Get(ctx, "any")
 	if err != nil {
 		return err
 	}
@@ -39,12 +39,12 @@ func measurePushLines(ctx context.Context, s *scaleRun) error {
 	if printed := bytes.Count(ids.Bytes(), []byte("\n")); printed != lines {
 		return fmt.Errorf("queue push has printed %d IDs for %d lines", printed, lines)
 	}
-	after, err := s.client(0).Get(ctx, "any")
+	after, err := s.conns[0].Get(ctx, "any")
 	if err != nil {
 		return err
 	}
 	s.note("lines", "/s", float64(lines)/took.Seconds())
-	s.note("  revisions", "in all", float64(after.Revision-before.Revision))
+	s.note("  revisions", "in all", float64(after.Header.Revision-before.Header.Revision))
 	s.note("  CPU time of the command", "s", (push.ProcessState.UserTime() + push.ProcessState.SystemTime()).Seconds())
 	return nil
 }

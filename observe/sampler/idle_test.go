@@ -86,7 +86,7 @@ func TestIdleQueuesShareRequests(t *testing.T) {
 				for i := range queues {
 					last = kind.create(t, c.Namespace("base/"), fmt.Sprintf("%02d", i))
 				}
-				time.Sleep(time.Second)
+				bubble.Sleep(time.Second)
 				survey, requests := firstSurvey(t, member, "base/")
 				t.Log(requests, "requests")
 				require.Less(t, float64(requests), kind.requestsMax*queues, "each queue alone takes about 16")
@@ -141,22 +141,22 @@ func TestIdleQueuesShowEachChangeWithinAnInterval(t *testing.T) {
 		r.tasks.Go(func() {
 			assert.NoError(t, q.Run(ctx, func(context.Context, *queue.Job[int]) error { return nil }))
 		})
-		time.Sleep(interval)
+		bubble.Sleep(interval)
 		require.Len(t, figures().Workers, 1)
 		stop()
-		time.Sleep(interval)
+		bubble.Sleep(interval)
 		require.Empty(t, figures().Workers)
 
 		due := time.Now().Add(2 * interval)
 		r.queue("a", queue.Delay(2*interval))
-		time.Sleep(interval)
+		bubble.Sleep(interval)
 		require.Equal(t, 1, figures().Delayed)
-		time.Sleep(interval)
+		bubble.Sleep(interval)
 		require.WithinDuration(t, due, figures().Oldest, time.Millisecond)
 
-		time.Sleep(stallAfter - interval)
+		bubble.Sleep(stallAfter - interval)
 		require.Zero(t, figures().StalledSince)
-		time.Sleep(interval)
+		bubble.Sleep(interval)
 		require.WithinDuration(t, due, figures().StalledSince, time.Millisecond)
 	})
 }

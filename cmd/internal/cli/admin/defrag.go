@@ -21,8 +21,8 @@ func newDefragCommand(a *app) *cobra.Command {
 		Long: `Shrink the data file of each endpoint in turn, and print its size before and after. Deleted data takes space until it is
 compacted, so run "latchkey compact" first. A member needs free disk space for a copy of the data that it keeps.
 
-A Latchkey member keeps serving meanwhile. An etcd member serves no client until it is done. Either finishes even if this
-command is interrupted.`,
+A Latchkey member keeps serving meanwhile. An etcd member serves no client until it is done. Either finishes even if
+this command is interrupted.`,
 		Example: "  latchkey defrag\n  latchkey defrag --cluster",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
