@@ -32,6 +32,17 @@ func TestDeletedQueues(t *testing.T) {
 	})
 }
 
+func TestAddCreatesAQueueThatWasJustDeleted(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.start("a", items(1)...)
+		require.NoError(t, queue.Delete(r.ctx, r.c, "resize"))
+		r.start("b", items(2)...)
+		jobs, err := queue.Open[[]byte](r.ctx, r.c, "resize", queue.MustExist())
+		require.NoError(t, err)
+		require.Equal(t, 2, must(jobs.Stats(r.ctx)).Ready)
+	})
+}
+
 // snapshot returns a function that replaces the cluster by one with its present data.
 func (r *rig) snapshot() (restore func()) {
 	var saved bytes.Buffer

@@ -69,3 +69,18 @@ func TestCompletionsSpareAJobBetweenThem(t *testing.T) {
 		require.Equal(t, []queue.ID{ids[7]}, p.listIDs(queue.Filter{}))
 	})
 }
+
+func TestStagingSeesAQueueThatWasJustCreatedAgain(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open()
+		_, err := p.EnqueueTx(p.client.Begin(t.Context()), "never committed")
+		require.NoError(t, err)
+		require.NoError(t, queue.Delete(t.Context(), p.client, "q"))
+		r.open(queue.WithPriorities(3))
+		tx := p.client.Begin(t.Context())
+		_, err = p.EnqueueTx(tx, "last", queue.Priority(2))
+		require.NoError(t, err)
+		_, err = tx.Commit(t.Context())
+		require.NoError(t, err)
+	})
+}
