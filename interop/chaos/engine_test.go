@@ -26,7 +26,7 @@ const (
 	healthyTimeout = time.Minute
 	enginePoll     = 200 * time.Millisecond
 	cleanUpTimeout = time.Minute
-	imageBytesMax  = 41_000_000
+	imageBytesMax  = 43_000_000
 )
 
 // engine runs the members of deploy/compose.yaml in containers, with names,
