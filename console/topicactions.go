@@ -30,7 +30,7 @@ var topicActions = map[string]action{
 	"letter-redrive":  {label: "Redrive", page: "group", target: letterTarget, leaves: true, run: redriveLetter},
 	"letter-purge":    {label: "Delete", page: "group", target: letterTarget, leaves: true, plan: planPurgeLetter},
 	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: onLetters(redriving, redriveLetters)},
-	"letters-purge":   {label: "Delete selected", page: "group", target: groupTarget, plan: onLetters(purging, (*rawGroup).PurgeAll)},
+	"letters-purge":   {label: "Delete selected", page: "group", target: groupTarget, plan: onLetters(purging, purgeLetters)},
 }
 
 var (
@@ -130,7 +130,7 @@ func redriveLetter(ctx context.Context, v *visitor, p url.Values) (string, error
 	return "The message was published again for this group.", g.Redrive(hiddenDeadline{ctx}, l)
 }
 
-func redriveLetters(g *rawGroup, ctx context.Context, letters iter.Seq2[*rawLetter, error]) (int, error) {
+func redriveLetters(ctx context.Context, g *rawGroup, letters iter.Seq2[*rawLetter, error]) (int, error) {
 	return g.RedriveAll(hiddenDeadline{ctx}, letters)
 }
 
@@ -166,8 +166,12 @@ type letterID struct {
 
 func idOfLetter(l *rawLetter) letterID { return letterID{l.Msg.Offset, l.At.UnixMilli()} }
 
-// letterOperation is RedriveAll or PurgeAll.
-type letterOperation func(*rawGroup, context.Context, iter.Seq2[*rawLetter, error]) (int, error)
+func purgeLetters(ctx context.Context, g *rawGroup, letters iter.Seq2[*rawLetter, error]) (int, error) {
+	return g.PurgeAll(ctx, letters)
+}
+
+// letterOperation is redriveLetters or purgeLetters.
+type letterOperation func(context.Context, *rawGroup, iter.Seq2[*rawLetter, error]) (int, error)
 
 // onLetters makes an action on a selection of dead letters.
 func onLetters(words change[letterID], operation letterOperation) planner {
@@ -183,7 +187,7 @@ func onLetters(words change[letterID], operation letterOperation) planner {
 		ch := words
 		ch.noun, ch.of = "dead letter", groupName(p)
 		ch.apply = func(ctx context.Context, ids []letterID) (int, error) {
-			return operation(g, ctx, lettersWith(ctx, g, ids))
+			return operation(ctx, g, lettersWith(ctx, g, ids))
 		}
 		return selected.plan(ch), err
 	}

@@ -133,6 +133,6 @@ func (r *lineReader) nextBatch() []cmdutil.InputLine {
 // stop ends the goroutine, and waits for it.
 func (r *lineReader) stop() {
 	r.cancel()
-	for range r.lines { //nolint:revive // the goroutine may be sending
+	for range r.lines { // the goroutine may be sending
 	}
 }
