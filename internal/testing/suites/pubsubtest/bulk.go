@@ -40,8 +40,10 @@ func testGroupBulk(t *testing.T, h *harness) {
 	stale := h.letters(group)
 	twice := func(yield func(*pubsub.DeadLetter[string], error) bool) {
 		for _, l := range stale {
-			if !yield(l, nil) || !yield(l, nil) {
-				return
+			for range 2 {
+				if !yield(l, nil) {
+					return
+				}
 			}
 		}
 	}
